@@ -14,14 +14,14 @@ use std::cell::RefCell;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use support::{all_well, allow_all, at, dead_providers, large, large_and_plain, payroll, provider, rps, view_of};
+use support::{all_healthy, allow_all, at, dead_providers, large, large_and_plain, payroll, provider, rps, view_of};
 use tidegate_config::{DEFAULT_POLICY, example_payroll, load_documents};
 use tidegate_controller::policy::Bundle;
 use tidegate_domain::{
-    Books, Bps, Check, CycleInput, Economics, Figure, Fleet, Millis, PicoDollars, Pool, Quote, State, TargetState,
-    View, Wall, Workload,
+    AcceptedValue, Bps, CostState, CycleInput, Economics, Fleet, HealthCheck, InstancePool, Millis, Observations,
+    PicoDollars, PlannerState, Quote, TargetState, Wall, Workload,
 };
-use tidegate_planner::weigh::{Scene, weigh};
+use tidegate_planner::weigh::{CostInput, evaluate};
 use tidegate_planner::{authorize, cycle};
 
 /// The same allocator as the server.
@@ -29,12 +29,12 @@ use tidegate_planner::{authorize, cycle};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// An input with an existing healthy plan, followed by `view`.
-fn input(fleet: Fleet, view: impl Fn(&Fleet) -> View) -> CycleInput {
+fn input(fleet: Fleet, view: impl Fn(&Fleet) -> Observations) -> CycleInput {
     let mask = Arc::new(allow_all(&fleet));
-    let well = all_well(&fleet, at(0));
+    let healthy = all_healthy(&fleet, at(0));
     let then = view(&fleet);
     let fleet = Arc::new(fleet);
-    let first = CycleInput { fleet, mask, state: State::default(), view: well, now: at(0) };
+    let first = CycleInput { fleet, mask, state: PlannerState::default(), view: healthy, now: at(0) };
     let state = cycle(&first).state;
     CycleInput { state, view: then, now: at(100), ..first }
 }
@@ -47,7 +47,7 @@ fn plan(input: &CycleInput) -> bool {
 /// One region's price changes, and every service's cost is re-evaluated.
 fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
     let list_price = PicoDollars::DOLLAR;
-    let pool = |r: usize| Pool {
+    let pool = |r: usize| InstancePool {
         region: r.into(),
         list_price,
         spot_share: Bps::ZERO,
@@ -56,16 +56,19 @@ fn one_price(mut fleet: Fleet) -> impl Fn() -> bool {
         carbon: None,
     };
     fleet.classes.iter_mut().for_each(|class| class.migration_cost = list_price);
-    let workloads = (0..fleet.classes.len()).map(|c| Workload::plain(c.into(), rps(40))).collect();
+    let workloads = (0..fleet.classes.len()).map(|c| Workload::compute_only(c.into(), rps(40))).collect();
     fleet.economics = Some(Economics { pools: (0..30).map(pool).collect(), workloads, ..Economics::default() });
-    let (input, books) = (input(fleet, |fleet| all_well(fleet, at(50))), RefCell::new(Books::default()));
+    let (input, cost_state) = (input(fleet, |fleet| all_healthy(fleet, at(50))), RefCell::new(CostState::default()));
     move || {
-        let (CycleInput { fleet, mask, state, view, now }, books) = (&input, &mut *books.borrow_mut());
-        let value = list_price.part(97 + books.clock.0 % 7, 100);
-        let quotes =
-            &[Quote { on_demand: Some(Figure { value, at: Wall(0), fresh_until: Wall(1) }), ..Quote::default() }];
-        let said = weigh(&Scene { fleet, mask, state, view, quotes, now: *now }, books, &[], Millis(60_000));
-        said.rulings.iter().filter(|r| r.evidence.is_some()).count() == fleet.classes.len()
+        let (CycleInput { fleet, mask, state, view, now }, cost_state) = (&input, &mut *cost_state.borrow_mut());
+        let value = list_price.mul_div(97 + cost_state.clock.0 % 7, 100);
+        let quotes = &[Quote {
+            on_demand: Some(AcceptedValue { value, at: Wall(0), fresh_until: Wall(1) }),
+            ..Quote::default()
+        }];
+        let evaluation =
+            evaluate(&CostInput { fleet, mask, state, view, quotes, now: *now }, cost_state, &[], Millis(60_000));
+        evaluation.decisions.iter().filter(|r| r.evidence.is_some()).count() == fleet.classes.len()
     }
 }
 
@@ -82,29 +85,31 @@ type Case = (&'static str, Box<dyn Fn() -> bool>);
 
 /// `most` is the number of services in the largest fleets.
 fn cases(most: usize) -> Result<Vec<Case>> {
-    let well = |fleet: &Fleet| all_well(fleet, at(50));
+    let healthy = |fleet: &Fleet| all_healthy(fleet, at(50));
     let aws_dead = |fleet: &Fleet| dead_providers(fleet, at(50), &[provider(fleet, "aws")]);
     let first_dead = |fleet: &Fleet| dead_providers(fleet, at(50), &[tidegate_domain::ProviderIx(0)]);
     let first_fails =
         |fleet: &Fleet| view_of(fleet, at(50), |_, e| if e.0 == 0 { TargetState::Failing } else { TargetState::Ok });
     let planned = |input: CycleInput| -> Box<dyn Fn() -> bool> { Box::new(move || plan(&input)) };
-    let fleet = load_documents(example_payroll()).map_err(|f| anyhow::anyhow!("the example configuration is invalid: {f}"))?.fleet;
+    let fleet = load_documents(example_payroll())
+        .map_err(|f| anyhow::anyhow!("the example configuration is invalid: {f}"))?
+        .fleet;
     // Compile each time, because a bundle caches its answers and a reload starts cold.
     let policy = move || {
         let texts = vec![("residency.rego".to_owned(), DEFAULT_POLICY.to_owned())];
-        Bundle::compile(black_box(texts)).is_ok_and(|bundle| bundle.mask(&fleet, None).faults.is_empty())
+        Bundle::compile(black_box(texts)).is_ok_and(|bundle| bundle.mask(&fleet, None).errors.is_empty())
     };
     // The largest valid configuration.
-    let loadable = Check::TARGETS_MAX / 30;
+    let loadable = HealthCheck::TARGETS_MAX / 30;
     Ok(vec![
-        ("payroll", planned(input(payroll(), well))),
+        ("payroll", planned(input(payroll(), healthy))),
         ("payroll.provider_down", planned(input(payroll(), aws_dead))),
         ("endpoints_4000.one_verdict", planned(input(large_and_plain(loadable, 30), first_fails))),
         ("endpoints_4000.one_price", Box::new(one_price(large_and_plain(loadable, 30)))),
-        ("services_1000_regions_30", planned(input(large(1_000, 30, 2), well))),
+        ("services_1000_regions_30", planned(input(large(1_000, 30, 2), healthy))),
         ("services_1000_regions_30.provider_down", planned(input(large(1_000, 30, 2), first_dead))),
-        ("services_10000_regions_30", planned(input(large_and_plain(most, 30), well))),
-        ("services_10000_regions_30.four_splits", planned(input(large(most, 30, 2), well))),
+        ("services_10000_regions_30", planned(input(large_and_plain(most, 30), healthy))),
+        ("services_10000_regions_30.four_splits", planned(input(large(most, 30, 2), healthy))),
         ("services_10000_regions_30.shedding", planned(input(tight(large_and_plain(most, 30)), first_dead))),
         ("services_10000_regions_30.one_verdict", planned(input(large_and_plain(most, 30), first_fails))),
         ("services_10000_regions_30.one_price", Box::new(one_price(large_and_plain(most, 30)))),

@@ -16,20 +16,20 @@ pub(crate) fn folder(target: &str) -> PathBuf {
 ///
 /// # Panics
 /// If no file is accepted, or a result does not match its file's name.
-pub(crate) fn replay(target: &str, door: fn(&[u8]) -> bool) {
-    let (mut taken, mut wrong) = (0, Vec::new());
+pub(crate) fn replay(target: &str, entry_point: fn(&[u8]) -> bool) {
+    let (mut accepted, mut wrong) = (0, Vec::new());
     for entry in std::fs::read_dir(folder(target)).expect("a corpus") {
         let path = entry.expect("a file").path();
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        let took = door(&std::fs::read(&path).expect("a file's content"));
+        let was_accepted = entry_point(&std::fs::read(&path).expect("a file's content"));
         if name.len() == 40 && name.bytes().all(|b| b.is_ascii_hexdigit()) {
             continue;
         }
-        if took == name.starts_with("refused-") {
-            wrong.push(format!("{target}/{name} is {}", if took { "taken" } else { "refused" }));
+        if was_accepted == name.starts_with("refused-") {
+            wrong.push(format!("{target}/{name} is {}", if was_accepted { "taken" } else { "refused" }));
         }
-        taken += usize::from(took);
+        accepted += usize::from(was_accepted);
     }
     assert_eq!(wrong, Vec::<String>::new(), "results do not match the file names");
-    assert!(taken > 0, "{target}: no input was accepted");
+    assert!(accepted > 0, "{target}: no input was accepted");
 }

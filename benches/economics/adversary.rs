@@ -8,17 +8,18 @@ use tidegate::backtest::baseline::{Baseline, Player};
 use tidegate::backtest::case::Case;
 use tidegate::backtest::fleets::{self, MIGRATIONS, ON_DEMAND, SPOT};
 use tidegate::backtest::oracle::{Game, Oracle};
-use tidegate::backtest::replay::Shell;
+use tidegate::backtest::replay::ReplayRunner;
 use tidegate::backtest::summary::Spread;
 use tidegate::backtest::tables::Table;
-use tidegate::backtest::{DAY, Error, Policy, money, seeded};
-use tidegate_domain::{Millis, Signal, Wall};
-use tidegate_planner::weigh::Price;
+use tidegate::backtest::{BacktestError, DAY, Policy, from_dollars, seeded};
+use tidegate_domain::{FeedValue, Millis, Wall};
+use tidegate_planner::weigh::InstancePrice;
 
 pub(crate) const TICK: Millis = Millis(195_000);
 const TICKS: usize = (15 * DAY.0 / TICK.0) as usize;
 const ROUNDS: usize = 6;
-const RIVALS: [Baseline; 4] = [Baseline::StaticHome, Baseline::FourHour, Baseline::RentOrBuy, Baseline::WorkFunction];
+const BASELINES: [Baseline; 4] =
+    [Baseline::StaticHome, Baseline::FourHour, Baseline::RentOrBuy, Baseline::WorkFunction];
 
 #[derive(Debug, Clone, Copy)]
 enum Adversary {
@@ -44,14 +45,16 @@ const ALL: [(Adversary, &str, f64); 5] = [
     (Adversary::Surge, "+35 % for 8 h", 1.76),
 ];
 
-pub(crate) fn all(policy: &Policy, gates: &mut Gates) -> Result<Table, Error> {
+pub(crate) fn all(policy: &Policy, gates: &mut Gates) -> Result<Table, BacktestError> {
     let names = ["tidegate, 6 rounds of best response", "tidegate, watched in every tick"]
         .into_iter()
-        .chain(RIVALS.map(Baseline::name));
+        .chain(BASELINES.map(Baseline::name));
     let mut rows: Vec<Vec<String>> = names.map(|name| vec![name.to_owned()]).collect();
     for (adversary, name, most) in ALL {
-        let bouts = [2, 3, 9].map(|sites| MIGRATIONS.map(|migration| Bout { adversary, sites, migration })).concat();
-        let ratios: Vec<Vec<f64>> = bouts.par_iter().map(|bout| bout.ratios(policy)).collect::<Result<_, _>>()?;
+        let matchups =
+            [2, 3, 9].map(|sites| MIGRATIONS.map(|migration| Matchup { adversary, sites, migration })).concat();
+        let ratios: Vec<Vec<f64>> =
+            matchups.par_iter().map(|matchup| matchup.ratios(policy)).collect::<Result<_, _>>()?;
         let spreads: Vec<Spread> =
             (0..rows.len()).filter_map(|player| Spread::of(ratios.iter().map(|r| r[player]))).collect();
         gates.at_most(&format!("adversary, {name}: worst"), spreads[0].worst, most);
@@ -60,23 +63,23 @@ pub(crate) fn all(policy: &Policy, gates: &mut Gates) -> Result<Table, Error> {
     Ok(Table::new("Adversaries (generated): mean / worst", &format!("player|{}", ALL.map(|a| a.1).join("|")), rows))
 }
 
-fn costs(prices: &[Price]) -> Vec<i128> {
+fn costs(prices: &[InstancePrice]) -> Vec<i128> {
     prices.iter().map(|price| price.now().over(TICK).0).collect()
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Bout {
+struct Matchup {
     adversary: Adversary,
     sites: usize,
     migration: f64,
 }
 
 /// Per tick: the prices, and the site the player chose after seeing them.
-type Played = (Vec<Vec<Price>>, Vec<usize>);
+type Played = (Vec<Vec<InstancePrice>>, Vec<usize>);
 
-impl Bout {
-    fn ratios(self, policy: &Policy) -> Result<Vec<f64>, Error> {
-        let game = Game::uniform(self.sites, money(self.migration).0, TICK);
+impl Matchup {
+    fn ratios(self, policy: &Policy) -> Result<Vec<f64>, BacktestError> {
+        let game = Game::uniform(self.sites, from_dollars(self.migration).0, TICK);
         let ratio = |(trace, sites): Played| {
             let game = Game { costs: trace.iter().flat_map(|prices| costs(prices)).collect(), ..game.clone() };
             game.cost(&sites.into_iter().enumerate().collect()) as f64 / game.cost(&Oracle::Optimum.route(&game)) as f64
@@ -88,60 +91,66 @@ impl Bout {
             self.against(|tick, prices| model.play(prices, &costs(prices), advice.get(tick))).0
         });
         let sites: Vec<_> = (0..self.sites).map(|n| fleets::site("cloud", &format!("us-{n}"))).collect();
-        let case = Case::new(fleets::made_up(&sites, 0, &[self.migration], TICK), TICKS);
+        let case = Case::new(fleets::synthetic(&sites, 0, &[self.migration], TICK), TICKS);
         let mut fixed = product(&case, policy)?;
         let went = trace.iter().enumerate().map(|(tick, prices)| fixed(tick, prices)).collect();
-        let rivals = RIVALS.map(|rule| {
+        let baselines = BASELINES.map(|rule| {
             let mut player = Player::new(rule, &game);
             self.against(|_, prices| {
                 player.play(&costs(prices));
-                player.walker.at
+                player.tracker.at
             })
         });
-        Ok([(trace, went), self.against(product(&case, policy)?)].into_iter().chain(rivals).map(ratio).collect())
+        Ok([(trace, went), self.against(product(&case, policy)?)].into_iter().chain(baselines).map(ratio).collect())
     }
 
-    fn against(self, mut play: impl FnMut(usize, &[Price]) -> usize) -> Played {
+    fn against(self, mut play: impl FnMut(usize, &[InstancePrice]) -> usize) -> Played {
         let (spot, ticks) =
             (ON_DEMAND * SPOT, |hours: f64| (hours * Millis::HOUR.0 as f64 / TICK.0 as f64).ceil() as usize);
-        let calm = Price { up: money(spot), down: money(ON_DEMAND), available: true, carbon: 0, until: Wall(0) };
+        let calm = InstancePrice {
+            with_spot: from_dollars(spot),
+            without_spot: from_dollars(ON_DEMAND),
+            available: true,
+            carbon: 0,
+            until: Wall(0),
+        };
         let (gap, half_hour) = (ticks(self.migration / (ON_DEMAND - spot)), ticks(0.5));
-        let (mut at, mut stood, mut surges, mut rng) = (0, 0, vec![0; self.sites], seeded(1));
+        let (mut at, mut ticks_at_site, mut surges, mut rng) = (0, 0, vec![0; self.sites], seeded(1));
         let one = |tick: usize| {
             let mut prices = vec![calm; self.sites];
             match self.adversary {
                 Adversary::Cruel => prices[at].available = false,
-                Adversary::Late => prices[at].available = stood < half_hour,
-                Adversary::BreakEven => prices[at].available = stood % (2 * gap + half_hour) < gap + half_hour,
-                Adversary::NearTies => prices[at].up = money(spot * rng.random_range(1.0..1.03)),
+                Adversary::Late => prices[at].available = ticks_at_site < half_hour,
+                Adversary::BreakEven => prices[at].available = ticks_at_site % (2 * gap + half_hour) < gap + half_hour,
+                Adversary::NearTies => prices[at].with_spot = from_dollars(spot * rng.random_range(1.0..1.03)),
                 Adversary::Surge => {
-                    if stood == 0 || surges[at] <= tick {
+                    if ticks_at_site == 0 || surges[at] <= tick {
                         surges[at] = tick + ticks(8.0);
                     }
                     prices
                         .iter_mut()
                         .zip(&surges)
                         .filter(|(_, until)| **until > tick)
-                        .for_each(|(p, _)| p.up = money(spot * 1.35));
+                        .for_each(|(p, _)| p.with_spot = from_dollars(spot * 1.35));
                 }
             }
             let to = play(tick, &prices);
-            (at, stood) = (to, if to == at { stood + 1 } else { 0 });
+            (at, ticks_at_site) = (to, if to == at { ticks_at_site + 1 } else { 0 });
             (prices, at)
         };
         (0..TICKS).map(one).unzip()
     }
 }
 
-fn product(case: &Case, policy: &Policy) -> Result<impl FnMut(usize, &[Price]) -> usize, Error> {
-    let (mut shell, mut known) = (Shell::start(case, policy)?, Vec::new());
-    Ok(move |tick: usize, prices: &[Price]| {
+fn product(case: &Case, policy: &Policy) -> Result<impl FnMut(usize, &[InstancePrice]) -> usize, BacktestError> {
+    let (mut runner, mut known) = (ReplayRunner::start(case, policy)?, Vec::new());
+    Ok(move |tick: usize, prices: &[InstancePrice]| {
         let new = prices.iter().enumerate().filter(|(at, price)| known.get(*at) != Some(*price));
-        let told = new.flat_map(|(at, p)| {
-            [Signal::Spot(p.up), Signal::Available(p.available)].map(|s| case.reading(tick, at.into(), s))
+        let readings = new.flat_map(|(at, p)| {
+            [FeedValue::Spot(p.with_spot), FeedValue::Available(p.available)].map(|s| case.reading(tick, at.into(), s))
         });
-        shell.advance(case.time(tick), &told.collect::<Vec<_>>());
+        runner.advance(case.time(tick), &readings.collect::<Vec<_>>());
         prices.clone_into(&mut known);
-        shell.done().paths.values().find_map(|path| path.last()).expect("a plan exists").weights[0].region.at()
+        runner.done().paths.values().find_map(|path| path.last()).expect("a plan exists").weights[0].region.at()
     })
 }

@@ -12,14 +12,14 @@ use clap::{Parser, ValueEnum};
 use gates::Gates;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tidegate::backtest::{Error, Options, Policy, Report, Traces};
+use tidegate::backtest::{BacktestError, Options, Policy, Report, Traces};
 
 /// The same allocator as the CLI.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Part {
+enum BenchSection {
     /// All days, and the reference rows.
     Whole,
     /// The first two thirds of the longest file and the first half of every other.
@@ -52,7 +52,7 @@ struct Cli {
     seed: u64,
     /// Run only these parts, comma-separated.
     #[arg(long, value_delimiter = ',')]
-    only: Vec<Part>,
+    only: Vec<BenchSection>,
     /// Write the tables and every cell to this file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -74,8 +74,8 @@ fn main() -> ExitCode {
     }
     let Err(error) = run(&Cli::parse()) else { return ExitCode::SUCCESS };
     eprintln!("economics: {error}");
-    if let Some(Error::Input { mend, .. }) = error.downcast_ref() {
-        eprintln!("next: {mend}");
+    if let Some(BacktestError::Input { hint, .. }) = error.downcast_ref() {
+        eprintln!("next: {hint}");
     }
     ExitCode::FAILURE
 }
@@ -89,23 +89,25 @@ fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
     let designed = designed::on(&traces.availability);
     let unseen = cli.unseen || (cli.traces.is_some() && !designed);
     let (mut gates, mut tables, mut studies) = (Gates::default(), Vec::new(), Vec::new());
-    for part in Part::value_variants().iter().copied().filter(|part| cli.only.is_empty() || cli.only.contains(part)) {
+    for part in
+        BenchSection::value_variants().iter().copied().filter(|part| cli.only.is_empty() || cli.only.contains(part))
+    {
         eprintln!("economics: {part:?}");
-        let recorded = cli.traces.is_some() && !matches!(part, Part::Adversaries | Part::Speed);
+        let recorded = cli.traces.is_some() && !matches!(part, BenchSection::Adversaries | BenchSection::Speed);
         gates.source = if recorded { "recorded" } else { "generated" };
         match part {
-            Part::Tuning | Part::Rest if unseen => {}
-            Part::Whole | Part::Tuning | Part::Rest => {
+            BenchSection::Tuning | BenchSection::Rest if unseen => {}
+            BenchSection::Whole | BenchSection::Tuning | BenchSection::Rest => {
                 let study = ratios::study(&traces, part, &options, &policy)?;
-                if part == Part::Whole && !unseen && designed {
+                if part == BenchSection::Whole && !unseen && designed {
                     ratios::reference(&study, &mut gates);
                 }
-                tables.push(ratios::judge(&study, unseen || part == Part::Rest, &mut gates));
+                tables.push(ratios::check_gates(&study, unseen || part == BenchSection::Rest, &mut gates));
                 studies.push(study);
             }
-            Part::Conduct => ratios::conduct(&traces, &options, &policy, &mut gates)?,
-            Part::Adversaries => tables.push(adversary::all(&policy, &mut gates)?),
-            Part::Speed => speed::all(&mut gates)?,
+            BenchSection::Conduct => ratios::check_invariants(&traces, &options, &policy, &mut gates)?,
+            BenchSection::Adversaries => tables.push(adversary::all(&policy, &mut gates)?),
+            BenchSection::Speed => speed::all(&mut gates)?,
         }
     }
     traces.notes.iter().for_each(|note| println!("{note}"));

@@ -1,6 +1,6 @@
 //! Ratios to the optimum on the traces, and the counts that must be zero.
 
-use crate::Part;
+use crate::BenchSection;
 use crate::gates::Gates;
 use tidegate::backtest::fleets::MIGRATIONS;
 use tidegate::backtest::replay::replay;
@@ -8,7 +8,7 @@ use tidegate::backtest::study::{Cell, PRODUCT, Study};
 use tidegate::backtest::summary::Spread;
 use tidegate::backtest::tables::Table;
 use tidegate::backtest::traces::Availability;
-use tidegate::backtest::{Against, Error, Options, Policy, Traces, recipe};
+use tidegate::backtest::{Against, BacktestError, Options, Policy, Traces, recipe};
 
 /// Mean, p95 and worst ratio in the model used to design the rule, on the two files named in `docs/how-to/backtest.md`.
 const REFERENCE: [(&str, [f64; 3]); 3] = [
@@ -17,18 +17,23 @@ const REFERENCE: [(&str, [f64; 3]); 3] = [
     ("rent-or-buy", [1.0609, 1.165, 1.518]),
 ];
 
-pub(crate) fn study(traces: &Traces, part: Part, options: &Options, policy: &Policy) -> Result<Study, Error> {
+pub(crate) fn study(
+    traces: &Traces,
+    part: BenchSection,
+    options: &Options,
+    policy: &Policy,
+) -> Result<Study, BacktestError> {
     let length = |file: &Availability| file.ticks() as u64 * file.tick.0;
     let (longest, mut cut, mut title) = (traces.availability.iter().map(length).max(), traces.clone(), "all days");
-    for file in cut.availability.iter_mut().filter(|_| part != Part::Whole) {
+    for file in cut.availability.iter_mut().filter(|_| part != BenchSection::Whole) {
         let at = if Some(length(file)) == longest { file.ticks() * 2 / 3 } else { file.ticks() / 2 };
-        (title, *file) = if part == Part::Tuning {
+        (title, *file) = if part == BenchSection::Tuning {
             ("tuning days", file.part(&(0..at)))
         } else {
             ("days kept aside", file.part(&(at..file.ticks())))
         };
     }
-    if part == Part::Rest {
+    if part == BenchSection::Rest {
         // Use carbon data from another season too.
         for grid in &mut cut.grids {
             grid.hours.drain(..grid.hours.len() / 2);
@@ -50,7 +55,7 @@ pub(crate) fn reference(study: &Study, gates: &mut Gates) {
 
 /// Checks a study against the gates. `aside` selects the held-out gates, which apply to full-length traces. The table
 /// also covers short runs.
-pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
+pub(crate) fn check_gates(study: &Study, held_out: bool, gates: &mut Gates) -> Table {
     let full = |cell: &Cell| {
         study.cells.iter().find(|c| c.origin.trace == cell.origin.trace).is_some_and(|first| first.days == cell.days)
     };
@@ -61,7 +66,7 @@ pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
         measured.into_iter().for_each(|measured| gates.at_most(&format!("{}: {what}", study.title), measured, most));
     };
     let (own, worst) = (study.rows.first(), |such: &dyn Fn(&Cell) -> bool| spread(PRODUCT, such).map(|s| s.worst));
-    if aside {
+    if held_out {
         let whole = spread(PRODUCT, &full);
         gate("mean, full length", whole.map(|s| s.mean), 1.07);
         gate("p95, full length", whole.map(|s| s.p95), 1.18);
@@ -74,7 +79,7 @@ pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
         gate("worst, 10 days or more", worst(&|c| c.days >= 10.0), 1.27);
     }
     gate("return flaps above the optimum's", own.map(|row| row.flaps_above_optimum.into()), 0.0);
-    gate("economic moves within 30 min", own.map(|row| row.total.hasty.into()), 0.0);
+    gate("economic moves within 30 min", own.map(|row| row.total.dwell_violations.into()), 0.0);
     let rows = study.rows.iter().map(|row| {
         let life = |days: f64| spread(&row.player, &|c| !full(c) && c.days.round() == days);
         let spreads = [Some(row.ratio), spread(&row.player, &full), life(2.0), life(4.0), life(8.0), life(16.0)];
@@ -86,7 +91,12 @@ pub(crate) fn judge(study: &Study, aside: bool, gates: &mut Gates) -> Table {
 }
 
 /// Runs in the synthetic world, because the spot-only cases forbid nothing.
-pub(crate) fn conduct(traces: &Traces, options: &Options, policy: &Policy, gates: &mut Gates) -> Result<(), Error> {
+pub(crate) fn check_invariants(
+    traces: &Traces,
+    options: &Options,
+    policy: &Policy,
+    gates: &mut Gates,
+) -> Result<(), BacktestError> {
     let (title, recipes) = recipe::series(traces, options)?.pop().unwrap_or_default();
     let study = Study::run(title, &recipes, policy, &[])?;
     let what = format!("forbidden placements, where they would save ${:.0}", study.price_of_compliance);

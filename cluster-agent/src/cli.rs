@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use tidegate_domain::Name;
-use tidegate_identity::{Access, Identity, Part, may_call};
+use tidegate_identity::{ComponentRole, Identity, TlsArgs, check_url};
 use tidegate_kubernetes::Client;
 use tidegate_process::log::LogFormat;
 use tidegate_process::shutdown_signal;
@@ -45,7 +45,7 @@ struct Cli {
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
     #[command(flatten)]
-    tls: Access,
+    tls: TlsArgs,
 }
 
 /// Runs the agent. The exit code is 0 after SIGTERM or SIGINT, and 1 after an error.
@@ -73,8 +73,8 @@ pub fn main() -> ExitCode {
 
 async fn run(cli: Cli) -> anyhow::Result<()> {
     let shutdown = shutdown_signal()?;
-    let identity = Identity::open(&cli.tls, Part::Cluster, Some(cli.cluster.as_str()))?;
-    let check = |url: &String| may_call(&format!("--server {url}"), url, identity.is_some(), cli.insecure_plaintext);
+    let identity = Identity::open(&cli.tls, ComponentRole::Cluster, Some(cli.cluster.as_str()))?;
+    let check = |url: &String| check_url(&format!("--server {url}"), url, identity.is_some(), cli.insecure_plaintext);
     let servers = cli.server.iter().map(check).collect::<Result<Vec<_>, _>>()?;
     let client = Client::new(cli.kubeconfig.as_deref(), cli.context.as_deref()).await?;
     let metrics = Arc::new(Metrics::new()?);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidegate_identity::{Identity, explained};
+use tidegate_identity::{Identity, explain_tls_error};
 use tidegate_kubernetes::{ApiHealth, Client};
 use tidegate_proto::v1::ClusterReport;
 use tidegate_proto::v1::cluster_agents_client::ClusterAgentsClient;
@@ -47,7 +47,7 @@ impl Link {
             if started.elapsed() > 2 * CONNECT_TIMEOUT {
                 (delay, logged) = (RETRY_MIN, String::new());
             }
-            let error = explained(&format!("{error:#}"));
+            let error = explain_tls_error(&format!("{error:#}"));
             if error != logged {
                 tracing::warn!(server = %self.endpoint.uri(), error, "no stream to the server; retrying");
                 logged = error;

@@ -2,9 +2,9 @@
 //! missed. Strings and lists are length-prefixed so that the encoding is unambiguous.
 
 use tidegate_domain::{
-    Area, Budget, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, FreezeWindow,
-    Listener, Permitted, Pool, Provider, ProviderApi, Reference, Region, Revision, Route, Rules, Service, Tariff, Tier,
-    UserPath, Vantage, Workload,
+    Area, Budget, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, FreezeWindow,
+    HealthCheck, InstancePool, Listener, Permitted, PriceTier, Provider, ProviderApi, ReferenceHost, Region, Revision,
+    Route, SafetyRules, Service, Tariff, UserPath, Vantage, Workload,
 };
 
 /// Encoding version. Increase it with any change to the encoding, which changes every revision.
@@ -85,7 +85,7 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
         o.number(region.0);
         o.text(gossip);
     });
-    out.list(references, |o, Reference { name, address, network }| {
+    out.list(references, |o, ReferenceHost { name, address, network }| {
         o.text(name.as_str());
         o.text(address);
         o.text(network.as_str());
@@ -135,8 +135,8 @@ fn economics_into(economics: &Economics, out: &mut Out) {
     out.number(tick.0);
     out.number(hour.0);
     out.big(carbon_price.0);
-    out.text(carbon_method.word());
-    out.list(pools, |o, Pool { region, list_price, spot_share, spare, watts, carbon }| {
+    out.text(carbon_method.as_str());
+    out.list(pools, |o, InstancePool { region, list_price, spot_share, spare, watts, carbon }| {
         o.number(region.0);
         o.big(list_price.0);
         o.number(spot_share.get());
@@ -168,7 +168,7 @@ fn tariff(out: &mut Out, tariff: &Tariff) {
         snapshot_per_gb,
     } = tariff;
     out.number(provider.0);
-    out.list(internet, |o, Tier { from_gb, per_gb }| {
+    out.list(internet, |o, PriceTier { from_gb, per_gb }| {
         o.number(*from_gb);
         o.big(per_gb.0);
     });
@@ -181,8 +181,8 @@ fn tariff(out: &mut Out, tariff: &Tariff) {
 fn workload(out: &mut Out, workload: &Workload) {
     let Workload {
         class,
-        per_machine,
-        one_site,
+        per_instance,
+        single_site,
         response_bytes,
         nat_bytes,
         behind_nat,
@@ -198,10 +198,10 @@ fn workload(out: &mut Out, workload: &Workload) {
         rtt_mean_max,
     } = workload;
     out.number(class.0);
-    for number in [per_machine.0, *response_bytes, *nat_bytes, *volume, *replication_bytes, overlap.0] {
+    for number in [per_instance.0, *response_bytes, *nat_bytes, *volume, *replication_bytes, overlap.0] {
         out.number(number);
     }
-    out.number(*one_site);
+    out.number(*single_site);
     out.number(*behind_nat);
     out.number(dns_share.get());
     out.number(*addresses);
@@ -259,9 +259,9 @@ fn service(out: &mut Out, service: &Service) {
     check_into(check, out);
 }
 
-fn check_into(check: &Check, out: &mut Out) {
+fn check_into(check: &HealthCheck, out: &mut Out) {
     // `user_path` is encoded separately: services have one, provider APIs do not.
-    let Check { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
+    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
     match kind {
         CheckKind::Tcp => out.number(0_u64),
         CheckKind::Http { path, tls, host } => {
@@ -326,22 +326,22 @@ fn class(out: &mut Out, class: &Class) {
     out.big(migration_cost.0);
 }
 
-fn rules_into(rules: &Rules, out: &mut Out) {
-    let Rules {
-        min_regions_on,
+fn rules_into(rules: &SafetyRules, out: &mut Out) {
+    let SafetyRules {
+        min_serving_regions,
         share_cap,
         settle,
-        min_residency,
-        report_fresh,
-        doubt_window,
+        min_dwell,
+        report_max_age,
+        mass_failure_window,
         unknown_alarm,
         up_after,
         economic_margin,
         freeze,
     } = rules;
-    out.number(*min_regions_on);
+    out.number(*min_serving_regions);
     out.number(share_cap.get());
-    for time in [settle, min_residency, report_fresh, doubt_window, unknown_alarm, up_after] {
+    for time in [settle, min_dwell, report_max_age, mass_failure_window, unknown_alarm, up_after] {
         out.number(time.0);
     }
     out.number(economic_margin.get());

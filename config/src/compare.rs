@@ -5,7 +5,7 @@
 //! client group in another jurisdiction.
 
 use crate::facts::{self, endpoint_fact, facts};
-use crate::fault::{Fault, Severity};
+use crate::fault::{Diagnostic, Severity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, Permitted, Service};
@@ -100,15 +100,13 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
         }
     }
     change.abandoned_workers = abandoned_workers(old, new);
-    laws(old, new, &mut change);
+    compare_jurisdictions(old, new, &mut change);
     all_keys(old, new, &mut change);
     if !change.same
         && change == (Change { same: false, endpoints_before: change.endpoints_before, ..Change::default() })
     {
         // An empty result would look like no change. The facts cover every key, so only the order can differ.
-        change
-            .changes
-            .push(format!("the order of declarations (revision {} -> {})", old.revision, new.revision));
+        change.changes.push(format!("the order of declarations (revision {} -> {})", old.revision, new.revision));
     }
     change
 }
@@ -123,9 +121,9 @@ fn requests(was: (&Fleet, &Service), is: (&Fleet, &Service), change: &mut Change
     for selector in selectors {
         let what = format!("{}: requests with {}", is.1.name, facts::matched(selector));
         let (then, now) = (before.get(selector).copied(), after.get(selector).copied());
-        taken(&what, (was, then.or(was.1.unmatched)), (is, now.or(is.1.unmatched)), change);
+        compare_request_class(&what, (was, then.or(was.1.unmatched)), (is, now.or(is.1.unmatched)), change);
     }
-    taken(
+    compare_request_class(
         &format!("{}: requests that match no class", is.1.name),
         (was, was.1.unmatched),
         (is, is.1.unmatched),
@@ -134,7 +132,7 @@ fn requests(was: (&Fleet, &Service), is: (&Fleet, &Service), change: &mut Change
 }
 
 /// Compares the old and new class of one kind of request. If the class is the same, its own entry reports any widening.
-fn taken(
+fn compare_request_class(
     what: &str,
     (was, then): ((&Fleet, &Service), Option<ClassIx>),
     (is, now): ((&Fleet, &Service), Option<ClassIx>),
@@ -182,7 +180,7 @@ fn within(inner: &Permitted, outer: &Permitted) -> bool {
 }
 
 /// Finds regions, client groups and clusters whose jurisdiction changed, and classes that clients may now choose.
-fn laws(old: &Fleet, new: &Fleet, change: &mut Change) {
+fn compare_jurisdictions(old: &Fleet, new: &Fleet, change: &mut Change) {
     for region in &new.regions {
         let was = old.region(&region.name).map(|r| old.regions[r.at()].jurisdiction);
         if let Some(was) = was.filter(|w| *w != region.jurisdiction) {
@@ -247,11 +245,11 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
 ///
 /// # Errors
 /// Returns every violation.
-pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Fault>> {
-    let mut faults = Vec::new();
+pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
+    let mut violations = Vec::new();
     let mut refuse = |key: &str, what: String| {
-        let (mend, severity) = ("restore it, or repeat with --yes-remove".to_owned(), Severity::Error);
-        faults.push(Fault { file: String::new(), line: None, key: key.to_owned(), what, mend, severity });
+        let (hint, severity) = ("restore it, or repeat with --yes-remove".to_owned(), Severity::Error);
+        violations.push(Diagnostic { file: String::new(), line: None, key: key.to_owned(), what, hint, severity });
     };
     for class in &change.dropped_classes {
         refuse(class, "the reload drops this residency class".to_owned());
@@ -264,7 +262,7 @@ pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Fault>> {
         let (gone, all) = (change.removed_endpoints.len(), change.endpoints_before);
         refuse("endpoints", format!("the reload removes {gone} of {all} endpoints, more than {most}"));
     }
-    if faults.is_empty() || yes_remove { Ok(()) } else { Err(faults) }
+    if violations.is_empty() || yes_remove { Ok(()) } else { Err(violations) }
 }
 
 fn abandoned_workers(old: &Fleet, new: &Fleet) -> Vec<String> {

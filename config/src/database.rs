@@ -1,7 +1,7 @@
 //! The file shared by a database's agents and the servers: a single document of kind `Database`. It is kept outside the
 //! fleet's directory (`docs/how-to/databases.md`).
 
-use crate::fault::{Faults, Sink, Src};
+use crate::fault::{Diagnostics, Sink, Src};
 use crate::parse;
 use crate::raw::{At, Doc};
 use crate::{API_VERSION, FILE_MAX_BYTES, units};
@@ -15,7 +15,7 @@ use tidegate_domain::{MemberId, MilliRps, Millis, Name, RegionName};
 /// Highest allowed member number.
 const NUMBER_MAX: u8 = 63;
 /// Smallest allowed `lagMax`: two heartbeats.
-const LAG_LEAST: Millis = Millis(1_000);
+const LAG_MIN: Millis = Millis(1_000);
 
 /// A replicated database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,25 +121,25 @@ struct Member {
 ///
 /// # Errors
 /// Returns all errors in the file.
-pub fn load_database(path: &Path) -> Result<Database, Faults> {
+pub fn load_database(path: &Path) -> Result<Database, Diagnostics> {
     let mut sink = Sink::default();
     let database = file(path, &mut sink);
     sink.finish()?;
-    database.ok_or_else(|| Faults { faults: Vec::new() })
+    database.ok_or_else(|| Diagnostics { diagnostics: Vec::new() })
 }
 
 /// Loads every `.yaml` file in a directory for a server, which also requires `class` and each member's `region`.
 ///
 /// # Errors
 /// Returns all errors in the files.
-pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Faults> {
+pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
     let (mut sink, mut all) = (Sink::default(), Vec::<Database>::new());
     let entries = std::fs::read_dir(dir).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
     let mut paths: Vec<_> = match entries {
         Ok(entries) => entries.into_iter().map(|entry| entry.path()).collect(),
         Err(error) => {
-            let mend = "check the path and its permissions";
-            sink.file(&dir.display().to_string(), format!("cannot be read: {error}"), mend);
+            let hint = "check the path and its permissions";
+            sink.file(&dir.display().to_string(), format!("cannot be read: {error}"), hint);
             Vec::new()
         }
     };
@@ -149,14 +149,22 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Faults> {
         let Some(database) = file(&path, &mut sink) else { continue };
         let shown = path.display().to_string();
         if database.class.is_none() {
-            sink.file(&shown, "spec.class is missing", "name the class whose residency rules apply, such as `payroll/eu`");
+            sink.file(
+                &shown,
+                "spec.class is missing",
+                "name the class whose residency rules apply, such as `payroll/eu`",
+            );
         }
         for member in database.members.iter().filter(|member| member.region.is_none()) {
             let what = format!("{} has no region", member.name);
             sink.file(&shown, what, "name the member's region in the fleet, such as `aws/eu-central-1`");
         }
         if all.iter().any(|other| other.name == database.name) {
-            sink.file(&shown, format!("the database `{}` is declared in two files", database.name), "remove one of them");
+            sink.file(
+                &shown,
+                format!("the database `{}` is declared in two files", database.name),
+                "remove one of them",
+            );
         }
         for port in database.routes.ports() {
             if let Some(other) = all.iter().find(|other| other.routes.ports().any(|taken| taken == port)) {
@@ -209,22 +217,29 @@ fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
 /// Parses an optional load.
 fn load(at: Option<&At<String>>, key: &str, src: &Src, sink: &mut Sink) -> Option<MilliRps> {
     let at = at?;
-    let wrong =
-        |wanted| sink.error(src, at.line, key, format!("`{}` is not a valid load", at.value), &format!("write {wanted}"));
+    let wrong = |wanted| {
+        sink.error(src, at.line, key, format!("`{}` is not a valid load", at.value), &format!("write {wanted}"))
+    };
     units::load(&at.value).map_err(wrong).ok()
 }
 
 fn lag(at: &At<String>, src: &Src, sink: &mut Sink) -> Option<Millis> {
-    let lag = units::duration(&at.value).ok().filter(|lag| *lag >= LAG_LEAST);
+    let lag = units::duration(&at.value).ok().filter(|lag| *lag >= LAG_MIN);
     if lag.is_none() {
-        let mend = format!("write a duration of {LAG_LEAST} or more, such as `30s`; to prevent any loss, set writesWaitFor");
-        sink.error(src, at.line, "spec.lagMax", format!("`{}` is not a measurable lag", at.value), &mend);
+        let hint =
+            format!("write a duration of {LAG_MIN} or more, such as `30s`; to prevent any loss, set writesWaitFor");
+        sink.error(src, at.line, "spec.lagMax", format!("`{}` is not a measurable lag", at.value), &hint);
     }
     lag
 }
 
 /// Parses a member's region and capacity, which only servers use.
-fn place(member: &Member, load_known: bool, src: &Src, sink: &mut Sink) -> (Option<RegionName>, Option<MilliRps>) {
+fn region_and_capacity(
+    member: &Member,
+    load_known: bool,
+    src: &Src,
+    sink: &mut Sink,
+) -> (Option<RegionName>, Option<MilliRps>) {
     let region = member.region.as_ref().and_then(|at| {
         let wrong = |e: tidegate_domain::NameError| {
             sink.error(src, at.line, "spec.members.region", e.to_string(), "write PROVIDER/REGION");
@@ -232,8 +247,8 @@ fn place(member: &Member, load_known: bool, src: &Src, sink: &mut Sink) -> (Opti
         RegionName::new(&at.value).map_err(wrong).ok()
     });
     if load_known && member.capacity.is_none() {
-        let mend = "set a capacity such as `500 rps`, or remove spec.load";
-        sink.error(src, member.name.line, "spec.members.capacity", "required because spec.load is set", mend);
+        let hint = "set a capacity such as `500 rps`, or remove spec.load";
+        sink.error(src, member.name.line, "spec.members.capacity", "required because spec.load is set", hint);
     }
     (region, load(member.capacity.as_ref(), "spec.members.capacity", src, sink))
 }
@@ -273,12 +288,12 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     let routes = routes(&spec, &src, sink);
     let (mut numbers, mut known, mut members) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (member, name) in spec.members.into_iter().zip(names) {
-        let (region, capacity) = place(&member, spec.load.is_some(), &src, sink);
+        let (region, capacity) = region_and_capacity(&member, spec.load.is_some(), &src, sink);
         let Member { name: called, number, agent, writer, replication, reader, region: _, capacity: _ } = member;
         if number.value > NUMBER_MAX || !numbers.insert(number.value) {
-            let mend = format!("use a number from 0 to {NUMBER_MAX} that no other member has or has had");
+            let hint = format!("use a number from 0 to {NUMBER_MAX} that no other member has or has had");
             let what = format!("the number {} is a duplicate or out of range", number.value);
-            sink.error(&src, number.line, "spec.members.number", what, &mend);
+            sink.error(&src, number.line, "spec.members.number", what, &hint);
         }
         if !known.insert(called.value.clone()) {
             let what = format!("`{}` is declared twice", called.value);
@@ -288,8 +303,8 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
             let what = format!("`{}` has no http or https scheme", agent.value);
             sink.error(&src, agent.line, "spec.members.agent", what, "write https://HOST:PORT");
         }
-        let doors = [(&writer, "spec.members.writer"), (&replication, "spec.members.replication")];
-        for (at, key) in doors.into_iter().chain(reader.iter().map(|at| (at, "spec.members.reader"))) {
+        let addresses = [(&writer, "spec.members.writer"), (&replication, "spec.members.replication")];
+        for (at, key) in addresses.into_iter().chain(reader.iter().map(|at| (at, "spec.members.reader"))) {
             let port = at.value.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
             if port.is_none_or(|(host, port)| host.is_empty() || port == 0 || host.contains(['/', '\'', ' '])) {
                 sink.error(&src, at.line, key, format!("`{}` is not a valid address", at.value), "write HOST:PORT");
@@ -318,17 +333,17 @@ mod tests {
         - { name: pg-a, number: 0, agent: \"https://10.0.1.5:8410\", writer: \"10.0.1.5:5432\", replication: \"10.0.1.5:5433\" }\n    \
         - { name: pg-b, number: 1, agent: \"https://b:8410\", writer: \"b:5432\", replication: \"b:5433\" }\n";
 
-    fn faults(text: &str) -> String {
+    fn diagnostics(text: &str) -> String {
         let mut sink = Sink::default();
         let read = read("db.yaml", text, &mut sink);
         match sink.finish() {
             Ok(_) => format!("taken: {}", read.is_some()),
-            Err(faults) => faults.to_string(),
+            Err(errors) => errors.to_string(),
         }
     }
 
     #[test]
-    fn a_good_file_is_taken() {
+    fn valid_file_is_accepted() {
         let mut sink = Sink::default();
         let database = read("db.yaml", GOOD, &mut sink).unwrap();
         assert_eq!((database.quorum, database.members.len()), (1, 2));
@@ -337,29 +352,45 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_told_with_its_place_and_mend() {
-        for (from, to, words) in [
-            ("number: 1", "number: 0", "db.yaml:8: spec.members.number: the number 0 is a duplicate or out of range; use a"),
+    fn every_error_has_a_position_and_a_hint() {
+        for (from, to, expected) in [
+            (
+                "number: 1",
+                "number: 0",
+                "db.yaml:8: spec.members.number: the number 0 is a duplicate or out of range; use a",
+            ),
             ("name: pg-b", "name: pg-a", "db.yaml:8: spec.members.name: `pg-a` is declared twice"),
             ("https://b:8410", "b:8410", "db.yaml:8: spec.members.agent: `b:8410` has no http or https scheme"),
             ("\"b:5432\"", "\"b\"", "db.yaml:8: spec.members.writer: `b` is not a valid address; write HOST:PORT"),
             ("writesWaitFor: 1", "writesWaitFor: 2", "db.yaml:5: spec.writesWaitFor: writes would wait for 2 standbys"),
             ("  members:", "  lagMax: 200ms\n  members:", "db.yaml:6: spec.lagMax: `200ms` is not a measurable lag"),
             ("writesWaitFor", "writeWaitsFor", "unknown key `writeWaitsFor`"),
-            ("  members:", "  routes: { writer: \"db:1\" }\n  members:", "db.yaml:6: spec.routes.writer: `db:1` is not"),
-            ("  members:", "  routes: { reader: \"[::]:1\" }\n  members:", "spec.routes.reader: no member accepts readers"),
-            ("  members:", "  routes: { writer: \"[::]:1\", reader: \"[::1]:1\" }\n  members:", "route already uses this port"),
+            (
+                "  members:",
+                "  routes: { writer: \"db:1\" }\n  members:",
+                "db.yaml:6: spec.routes.writer: `db:1` is not",
+            ),
+            (
+                "  members:",
+                "  routes: { reader: \"[::]:1\" }\n  members:",
+                "spec.routes.reader: no member accepts readers",
+            ),
+            (
+                "  members:",
+                "  routes: { writer: \"[::]:1\", reader: \"[::1]:1\" }\n  members:",
+                "route already uses this port",
+            ),
             ("number: 1", "number: 1, reader: b", "db.yaml:8: spec.members.reader: `b` is not a valid address"),
             ("kind: Database", "kind: Service", "db.yaml:2: kind: found `Service`; write `Database`"),
         ] {
-            let found = faults(&GOOD.replace(from, to));
-            assert!(found.contains(words), "{from} -> {to}: {found}");
+            let found = diagnostics(&GOOD.replace(from, to));
+            assert!(found.contains(expected), "{from} -> {to}: {found}");
         }
-        assert!(faults(&format!("{GOOD}---\n{GOOD}")).contains("2 documents"));
+        assert!(diagnostics(&format!("{GOOD}---\n{GOOD}")).contains("2 documents"));
     }
 
     #[test]
-    fn a_server_wants_to_know_where_data_may_be_and_where_members_stand() {
+    fn server_requires_class_and_member_regions() {
         let dir = tempfile::tempdir().unwrap();
         let put = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         let whole = GOOD
@@ -375,7 +406,7 @@ mod tests {
         put("b.yaml", GOOD);
         put("c.yaml", &whole.replace("capacity: 20 rps, ", "").replace("aws/eu", "aws-eu"));
         let found = load_databases(dir.path()).unwrap_err().to_string();
-        for words in [
+        for expected in [
             "b.yaml: spec.class is missing; name the class",
             "b.yaml: pg-b has no region; name the member's region",
             "b.yaml: the database `payroll` is declared in two files",
@@ -383,7 +414,7 @@ mod tests {
             "c.yaml:10: spec.members.capacity: required because spec.load is set; set a capacity",
             "c.yaml:10: spec.members.region: ",
         ] {
-            assert!(found.contains(words), "{words}: {found}");
+            assert!(found.contains(expected), "{expected}: {found}");
         }
         assert!(load_databases(&dir.path().join("none")).unwrap_err().to_string().contains("cannot be read"));
     }

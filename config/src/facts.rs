@@ -6,15 +6,15 @@ pub(crate) mod kubernetes;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Area, AreaIx, Check, CheckKind, Class, ClassMatch, ClientGroup, Endpoint, Fleet, FreezeWindow, Jurisdiction,
-    Listener, Permitted, PicoDollars, Provider, ProviderApi, Reference, Region, Route, Rules, Service, UserPath,
-    Vantage,
+    Area, AreaIx, CheckKind, Class, ClassMatch, ClientGroup, Endpoint, Fleet, FreezeWindow, HealthCheck, Jurisdiction,
+    Listener, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region, Route, SafetyRules, Service,
+    UserPath, Vantage,
 };
 
 /// One object's keys and values, in sorted order.
 pub(crate) type Keys = BTreeMap<String, String>;
 
-/// All objects of a fleet by name, such as `Region aws/us-east-1`, `class payroll/eu` or `Rules`. Endpoints are keyed
+/// All objects of a fleet by name, such as `Region aws/us-east-1`, `class payroll/eu` or `SafetyRules`. Endpoints are keyed
 /// by address, so that a changed derived name is not a new endpoint.
 pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
     let Fleet {
@@ -30,14 +30,14 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
         vantages,
         references,
         groups,
-        rules: said,
+        rules: values,
         apis,
     } = fleet;
     let mut all = BTreeMap::new();
     for (i, Provider { name }) in providers.iter().enumerate() {
         let api = apis.iter().find(|a| a.provider.at() == i);
-        let said = api.map_or_else(|| "none".to_owned(), api_status);
-        all.insert(format!("Provider {name}"), keys([("apiStatus", said)]));
+        let values = api.map_or_else(|| "none".to_owned(), api_status);
+        all.insert(format!("Provider {name}"), keys([("apiStatus", values)]));
     }
     for Area { name, rings } in areas {
         let ring = |ring: &Vec<AreaIx>| format!("[{}]", listed(ring.iter().map(|a| &fleet.areas[a.at()].name)));
@@ -54,18 +54,18 @@ pub(crate) fn facts(fleet: &Fleet) -> BTreeMap<String, Keys> {
         let region = fleet.regions[region.at()].name.to_string();
         all.insert(format!("Vantage {name}"), keys([("region", region), ("gossip", gossip.clone())]));
     }
-    for Reference { name, address, network } in references {
-        let said = keys([("address", address.clone()), ("network", network.to_string())]);
-        all.insert(format!("Reference {name}"), said);
+    for ReferenceHost { name, address, network } in references {
+        let values = keys([("address", address.clone()), ("network", network.to_string())]);
+        all.insert(format!("Reference {name}"), values);
     }
     for ClientGroup { name, area, jurisdiction } in groups {
         let area = fleet.areas[area.at()].name.to_string();
-        let said = keys([("area", area), ("jurisdiction", jurisdiction.to_string())]);
-        all.insert(format!("ClientGroup {name}"), said);
+        let values = keys([("area", area), ("jurisdiction", jurisdiction.to_string())]);
+        all.insert(format!("ClientGroup {name}"), values);
     }
-    all.insert("Rules".to_owned(), rules(said));
+    all.insert("Rules".to_owned(), rules(values));
     all.extend(kubernetes::facts(fleet));
-    all.extend(economics.iter().flat_map(|said| economics::facts(said, fleet)));
+    all.extend(economics.iter().flat_map(|values| economics::facts(values, fleet)));
     all
 }
 
@@ -98,8 +98,8 @@ pub(crate) fn matched(matched_by: &ClassMatch) -> String {
     }
 }
 
-fn keys<const N: usize>(said: [(&str, String); N]) -> Keys {
-    said.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+fn keys<const N: usize>(values: [(&str, String); N]) -> Keys {
+    values.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 fn listed<T: ToString>(items: impl Iterator<Item = T>) -> String {
@@ -116,7 +116,7 @@ pub fn money(PicoDollars(pico): PicoDollars) -> String {
 
 fn api_status(api: &ProviderApi) -> String {
     let ProviderApi { provider: _, host, port, check } = api;
-    let Check { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
+    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
     let url = match kind {
         CheckKind::Http { path, tls, host: _ } => {
             format!("{}://{host}:{port}{path}", if *tls { "https" } else { "http" })
@@ -155,7 +155,7 @@ fn region(region: &Region, fleet: &Fleet) -> Keys {
 fn service(service: &Service, fleet: &Fleet) -> Keys {
     let Service { name: _, listener, domains, routes, classes, unmatched, check } = service;
     let Listener { name, address, port } = listener;
-    let Check { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = check;
+    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = check;
     let for_host = |host: &Option<String>| host.as_ref().map_or(String::new(), |h| format!(" for host {h}"));
     let kind = match kind {
         CheckKind::Tcp => "tcp".to_owned(),
@@ -182,11 +182,11 @@ fn service(service: &Service, fleet: &Fleet) -> Keys {
         ("healthCheck.timeout", format!("{} ms", timeout.0)),
         ("healthCheck.unhealthyAfter", unhealthy_after.to_string()),
         ("healthCheck.healthyAfter", healthy_after.to_string()),
-        ("healthCheck.userPath", user_path.as_ref().map_or("none".to_owned(), asked)),
+        ("healthCheck.userPath", user_path.as_ref().map_or("none".to_owned(), user_path_summary)),
     ])
 }
 
-fn asked(user_path: &UserPath) -> String {
+fn user_path_summary(user_path: &UserPath) -> String {
     let UserPath { path, tls, host, header, interval, timeout } = user_path;
     let host = host.as_ref().map_or(String::new(), |host| format!(" for host {host}"));
     let header = header.as_ref().map_or(String::new(), |(name, value)| format!(" with {name}: {value}"));
@@ -218,14 +218,14 @@ fn class(class: &Class, fleet: &Fleet) -> Keys {
     ])
 }
 
-fn rules(rules: &Rules) -> Keys {
-    let Rules {
-        min_regions_on,
+fn rules(rules: &SafetyRules) -> Keys {
+    let SafetyRules {
+        min_serving_regions,
         share_cap,
         settle,
-        min_residency,
-        report_fresh,
-        doubt_window,
+        min_dwell,
+        report_max_age,
+        mass_failure_window,
         unknown_alarm,
         up_after,
         economic_margin,
@@ -235,12 +235,12 @@ fn rules(rules: &Rules) -> Keys {
         format!("{} to {} ms since 1970 ({reason})", from.0, until.0)
     };
     keys([
-        ("minRegionsOn", min_regions_on.to_string()),
+        ("minRegionsOn", min_serving_regions.to_string()),
         ("shareCap", share_cap.to_string()),
         ("settle", format!("{} ms", settle.0)),
-        ("minResidency", format!("{} ms", min_residency.0)),
-        ("reportFresh", format!("{} ms", report_fresh.0)),
-        ("doubtWindow", format!("{} ms", doubt_window.0)),
+        ("minResidency", format!("{} ms", min_dwell.0)),
+        ("reportFresh", format!("{} ms", report_max_age.0)),
+        ("doubtWindow", format!("{} ms", mass_failure_window.0)),
         ("unknownAlarm", format!("{} ms", unknown_alarm.0)),
         ("upAfter", format!("{} ms", up_after.0)),
         ("economicMargin", economic_margin.to_string()),

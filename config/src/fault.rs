@@ -14,7 +14,7 @@ pub enum Severity {
 
 /// One error or warning, with a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct Diagnostic {
     /// File path relative to the configuration directory; empty for a fleet-wide diagnostic.
     pub file: String,
     /// One-based line number, if known.
@@ -24,11 +24,11 @@ pub struct Fault {
     /// Description of the problem.
     pub what: String,
     /// Suggested fix.
-    pub mend: String,
+    pub hint: String,
     pub severity: Severity,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for Diagnostic {
     /// Formats as `file:line: key: problem; hint`, omitting unknown parts.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.file.is_empty() {
@@ -41,38 +41,38 @@ impl fmt::Display for Fault {
         if !self.key.is_empty() {
             write!(f, "{}: ", self.key)?;
         }
-        write!(f, "{}; {}", self.what, self.mend)
+        write!(f, "{}; {}", self.what, self.hint)
     }
 }
 
 /// All diagnostics of a rejected configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Faults {
+pub struct Diagnostics {
     /// Errors and warnings sorted by file and line, including at least one [`Severity::Error`].
-    pub faults: Vec<Fault>,
+    pub diagnostics: Vec<Diagnostic>,
 }
 
-impl Faults {
+impl Diagnostics {
     /// Number of diagnostics that are errors.
     #[must_use]
     pub fn errors(&self) -> usize {
-        self.faults.iter().filter(|f| f.severity == Severity::Error).count()
+        self.diagnostics.iter().filter(|f| f.severity == Severity::Error).count()
     }
 }
 
-impl fmt::Display for Faults {
+impl fmt::Display for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for fault in &self.faults {
-            let word = match fault.severity {
+        for diagnostic in &self.diagnostics {
+            let word = match diagnostic.severity {
                 Severity::Error => "error",
                 Severity::Warning => "warning",
             };
-            writeln!(f, "{word}: {fault}")?;
+            writeln!(f, "{word}: {diagnostic}")?;
         }
         Ok(())
     }
 }
-impl std::error::Error for Faults {}
+impl std::error::Error for Diagnostics {}
 
 /// The position of a document in its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,46 +85,46 @@ pub(crate) struct Src {
 /// Collects diagnostics during validation.
 #[derive(Debug, Default)]
 pub(crate) struct Sink {
-    faults: Vec<Fault>,
+    diagnostics: Vec<Diagnostic>,
 }
 
 impl Sink {
-    pub(crate) fn error(&mut self, src: &Src, line: usize, key: &str, what: impl Into<String>, mend: &str) {
-        self.push(Severity::Error, src, line, key, what.into(), mend);
+    pub(crate) fn error(&mut self, src: &Src, line: usize, key: &str, what: impl Into<String>, hint: &str) {
+        self.push(Severity::Error, src, line, key, what.into(), hint);
     }
-    pub(crate) fn warn(&mut self, src: &Src, line: usize, key: &str, what: impl Into<String>, mend: &str) {
-        self.push(Severity::Warning, src, line, key, what.into(), mend);
+    pub(crate) fn warn(&mut self, src: &Src, line: usize, key: &str, what: impl Into<String>, hint: &str) {
+        self.push(Severity::Warning, src, line, key, what.into(), hint);
     }
     /// Adds a fleet-wide diagnostic. `at` is the most useful position: the last document of that kind.
-    pub(crate) fn whole(
+    pub(crate) fn fleet_wide(
         &mut self,
         severity: Severity,
         at: Option<(&Src, usize)>,
         key: &str,
         what: impl Into<String>,
-        mend: &str,
+        hint: &str,
     ) {
         let nowhere = Src { file: Arc::from(""), offset: 0 };
         let (src, line) = at.unwrap_or((&nowhere, 0));
-        self.push(severity, src, line, key, what.into(), mend);
+        self.push(severity, src, line, key, what.into(), hint);
     }
     /// Adds an error about a whole file.
-    pub(crate) fn file(&mut self, file: &str, what: impl Into<String>, mend: &str) {
-        self.push(Severity::Error, &Src { file: Arc::from(file), offset: 0 }, 0, "", what.into(), mend);
+    pub(crate) fn file(&mut self, file: &str, what: impl Into<String>, hint: &str) {
+        self.push(Severity::Error, &Src { file: Arc::from(file), offset: 0 }, 0, "", what.into(), hint);
     }
-    fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, mend: &str) {
+    fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, hint: &str) {
         let line = (line > 0).then_some(src.offset + line);
-        let (file, key, mend) = (src.file.to_string(), key.to_owned(), mend.to_owned());
-        self.faults.push(Fault { file, line, key, what, mend, severity });
+        let (file, key, hint) = (src.file.to_string(), key.to_owned(), hint.to_owned());
+        self.diagnostics.push(Diagnostic { file, line, key, what, hint, severity });
     }
     /// Returns the warnings, or all diagnostics if there is an error.
-    pub(crate) fn finish(mut self) -> Result<Vec<Fault>, Faults> {
-        self.faults.sort_by(|a, b| (&a.file, a.line, &a.key, &a.what).cmp(&(&b.file, b.line, &b.key, &b.what)));
-        self.faults.dedup();
-        if self.faults.iter().any(|f| f.severity == Severity::Error) {
-            Err(Faults { faults: self.faults })
+    pub(crate) fn finish(mut self) -> Result<Vec<Diagnostic>, Diagnostics> {
+        self.diagnostics.sort_by(|a, b| (&a.file, a.line, &a.key, &a.what).cmp(&(&b.file, b.line, &b.key, &b.what)));
+        self.diagnostics.dedup();
+        if self.diagnostics.iter().any(|f| f.severity == Severity::Error) {
+            Err(Diagnostics { diagnostics: self.diagnostics })
         } else {
-            Ok(self.faults)
+            Ok(self.diagnostics)
         }
     }
 }

@@ -21,7 +21,7 @@ mod units;
 pub use compare::{Change, compare, guard};
 pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
 pub use facts::money as exact_dollars;
-pub use fault::{Fault, Faults, Severity};
+pub use fault::{Diagnostic, Diagnostics, Severity};
 pub use lower::{TariffRow, shipped_tariffs};
 pub use read::load_dir;
 pub use schema::json_schema;
@@ -48,7 +48,7 @@ pub struct Loaded {
     /// The fleet. Its revision is a content hash, independent of file order and layout.
     pub fleet: Fleet,
     /// Warnings for the operator.
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<Diagnostic>,
     /// Rego policy files as (path, text), sorted by path.
     pub policy: Vec<(String, String)>,
     /// Rego tests, as (path, text), sorted by path.
@@ -63,7 +63,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// Returns the first structural error of each document and all semantic errors.
-pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Faults> {
+pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
     documents.sort();
     let (mut raw, mut sink) = (Raw::default(), Sink::default());
     for (path, text) in &documents {

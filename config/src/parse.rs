@@ -80,19 +80,19 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
     let good = match (top(text, "apiVersion"), kind) {
         (None, _) if flow(text).is_some() => {
             let line = flow(text).unwrap_or(1);
-            let mend = "write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column";
-            sink.error(src, line, "", "the document is a single flow mapping", mend);
+            let hint = "write it in block style: `apiVersion:`, `kind:`, `name:` and `spec:` in the first column";
+            sink.error(src, line, "", "the document is a single flow mapping", hint);
             false
         }
         (None, _) => {
             let first = text.lines().position(|l| !l.trim().is_empty()).unwrap_or(0) + 1;
-            let mend = format!("start every document with `apiVersion: {}`", crate::API_VERSION);
-            sink.error(src, first, "apiVersion", "missing", &mend);
+            let hint = format!("start every document with `apiVersion: {}`", crate::API_VERSION);
+            sink.error(src, first, "apiVersion", "missing", &hint);
             false
         }
         (Some((line, version)), _) if version != crate::API_VERSION => {
-            let mend = format!("write `{}`, the version that this program supports", crate::API_VERSION);
-            sink.error(src, line, "apiVersion", format!("unknown version `{version}`"), &mend);
+            let hint = format!("write `{}`, the version that this program supports", crate::API_VERSION);
+            sink.error(src, line, "apiVersion", format!("unknown version `{version}`"), &hint);
             false
         }
         (Some((line, _)), None) => {
@@ -101,8 +101,8 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
         }
         (Some(_), Some((_, kind))) if KINDS.contains(&kind) => typed(kind, src, text, raw, sink),
         (Some(_), Some((line, kind))) => {
-            let mend = suggestion(kind, &KINDS);
-            sink.error(src, line, "kind", format!("unknown kind `{kind}`"), &mend);
+            let hint = suggestion(kind, &KINDS);
+            sink.error(src, line, "kind", format!("unknown kind `{kind}`"), &hint);
             false
         }
     };
@@ -141,14 +141,14 @@ pub(crate) fn take<S: DeserializeOwned>(src: &Src, text: &str, into: &mut Vec<Do
             true
         }
         Err(error) => {
-            shape(src, text, &error, sink);
+            structural_error(src, text, &error, sink);
             false
         }
     }
 }
 
 /// Reports a structural error in readable form.
-fn shape(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
+fn structural_error(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
     use serde_saphyr::Error as E;
     let error = error.without_snippet();
     let line = error.location().map_or(0, |l| usize::try_from(l.line()).unwrap_or(0));
@@ -161,7 +161,7 @@ fn shape(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
             key = format!("{key}{within}");
         }
     }
-    let (what, mend) = match error {
+    let (what, hint) = match error {
         E::SerdeUnknownField { field, expected, .. } => {
             if !key.ends_with(field.as_str()) {
                 key = if key.is_empty() { field.clone() } else { format!("{key}.{field}") };
@@ -184,7 +184,7 @@ fn shape(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &mut Sink) {
             (format!("cannot parse: {first}"), "compare the document with schemas/tidegate-v1.json".to_owned())
         }
     };
-    sink.error(src, line, &key, what, &mend);
+    sink.error(src, line, &key, what, &hint);
 }
 
 /// Describes an expected Rust type in readable form.
@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_split_where_yaml_says() {
+    fn files_split_at_yaml_document_markers() {
         let got = split("# head\n---\na: 1\nb: |\n  ---\n--- # next\nc: 2\n...\n---\n# nothing\n");
         let lines: Vec<usize> = got.iter().map(|d| d.0).collect();
         assert_eq!(lines, [1, 5]);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_names_its_keys() {
+    fn key_path_follows_indentation() {
         let text = "kind: Service\nspec:\n  classes:\n    - name: eu\n      match:\n        header:\n          nome: x\n    - name: us\n      prio: 1\n";
         assert_eq!(key_path(text, 7), "spec.classes[0].match.header.nome");
         assert_eq!(key_path(text, 9), "spec.classes[1].prio");
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_names_the_key_within_brackets() {
+    fn flow_path_follows_brackets() {
         let line = "    - { region: aws/us-east-1, host: \"a:b\", port: 100000, tags: [x, { y: 1 }] }";
         let at = |what: &str| flow_path(line, line.find(what).expect("there") + 1);
         assert_eq!(at("aws/us"), ".region");
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn near_names_are_offered() {
+    fn similar_names_are_suggested() {
         assert_eq!(suggestion("intervall", &["interval", "timeout"]), "did you mean `interval`?");
         assert_eq!(suggestion("x", &["interval", "timeout"]), "use one of `interval`, `timeout`");
     }

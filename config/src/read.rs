@@ -1,6 +1,6 @@
 //! Reads a configuration directory, with limits on file count, depth and size.
 
-use crate::fault::{Faults, Sink};
+use crate::fault::{Diagnostics, Sink};
 use crate::{FILE_MAX_BYTES, Loaded, load_documents};
 use std::path::Path;
 
@@ -14,20 +14,20 @@ const DEPTH_MAX: usize = 8;
 ///
 /// # Errors
 /// Returns all diagnostics, including unreadable files.
-pub fn load_dir(path: &Path) -> Result<Loaded, Faults> {
+pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     let mut sink = Sink::default();
     let mut documents = Vec::new();
     walk(path, "", 0, &mut documents, &mut sink);
     if documents.is_empty() {
-        let mend = "use a directory with .yaml files; `config/examples/payroll` is an example to copy";
-        sink.file(&path.display().to_string(), "there is no configuration here", mend);
+        let hint = "use a directory with .yaml files; `config/examples/payroll` is an example to copy";
+        sink.file(&path.display().to_string(), "there is no configuration here", hint);
     }
     match sink.finish() {
         Ok(_) => load_documents(documents),
         Err(mut unread) => {
             // An unreadable file must not hide errors in the others.
             if let (Err(more), false) = (load_documents(documents.clone()), documents.is_empty()) {
-                unread.faults.extend(more.faults);
+                unread.diagnostics.extend(more.diagnostics);
             }
             Err(unread)
         }

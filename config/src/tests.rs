@@ -20,21 +20,21 @@ fn edited(edits: &[(&str, &str, &str)]) -> Vec<(String, String)> {
     files
 }
 
-fn faults(edits: &[(&str, &str, &str)]) -> Vec<String> {
+fn diagnostics(edits: &[(&str, &str, &str)]) -> Vec<String> {
     match load_documents(edited(edits)) {
         Ok(loaded) => loaded.warnings.iter().map(|w| format!("warning {w}")).collect(),
-        Err(faults) => faults.faults.iter().map(ToString::to_string).collect(),
+        Err(errors) => errors.diagnostics.iter().map(ToString::to_string).collect(),
     }
 }
 
 #[track_caller]
 fn one(edits: &[(&str, &str, &str)], expected: &str) {
-    let got = faults(edits);
+    let got = diagnostics(edits);
     assert!(got.len() == 1 && got[0].contains(expected), "expected one diagnostic with `{expected}`, got {got:#?}");
 }
 
 #[test]
-fn the_example_has_no_fault_and_no_warning() {
+fn example_has_no_diagnostics() {
     let loaded = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}"));
     assert_eq!(loaded.warnings, []);
     let fleet = &loaded.fleet;
@@ -43,7 +43,7 @@ fn the_example_has_no_fault_and_no_warning() {
     let classes: Vec<String> = (0..5).map(|i| fleet.class_name(i.into())).collect();
     assert_eq!(classes, ["payroll/eu", "payroll/us-ca", "payroll/us", "payroll/apac", "payroll/open"]);
     assert_eq!(fleet.classes[0].provider_share_max, Bps::clamped(6_000));
-    assert_eq!(fleet.rules.min_residency, Millis(1_800_000));
+    assert_eq!(fleet.rules.min_dwell, Millis(1_800_000));
     assert_eq!(fleet.services[0].routes[0].timeout, Millis(0));
     let total: u64 = fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
     assert_eq!(total, 400_000);
@@ -51,19 +51,19 @@ fn the_example_has_no_fault_and_no_warning() {
 
 /// Verifies the example's claim that every class still fits after losing any provider.
 #[test]
-fn the_example_holds_the_loss_of_any_provider() {
+fn example_survives_loss_of_any_provider() {
     let fleet = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet;
     for lost in 0..fleet.providers.len() {
-        let mut room: Vec<u64> = fleet.regions.iter().map(|r| r.safe_utilisation.of(r.capacity.0)).collect();
+        let mut headroom: Vec<u64> = fleet.regions.iter().map(|r| r.safe_utilisation.of(r.capacity.0)).collect();
         for (i, region) in fleet.regions.iter().enumerate() {
             if region.provider.at() == lost {
-                room[i] = 0;
+                headroom[i] = 0;
             }
         }
         // The strictest classes come first, and each takes capacity where it is permitted.
         for (i, class) in fleet.classes.iter().enumerate() {
             let mut need: u64 = class.demand.iter().map(|d| d.load.0).sum();
-            for (r, left) in room.iter_mut().enumerate().filter(|(r, _)| fleet.permits(i.into(), (*r).into())) {
+            for (r, left) in headroom.iter_mut().enumerate().filter(|(r, _)| fleet.permits(i.into(), (*r).into())) {
                 let take = need.min(*left);
                 need -= take;
                 *left -= take;
@@ -81,16 +81,16 @@ fn belgium_is_the_cheapest_and_aws_the_cheapest_of_the_permitted() {
     let cheapest = serving.iter().min_by_key(|r| r.cost_per_million).expect("regions");
     assert_eq!(cheapest.name, RegionName::new("gcp/europe-west1").expect("name"));
     for class in fleet.classes.iter().filter(|c| c.name.as_str() != "open") {
-        let permitted = serving.iter().filter(|r| class.permitted.holds(r.jurisdiction));
+        let permitted = serving.iter().filter(|r| class.permitted.contains(r.jurisdiction));
         let cheapest = permitted.min_by_key(|r| r.cost_per_million).expect("a region");
         assert_eq!(cheapest.name.provider.as_str(), "aws", "{}", class.name);
     }
 }
 
 #[test]
-fn twelve_faults_are_all_reported() {
+fn all_errors_are_reported_at_once() {
     let service = "service.yaml";
-    let got = faults(&[
+    let got = diagnostics(&[
         ("clients.yaml", "area: america, jurisdiction: US", "area: america, jurisdiction: US, zoneless: true"),
         (
             "places.yaml",
@@ -134,19 +134,16 @@ fn twelve_faults_are_all_reported() {
 }
 
 #[test]
-fn a_fault_reads_as_file_line_key_what_and_mend() {
-    let got = faults(&[("service.yaml", "interval: 500ms", "intervall: 500ms")]);
-    assert_eq!(
-        got,
-        ["service.yaml:20: spec.healthCheck.intervall: unknown key `intervall`; did you mean `interval`?"]
-    );
-    let got = faults(&[("service.yaml", "unhealthyAfter: 2", "unhealthyAfter: two")]);
+fn diagnostic_shows_file_line_key_problem_and_hint() {
+    let got = diagnostics(&[("service.yaml", "interval: 500ms", "intervall: 500ms")]);
+    assert_eq!(got, ["service.yaml:20: spec.healthCheck.intervall: unknown key `intervall`; did you mean `interval`?"]);
+    let got = diagnostics(&[("service.yaml", "unhealthyAfter: 2", "unhealthyAfter: two")]);
     assert!(got[0].starts_with("service.yaml:22: spec.healthCheck.unhealthyAfter: "), "{got:?}");
 }
 
 #[test]
-fn shape_faults_hide_no_other_document() {
-    let got = faults(&[
+fn structural_errors_do_not_hide_other_documents() {
+    let got = diagnostics(&[
         ("places.yaml", "kind: Region\nname: aws/us-east-1", "kind: Regio\nname: aws/us-east-1"),
         ("senses.yaml", "gossip: \"127.0.11.101:7946\"", "gossip: 7946"),
         ("clients.yaml", "apiVersion: tidegate/v1", "apiVersion: tidegate/v0"),
@@ -159,28 +156,34 @@ fn shape_faults_hide_no_other_document() {
 }
 
 #[test]
-fn broken_yaml_is_one_fault_with_its_line() {
-    let got = faults(&[("clients.yaml", "spec: { area: europe, jurisdiction: DE }", "spec: { area: europe")]);
+fn broken_yaml_gives_one_error() {
+    let got = diagnostics(&[("clients.yaml", "spec: { area: europe, jurisdiction: DE }", "spec: { area: europe")]);
     assert_eq!(got.len(), 1, "{got:#?}");
     assert!(got[0].starts_with("clients.yaml:"), "{got:#?}");
 }
 
 #[test]
-fn each_fault_of_meaning_is_found() {
+fn each_semantic_error_is_detected() {
     let s = "service.yaml";
     one(&[(s, "clientCanSet: false\n      priority: 2", "priority: 2")], "clientCanSet: required");
     one(&[(s, "domains: [payroll.example]", "domains: [Payroll.example]")], "is not a valid domain");
     one(&[(s, "prefix: /stream", "prefix: /")], "unreachable: the earlier prefix `/` matches all such requests");
     one(&[(s, "perTryTimeout: 250ms", "perTryTimeout: 6s")], "exceeds the request timeout");
-    let elsewhere = faults(&[(s, "permitted: [US]", "permitted: [FR]")]);
+    let elsewhere = diagnostics(&[(s, "permitted: [US]", "permitted: [FR]")]);
     assert!(elsewhere.iter().any(|f| f.contains("no region with endpoints")), "{elsewhere:#?}");
     one(&[(s, "port: 10000", "port: 0")], "0 is not a valid port");
-    one(&[(s, "host: 127.0.34.12", "host: 127.0.34.11")], "is already used by endpoint `payroll-gcp-asia-southeast1-0`");
+    one(
+        &[(s, "host: 127.0.34.12", "host: 127.0.34.11")],
+        "is already used by endpoint `payroll-gcp-asia-southeast1-0`",
+    );
     one(&[(s, "region: azure/eastus", "region: outside/frankfurt")], "is a vantage-only region");
     one(&[(s, "interval: 500ms", "interval: 5ms")], "would flood the endpoint");
     one(&[(s, "interval: 500ms", "interval: 11m")], "an interval of 11 min is too long");
     one(&[(s, "timeout: 400ms", "timeout: 5ms")], "too short for any network");
-    one(&[(s, "interval: 500ms", "interval: 60s"), (s, "timeout: 400ms", "timeout: 61s")], "is too long to detect an outage");
+    one(
+        &[(s, "interval: 500ms", "interval: 60s"), (s, "timeout: 400ms", "timeout: 61s")],
+        "is too long to detect an outage",
+    );
     one(&[(s, "path: /healthz", "path: /health z")], "not allowed in an HTTP request line");
     let more = |i| format!("    - {{ region: aws/us-east-1, host: h{i}.example, port: 10000 }}\n");
     let many: String = (0..4_000).map(more).collect();
@@ -213,7 +216,7 @@ fn block_style(class: &str, endpoint: &str) -> String {
 }
 
 #[test]
-fn faults_of_meaning_name_the_line_of_the_key() {
+fn semantic_errors_point_at_the_key() {
     let first = example_payroll()
         .into_iter()
         .find(|f| f.0 == "service.yaml")
@@ -235,7 +238,7 @@ fn faults_of_meaning_name_the_line_of_the_key() {
 }
 
 #[test]
-fn whole_fleet_faults_point_at_the_last_document_of_the_kind() {
+fn fleet_wide_errors_point_at_last_document_of_the_kind() {
     let last = example_payroll()
         .into_iter()
         .find(|f| f.0 == "senses.yaml")
@@ -253,7 +256,10 @@ fn countries_are_those_of_iso_3166() {
         &[(s, "permitted: [DE, NL]", "permitted: [DE, NL, UK]")],
         "spec.classes[0].permitted[2]: `UK` is not a country code; did you mean `GB`?",
     );
-    one(&[(s, "permitted: [DE, NL]", "permitted: [DE, NL, XX]")], "`XX` is not a country code; write a two-letter upper-case ISO 3166-1 code");
+    one(
+        &[(s, "permitted: [DE, NL]", "permitted: [DE, NL, XX]")],
+        "`XX` is not a country code; write a two-letter upper-case ISO 3166-1 code",
+    );
     one(
         &[("clients.yaml", "jurisdiction: DE", "jurisdiction: de")],
         "`de` is not a country code; write it in upper case: `DE`",
@@ -262,7 +268,7 @@ fn countries_are_those_of_iso_3166() {
 }
 
 #[test]
-fn a_lone_network_is_warned_of() {
+fn single_reference_in_second_network_warns() {
     one(
         &[("senses.yaml", "network: west", "network: south")],
         "spec.network: without reference `reference-1`, all others are in one network",
@@ -270,7 +276,7 @@ fn a_lone_network_is_warned_of() {
 }
 
 #[test]
-fn numbers_and_flow_mappings_are_told_in_words() {
+fn number_and_flow_mapping_errors_are_readable() {
     let s = "service.yaml";
     one(
         &[(s, "host: 127.0.11.12, port: 8080", "host: 127.0.11.12, port: 100000")],
@@ -301,11 +307,14 @@ fn warnings_do_not_stop_the_fleet() {
     let s = "service.yaml";
     one(&[(s, "permitted: [anywhere]", "permitted: [US, DE, NL, SG]")], "warning service.yaml:");
     one(&[(s, "demand: { edge-de: 90 rps }", "demand: { edge-us: 90 rps }")], "get HTTP 451");
-    one(&[(s, "providerShareMax: 60 %", "providerShareMax: 30 %")], "30 % at each of 3 providers adds up to less than 100 %");
+    one(
+        &[(s, "providerShareMax: 60 %", "providerShareMax: 30 %")],
+        "30 % at each of 3 providers adds up to less than 100 %",
+    );
 }
 
 #[test]
-fn too_few_senses_are_refused() {
+fn too_few_vantages_and_references_are_rejected() {
     let mut files = example_payroll();
     let senses = files.iter_mut().find(|f| f.0 == "senses.yaml").expect("senses");
     senses.1 = senses
@@ -314,7 +323,7 @@ fn too_few_senses_are_refused() {
         .filter(|d| d.contains("aws-") || d.contains("reference-1"))
         .collect::<Vec<_>>()
         .join("---\n");
-    let got = load_documents(files).expect_err("too few").faults;
+    let got = load_documents(files).expect_err("too few").diagnostics;
     let got: Vec<String> = got.iter().map(ToString::to_string).collect();
     assert!(got.iter().any(|g| g.contains("all 2 vantages are in one provider")), "{got:#?}");
     assert!(got.iter().any(|g| g.contains("1 reference is too few")), "{got:#?}");
@@ -329,8 +338,12 @@ fn listeners_do_not_clash() {
         files.push(("people.yaml".to_owned(), text.replace("name: public, address: 0.0.0.0, port: 10000", listener)));
         load_documents(files).map_or_else(|f| f.to_string(), |_| String::new())
     };
-    assert!(second("name: other, address: 127.0.0.1, port: 10000", "a.example").contains("is already used by listener"));
-    assert!(second("name: public, address: 0.0.0.0, port: 10001", "a.example").contains("use the same address and port"));
+    assert!(
+        second("name: other, address: 127.0.0.1, port: 10000", "a.example").contains("is already used by listener")
+    );
+    assert!(
+        second("name: public, address: 0.0.0.0, port: 10001", "a.example").contains("use the same address and port")
+    );
     assert!(second("name: public, address: 0.0.0.0, port: 10000", "payroll.example").contains("on the same listener"));
     assert_eq!(second("name: public, address: 0.0.0.0, port: 10000", "a.example"), "");
 }
@@ -352,7 +365,7 @@ fn a_directory_is_read_and_an_empty_one_refused() {
 }
 
 #[test]
-fn the_revision_is_of_the_content_alone() {
+fn revision_depends_only_on_content() {
     let base = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet;
     // Put every document in its own file, in reverse order, with extra comments and blank lines.
     let mut files: Vec<(String, String)> = Vec::new();
@@ -377,7 +390,7 @@ fn the_revision_is_of_the_content_alone() {
 
 #[test]
 fn a_reload_that_removes_much_is_refused() {
-    let load = |files| load_documents(files).unwrap_or_else(|f: Faults| panic!("{f}")).fleet;
+    let load = |files| load_documents(files).unwrap_or_else(|f: Diagnostics| panic!("{f}")).fleet;
     let old = load(example_payroll());
     assert!(compare(&old, &old).same);
     let without = |count: usize| {
@@ -433,18 +446,21 @@ fn a_reload_that_removes_much_is_refused() {
 }
 
 /// The diff lines between the example and an edited copy.
-fn told(edits: &[(&str, &str, &str)]) -> Vec<String> {
-    let load = |files| load_documents(files).unwrap_or_else(|f: Faults| panic!("{f}")).fleet;
+fn diff_lines(edits: &[(&str, &str, &str)]) -> Vec<String> {
+    let load = |files| load_documents(files).unwrap_or_else(|f: Diagnostics| panic!("{f}")).fleet;
     compare(&load(example_payroll()), &load(edited(edits))).to_string().lines().map(str::to_owned).collect()
 }
 
 #[test]
-fn a_request_that_a_wider_class_takes_is_a_widening() {
+fn rematching_to_a_wider_class_is_a_widening() {
     let s = "service.yaml";
     let eu = "header: { name: x-residency-class, value: eu }";
     let open = "header: { name: x-residency-class, value: open }";
-    let swapped =
-        told(&[(s, eu, "header: { name: x, value: y }"), (s, open, eu), (s, "header: { name: x, value: y }", open)]);
+    let swapped = diff_lines(&[
+        (s, eu, "header: { name: x, value: y }"),
+        (s, open, eu),
+        (s, "header: { name: x, value: y }", open),
+    ]);
     let both = [
         "WIDENS  payroll: requests with header `x-residency-class: eu` are now served as payroll/open (anywhere) and were served as payroll/eu (DE, NL)",
         "narrows payroll: requests with header `x-residency-class: open` are now served as payroll/eu (DE, NL) and were served as payroll/open (anywhere)",
@@ -453,7 +469,7 @@ fn a_request_that_a_wider_class_takes_is_a_widening() {
         assert!(swapped.iter().any(|l| l == want), "missing {want}\ngot {swapped:#?}");
     }
     // Requests whose selector no longer matches a class go to the `unmatched` class.
-    let lost = told(&[
+    let lost = diff_lines(&[
         (s, eu, "header: { name: x-residency-class, value: europe }"),
         (s, "  routes:", "  unmatched: open\n  routes:"),
     ]);
@@ -467,7 +483,7 @@ fn a_request_that_a_wider_class_takes_is_a_widening() {
     let text = example_payroll().into_iter().find(|f| f.0 == s).expect("service").1;
     let apac = &text[text.find("    - name: apac").expect("apac")..text.find("    - name: open").expect("open")];
     let us_ca = &text[text.find("    - name: us-ca").expect("us-ca")..text.find("    - name: us\n").expect("us")];
-    let fewer = told(&[(s, apac, ""), (s, us_ca, "")]);
+    let fewer = diff_lines(&[(s, apac, ""), (s, us_ca, "")]);
     assert!(fewer.iter().any(|l| l == "WIDENS  payroll: requests that match no class are now served where every class may be (DE, NL) and were refused"), "{fewer:#?}");
 }
 
@@ -527,13 +543,13 @@ fn every_key_is_compared() {
         ),
     ];
     for (edits, want) in cases {
-        let got = told(edits);
+        let got = diff_lines(edits);
         assert!(got.iter().any(|l| l.starts_with(want)), "missing {want}\ngot {got:#?}");
     }
     // Class order is part of the revision, so the diff must show it.
     let text = example_payroll().into_iter().find(|f| f.0 == s).expect("service").1;
     let us_ca = &text[text.find("    - name: us-ca").expect("us-ca")..text.find("    - name: us\n").expect("us")];
-    let moved = told(&[(s, us_ca, ""), (s, "  # Where it runs.", &format!("{us_ca}  # Where it runs."))]);
+    let moved = diff_lines(&[(s, us_ca, ""), (s, "  # Where it runs.", &format!("{us_ca}  # Where it runs."))]);
     assert_eq!(
         moved,
         ["changes Service payroll classes in order: eu, us-ca, us, apac, open -> eu, us, apac, open, us-ca"]
@@ -552,33 +568,36 @@ fn a_grpc_check_is_read() {
     let each = ["tcp: {}", "grpc: {}", "grpc: { service: a }", "grpc: { tls: true }", "grpc: { host: a }"];
     let revisions: BTreeSet<Revision> = each.into_iter().map(|stated| fleet(stated).revision).collect();
     assert_eq!(revisions.len(), each.len(), "each has a different revision");
-    let told = told(&[(file, http, "grpc: { service: a.B, tls: true, host: c }")]);
-    assert_eq!(told, ["changes Service payroll healthCheck: http:///healthz -> grpc a.B over TLS for host c"]);
-    let fault = |stated, expected| one(&[(file, http, stated)], expected);
-    fault("grpc: { service: two words }", "spec.healthCheck.grpc.service: `two words` is not a valid gRPC service name");
-    fault("grpc: { host: no host }", "spec.healthCheck.grpc.host: `no host` is not a valid host");
-    fault("grpc: {}\n    tcp: {}", "spec.healthCheck.grpc: `tcp` and `grpc` are set together");
-    fault("tcp: {}\n    http: { path: / }\n    grpc: {}", "`tcp` and `http` and `grpc` are set together");
-    fault("", "spec.healthCheck: none of `tcp`, `http` or `grpc` is set");
+    let lines = diff_lines(&[(file, http, "grpc: { service: a.B, tls: true, host: c }")]);
+    assert_eq!(lines, ["changes Service payroll healthCheck: http:///healthz -> grpc a.B over TLS for host c"]);
+    let expect_error = |stated, expected| one(&[(file, http, stated)], expected);
+    expect_error(
+        "grpc: { service: two words }",
+        "spec.healthCheck.grpc.service: `two words` is not a valid gRPC service name",
+    );
+    expect_error("grpc: { host: no host }", "spec.healthCheck.grpc.host: `no host` is not a valid host");
+    expect_error("grpc: {}\n    tcp: {}", "spec.healthCheck.grpc: `tcp` and `grpc` are set together");
+    expect_error("tcp: {}\n    http: { path: / }\n    grpc: {}", "`tcp` and `http` and `grpc` are set together");
+    expect_error("", "spec.healthCheck: none of `tcp`, `http` or `grpc` is set");
 }
 
 /// An edit that gives the example's first provider this `apiStatus`.
-fn asked(stated: &str) -> [(&'static str, &'static str, String); 1] {
+fn api_status_edit(stated: &str) -> [(&'static str, &'static str, String); 1] {
     [("places.yaml", "name: aws\nspec: {}", format!("name: aws\nspec: {{ apiStatus: {{ {stated} }} }}"))]
 }
 
 #[test]
 fn a_providers_api_is_read() {
     let fleet = |stated: &str| {
-        let edit = asked(stated);
+        let edit = api_status_edit(stated);
         let edits: Vec<_> = edit.iter().map(|(f, from, to)| (*f, *from, to.as_str())).collect();
         load_documents(edited(&edits)).unwrap_or_else(|f| panic!("{f}")).fleet
     };
     let plain = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet;
-    let usual = fleet("url: \"https://api.aws.example/ping\"");
-    assert_ne!(usual.revision, plain.revision);
-    assert_eq!((usual.targets(), usual.apis[0].provider.at()), (usual.endpoints.len() + 1, 0));
-    let (api, kind) = (&usual.apis[0], |tls, path: &str| CheckKind::Http { path: path.to_owned(), tls, host: None });
+    let defaults = fleet("url: \"https://api.aws.example/ping\"");
+    assert_ne!(defaults.revision, plain.revision);
+    assert_eq!((defaults.targets(), defaults.apis[0].provider.at()), (defaults.endpoints.len() + 1, 0));
+    let (api, kind) = (&defaults.apis[0], |tls, path: &str| CheckKind::Http { path: path.to_owned(), tls, host: None });
     assert_eq!((api.host.as_str(), api.port, &api.check.kind), ("api.aws.example", 443, &kind(true, "/ping")));
     assert_eq!((api.check.interval, api.check.timeout), (Millis(5_000), Millis(3_000)));
     assert_eq!((api.check.unhealthy_after, api.check.healthy_after), (3, 3));
@@ -586,7 +605,7 @@ fn a_providers_api_is_read() {
     let api = &other.apis[0];
     assert_eq!((api.host.as_str(), api.port, &api.check.kind), ("2001:db8::1", 8080, &kind(false, "/")));
     assert_eq!((api.check.interval, api.check.unhealthy_after), (Millis(30_000), 2));
-    for (stated, fault) in [
+    for (stated, expect_error) in [
         ("url: api.aws.example", "`api.aws.example` is not a URL; write `https://host/path`"),
         ("url: \"ftp://api.aws.example\"", "is not a URL"),
         ("url: \"https://key:secret@api.aws.example\"", "must not contain credentials"),
@@ -595,16 +614,16 @@ fn a_providers_api_is_read() {
         ("url: \"https://api.aws.example\", interval: 100ms", "100 ms is out of range; write 1.0 s to 10 min"),
         ("url: \"https://api.aws.example\", healthyAfter: 0", "the count must not be 0"),
     ] {
-        let edit = asked(stated);
+        let edit = api_status_edit(stated);
         let edits: Vec<_> = edit.iter().map(|(f, from, to)| (*f, *from, to.as_str())).collect();
-        one(&edits, fault);
+        one(&edits, expect_error);
     }
-    let edit = asked("url: \"https://api.aws.example/ping\"");
+    let edit = api_status_edit("url: \"https://api.aws.example/ping\"");
     let edits: Vec<_> = edit.iter().map(|(f, from, to)| (*f, *from, to.as_str())).collect();
-    let told = told(&edits);
+    let lines = diff_lines(&edits);
     let change = "changes Provider aws apiStatus: none -> https://api.aws.example:443/ping (every 5000 ms, within 3000 ms, \
                   failing after 3, healthy after 3)";
-    assert_eq!(told, [change]);
+    assert_eq!(lines, [change]);
 }
 
 #[test]

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_rounded_is_refused() {
+    fn values_that_need_rounding_are_rejected() {
         for text in ["", "5", "ms", "-1s", "1e3s", "0.5ms", "1 fortnight", "1.s", ".5s", "99999999999d", "½s"] {
             assert_eq!(duration(text), Err(DURATION), "{text}");
         }

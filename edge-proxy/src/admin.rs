@@ -82,18 +82,18 @@ async fn config_dump(State(admin): State<Admin>) -> Json<Value> {
 
 fn cluster(of: &Cluster) -> Value {
     let picked: Vec<u64> =
-        of.places.iter().zip(&of.baseline).map(|(p, b)| p.meters.picked().saturating_sub(*b)).collect();
+        of.localities.iter().zip(&of.baseline).map(|(p, b)| p.meters.picked().saturating_sub(*b)).collect();
     let all: u64 = picked.iter().sum();
     let wanted = of.wanted_bps();
     let places: Vec<Value> = of
-        .places
+        .localities
         .iter()
         .zip(&picked)
         .map(|(place, picked)| {
             let endpoints: Vec<Value> = place
                 .hosts
                 .iter()
-                .map(|h| json!({ "address": h.address.to_string(), "in_flight": h.in_flight(), "ejected": h.is_out() }))
+                .map(|h| json!({ "address": h.address.to_string(), "in_flight": h.in_flight(), "ejected": h.is_ejected() }))
                 .collect();
             json!({
                 "region": &*place.region,

@@ -2,22 +2,22 @@
 //!
 //! A single task owns the state. While all servers are unreachable, the edge keeps its current configuration.
 
-use crate::listen::{Bound, Listeners};
-use crate::lkg::Writer;
-use crate::model::Refused;
+use crate::listen::{BoundSocket, Listeners};
+use crate::lkg::StateWriter;
+use crate::model::InvalidResourceError;
 use crate::shared::Shared;
-use crate::state::{Incoming, State};
+use crate::state::{IncomingResource, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tidegate_identity::explained;
+use tidegate_identity::explain_tls_error;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{AdsClient, ClientConfig, ClientError, ClientEvent, NodeIdentity, Update};
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::watch;
 
 /// Interval for rewriting a state that the server still confirms, so its timestamp on disk reflects the last contact.
-const TOUCH: Duration = Duration::from_secs(30);
+const REWRITE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The owner of the accepted state.
 pub(crate) struct Subscriber {
@@ -25,12 +25,12 @@ pub(crate) struct Subscriber {
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) state: State,
     /// Sockets of listeners whose routes or endpoints are not known yet: nothing is accepted there until they are.
-    pub(crate) waiting: Vec<Bound>,
-    pub(crate) writer: Writer,
+    pub(crate) waiting: Vec<BoundSocket>,
+    pub(crate) writer: StateWriter,
     pub(crate) group: String,
     pub(crate) server: String,
     /// The bind errors that were last logged.
-    pub(crate) complaint: Vec<String>,
+    pub(crate) bind_errors: Vec<String>,
     /// Types for which this connection has delivered a fully accepted response.
     pub(crate) answered: BTreeSet<TypeUrl>,
     /// The next response may be of an older generation.
@@ -61,7 +61,7 @@ pub(crate) fn client_config(servers: Vec<String>, node: &str, group: &str, state
 impl Subscriber {
     pub(crate) async fn run(mut self, client: AdsClient, mut events: Receiver<ClientEvent>) {
         let mut retries = ticks(Duration::from_millis(200));
-        let mut touches = ticks(TOUCH);
+        let mut touches = ticks(REWRITE_INTERVAL);
         loop {
             let event = tokio::select! {
                 event = events.recv() => event,
@@ -70,7 +70,7 @@ impl Subscriber {
                     continue;
                 }
                 _ = touches.tick() => {
-                    self.keep_if_confirmed();
+                    self.persist_if_confirmed();
                     continue;
                 }
             };
@@ -98,18 +98,18 @@ impl Subscriber {
         self.shared.metrics.ads_connected.set(1);
         self.server.clone_from(&server);
         self.reports_to.send_replace(Some(server.clone()));
-        self.shared.note(|s| s.server = Some(server));
+        self.shared.update_origin(|s| s.server = Some(server));
     }
 
     fn disconnected(&mut self, server: &str, reason: &str) {
-        let reason = explained(reason);
+        let reason = explain_tls_error(reason);
         tracing::warn!(server, reason, "no control plane; going on with the last good state");
         // The state was valid until now, however long ago it last changed.
-        self.keep_if_confirmed();
+        self.persist_if_confirmed();
         self.answered.clear();
         self.shared.metrics.ads_connected.set(0);
         self.reports_to.send_replace(None);
-        self.shared.note(|s| s.server = None);
+        self.shared.update_origin(|s| s.server = None);
     }
 
     /// Whether this connection's server has sent its initial responses, even empty ones. It answers each new wildcard,
@@ -118,15 +118,15 @@ impl Subscriber {
         [TypeUrl::Cds, TypeUrl::Lds].iter().all(|t| self.answered.contains(t))
     }
 
-    fn keep_if_confirmed(&self) {
+    fn persist_if_confirmed(&self) {
         if self.is_confirmed() {
-            self.keep();
+            self.persist();
         }
     }
 
     /// Persists the state only if it is complete, so the edge never starts from one captured between two responses.
-    fn keep(&self) {
-        if self.state.is_whole() {
+    fn persist(&self) {
+        if self.state.is_complete() {
             self.writer.write(self.state.save(&self.group, &self.server, self.shared.source().generation));
         }
     }
@@ -137,22 +137,23 @@ impl Subscriber {
     fn listen(&mut self) {
         let (bound, unbound) = self.listeners.bind(&self.state.listeners, &self.waiting);
         self.follow(bound);
-        if self.complaint == unbound {
+        if self.bind_errors == unbound {
             return;
         }
-        for why in unbound.iter().filter(|why| !self.complaint.contains(why)) {
+        for why in unbound.iter().filter(|why| !self.bind_errors.contains(why)) {
             tracing::error!(why, "retrying until the address is available");
         }
         self.shared.metrics.unbound.set(i64::try_from(unbound.len()).unwrap_or(i64::MAX));
-        self.shared.note(|s| s.unbound.clone_from(&unbound));
-        self.complaint = unbound;
+        self.shared.update_origin(|s| s.unbound.clone_from(&unbound));
+        self.bind_errors = unbound;
     }
 
-    fn follow(&mut self, bound: Vec<Bound>) {
+    fn follow(&mut self, bound: Vec<BoundSocket>) {
         let (state, waiting) = (&self.state, std::mem::take(&mut self.waiting));
         // A later binding of the same listener replaces the one that waits.
-        let stays = |b: &Bound| state.listeners.contains_key(b.name()) && !bound.iter().any(|n| n.name() == b.name());
-        let mut all: Vec<Bound> = waiting.into_iter().filter(stays).collect();
+        let stays =
+            |b: &BoundSocket| state.listeners.contains_key(b.name()) && !bound.iter().any(|n| n.name() == b.name());
+        let mut all: Vec<BoundSocket> = waiting.into_iter().filter(stays).collect();
         all.extend(bound);
         let (warm, cold) = all.into_iter().partition(|b| state.is_warm(b.name()));
         self.listeners.follow(&state.listeners, warm);
@@ -171,12 +172,12 @@ impl Subscriber {
                 why,
                 "disconnecting from a server with an older state; keeping the last good state"
             );
-            self.shared.note(|s| s.last_refusal = Some(why.clone()));
+            self.shared.update_origin(|s| s.last_refusal = Some(why.clone()));
             client.nack(&update.token, &why).await?;
             return client.leave(&update.token, &why).await;
         }
         let before = [TypeUrl::Eds, TypeUrl::Rds].map(|t| (t, self.state.wanted(t)));
-        let refused = self.take(&update);
+        let refused = self.apply(&update);
         self.shared.relays.cuts_done().await;
         if refused.is_empty() {
             count("ack");
@@ -185,8 +186,8 @@ impl Subscriber {
             count("nack");
             let why = refused.values().map(ToString::to_string).collect::<Vec<_>>().join("; ");
             tracing::error!(r#type = %type_url, why, "rejected resources from the control plane; keeping their last good versions");
-            self.shared.note(|s| s.last_refusal = Some(why.clone()));
-            client.nack_in_part(&update.token, refused.into_keys().collect(), &why).await?;
+            self.shared.update_origin(|s| s.last_refusal = Some(why.clone()));
+            client.nack_partial(&update.token, refused.into_keys().collect(), &why).await?;
         }
         for (type_url, before) in before {
             let after = self.state.wanted(type_url);
@@ -211,7 +212,12 @@ impl Subscriber {
             return None;
         }
         if let_through {
-            tracing::warn!(offered, held, server = self.server, "accepting an older generation because of --accept-older");
+            tracing::warn!(
+                offered,
+                held,
+                server = self.server,
+                "accepting an older generation because of --accept-older"
+            );
             return None;
         }
         Some(format!(
@@ -221,14 +227,14 @@ impl Subscriber {
     }
 
     /// Applies the valid resources of a response and returns the rejected ones by name.
-    fn take(&mut self, update: &Update) -> BTreeMap<String, Refused> {
-        let incoming = |r: &tidegate_xds::client::AddedResource| Incoming {
+    fn apply(&mut self, update: &Update) -> BTreeMap<String, InvalidResourceError> {
+        let incoming = |r: &tidegate_xds::client::AddedResource| IncomingResource {
             name: r.name.clone(),
             version: r.version.clone(),
             value: r.value.clone(),
         };
-        let added: Vec<Incoming> = update.added.iter().map(incoming).collect();
-        let mut change = self.state.judge(update.token.type_url, &added, &update.removed);
+        let added: Vec<IncomingResource> = update.added.iter().map(incoming).collect();
+        let mut change = self.state.validate(update.token.type_url, &added, &update.removed);
         let refused = std::mem::take(&mut change.refused);
         if !added.is_empty() && refused.len() == added.len() && update.removed.is_empty() {
             return refused;
@@ -243,8 +249,8 @@ impl Subscriber {
         if let Some(generation) = update.tag {
             metrics.ads_generation.set(i64::try_from(generation).unwrap_or(i64::MAX));
         }
-        let (whole, confirmed) = (self.state.is_whole(), self.is_confirmed());
-        self.shared.note(|s| {
+        let (whole, confirmed) = (self.state.is_complete(), self.is_confirmed());
+        self.shared.update_origin(|s| {
             s.accepted_at = Some(now);
             s.generation = update.tag.or(s.generation);
             s.ready |= whole;
@@ -255,7 +261,7 @@ impl Subscriber {
         if confirmed {
             metrics.from_disk.set(0);
         }
-        self.keep();
+        self.persist();
         refused
     }
 }

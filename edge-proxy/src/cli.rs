@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use tidegate_identity::{Access, may_call};
+use tidegate_identity::{TlsArgs, check_url};
 use tidegate_process::duration::{self, DurationError};
 use tidegate_process::log::LogFormat;
 
@@ -25,7 +25,7 @@ pub struct Args {
     pub servers: Vec<String>,
     /// Certificates for connecting to the servers.
     #[command(flatten)]
-    pub tls: Access,
+    pub tls: TlsArgs,
     /// Allow plaintext beyond this host: to servers, and on an --admin address that others can reach.
     #[arg(long)]
     pub insecure_plaintext: bool,
@@ -70,7 +70,7 @@ impl Args {
             bail!("--worker-threads must be at least 1");
         }
         for server in &self.servers {
-            may_call(&format!("--server {server}"), server, self.tls.is_given(), self.insecure_plaintext)?;
+            check_url(&format!("--server {server}"), server, self.tls.is_given(), self.insecure_plaintext)?;
         }
         if !self.admin.ip().is_loopback() && !self.insecure_plaintext {
             let admin = self.admin;
@@ -113,17 +113,17 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_leaves_the_machine_only_where_that_is_said() {
+    fn plaintext_beyond_loopback_needs_the_insecure_flag() {
         for near in ["http://127.0.0.1:1", "http://[::1]:1", "http://localhost:1"] {
             assert!(args(&["--server", near]).check().is_ok(), "{near}");
         }
         for far in ["http://10.0.0.1:1", "http://server.example:1", "http://127.0.0.1.example:1"] {
-            let words = args(&["--server", far]).check().err().map(|e| e.to_string()).unwrap_or_default();
-            assert!(words.contains("--insecure-plaintext"), "{far}: {words}");
+            let message = args(&["--server", far]).check().err().map(|e| e.to_string()).unwrap_or_default();
+            assert!(message.contains("--insecure-plaintext"), "{far}: {message}");
             assert!(args(&["--server", far, "--insecure-plaintext"]).check().is_ok(), "{far}");
             let tls = far.replace("http", "https");
-            let words = args(&["--server", &tls]).check().err().map(|e| e.to_string()).unwrap_or_default();
-            assert!(words.contains("--tls-cert"), "{tls}: {words}");
+            let message = args(&["--server", &tls]).check().err().map(|e| e.to_string()).unwrap_or_default();
+            assert!(message.contains("--tls-cert"), "{tls}: {message}");
             assert!(args(&["--server", &tls, "--tls-cert", "a.pem", "--tls-ca", "ca.pem"]).check().is_ok(), "{tls}");
         }
         let near = ["--server", "http://127.0.0.1:1", "--admin"];
@@ -131,8 +131,9 @@ mod tests {
             assert!(args(&[&near[..], &[admin]].concat()).check().is_ok(), "{admin}");
         }
         for admin in ["0.0.0.0:9901", "10.0.0.1:9901", "[::]:9901"] {
-            let words = args(&[&near[..], &[admin]].concat()).check().err().map(|e| e.to_string()).unwrap_or_default();
-            assert!(words.contains("--admin") && words.contains("--insecure-plaintext"), "{admin}: {words}");
+            let message =
+                args(&[&near[..], &[admin]].concat()).check().err().map(|e| e.to_string()).unwrap_or_default();
+            assert!(message.contains("--admin") && message.contains("--insecure-plaintext"), "{admin}: {message}");
             assert!(args(&[&near[..], &[admin, "--insecure-plaintext"]].concat()).check().is_ok(), "{admin}");
         }
     }

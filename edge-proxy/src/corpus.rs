@@ -5,7 +5,7 @@
 mod replay;
 
 use crate::fuzzing;
-use crate::lkg::{self, Saved, SavedResource};
+use crate::lkg::{self, SavedResource, SavedState};
 use crate::tests::resources as of;
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryResponse, Resource};
 use envoy_types::pb::google::protobuf::Any;
@@ -24,7 +24,7 @@ fn resources() -> Vec<(TypeUrl, &'static str, Vec<u8>)> {
     let places = [
         of::at("aws/eu-central-1", "DE", 7_000, &[address(1), address(2)]),
         of::at("gcp/europe-west3", "DE", 3_000, &[address(3)]),
-        of::At { priority: 1, ..of::at("azure/germany", "DE", 1, &[address(4)]) },
+        of::TestLocality { priority: 1, ..of::at("azure/germany", "DE", 1, &[address(4)]) },
         of::at("azure/draining", "DE", 0, &[address(5)]),
     ];
     vec![
@@ -50,14 +50,14 @@ fn response(type_url: TypeUrl, name: &str, value: Vec<u8>) -> Vec<u8> {
     .encode_to_vec()
 }
 
-fn saved() -> Saved {
+fn saved() -> SavedState {
     let resource = |(type_url, name, value): (TypeUrl, &str, Vec<u8>)| SavedResource {
         type_url: type_url.as_str().to_owned(),
         name: name.to_owned(),
         version: "1".to_owned(),
         value: value.into(),
     };
-    Saved {
+    SavedState {
         group: "edge-de".to_owned(),
         wall_ms: 1_790_000_000_000,
         generation: Some(7),
@@ -80,7 +80,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     add("refused-last-known-good-damaged".to_owned(), 5, &file[..file.len() - 1]);
     add("last-known-good".to_owned(), 5, &file);
     add("saved".to_owned(), 6, &saved().encode_to_vec());
-    let half = Saved { resources: saved().resources.split_off(1), ..saved() };
+    let half = SavedState { resources: saved().resources.split_off(1), ..saved() };
     add("refused-saved-half".to_owned(), 6, &half.encode_to_vec());
     let silent = of::cluster(CLASS, &[]).encode_to_vec();
     add("refused-cds-nowhere".to_owned(), 0, &silent);
@@ -89,7 +89,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn the_corpus_is_taken_or_refused_as_its_names_say() {
+fn corpus_inputs_are_accepted_or_rejected_as_named() {
     let folder = replay::folder("edge_model");
     for (name, content) in seeds() {
         assert_eq!(fuzzing::model(&content), !name.starts_with("refused-"), "{name} as it is made today");

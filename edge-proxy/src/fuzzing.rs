@@ -2,12 +2,12 @@
 //!
 //! Each accepts arbitrary bytes, returns whether they were valid, and signals a bug only by panicking.
 
-use crate::balance::{Cluster, Memory, Tried};
-use crate::lkg::{self, Saved};
+use crate::balance::{Cluster, SharedHealth, Tried};
+use crate::lkg::{self, SavedState};
 use crate::metrics::Metrics;
-use crate::model::{self, Assignment, Budget, ClusterSpec, Host};
+use crate::model::{self, Assignment, ClusterSpec, RequestHeaders, RetryBudget};
 use crate::shared::Shared;
-use crate::state::{Incoming, State};
+use crate::state::{IncomingResource, State};
 use bytes::Bytes;
 use envoy_types::pb::envoy::config::cluster::v3::Cluster as WireCluster;
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_xds::TypeUrl;
-use tidegate_xds::client::{ClientMachine, NodeIdentity};
+use tidegate_xds::client::{AdsClientState, NodeIdentity};
 
 const GROUP: &str = "edge-de";
 
@@ -43,7 +43,7 @@ fn cluster(name: &str, data: &[u8]) -> bool {
     let Ok(spec) = model::cluster(name, data) else { return false };
     assert_eq!(spec.name, name);
     assert!(!spec.connect_timeout.is_zero() && !spec.assignment.is_empty() || name.is_empty());
-    assert!(spec.ejection.as_ref().is_none_or(|e| e.longest >= e.base && !e.interval.is_zero()));
+    assert!(spec.ejection.as_ref().is_none_or(|e| e.max_duration >= e.base && !e.interval.is_zero()));
     assert!(spec.permitted.is_none() || !spec.permits(""), "an empty jurisdiction is permitted only if all are");
     true
 }
@@ -66,17 +66,18 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
         ejection: None,
         requests_max: 8,
         per_host_max: 8,
-        budget: Budget::Fixed(3),
+        budget: RetryBudget::Fixed(3),
         assignment: name.to_owned(),
     };
     let Ok(metrics) = Metrics::new() else { return };
     let spec = Arc::new(spec);
-    let cluster = Cluster::build(Arc::clone(&spec), assignment, None, &Memory::default(), &metrics, Default::default());
+    let cluster =
+        Cluster::build(Arc::clone(&spec), assignment, None, &SharedHealth::default(), &metrics, Default::default());
     let _ = (cluster.sheds(), cluster.wanted_bps());
     let mut tried = Tried::default();
     for _ in 0..8 {
         let Ok((place, host)) = cluster.pick(&tried, 0) else { continue };
-        let place = &cluster.places[place];
+        let place = &cluster.localities[place];
         assert!(spec.permits(&place.jurisdiction), "{} in {}", host.address, place.jurisdiction);
         let sent = |l: &&model::Locality| *l.region == *place.region && l.priority == place.priority;
         assert!(assignment.localities.iter().filter(sent).any(|l| l.endpoints.contains(&host.address)));
@@ -86,9 +87,9 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
 }
 
 /// A request with one header of each kind that routes look at.
-struct Asked;
+struct SampleRequest;
 
-impl Host for Asked {
+impl RequestHeaders for SampleRequest {
     fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         match name {
             ":method" => Some(holds(b"GET")),
@@ -103,7 +104,7 @@ fn routes(name: &str, data: &[u8]) -> bool {
     let Ok(table) = model::route_table(name, data) else { return false };
     for host in ["payroll.example:443", "a.wide.example", "[::1]:80", "", ":", "\u{e9}"] {
         for path in ["/", "/stream/a?b#c", "", "\u{e9}"] {
-            let action = table.find(host, path, &Asked);
+            let action = table.find(host, path, &SampleRequest);
             let to = table.clusters().collect::<BTreeSet<_>>();
             if let Some(model::Action::Forward(forward)) = action {
                 assert!(to.contains(forward.cluster.as_str()), "the route's cluster is listed by the table");
@@ -116,47 +117,51 @@ fn routes(name: &str, data: &[u8]) -> bool {
 /// Processes `data` as the subscription would. Returns true if something was accepted and nothing rejected.
 fn response(data: &[u8]) -> bool {
     let Ok(response) = DeltaDiscoveryResponse::decode(data) else { return false };
-    let mut machine = ClientMachine::new(NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
+    let mut machine = AdsClientState::new(NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
     for type_url in TypeUrl::ALL {
         machine.subscribe(type_url, &["*".to_owned()]);
     }
     machine.on_connected();
     let Some(update) = machine.on_response(response, true) else { return false };
     let added = update.added.iter();
-    let added: Vec<Incoming> =
-        added.map(|r| Incoming { name: r.name.clone(), version: r.version.clone(), value: r.value.clone() }).collect();
-    let change = State::default().judge(update.token.type_url, &added, &update.removed);
+    let added: Vec<IncomingResource> = added
+        .map(|r| IncomingResource { name: r.name.clone(), version: r.version.clone(), value: r.value.clone() })
+        .collect();
+    let change = State::default().validate(update.token.type_url, &added, &update.removed);
     let refused: BTreeSet<String> = change.refused.keys().cloned().collect();
     let clean = refused.is_empty();
-    machine.answer_in_part(&update.token, &refused, "no".to_owned());
+    machine.nack_partial(&update.token, &refused, "no".to_owned());
     let known = machine.known(update.token.type_url);
     assert!(known.is_none_or(|known| known.keys().all(|name| added.iter().any(|r| r.name == *name))));
     clean && !added.is_empty()
 }
 
 fn saved(data: &[u8]) -> bool {
-    let Ok(saved) = Saved::decode(data) else { return false };
+    let Ok(saved) = SavedState::decode(data) else { return false };
     let again = lkg::decode(&lkg::encode(&saved), &saved.group);
     assert_eq!(again.ok().as_ref(), Some(&saved), "what is stored is loaded");
     restored(&saved)
 }
 
 /// Restores the state as at startup. A valid state must apply, and must still be valid after being saved again.
-fn restored(saved: &Saved) -> bool {
+fn restored(saved: &SavedState) -> bool {
     let Ok(change) = State::restore(saved) else { return false };
     let Ok(metrics) = Metrics::new() else { return false };
     let (mut state, shared) = (State::default(), Shared::new(Arc::new(metrics)));
     state.commit_all(change, &shared);
-    assert!(state.is_whole());
+    assert!(state.is_complete());
     let table = shared.table.load();
     for slot in table.clusters.values() {
         let cluster = slot.load();
         if let Ok((place, _)) = cluster.pick(&Tried::default(), 0) {
-            assert!(cluster.spec.permits(&cluster.places[place].jurisdiction));
+            assert!(cluster.spec.permits(&cluster.localities[place].jurisdiction));
         }
     }
-    let kept = state.save(&saved.group, &saved.server, saved.generation);
-    let file = Bytes::from(lkg::encode(&kept));
-    assert!(lkg::decode(&file, &saved.group).is_ok_and(|kept| State::restore(&kept).is_ok()), "a valid state survives saving and loading");
+    let resaved = state.save(&saved.group, &saved.server, saved.generation);
+    let file = Bytes::from(lkg::encode(&resaved));
+    assert!(
+        lkg::decode(&file, &saved.group).is_ok_and(|resaved| State::restore(&resaved).is_ok()),
+        "a valid state survives saving and loading"
+    );
     true
 }

@@ -2,7 +2,7 @@
 //! intended change, run `UPDATE_GOLDEN=1 cargo test -p edge-proxy golden`, and bump the format version if older
 //! components could not read it.
 
-use crate::lkg::{self, Saved, SavedResource};
+use crate::lkg::{self, SavedResource, SavedState};
 use crate::metrics::Metrics;
 use crate::shared::Shared;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use prost::Message;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_xds::client::{LoadMachine, LoadSource, NodeIdentity};
+use tidegate_xds::client::{LoadReportState, LoadSource, NodeIdentity};
 
 /// Asserts that `made` equals the golden `file`, and returns its bytes.
 fn golden(file: &str, made: &[u8]) -> Vec<u8> {
@@ -20,9 +20,9 @@ fn golden(file: &str, made: &[u8]) -> Vec<u8> {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, made).unwrap();
     }
-    let kept = std::fs::read(&path).unwrap();
-    assert_eq!(Bytes::copy_from_slice(made), Bytes::copy_from_slice(&kept), "{file}");
-    kept
+    let expected = std::fs::read(&path).unwrap();
+    assert_eq!(Bytes::copy_from_slice(made), Bytes::copy_from_slice(&expected), "{file}");
+    expected
 }
 
 /// An upgraded edge must start from an older state file while all servers are down.
@@ -34,7 +34,7 @@ fn the_state_on_disk_keeps_its_bytes() {
         version: version.to_owned(),
         value: Bytes::from_static(value),
     };
-    let saved = Saved {
+    let saved = SavedState {
         group: "edge-de".to_owned(),
         wall_ms: 1_790_000_000_000,
         generation: Some(7),
@@ -44,13 +44,13 @@ fn the_state_on_disk_keeps_its_bytes() {
             resource("type.googleapis.com/envoy.config.route.v3.RouteConfiguration", "public", "", b""),
         ],
     };
-    let bare = Saved { generation: None, server: String::new(), resources: Vec::new(), ..saved.clone() };
+    let bare = SavedState { generation: None, server: String::new(), resources: Vec::new(), ..saved.clone() };
     for (file, saved) in [("last-known-good", saved), ("last-known-good-bare", bare)] {
         let folder = tempfile::tempdir().unwrap();
         lkg::store(folder.path(), &saved).unwrap();
         let path = folder.path().join("last-known-good");
-        let kept = golden(file, &std::fs::read(&path).unwrap());
-        std::fs::write(&path, kept).unwrap();
+        let expected = golden(file, &std::fs::read(&path).unwrap());
+        std::fs::write(&path, expected).unwrap();
         assert_eq!(lkg::load(folder.path(), "edge-de").unwrap(), Some(saved), "{file}");
     }
 }
@@ -70,9 +70,9 @@ fn a_load_report_keeps_its_bytes() {
     place.answered(&host, 20);
     place.answered(&host, 410);
     for (file, report_endpoint_granularity) in [("load-report", false), ("load-report-endpoints", true)] {
-        let mut machine = LoadMachine::new(NodeIdentity::default());
-        let asks = LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity, ..Default::default() };
-        machine.on_response(asks);
+        let mut machine = LoadReportState::new(NodeIdentity::default());
+        let settings = LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity, ..Default::default() };
+        machine.on_response(settings);
         let report = machine.report(shared.totals(), Duration::from_millis(1_250));
         golden(file, &report.encode_to_vec());
     }

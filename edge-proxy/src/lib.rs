@@ -33,7 +33,7 @@ pub use cli::Args;
 
 use anyhow::Context;
 use listen::Listeners;
-use lkg::Writer;
+use lkg::StateWriter;
 use metrics::Metrics;
 use shared::{Shared, TICK_MS};
 use state::State;
@@ -43,7 +43,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidegate_identity::{Identity, Part};
+use tidegate_identity::{ComponentRole, Identity};
 use tidegate_xds::client::{AdsClient, Connect, LoadReporter};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -76,7 +76,7 @@ impl Edge {
         // Another library may have installed it already; this program has only one provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         // An edge must be able to start from its saved state even if its certificate files are invalid.
-        let identity = Identity::open_or_wait(&args.tls, Part::Edge, Some(&args.group))?;
+        let identity = Identity::open_or_wait(&args.tls, ComponentRole::Edge, Some(&args.group))?;
         let metrics = Arc::new(Metrics::new().context("metrics")?);
         let shared = Arc::new(Shared::new(Arc::clone(&metrics)));
         shared.stall.tick(shared.now_ms());
@@ -84,7 +84,7 @@ impl Edge {
         std::fs::create_dir_all(&args.state_dir)
             .with_context(|| format!("--state-dir {}", args.state_dir.display()))?;
         let state = boot(&args.state_dir, &args.group, &shared);
-        let writer = Writer::start(args.state_dir.clone(), metrics).context("the writer of the state")?;
+        let writer = StateWriter::start(args.state_dir.clone(), metrics).context("the writer of the state")?;
         let admin_socket = admin_socket(args.admin).await.with_context(|| format!("--admin {}", args.admin))?;
         let admin = admin_socket.as_ref().map_or(Ok(args.admin), TcpListener::local_addr).context("--admin")?;
 
@@ -102,14 +102,14 @@ impl Edge {
         helpers.push(tokio::spawn(async move {
             let socket = match admin_socket {
                 Some(socket) => socket,
-                None => once_free(admin).await,
+                None => bind_when_free(admin).await,
             };
             if let Err(error) = axum::serve(socket, admin::router(pages)).await {
                 tracing::error!(%error, "the admin server stopped");
             }
         }));
         let mut config = ads::client_config(args.servers.clone(), &args.node, &args.group, &state);
-        config.connect = by(identity);
+        config.connect = identity_connector(identity);
         // Follows the subscription until the subscriber ends.
         let (reports_to, server) = watch::channel(None);
         let reporter = LoadReporter::spawn(config.clone(), Arc::clone(&shared) as _, server)?;
@@ -123,7 +123,7 @@ impl Edge {
             group: args.group.clone(),
             server: String::new(),
             reports_to,
-            complaint: Vec::new(),
+            bind_errors: Vec::new(),
             answered: BTreeSet::new(),
             accept_older: args.accept_older,
         };
@@ -166,7 +166,7 @@ impl Edge {
 }
 
 /// Connector that uses the current certificates for each connection.
-fn by(identity: Option<Arc<Identity>>) -> Connect {
+fn identity_connector(identity: Option<Arc<Identity>>) -> Connect {
     Connect::new(move |endpoint| {
         let identity = identity.clone();
         Box::pin(async move { tidegate_identity::connect(endpoint, identity.as_deref()).await })
@@ -185,7 +185,7 @@ async fn admin_socket(address: SocketAddr) -> std::io::Result<Option<TcpListener
     }
 }
 
-async fn once_free(address: SocketAddr) -> TcpListener {
+async fn bind_when_free(address: SocketAddr) -> TcpListener {
     loop {
         tokio::time::sleep(Duration::from_millis(100)).await;
         if let Ok(socket) = TcpListener::bind(address).await {
@@ -219,7 +219,7 @@ fn boot(directory: &Path, group: &str, shared: &Shared) -> State {
     let good_at = saved.good_at();
     shared.metrics.lkg_written.set(ads::unix_seconds(good_at));
     shared.metrics.from_disk.set(1);
-    shared.note(|s| {
+    shared.update_origin(|s| {
         (s.disk_good_at, s.generation, s.ready) = (Some(good_at), saved.generation, true);
     });
     tracing::warn!(
@@ -255,10 +255,10 @@ async fn tick(shared: Arc<Shared>) {
         for slot in table.clusters.values() {
             let cluster = slot.load_full();
             cluster.refresh_if_stale();
-            for place in &cluster.places {
-                place.meters.set_out(place.hosts.iter().filter(|h| h.is_out()).count());
+            for place in &cluster.localities {
+                place.meters.set_ejected(place.hosts.iter().filter(|h| h.is_ejected()).count());
             }
         }
-        shared.memory.sweep();
+        shared.health.sweep();
     }
 }

@@ -3,8 +3,8 @@
 //! Each listener has its own proxy and shutdown signal, so one can be removed without affecting the others. Connections
 //! over a fixed limit are refused, to avoid running out of file descriptors.
 
-use crate::model::{ListenerSpec, Serves};
-use crate::proxy::Edge;
+use crate::model::{ListenerKind, ListenerSpec};
+use crate::proxy::ListenerProxy;
 use crate::shared::Shared;
 use arc_swap::ArcSwap;
 use pingora::apps::HttpServerApp;
@@ -31,7 +31,7 @@ const BACKLOG: u32 = 4_096;
 /// first request, and a keep-alive connection in use gets `Connection: close` first.
 const LINGER: Duration = Duration::from_millis(200);
 
-struct Running {
+struct RunningListener {
     wanted: SocketAddr,
     bound: SocketAddr,
     stop: watch::Sender<bool>,
@@ -45,15 +45,15 @@ pub(crate) struct Listeners {
     overrides: BTreeMap<String, SocketAddr>,
     /// Use `SO_REUSEPORT`, so a predecessor or replacement process can listen on the same addresses.
     reuse_port: bool,
-    running: Mutex<BTreeMap<String, Running>>,
+    running: Mutex<BTreeMap<String, RunningListener>>,
     connections: Arc<AtomicUsize>,
     pub(crate) tasks: TaskTracker,
 }
 
 /// A socket that is bound but not yet served. Connections wait in its accept queue.
-pub(crate) struct Bound(ListenerSpec, SocketAddr, TcpListener);
+pub(crate) struct BoundSocket(ListenerSpec, SocketAddr, TcpListener);
 
-impl Bound {
+impl BoundSocket {
     pub(crate) fn name(&self) -> &str {
         &self.0.name
     }
@@ -85,7 +85,11 @@ impl Listeners {
 
     /// Binds the listeners that are not bound yet, and returns an error message for each failure. Nothing is served
     /// until [`Listeners::follow`].
-    pub(crate) fn bind(&self, wanted: &BTreeMap<String, ListenerSpec>, waiting: &[Bound]) -> (Vec<Bound>, Vec<String>) {
+    pub(crate) fn bind(
+        &self,
+        wanted: &BTreeMap<String, ListenerSpec>,
+        waiting: &[BoundSocket],
+    ) -> (Vec<BoundSocket>, Vec<String>) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut bound, mut unbound) = (Vec::new(), Vec::new());
         for spec in wanted.values() {
@@ -95,7 +99,7 @@ impl Listeners {
                 continue;
             }
             match listen(address, self.reuse_port) {
-                Ok(listener) => bound.push(Bound(spec.clone(), address, listener)),
+                Ok(listener) => bound.push(BoundSocket(spec.clone(), address, listener)),
                 Err(error) => {
                     unbound.push(format!("listener `{}` cannot be bound to {address}: {error}", spec.name));
                 }
@@ -105,9 +109,9 @@ impl Listeners {
     }
 
     /// Starts and stops listeners to match `wanted`.
-    pub(crate) fn follow(&self, wanted: &BTreeMap<String, ListenerSpec>, bound: Vec<Bound>) {
+    pub(crate) fn follow(&self, wanted: &BTreeMap<String, ListenerSpec>, bound: Vec<BoundSocket>) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        for Bound(spec, address, listener) in bound {
+        for BoundSocket(spec, address, listener) in bound {
             match self.start(&spec, address, listener) {
                 Ok(new) => {
                     tracing::info!(listener = spec.name, address = %new.bound, "listening");
@@ -145,16 +149,21 @@ impl Listeners {
         self.tasks.close();
     }
 
-    fn start(&self, spec: &ListenerSpec, wanted: SocketAddr, listener: TcpListener) -> std::io::Result<Running> {
+    fn start(
+        &self,
+        spec: &ListenerSpec,
+        wanted: SocketAddr,
+        listener: TcpListener,
+    ) -> std::io::Result<RunningListener> {
         let bound = listener.local_addr()?;
         let routes = Arc::new(ArcSwap::from_pointee(spec.routes().cloned().unwrap_or_default()));
-        let edge = Edge { shared: Arc::clone(&self.shared), routes: Arc::clone(&routes) };
+        let edge = ListenerProxy { shared: Arc::clone(&self.shared), routes: Arc::clone(&routes) };
         let proxy = match spec.serves {
-            Serves::Http(_) => Proxy::Http(Arc::new(http_proxy(&self.conf, edge))),
-            Serves::Tcp { .. } => Proxy::Tcp(spec.name.as_str().into()),
+            ListenerKind::Http(_) => Proxy::Http(Arc::new(http_proxy(&self.conf, edge))),
+            ListenerKind::Tcp { .. } => Proxy::Tcp(spec.name.as_str().into()),
         };
         let (stop, stopping) = watch::channel(false);
-        let accept = Accept {
+        let accept = AcceptLoop {
             proxy,
             stopping,
             shared: Arc::clone(&self.shared),
@@ -162,11 +171,11 @@ impl Listeners {
             tasks: self.tasks.clone(),
         };
         self.tasks.spawn(accept.run(listener));
-        Ok(Running { wanted, bound, stop, routes })
+        Ok(RunningListener { wanted, bound, stop, routes })
     }
 }
 
-fn retire(old: &Running) {
+fn retire(old: &RunningListener) {
     old.stop.send_replace(true);
 }
 
@@ -181,13 +190,13 @@ fn listen(address: SocketAddr, reuse_port: bool) -> std::io::Result<TcpListener>
 /// Handler for a listener's connections.
 #[derive(Clone)]
 enum Proxy {
-    Http(Arc<HttpProxy<Edge>>),
+    Http(Arc<HttpProxy<ListenerProxy>>),
     /// The TCP route of this name.
     Tcp(Arc<str>),
 }
 
 /// The accept loop of one listener.
-struct Accept {
+struct AcceptLoop {
     proxy: Proxy,
     stopping: watch::Receiver<bool>,
     shared: Arc<Shared>,
@@ -195,7 +204,7 @@ struct Accept {
     tasks: TaskTracker,
 }
 
-impl Accept {
+impl AcceptLoop {
     async fn run(mut self, listener: TcpListener) {
         loop {
             let accepted = tokio::select! {
@@ -216,7 +225,7 @@ impl Accept {
                 }
             }
         }
-        self.take_the_rest(listener);
+        self.drain_accept_queue(listener);
         if let Proxy::Http(proxy) = &self.proxy {
             tokio::time::sleep(LINGER).await;
             proxy.http_cleanup().await;
@@ -225,7 +234,7 @@ impl Accept {
 
     /// Empties the accept queue before closing the socket, which would reset connections that clients consider
     /// established. Bypasses tokio, which may not have seen the newest ones.
-    fn take_the_rest(&self, listener: TcpListener) {
+    fn drain_accept_queue(&self, listener: TcpListener) {
         let Ok(listener) = listener.into_std() else { return };
         for _ in 0..2 * BACKLOG {
             match listener.accept() {
@@ -249,7 +258,7 @@ impl Accept {
             return;
         }
         metrics.connections.inc();
-        let counted = Counted(Arc::clone(&self.shared), Arc::clone(&self.connections));
+        let counted = ConnectionGuard(Arc::clone(&self.shared), Arc::clone(&self.connections));
         match self.proxy.clone() {
             Proxy::Http(proxy) => self.serve_http(socket, proxy, counted),
             Proxy::Tcp(route) => {
@@ -261,7 +270,7 @@ impl Accept {
         }
     }
 
-    fn serve_http(&self, socket: TcpStream, proxy: Arc<HttpProxy<Edge>>, counted: Counted) {
+    fn serve_http(&self, socket: TcpStream, proxy: Arc<HttpProxy<ListenerProxy>>, counted: ConnectionGuard) {
         let _ = socket.set_nodelay(true);
         let digest = SocketDigest::from_raw_fd(socket.as_raw_fd());
         let mut stream = Stream::from(socket);
@@ -269,15 +278,15 @@ impl Accept {
         let stopping = self.stopping.clone();
         self.tasks.spawn(async move {
             let _counted = counted;
-            Service::<HttpProxy<Edge>>::handle_event(Box::new(stream), proxy, stopping).await;
+            Service::<HttpProxy<ListenerProxy>>::handle_event(Box::new(stream), proxy, stopping).await;
         });
     }
 }
 
 /// Keeps a connection counted until it is dropped.
-struct Counted(Arc<Shared>, Arc<AtomicUsize>);
+struct ConnectionGuard(Arc<Shared>, Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.1.fetch_sub(1, Ordering::Relaxed);
         self.0.metrics.connections.dec();

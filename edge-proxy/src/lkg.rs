@@ -34,7 +34,7 @@ pub(crate) struct SavedResource {
 
 /// A whole state.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Saved {
+pub(crate) struct SavedState {
     /// The client group it was sent to. Another group's state would have different residency rules.
     #[prost(string, tag = "1")]
     pub(crate) group: String,
@@ -48,7 +48,7 @@ pub(crate) struct Saved {
     pub(crate) resources: Vec<SavedResource>,
 }
 
-impl Saved {
+impl SavedState {
     pub(crate) fn good_at(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.wall_ms)
     }
@@ -73,7 +73,7 @@ fn hash(body: &[u8]) -> String {
     digest(&SHA256, body).as_ref().iter().map(|b| format!("{b:02x}")).collect()
 }
 
-pub(crate) fn encode(state: &Saved) -> Vec<u8> {
+pub(crate) fn encode(state: &SavedState) -> Vec<u8> {
     let body = state.encode_to_vec();
     let mut all = Vec::with_capacity(body.len() + 96);
     all.extend_from_slice(MAGIC);
@@ -83,7 +83,7 @@ pub(crate) fn encode(state: &Saved) -> Vec<u8> {
     all
 }
 
-pub(crate) fn decode(all: &[u8], group: &str) -> Result<Saved, LoadError> {
+pub(crate) fn decode(all: &[u8], group: &str) -> Result<SavedState, LoadError> {
     let rest = all.strip_prefix(MAGIC).ok_or(LoadError::Format)?;
     if rest.len() < 65 || rest[64] != b'\n' {
         return Err(LoadError::Format);
@@ -92,7 +92,7 @@ pub(crate) fn decode(all: &[u8], group: &str) -> Result<Saved, LoadError> {
     if hash(body).as_bytes() != stated {
         return Err(LoadError::Hash);
     }
-    let saved = Saved::decode(body)?;
+    let saved = SavedState::decode(body)?;
     if saved.group != group {
         return Err(LoadError::Group { found: saved.group, wanted: group.to_owned() });
     }
@@ -100,7 +100,7 @@ pub(crate) fn decode(all: &[u8], group: &str) -> Result<Saved, LoadError> {
 }
 
 /// Reads the state of `group`, if there is one.
-pub(crate) fn load(directory: &Path, group: &str) -> Result<Option<Saved>, LoadError> {
+pub(crate) fn load(directory: &Path, group: &str) -> Result<Option<SavedState>, LoadError> {
     match fs::read(directory.join(FILE)) {
         Ok(all) => decode(&all, group).map(Some),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -117,7 +117,7 @@ pub(crate) fn set_aside(directory: &Path) -> std::io::Result<PathBuf> {
 }
 
 /// Replaces the state atomically: even after a crash, either the old or the new file is there.
-pub(crate) fn store(directory: &Path, state: &Saved) -> std::io::Result<()> {
+pub(crate) fn store(directory: &Path, state: &SavedState) -> std::io::Result<()> {
     let temporary = directory.join(format!("{FILE}.new"));
     let mut file = File::create(&temporary)?;
     file.write_all(&encode(state))?;
@@ -128,23 +128,23 @@ pub(crate) fn store(directory: &Path, state: &Saved) -> std::io::Result<()> {
 }
 
 #[derive(Debug, Default)]
-struct Desk {
-    next: Option<Saved>,
+struct PendingWrite {
+    next: Option<SavedState>,
     closed: bool,
 }
 
 /// Writes states on a dedicated thread. If they arrive faster than the disk can write, only the newest is written.
 #[derive(Debug)]
-pub(crate) struct Writer {
-    desk: Arc<(Mutex<Desk>, Condvar)>,
+pub(crate) struct StateWriter {
+    pending: Arc<(Mutex<PendingWrite>, Condvar)>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Writer {
+impl StateWriter {
     pub(crate) fn start(directory: PathBuf, metrics: Arc<Metrics>) -> std::io::Result<Self> {
         fs::create_dir_all(&directory)?;
-        let desk: Arc<(Mutex<Desk>, Condvar)> = Arc::default();
-        let theirs = Arc::clone(&desk);
+        let pending: Arc<(Mutex<PendingWrite>, Condvar)> = Arc::default();
+        let theirs = Arc::clone(&pending);
         let work = move || {
             while let Some(state) = next(&theirs) {
                 match store(&directory, &state) {
@@ -157,39 +157,39 @@ impl Writer {
             }
         };
         let thread = std::thread::Builder::new().name("state-writer".into()).spawn(work)?;
-        Ok(Self { desk, thread: Some(thread) })
+        Ok(Self { pending, thread: Some(thread) })
     }
 
-    pub(crate) fn write(&self, state: Saved) {
-        let (desk, bell) = &*self.desk;
-        desk.lock().unwrap_or_else(PoisonError::into_inner).next = Some(state);
-        bell.notify_one();
+    pub(crate) fn write(&self, state: SavedState) {
+        let (pending, condvar) = &*self.pending;
+        pending.lock().unwrap_or_else(PoisonError::into_inner).next = Some(state);
+        condvar.notify_one();
     }
 }
 
-impl Drop for Writer {
+impl Drop for StateWriter {
     /// Writes any pending state before returning.
     fn drop(&mut self) {
-        let (desk, bell) = &*self.desk;
-        desk.lock().unwrap_or_else(PoisonError::into_inner).closed = true;
-        bell.notify_one();
+        let (pending, condvar) = &*self.pending;
+        pending.lock().unwrap_or_else(PoisonError::into_inner).closed = true;
+        condvar.notify_one();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
     }
 }
 
-fn next(desk: &(Mutex<Desk>, Condvar)) -> Option<Saved> {
-    let (desk, bell) = desk;
-    let mut desk = desk.lock().unwrap_or_else(PoisonError::into_inner);
+fn next(pending: &(Mutex<PendingWrite>, Condvar)) -> Option<SavedState> {
+    let (pending, condvar) = pending;
+    let mut pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        if let Some(state) = desk.next.take() {
+        if let Some(state) = pending.next.take() {
             return Some(state);
         }
-        if desk.closed {
+        if pending.closed {
             return None;
         }
-        desk = bell.wait(desk).unwrap_or_else(PoisonError::into_inner);
+        pending = condvar.wait(pending).unwrap_or_else(PoisonError::into_inner);
     }
 }
 
@@ -197,14 +197,14 @@ fn next(desk: &(Mutex<Desk>, Condvar)) -> Option<Saved> {
 mod tests {
     use super::*;
 
-    fn state() -> Saved {
+    fn state() -> SavedState {
         let resource = |name: &str| SavedResource {
             type_url: "type".into(),
             name: name.into(),
             version: "1".into(),
             value: Bytes::from_static(b"content"),
         };
-        Saved {
+        SavedState {
             group: "edge-de".into(),
             wall_ms: 5,
             generation: Some(7),
@@ -219,7 +219,7 @@ mod tests {
         assert!(load(directory.path(), "edge-de").unwrap().is_none());
         store(directory.path(), &state()).unwrap();
         assert_eq!(load(directory.path(), "edge-de").unwrap(), Some(state()));
-        let newer = Saved { generation: Some(8), ..state() };
+        let newer = SavedState { generation: Some(8), ..state() };
         store(directory.path(), &newer).unwrap();
         assert_eq!(load(directory.path(), "edge-de").unwrap(), Some(newer));
     }
@@ -247,11 +247,11 @@ mod tests {
     }
 
     #[test]
-    fn the_writer_finishes_what_is_on_its_desk() {
+    fn writer_flushes_pending_state_on_drop() {
         let directory = tempfile::tempdir().unwrap();
-        let writer = Writer::start(directory.path().join("new"), Arc::new(Metrics::new().unwrap())).unwrap();
+        let writer = StateWriter::start(directory.path().join("new"), Arc::new(Metrics::new().unwrap())).unwrap();
         for generation in 0..50 {
-            writer.write(Saved { generation: Some(generation), ..state() });
+            writer.write(SavedState { generation: Some(generation), ..state() });
         }
         drop(writer);
         let found = load(&directory.path().join("new"), "edge-de").unwrap().unwrap();

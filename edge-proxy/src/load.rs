@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_proto::load::RESPONSE_MS;
-use tidegate_xds::client::{ClusterTotals, EndpointTotals, LoadSource, MetricTotals, PlaceTotals};
+use tidegate_xds::client::{ClusterTotals, EndpointTotals, LoadSource, LocalityTotals, MetricTotals};
 
 /// Maximum localities tracked. Any beyond this are served but not reported.
-const PLACES_MAX: usize = 20_000;
+const LOCALITIES_MAX: usize = 20_000;
 
 /// Cluster, region, zone.
 type Key = (String, String, String);
@@ -67,13 +67,13 @@ impl HostLoad {
 
 /// One cluster at one place.
 #[derive(Debug, Default)]
-pub(crate) struct PlaceLoad {
+pub(crate) struct LocalityCounters {
     all: Counts,
     ended: AtomicU64,
     hosts: Mutex<BTreeMap<SocketAddr, Entry<HostLoad>>>,
 }
 
-impl PlaceLoad {
+impl LocalityCounters {
     /// An endpoint's counters. The same instance is returned while it is referenced.
     pub(crate) fn host(&self, address: SocketAddr) -> Arc<HostLoad> {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,13 +98,13 @@ impl PlaceLoad {
         self.all.answered(took_ms);
     }
 
-    fn totals(&self, region: &str, zone: &str) -> PlaceTotals {
+    fn totals(&self, region: &str, zone: &str) -> LocalityTotals {
         // Read `ended` first, so a concurrent request counts as in flight and the difference is never negative.
         let ended = self.ended.load(Ordering::Acquire);
         let issued = self.all.issued.load(Ordering::Relaxed);
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         hosts.retain(|_, entry| !entry.last);
-        PlaceTotals {
+        LocalityTotals {
             region: region.to_owned(),
             zone: zone.to_owned(),
             issued,
@@ -140,27 +140,27 @@ impl<T> Entry<T> {
 
 /// Counters of all localities.
 #[derive(Debug, Default)]
-pub(crate) struct Loads(Mutex<BTreeMap<Key, Entry<PlaceLoad>>>);
+pub(crate) struct Loads(Mutex<BTreeMap<Key, Entry<LocalityCounters>>>);
 
 impl Loads {
     /// A locality's counters. The same instance is returned while it is referenced.
-    pub(crate) fn place(&self, cluster: &str, region: &str, zone: &str) -> Arc<PlaceLoad> {
+    pub(crate) fn place(&self, cluster: &str, region: &str, zone: &str) -> Arc<LocalityCounters> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (cluster.to_owned(), region.to_owned(), zone.to_owned());
         if let Some(entry) = all.get_mut(&key) {
             return entry.used();
         }
-        let load = Arc::new(PlaceLoad::default());
-        if all.len() < PLACES_MAX {
+        let load = Arc::new(LocalityCounters::default());
+        if all.len() < LOCALITIES_MAX {
             all.insert(key, Entry { load: Arc::clone(&load), last: false });
         }
         load
     }
 
-    fn totals(&self) -> BTreeMap<String, Vec<PlaceTotals>> {
+    fn totals(&self) -> BTreeMap<String, Vec<LocalityTotals>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, entry| !entry.last);
-        let mut by_cluster: BTreeMap<String, Vec<PlaceTotals>> = BTreeMap::new();
+        let mut by_cluster: BTreeMap<String, Vec<LocalityTotals>> = BTreeMap::new();
         for ((cluster, region, zone), entry) in all.iter_mut() {
             // The routing table and requests in flight hold the references.
             by_cluster.entry(cluster.clone()).or_default().push(entry.read().totals(region, zone));
@@ -171,16 +171,16 @@ impl Loads {
 
 impl LoadSource for Shared {
     fn totals(&self) -> Vec<ClusterTotals> {
-        let mut places = self.metrics.loads.totals();
+        let mut localities = self.metrics.loads.totals();
         let table = self.table.load();
         let dropped = |cluster: &str| {
             table.clusters.get(cluster).map_or(0, |slot| slot.load().runtime.dropped.load(Ordering::Relaxed))
         };
         for cluster in table.clusters.keys() {
-            places.entry(cluster.clone()).or_default();
+            localities.entry(cluster.clone()).or_default();
         }
-        let all = places.into_iter();
-        all.map(|(cluster, places)| ClusterTotals { dropped: dropped(&cluster), cluster, places }).collect()
+        let all = localities.into_iter();
+        all.map(|(cluster, localities)| ClusterTotals { dropped: dropped(&cluster), cluster, localities }).collect()
     }
 }
 
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_counted_until_nobody_uses_it_and_told_once_more() {
+    fn unused_locality_is_reported_once_more_then_dropped() {
         let loads = Loads::default();
         let table = loads.place("c", "aws/a", "1");
         let request = loads.place("c", "aws/a", "1");
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_is_counted_beside_its_place_and_told_once_more() {
+    fn unused_endpoint_is_reported_once_more_then_dropped() {
         let loads = Loads::default();
         let place = loads.place("c", "aws/a", "");
         let address = |n: u8| SocketAddr::from(([10, 0, 0, n], 80));
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_comes_back_goes_on_and_places_are_bounded() {
+    fn reused_locality_keeps_counts_and_localities_are_bounded() {
         let loads = Loads::default();
         let host = HostLoad::default();
         loads.place("c", "aws/a", "").begin(&host);
@@ -240,8 +240,8 @@ mod tests {
         let again = loads.place("c", "aws/a", "");
         again.end(&host, None);
         assert_eq!((loads.totals()["c"][0].issued, loads.totals()["c"][0].in_progress), (1, 0));
-        let held: Vec<_> = (0..PLACES_MAX + 5).map(|i| loads.place("d", &i.to_string(), "")).collect();
-        assert_eq!(loads.totals()["d"].len(), PLACES_MAX - 1);
-        held[PLACES_MAX + 4].begin(&host);
+        let held: Vec<_> = (0..LOCALITIES_MAX + 5).map(|i| loads.place("d", &i.to_string(), "")).collect();
+        assert_eq!(loads.totals()["d"].len(), LOCALITIES_MAX - 1);
+        held[LOCALITIES_MAX + 4].begin(&host);
     }
 }

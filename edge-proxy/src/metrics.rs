@@ -11,7 +11,7 @@ const CODES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// Metrics for one class in one region. Looked up when a cluster is built, never per request.
 #[derive(Debug)]
-pub(crate) struct PlaceMeters {
+pub(crate) struct RegionMeters {
     codes: [IntCounter; 5],
     failed: IntCounter,
     picked: IntCounter,
@@ -19,11 +19,11 @@ pub(crate) struct PlaceMeters {
     active: IntGauge,
     streams: IntGauge,
     ejections: IntCounter,
-    out: IntGauge,
+    ejected_endpoints: IntGauge,
     pub(crate) wanted: IntGauge,
 }
 
-impl PlaceMeters {
+impl RegionMeters {
     pub(crate) fn answered(&self, status: u16) {
         if let Some(counter) = usize::from(status / 100).checked_sub(1).and_then(|at| self.codes.get(at)) {
             counter.inc();
@@ -54,8 +54,8 @@ impl PlaceMeters {
     pub(crate) fn ejected(&self) {
         self.ejections.inc();
     }
-    pub(crate) fn set_out(&self, count: usize) {
-        self.out.set(i64::try_from(count).unwrap_or(i64::MAX));
+    pub(crate) fn set_ejected(&self, count: usize) {
+        self.ejected_endpoints.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 }
 
@@ -69,9 +69,9 @@ pub(crate) struct Metrics {
     active: IntGaugeVec,
     streams: IntGaugeVec,
     ejections: IntCounterVec,
-    out: IntGaugeVec,
+    ejected_endpoints: IntGaugeVec,
     wanted: IntGaugeVec,
-    places: Mutex<BTreeMap<(String, String), Arc<PlaceMeters>>>,
+    regions: Mutex<BTreeMap<(String, String), Arc<RegionMeters>>>,
     /// Counters for load reports; not exported to Prometheus.
     pub(crate) loads: Loads,
     /// Requests answered to clients, by status class.
@@ -103,9 +103,9 @@ impl std::fmt::Debug for Metrics {
     }
 }
 
-struct Maker<'a>(&'a Registry);
+struct MetricFactory<'a>(&'a Registry);
 
-impl Maker<'_> {
+impl MetricFactory<'_> {
     fn counters(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntCounterVec> {
         let made = IntCounterVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?;
         self.0.register(Box::new(made.clone()))?;
@@ -131,7 +131,7 @@ impl Maker<'_> {
 impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
-        let make = Maker(&registry);
+        let make = MetricFactory(&registry);
         let place = ["class", "region"];
         Ok(Self {
             upstream: make.counters(
@@ -140,14 +140,26 @@ impl Metrics {
                 &["class", "region", "code"],
             )?,
             upstream_failed: make.counters("upstream_failures_total", "Attempts that got no response.", &place)?,
-            picked: make.counters("split_picked_total", "First attempts, by the region that the split chose.", &place)?,
+            picked: make.counters(
+                "split_picked_total",
+                "First attempts, by the region that the split chose.",
+                &place,
+            )?,
             tries: make.counters("upstream_tries_total", "Attempts started, including retries.", &place)?,
             active: make.gauges("upstream_active_requests", "Attempts in flight.", &place)?,
-            streams: make.gauges("upstream_active_streams", "Attempts in flight on routes without a timeout.", &place)?,
+            streams: make.gauges(
+                "upstream_active_streams",
+                "Attempts in flight on routes without a timeout.",
+                &place,
+            )?,
             ejections: make.counters("ejections_total", "Endpoint ejections.", &place)?,
-            out: make.gauges("ejected_endpoints", "Endpoints currently ejected.", &place)?,
-            wanted: make.gauges("split_wanted_bps", "Target traffic share from the control plane, in basis points.", &place)?,
-            places: Mutex::default(),
+            ejected_endpoints: make.gauges("ejected_endpoints", "Endpoints currently ejected.", &place)?,
+            wanted: make.gauges(
+                "split_wanted_bps",
+                "Target traffic share from the control plane, in basis points.",
+                &place,
+            )?,
+            regions: Mutex::default(),
             loads: Loads::default(),
             requests: make.counters("requests_total", "Requests answered.", &["class", "code"])?,
             retries: make.counters("retries_total", "Retries.", &["class", "kind"])?,
@@ -163,14 +175,16 @@ impl Metrics {
             ads_connected: make.gauge("ads_connected", "1 while a control-plane stream is connected.")?,
             ads_generation: make.gauge("ads_generation", "Newest accepted generation.")?,
             last_update: make.gauge("last_update_timestamp_seconds", "When a response was last accepted.")?,
-            lkg_written: make.gauge("last_known_good_timestamp_seconds", "When the state on disk was last known to be good.")?,
+            lkg_written: make
+                .gauge("last_known_good_timestamp_seconds", "When the state on disk was last known to be good.")?,
             lkg_errors: make.counter("last_known_good_errors_total", "Failed writes of the state.")?,
             from_disk: make.gauge("booted_from_disk", "1: no server has confirmed the state since the start.")?,
             older_refused: make.counter(
                 "older_generation_refused_total",
                 "Responses rejected because their generation is older than the current one.",
             )?,
-            unbound: make.gauge("listeners_unbound", "Listeners whose address could not be bound; binding is retried.")?,
+            unbound: make
+                .gauge("listeners_unbound", "Listeners whose address could not be bound; binding is retried.")?,
             stalls: make.counter("stalls_total", "Stalls of the whole process.")?,
             connections: make.gauge("downstream_connections", "Open client connections.")?,
             connections_refused: make.counter("downstream_connections_refused_total", "Connections over the limit.")?,
@@ -179,14 +193,14 @@ impl Metrics {
     }
 
     /// The meters of one class at one region.
-    pub(crate) fn place(&self, class: &str, region: &str) -> Arc<PlaceMeters> {
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn region_meters(&self, class: &str, region: &str) -> Arc<RegionMeters> {
+        let mut places = self.regions.lock().unwrap_or_else(PoisonError::into_inner);
         let known = places.contains_key(&(class.to_owned(), region.to_owned()));
         let (class, region) = if known || places.len() < PLACES_MAX { (class, region) } else { ("other", "other") };
         let key = (class.to_owned(), region.to_owned());
         let make = || {
             let labels = [class, region];
-            Arc::new(PlaceMeters {
+            Arc::new(RegionMeters {
                 codes: CODES.map(|code| self.upstream.with_label_values(&[class, region, code])),
                 failed: self.upstream_failed.with_label_values(&labels),
                 picked: self.picked.with_label_values(&labels),
@@ -194,7 +208,7 @@ impl Metrics {
                 active: self.active.with_label_values(&labels),
                 streams: self.streams.with_label_values(&labels),
                 ejections: self.ejections.with_label_values(&labels),
-                out: self.out.with_label_values(&labels),
+                ejected_endpoints: self.ejected_endpoints.with_label_values(&labels),
                 wanted: self.wanted.with_label_values(&labels),
             })
         };

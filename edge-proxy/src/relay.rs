@@ -118,7 +118,7 @@ impl Relays {
 }
 
 async fn relay(mut client: TcpStream, mut member: TcpStream, cut: &CancellationToken) {
-    if let Err(error) = tune(&client).and_then(|()| tune(&member)) {
+    if let Err(error) = set_keepalive(&client).and_then(|()| set_keepalive(&member)) {
         tracing::debug!(%error, "a session runs without keepalive");
     }
     tokio::select! {
@@ -133,7 +133,7 @@ async fn relay(mut client: TcpStream, mut member: TcpStream, cut: &CancellationT
 }
 
 /// A peer that vanished must not hold a session, and its locks, for ever.
-fn tune(socket: &TcpStream) -> nix::Result<()> {
+fn set_keepalive(socket: &TcpStream) -> nix::Result<()> {
     setsockopt(socket, sockopt::TcpNoDelay, &true)?;
     setsockopt(socket, sockopt::KeepAlive, &true)?;
     setsockopt(socket, sockopt::TcpKeepIdle, &INTERVAL_SECONDS)?;
@@ -151,15 +151,15 @@ mod tests {
 
     /// Single-threaded, so the session can end only while the cut is awaited.
     #[tokio::test]
-    async fn a_cut_is_done_when_the_sockets_are_closed_and_no_sooner() -> std::io::Result<()> {
-        let (door, relays) = (TcpListener::bind("127.0.0.1:0").await?, Arc::new(Relays::default()));
-        let members = vec![("localhost".to_owned(), door.local_addr()?.port())];
+    async fn cut_completes_only_after_sockets_close() -> std::io::Result<()> {
+        let (socket_listener, relays) = (TcpListener::bind("127.0.0.1:0").await?, Arc::new(Relays::default()));
+        let members = vec![("localhost".to_owned(), socket_listener.local_addr()?.port())];
         let cluster = TcpCluster { members, connect_timeout: Duration::from_secs(30) };
         relays.follow([("writer", Some(1), &cluster)].into_iter());
-        let mut client = TcpStream::connect(door.local_addr()?).await?;
-        let (accepted, serving) = (door.accept().await?.0, Arc::clone(&relays));
+        let mut client = TcpStream::connect(socket_listener.local_addr()?).await?;
+        let (accepted, serving) = (socket_listener.accept().await?.0, Arc::clone(&relays));
         let session = tokio::spawn(async move { serving.serve("writer", accepted).await });
-        let mut member = timeout(cluster.connect_timeout, door.accept()).await??.0;
+        let mut member = timeout(cluster.connect_timeout, socket_listener.accept()).await??.0;
         client.write_u8(7).await?;
         assert_eq!(member.read_u8().await?, 7);
         relays.follow([("writer", Some(2), &cluster)].into_iter());

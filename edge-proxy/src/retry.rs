@@ -49,7 +49,7 @@ mod tests {
     ];
 
     #[test]
-    fn nothing_unsafe_is_repeated_after_a_connection_stood_whatever_the_policy_says() {
+    fn unsafe_methods_are_never_retried_once_connected() {
         for method in [Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::CONNECT, Method::TRACE] {
             for failure in FAILURES {
                 let may = may_retry(&method, ALL, failure);
@@ -60,9 +60,9 @@ mod tests {
 
     #[test]
     fn safe_methods_follow_the_policy() {
-        let usual = RetryOn { any_5xx: false, ..ALL };
+        let typical = RetryOn { any_5xx: false, ..ALL };
         for method in [Method::GET, Method::HEAD, Method::OPTIONS] {
-            let may: Vec<bool> = FAILURES.iter().map(|f| may_retry(&method, usual, *f)).collect();
+            let may: Vec<bool> = FAILURES.iter().map(|f| may_retry(&method, typical, *f)).collect();
             assert_eq!(may, [true, true, true, false, true, true]);
             assert!(FAILURES.iter().all(|f| !may_retry(&method, RetryOn::default(), *f)));
             let connect = RetryOn { connect_failure: true, ..RetryOn::default() };

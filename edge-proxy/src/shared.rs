@@ -3,7 +3,7 @@
 //! The table is never edited in place. It is swapped whole or one cluster at a time, and old values are freed on a
 //! background thread.
 
-use crate::balance::{Cluster, Memory};
+use crate::balance::{Cluster, SharedHealth};
 use crate::metrics::Metrics;
 use crate::model::RouteTable;
 use crate::relay::Relays;
@@ -28,7 +28,7 @@ pub(crate) struct Table {
 
 /// Where the state in use came from.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Source {
+pub(crate) struct StateOrigin {
     pub(crate) server: Option<String>,
     pub(crate) generation: Option<u64>,
     pub(crate) accepted_at: Option<SystemTime>,
@@ -45,11 +45,11 @@ pub(crate) struct Shared {
     pub(crate) table: ArcSwap<Table>,
     pub(crate) metrics: Arc<Metrics>,
     /// Endpoint and locality health, shared by all clusters.
-    pub(crate) memory: Memory,
+    pub(crate) health: SharedHealth,
     pub(crate) relays: Relays,
-    pub(crate) stall: Stall,
+    pub(crate) stall: StallDetector,
     pub(crate) draining: AtomicBool,
-    source: Mutex<Source>,
+    source: Mutex<StateOrigin>,
     janitor: Janitor,
     started: Instant,
 }
@@ -59,9 +59,9 @@ impl Shared {
         Self {
             table: ArcSwap::default(),
             metrics,
-            memory: Memory::default(),
+            health: SharedHealth::default(),
             relays: Relays::default(),
-            stall: Stall::default(),
+            stall: StallDetector::default(),
             draining: AtomicBool::new(false),
             source: Mutex::default(),
             janitor: Janitor::start(),
@@ -85,7 +85,7 @@ impl Shared {
     }
 
     /// Recomputes the shares of every cluster that contains a newly ejected endpoint.
-    pub(crate) fn went_out(&self, address: SocketAddr) {
+    pub(crate) fn on_ejected(&self, address: SocketAddr) {
         for slot in self.table.load().clusters.values() {
             let cluster = slot.load();
             if cluster.has(address) {
@@ -94,11 +94,11 @@ impl Shared {
         }
     }
 
-    pub(crate) fn source(&self) -> Source {
+    pub(crate) fn source(&self) -> StateOrigin {
         self.source.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn note(&self, change: impl FnOnce(&mut Source)) {
+    pub(crate) fn update_origin(&self, change: impl FnOnce(&mut StateOrigin)) {
         change(&mut self.source.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
@@ -141,7 +141,7 @@ fn sweep(retired: &Receiver<Arc<dyn Any + Send + Sync>>) {
 /// Detects stalls of the whole process (a paused or starved host), so failures during one are not attributed to
 /// endpoints.
 #[derive(Debug, Default)]
-pub(crate) struct Stall {
+pub(crate) struct StallDetector {
     last_tick_ms: AtomicU64,
     until_ms: AtomicU64,
 }
@@ -151,7 +151,7 @@ pub(crate) const TICK_MS: u64 = 100;
 /// A tick this much late means a stall.
 const LATE_MS: u64 = 500;
 
-impl Stall {
+impl StallDetector {
     /// Returns true if a stall preceded this tick.
     pub(crate) fn tick(&self, now_ms: u64) -> bool {
         let last = self.last_tick_ms.swap(now_ms, Ordering::Relaxed);
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn results_that_straddle_a_stall_do_not_count() {
-        let stall = Stall::default();
+        let stall = StallDetector::default();
         for now in (0..=1_000).step_by(100) {
             assert!(!stall.tick(now));
         }

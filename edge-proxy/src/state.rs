@@ -5,8 +5,10 @@
 //! set arrives before the matching assignment, the endpoints it forbids are removed from the table immediately.
 
 use crate::balance::Cluster;
-use crate::lkg::{Saved, SavedResource};
-use crate::model::{self, Assignment, ClusterSpec, ListenerSpec, Refused, RouteTable, Serves, TcpCluster};
+use crate::lkg::{SavedResource, SavedState};
+use crate::model::{
+    self, Assignment, ClusterSpec, InvalidResourceError, ListenerKind, ListenerSpec, RouteTable, TcpCluster,
+};
 use crate::shared::{Shared, Slot, Table};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -17,14 +19,14 @@ use tidegate_xds::TypeUrl;
 
 /// A resource as received.
 #[derive(Debug, Clone)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingResource {
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) value: Bytes,
 }
 
 #[derive(Debug, Clone)]
-struct Held {
+struct AcceptedResource {
     version: String,
     value: Bytes,
 }
@@ -32,7 +34,7 @@ struct Held {
 /// All accepted resources.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
-    held: BTreeMap<TypeUrl, BTreeMap<String, Held>>,
+    held: BTreeMap<TypeUrl, BTreeMap<String, AcceptedResource>>,
     clusters: BTreeMap<String, Arc<ClusterSpec>>,
     tcp_clusters: BTreeMap<String, Arc<TcpCluster>>,
     assignments: BTreeMap<String, Arc<Assignment>>,
@@ -47,20 +49,20 @@ pub(crate) struct Change {
     pub(crate) next: State,
     names: BTreeSet<String>,
     /// By name.
-    pub(crate) refused: BTreeMap<String, Refused>,
+    pub(crate) refused: BTreeMap<String, InvalidResourceError>,
 }
 
 impl State {
     /// Validates a response. The state does not change until [`State::commit`].
-    pub(crate) fn judge(&self, type_url: TypeUrl, added: &[Incoming], removed: &[String]) -> Change {
+    pub(crate) fn validate(&self, type_url: TypeUrl, added: &[IncomingResource], removed: &[String]) -> Change {
         let mut next = self.clone();
         let (mut names, mut refused) = (BTreeSet::new(), BTreeMap::new());
         for of in added {
-            if let Err(why) = next.take_in(type_url, &of.name, &of.value) {
+            if let Err(why) = next.add_resource(type_url, &of.name, &of.value) {
                 refused.insert(of.name.clone(), why);
                 continue;
             }
-            let held = Held { version: of.version.clone(), value: of.value.clone() };
+            let held = AcceptedResource { version: of.version.clone(), value: of.value.clone() };
             next.held.entry(type_url).or_default().insert(of.name.clone(), held);
             names.insert(of.name.clone());
         }
@@ -81,7 +83,7 @@ impl State {
         Change { type_url, next, names, refused }
     }
 
-    fn take_in(&mut self, type_url: TypeUrl, name: &str, value: &Bytes) -> Result<(), Refused> {
+    fn add_resource(&mut self, type_url: TypeUrl, name: &str, value: &Bytes) -> Result<(), InvalidResourceError> {
         match type_url {
             TypeUrl::Cds => match model::tcp_cluster(name, value)? {
                 Some(cluster) => {
@@ -95,7 +97,7 @@ impl State {
             },
             TypeUrl::Eds => {
                 let assignment = model::assignment(name, value)?;
-                self.within_the_law(name, &assignment)?;
+                self.check_residency(name, &assignment)?;
                 self.assignments.insert(name.to_owned(), Arc::new(assignment));
             }
             TypeUrl::Lds => {
@@ -109,7 +111,7 @@ impl State {
     }
 
     /// A listener cannot change protocol, and a lagging server cannot route writers back to an old primary.
-    fn may_replace(&self, new: &ListenerSpec) -> Result<(), Refused> {
+    fn may_replace(&self, new: &ListenerSpec) -> Result<(), InvalidResourceError> {
         let name = &new.name;
         let Some(old) = self.listeners.get(name) else { return Ok(()) };
         if old.routes().is_some() != new.routes().is_some() {
@@ -127,21 +129,21 @@ impl State {
     /// Listener, epoch and cluster of every TCP route.
     fn tcp_routes(&self) -> impl Iterator<Item = (&str, Option<u64>, &TcpCluster)> {
         self.listeners.iter().filter_map(|(name, listener)| {
-            let Serves::Tcp { cluster, epoch } = &listener.serves else { return None };
+            let ListenerKind::Tcp { cluster, epoch } = &listener.serves else { return None };
             Some((name.as_str(), *epoch, &**self.tcp_clusters.get(cluster)?))
         })
     }
 
     /// Checks that every endpoint of an assignment is in a country permitted by each class that uses it.
-    fn within_the_law(&self, name: &str, assignment: &Assignment) -> Result<(), Refused> {
+    fn check_residency(&self, name: &str, assignment: &Assignment) -> Result<(), InvalidResourceError> {
         for spec in self.clusters.values().filter(|c| c.assignment == name) {
             let Some(place) = assignment.localities.iter().find(|l| !spec.permits(&l.jurisdiction)) else { continue };
             let permitted = spec.permitted.iter().flatten().cloned().collect::<Vec<_>>().join(", ");
-            let stands = if place.jurisdiction.is_empty() { "an unknown place" } else { &place.jurisdiction };
+            let country = if place.jurisdiction.is_empty() { "an unknown place" } else { &place.jurisdiction };
             let first = place.endpoints.first().map_or_else(String::new, ToString::to_string);
             let (region, class) = (&place.region, &spec.class);
-            return Err(Refused(format!(
-                "assignment `{name}`: endpoint {first} of {region} is in {stands}; class `{class}` is permitted in \
+            return Err(InvalidResourceError(format!(
+                "assignment `{name}`: endpoint {first} of {region} is in {country}; class `{class}` is permitted in \
                  {permitted} only"
             )));
         }
@@ -170,28 +172,29 @@ impl State {
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
         let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
         self.listeners.get(listener).is_some_and(|listener| match &listener.serves {
-            Serves::Http(routes) => self.routes.get(routes).is_some_and(|r| r.clusters().all(routed)),
+            ListenerKind::Http(routes) => self.routes.get(routes).is_some_and(|r| r.clusters().all(routed)),
             // Without its cluster it closes incoming connections. A database never delays readiness or saving the
             // state.
-            Serves::Tcp { .. } => true,
+            ListenerKind::Tcp { .. } => true,
         })
     }
 
     /// Every listener can serve.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         !self.listeners.is_empty() && self.listeners.keys().all(|name| self.is_warm(name))
     }
 
     /// Versions by name, for resuming.
     pub(crate) fn known(&self) -> BTreeMap<TypeUrl, BTreeMap<String, String>> {
-        let versions =
-            |held: &BTreeMap<String, Held>| held.iter().map(|(n, h)| (n.clone(), h.version.clone())).collect();
+        let versions = |held: &BTreeMap<String, AcceptedResource>| {
+            held.iter().map(|(n, h)| (n.clone(), h.version.clone())).collect()
+        };
         self.held.iter().map(|(type_url, held)| (*type_url, versions(held))).collect()
     }
 
-    pub(crate) fn save(&self, group: &str, server: &str, generation: Option<u64>) -> Saved {
+    pub(crate) fn save(&self, group: &str, server: &str, generation: Option<u64>) -> SavedState {
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let resource = |type_url: TypeUrl, name: &str, held: &Held| SavedResource {
+        let resource = |type_url: TypeUrl, name: &str, held: &AcceptedResource| SavedResource {
             type_url: type_url.as_str().to_owned(),
             name: name.to_owned(),
             version: held.version.clone(),
@@ -199,35 +202,35 @@ impl State {
         };
         let all = self.held.iter().flat_map(|(t, held)| held.iter().map(|(n, h)| resource(*t, n, h)));
         // Writer routes are never saved, because the primary may have changed by the next start.
-        let leads_writers = |r: &SavedResource| {
+        let is_writer_route = |r: &SavedResource| {
             r.type_url == TypeUrl::Lds.as_str() && self.listeners.get(&r.name).is_some_and(|l| l.epoch().is_some())
         };
-        Saved {
+        SavedState {
             group: group.to_owned(),
             wall_ms: u64::try_from(wall.as_millis()).unwrap_or(u64::MAX),
             generation,
             server: server.to_owned(),
-            resources: all.filter(|r| !leads_writers(r)).collect(),
+            resources: all.filter(|r| !is_writer_route(r)).collect(),
         }
     }
 
     /// Validates a saved state by the same rules as a server's response, but all or nothing: a partial state was never
     /// known to be good.
-    pub(crate) fn restore(saved: &Saved) -> Result<Change, Refused> {
-        let mut change = State::default().judge(TypeUrl::Cds, &[], &[]);
+    pub(crate) fn restore(saved: &SavedState) -> Result<Change, InvalidResourceError> {
+        let mut change = State::default().validate(TypeUrl::Cds, &[], &[]);
         // Clusters and listeners first, because they determine which other resources are kept.
         for type_url in [TypeUrl::Cds, TypeUrl::Lds, TypeUrl::Eds, TypeUrl::Rds] {
             let of = saved.resources.iter().filter(|r| r.type_url == type_url.as_str());
-            let incoming: Vec<Incoming> = of
-                .map(|r| Incoming { name: r.name.clone(), version: r.version.clone(), value: r.value.clone() })
+            let incoming: Vec<IncomingResource> = of
+                .map(|r| IncomingResource { name: r.name.clone(), version: r.version.clone(), value: r.value.clone() })
                 .collect();
-            change = change.next.judge(type_url, &incoming, &[]);
+            change = change.next.validate(type_url, &incoming, &[]);
             if let Some((_, why)) = change.refused.pop_first() {
                 return Err(why);
             }
         }
-        if !change.next.is_whole() {
-            return Err(Refused("the saved state is not whole".to_owned()));
+        if !change.next.is_complete() {
+            return Err(InvalidResourceError("the saved state is not whole".to_owned()));
         }
         Ok(change)
     }
@@ -285,12 +288,12 @@ impl State {
             self.held.get(&type_url).and_then(|h| h.get(name)).map(|h| h.version.clone()).unwrap_or_default()
         };
         let versions = (version(TypeUrl::Cds, &spec.name), version(TypeUrl::Eds, &spec.assignment));
-        let made = Cluster::build(Arc::clone(spec), assignment, old, &shared.memory, &shared.metrics, versions);
-        for place in old.iter().flat_map(|c| &c.places) {
+        let made = Cluster::build(Arc::clone(spec), assignment, old, &shared.health, &shared.metrics, versions);
+        for place in old.iter().flat_map(|c| &c.localities) {
             place.meters.wanted.set(0);
         }
         let wanted = made.wanted_bps();
-        for place in made.places.iter().filter(|p| p.priority == 0) {
+        for place in made.localities.iter().filter(|p| p.priority == 0) {
             place.meters.wanted.set(wanted.get(&*place.region).copied().unwrap_or(0).into());
         }
         let forbidden = i64::try_from(made.forbidden).unwrap_or(i64::MAX);

@@ -85,7 +85,7 @@ const REQUEST_LATE: u8 = 4;
 
 /// Which timer expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Late {
+pub(crate) enum ExpiredTimer {
     /// The per-try timeout for the response headers.
     Head,
     /// The whole request took too long.
@@ -94,12 +94,12 @@ pub(crate) enum Late {
 
 /// The timers of one attempt. Dropping this stops them.
 #[derive(Debug, Default)]
-pub(crate) struct Clocks {
+pub(crate) struct AttemptTimers {
     state: Arc<AtomicU8>,
     task: Option<JoinHandle<()>>,
 }
 
-impl Clocks {
+impl AttemptTimers {
     /// Starts the timers on a connection. Does nothing if there is no deadline.
     pub(crate) fn start(
         &mut self,
@@ -138,7 +138,7 @@ impl Clocks {
     }
 
     /// Records that the response headers arrived. Returns false if a timer has already closed the connection.
-    pub(crate) fn head_came(&self) -> bool {
+    pub(crate) fn headers_received(&self) -> bool {
         self.state.compare_exchange(WAITING, ANSWERING, Ordering::AcqRel, Ordering::Acquire).is_ok()
             || self.state.load(Ordering::Acquire) < HEAD_LATE
     }
@@ -148,16 +148,16 @@ impl Clocks {
         let _ = self.state.compare_exchange(ANSWERING, DONE, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    pub(crate) fn late(&self) -> Option<Late> {
+    pub(crate) fn expired(&self) -> Option<ExpiredTimer> {
         match self.state.load(Ordering::Acquire) {
-            HEAD_LATE => Some(Late::Head),
-            REQUEST_LATE => Some(Late::Request),
+            HEAD_LATE => Some(ExpiredTimer::Head),
+            REQUEST_LATE => Some(ExpiredTimer::Request),
             _ => None,
         }
     }
 }
 
-impl Drop for Clocks {
+impl Drop for AttemptTimers {
     fn drop(&mut self) {
         if let Some(task) = self.task.take() {
             task.abort();

@@ -1,10 +1,10 @@
 //! Flags and wiring: sockets, files, signals.
 
-use crate::engine::{Engine, Outlets};
-use crate::feed::{Feed, Server};
-use crate::greet::greet;
+use crate::engine::{Engine, EngineSinks};
+use crate::feed::{Server, TargetFeed};
+use crate::greet::run_handshakes;
 use crate::join;
-use crate::measure::By;
+use crate::measure::Protocol;
 use crate::metrics::{self, Metrics};
 use crate::probe::connectors;
 use crate::targets;
@@ -15,11 +15,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
-use tidegate_detector::gossip::shell::{self, Clock, Handle, Running, Start};
+use tidegate_detector::gossip::shell::{self, Clock, GossipOptions, Handle, RunningGossip};
 use tidegate_detector::gossip::{GossipOutput, KeyFile, Role, next_start};
-use tidegate_detector::probe::{List, Tuning};
+use tidegate_detector::probe::{ProbeList, Tuning};
 use tidegate_domain::{Millis, Name};
-use tidegate_identity::{Access, Identity, Part};
+use tidegate_identity::{ComponentRole, Identity, TlsArgs};
 use tidegate_process::log::LogFormat;
 use tidegate_process::shutdown_signal;
 use tokio::net::TcpListener;
@@ -34,9 +34,9 @@ struct Cli {
     run: Option<Run>,
     // Not part of `run`: clap never treats an optional group as present if it flattens another.
     #[command(flatten)]
-    tls: Access,
+    tls: TlsArgs,
     #[command(subcommand)]
-    other: Option<Other>,
+    other: Option<HiddenCommand>,
 }
 
 #[derive(Debug, Args)]
@@ -84,7 +84,7 @@ struct Run {
 }
 
 #[derive(Debug, Subcommand)]
-enum Other {
+enum HiddenCommand {
     /// Measures start lateness and CPU against targets on loopback.
     #[command(hide = true)]
     Measure {
@@ -92,15 +92,15 @@ enum Other {
         targets: usize,
         #[arg(long, default_value_t = 10)]
         seconds: u64,
-        #[arg(long, value_enum, default_value_t = By::Http)]
-        by: By,
+        #[arg(long, value_enum, default_value_t = Protocol::Http)]
+        by: Protocol,
     },
     #[command(hide = true)]
     ServeTargets {
         #[arg(long)]
         targets: usize,
         #[arg(long, value_enum)]
-        by: By,
+        by: Protocol,
     },
 }
 
@@ -117,8 +117,10 @@ pub fn main() -> ExitCode {
     let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
         runtime.block_on(async {
             match (cli.other, cli.run) {
-                (Some(Other::Measure { targets, seconds, by }), _) => crate::measure::run(targets, seconds, by).await,
-                (Some(Other::ServeTargets { targets, by }), _) => crate::measure::serve(targets, by).await,
+                (Some(HiddenCommand::Measure { targets, seconds, by }), _) => {
+                    crate::measure::run(targets, seconds, by).await
+                }
+                (Some(HiddenCommand::ServeTargets { targets, by }), _) => crate::measure::serve(targets, by).await,
                 (None, Some(run)) => serve(run, cli.tls).await,
                 (None, None) => bail!("flags are missing; see --help"),
             }
@@ -148,7 +150,7 @@ fn incarnation(state_dir: Option<&Path>) -> anyhow::Result<u64> {
 }
 
 async fn start_gossip(run: &Run, clock: Clock) -> anyhow::Result<(Handle, mpsc::Receiver<GossipOutput>, JoinSet<()>)> {
-    let start = Start {
+    let start = GossipOptions {
         name: run.name.clone(),
         incarnation: incarnation(run.state_dir.as_deref())?,
         bind: run.gossip,
@@ -157,7 +159,7 @@ async fn start_gossip(run: &Run, clock: Clock) -> anyhow::Result<(Handle, mpsc::
         keys: KeyFile::open(&run.keyring)?,
         role: Role::Prober,
     };
-    let Running { handle, outputs, task, advertise } = shell::start(start, clock).await?;
+    let RunningGossip { handle, outputs, task, advertise } = shell::start(start, clock).await?;
     tracing::info!(name = %run.name, %advertise, "gossip");
     let mut owned = JoinSet::new();
     owned.spawn(async move {
@@ -168,7 +170,7 @@ async fn start_gossip(run: &Run, clock: Clock) -> anyhow::Result<(Handle, mpsc::
     Ok((handle, outputs, owned))
 }
 
-type Lists = watch::Sender<Option<Arc<List>>>;
+type Lists = watch::Sender<Option<Arc<ProbeList>>>;
 
 /// The initial target list and the servers that update it.
 fn lists(run: &Run, identity: Option<&Arc<Identity>>) -> anyhow::Result<(Lists, Vec<Server>)> {
@@ -176,7 +178,7 @@ fn lists(run: &Run, identity: Option<&Arc<Identity>>) -> anyhow::Result<(Lists, 
     let servers = run.server.iter().map(server).collect::<Result<Vec<_>, _>>()?;
     let first = match (&run.targets, &run.state_dir) {
         (Some(file), _) => Some(targets::read(file)?),
-        (None, Some(folder)) => targets::recall(folder).unwrap_or_else(|error| {
+        (None, Some(folder)) => targets::load_cache(folder).unwrap_or_else(|error| {
             tracing::error!(%error, "ignoring the cached target list");
             None
         }),
@@ -188,14 +190,14 @@ fn lists(run: &Run, identity: Option<&Arc<Identity>>) -> anyhow::Result<(Lists, 
     Ok((watch::channel(first.map(Arc::new)).0, servers))
 }
 
-async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
+async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     tidegate_process::log::init(run.log_format, "info");
     if let Some(folder) = &run.state_dir {
         std::fs::create_dir_all(folder).with_context(|| format!("--state-dir {}", folder.display()))?;
     }
     let mut shutdown = std::pin::pin!(shutdown_signal()?);
     // Keep probing and gossiping even if the certificate files are not valid yet.
-    let identity = Identity::open_or_wait(&tls, Part::Prober, Some(run.name.as_str()))?;
+    let identity = Identity::open_or_wait(&tls, ComponentRole::Prober, Some(run.name.as_str()))?;
     let (list_out, servers) = lists(&run, identity.as_ref())?;
     if let Some(token) = &run.join_token {
         tokio::select! {
@@ -217,9 +219,9 @@ async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
         Ok(())
     });
     let to = Arc::clone(&handle);
-    let outlets = Outlets { report: Box::new(move |report| to.publish_report(report)), lateness: Box::new(|_| {}) };
+    let sinks = EngineSinks { report: Box::new(move |report| to.publish_report(report)), lateness: Box::new(|_| {}) };
     let tuning = Tuning { margin: Millis(run.timeout_margin_ms), ..Tuning::default() };
-    let engine = Engine::new(clock, tuning, metrics, connectors()?, outlets);
+    let engine = Engine::new(clock, tuning, metrics, connectors()?, sinks);
     let list_in = list_out.subscribe();
     services.spawn(async move {
         engine.run(list_in).await;
@@ -231,7 +233,7 @@ async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
     let ended = loop {
         tokio::select! {
             () = &mut shutdown => break Ok(()),
-            Some(output) = outputs.recv() => tell(&output),
+            Some(output) = outputs.recv() => log_output(&output),
             _ = gossip.join_next() => break Err(anyhow::anyhow!("the gossip task exited unexpectedly")),
             Some(ended) = services.join_next() => {
                 break ended.map_err(anyhow::Error::from).flatten().and_then(|()| bail!("a background task exited unexpectedly"));
@@ -250,14 +252,14 @@ async fn serve(run: Run, tls: Access) -> anyhow::Result<()> {
 /// Starts the handshake with every server and follows the target feed.
 fn follow_servers(run: Run, servers: Vec<Server>, lists: Lists, services: &mut JoinSet<anyhow::Result<()>>) {
     for server in &servers {
-        let greeting = greet(run.name.clone(), server.clone());
+        let handshake = run_handshakes(run.name.clone(), server.clone());
         services.spawn(async move {
-            greeting.await;
+            handshake.await;
             Ok(())
         });
     }
     if !servers.is_empty() {
-        let feed = Feed { vantage: run.name, servers, state_dir: run.state_dir, lists };
+        let feed = TargetFeed { vantage: run.name, servers, state_dir: run.state_dir, lists };
         services.spawn(async move {
             feed.run().await;
             Ok(())
@@ -268,7 +270,7 @@ fn follow_servers(run: Run, servers: Vec<Server>, lists: Lists, services: &mut J
 /// Adds the target list's peers to the seeds from the flags.
 async fn follow_peers(
     flags: Vec<SocketAddr>,
-    mut lists: watch::Receiver<Option<Arc<List>>>,
+    mut lists: watch::Receiver<Option<Arc<ProbeList>>>,
     handle: Arc<Handle>,
 ) -> anyhow::Result<()> {
     lists.mark_changed();
@@ -279,7 +281,7 @@ async fn follow_peers(
     Ok(())
 }
 
-fn tell(output: &GossipOutput) {
+fn log_output(output: &GossipOutput) {
     match output {
         GossipOutput::MemberUp(name) => tracing::info!(%name, "member up"),
         GossipOutput::MemberDown(name) => tracing::warn!(%name, "no path to member"),
@@ -305,7 +307,7 @@ mod tests {
 
     /// The shipped systemd unit names a keyring in /etc, where a joining prober cannot write.
     #[test]
-    fn a_keyring_said_later_counts() {
+    fn last_keyring_flag_wins() {
         let kept = "/var/lib/tidegate-prober/gossip.key";
         let words =
             ["health-prober", "--name", "aws-1", "--gossip", "10.0.0.1:7946", "--keyring", "/etc/tidegate/gossip.key"];

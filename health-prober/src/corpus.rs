@@ -6,7 +6,7 @@ use crate::fuzzing;
 mod replay;
 
 #[test]
-fn the_corpus_is_taken_or_refused_as_its_names_say() {
+fn corpus_entries_are_accepted_or_rejected_as_named() {
     replay::replay("target_list", fuzzing::target_list);
     replay::replay("probe_status", fuzzing::probe_status);
 }

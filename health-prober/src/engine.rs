@@ -2,14 +2,14 @@
 //! decisions are made by the state machine.
 
 use crate::metrics::Metrics;
-use crate::own::Families;
-use crate::probe::{Ask, Connectors, Probed, probe};
+use crate::own::AddressFamilies;
+use crate::probe::{Connectors, ProbeRequest, TimedResult, probe};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::OwnReport;
 use tidegate_detector::gossip::shell::Clock;
-use tidegate_detector::probe::{Asked, Effect, Event, List, Prober, Skip, Target, Tuning};
+use tidegate_detector::probe::{Effect, Event, ProbeKind, ProbeList, Prober, SkipReason, Target, Tuning};
 use tidegate_domain::{Millis, Mono, TargetState};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ const STEP: Millis = Millis(4);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Callbacks for reports and start lateness.
-pub(crate) struct Outlets {
+pub(crate) struct EngineSinks {
     pub(crate) report: Box<dyn FnMut(OwnReport) + Send>,
     /// Microseconds between the planned and the real start of every probe.
     pub(crate) lateness: Box<dyn FnMut(u64) + Send>,
@@ -31,24 +31,30 @@ pub(crate) struct Outlets {
 pub(crate) struct Engine {
     clock: Clock,
     metrics: Arc<Metrics>,
-    outlets: Outlets,
+    sinks: EngineSinks,
     tls: Connectors,
     prober: Prober,
     /// Health check requests by target index. `None` if the target's name cannot be used in a request.
-    asks: Vec<Option<Ask>>,
+    requests: Vec<Option<ProbeRequest>>,
     /// The same for user paths. Also `None` if the target has none.
-    user_paths: Vec<Option<Ask>>,
+    user_paths: Vec<Option<ProbeRequest>>,
     /// Time of the last report, and whether it had self-doubt set.
-    doubted: Option<(Mono, bool)>,
+    last_report: Option<(Mono, bool)>,
     /// Operations in flight, each producing one event. The state machine bounds their number.
     running: JoinSet<Event>,
 }
 
 impl Engine {
-    pub(crate) fn new(clock: Clock, tuning: Tuning, metrics: Arc<Metrics>, tls: Connectors, outlets: Outlets) -> Self {
-        let (asks, user_paths) = (Vec::new(), Vec::new());
+    pub(crate) fn new(
+        clock: Clock,
+        tuning: Tuning,
+        metrics: Arc<Metrics>,
+        tls: Connectors,
+        sinks: EngineSinks,
+    ) -> Self {
+        let (requests, user_paths) = (Vec::new(), Vec::new());
         let (prober, running) = (Prober::new(tuning), JoinSet::new());
-        Self { clock, metrics, outlets, tls, prober, asks, user_paths, doubted: None, running }
+        Self { clock, metrics, sinks, tls, prober, requests, user_paths, last_report: None, running }
     }
 
     #[cfg(test)]
@@ -57,7 +63,7 @@ impl Engine {
     }
 
     /// Probes the current list until dropped.
-    pub(crate) async fn run(mut self, mut lists: watch::Receiver<Option<Arc<List>>>) {
+    pub(crate) async fn run(mut self, mut lists: watch::Receiver<Option<Arc<ProbeList>>>) {
         // Wait for the first list before sending any event, so the wait is not mistaken for a pause.
         drop(lists.wait_for(Option::is_some).await);
         lists.mark_changed();
@@ -83,11 +89,11 @@ impl Engine {
         }
     }
 
-    fn switch(&mut self, list: Arc<List>) {
-        let ask = list.targets.iter().map(|t| Ask::new(&t.check.kind, &t.host, t.port));
-        self.asks = ask.collect();
-        let ask = |t: &Target| Ask::of_user_path(t.check.user_path.as_ref()?, &t.host, t.port);
-        self.user_paths = list.targets.iter().map(ask).collect();
+    fn switch(&mut self, list: Arc<ProbeList>) {
+        let request = list.targets.iter().map(|t| ProbeRequest::new(&t.check.kind, &t.host, t.port));
+        self.requests = request.collect();
+        let request = |t: &Target| ProbeRequest::of_user_path(t.check.user_path.as_ref()?, &t.host, t.port);
+        self.user_paths = list.targets.iter().map(request).collect();
         if !self.prober.list().is_resampled(&list) {
             tracing::info!(revision = %list.revision, targets = list.targets.len(), "probing a new list");
         }
@@ -103,12 +109,15 @@ impl Engine {
 
     fn effect(&mut self, effect: Effect, now: Mono) {
         match effect {
-            Effect::Probe { list, target, asked, to, timeout, planned } => {
-                let asks = if asked == Asked::Health { &self.asks } else { &self.user_paths };
-                match asks.get(target).cloned().flatten() {
-                    Some(ask) => self.probe(ask, (list, target, asked), to, timeout, now.0.saturating_sub(planned.0)),
+            Effect::Probe { list, target, kind, to, timeout, planned } => {
+                let requests = if kind == ProbeKind::Health { &self.requests } else { &self.user_paths };
+                match requests.get(target).cloned().flatten() {
+                    Some(request) => {
+                        self.probe(request, (list, target, kind), to, timeout, now.0.saturating_sub(planned.0))
+                    }
                     None => {
-                        self.running.spawn(async move { Event::NotAsked { list, target, asked, why: Skip::BadName } });
+                        self.running
+                            .spawn(async move { Event::NotSent { list, target, kind, why: SkipReason::BadName } });
                     }
                 }
             }
@@ -122,19 +131,19 @@ impl Engine {
                 self.running.spawn(async move {
                     let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host.as_str(), 0))).await;
                     let addresses = found.ok().and_then(Result::ok);
-                    let addresses = addresses.map(|all| Families::now().pick(all.map(|a| a.ip()).collect()));
+                    let addresses = addresses.map(|all| AddressFamilies::now().pick(all.map(|a| a.ip()).collect()));
                     Event::Resolved { addresses: addresses.unwrap_or_default(), host }
                 });
             }
             Effect::Report(report) => self.report(report),
-            Effect::Counted { target, asked, ended, changed } => {
-                self.metrics.of(asked).with_label_values(&[ended.as_str()]).inc();
+            Effect::Counted { target, kind, ended, changed } => {
+                self.metrics.of(kind).with_label_values(&[ended.as_str()]).inc();
                 if let Some(state) = changed {
                     let endpoint = &self.prober.list().targets[target].endpoint;
-                    tracing::info!(%endpoint, ?state, by = asked.as_str(), why = ended.as_str(), "target");
+                    tracing::info!(%endpoint, ?state, by = kind.as_str(), why = ended.as_str(), "target");
                 }
             }
-            Effect::Skipped(asked, why) => self.metrics.of(asked).with_label_values(&[why.as_str()]).inc(),
+            Effect::Skipped(kind, why) => self.metrics.of(kind).with_label_values(&[why.as_str()]).inc(),
             Effect::Paused => {
                 tracing::warn!("the probe loop stalled for over 500 ms; discarding probes in flight");
                 self.metrics.pauses.inc();
@@ -144,43 +153,45 @@ impl Engine {
 
     fn probe(
         &mut self,
-        ask: Ask,
-        (list, target, asked): (u64, usize, Asked),
+        request: ProbeRequest,
+        (list, target, kind): (u64, usize, ProbeKind),
         to: SocketAddr,
         limit: Millis,
         late_ns: u64,
     ) {
         self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
-        (self.outlets.lateness)(late_ns / 1_000);
+        (self.sinks.lateness)(late_ns / 1_000);
         let (limit, tls, clock) = (Duration::from_millis(limit.0), self.tls.clone(), self.clock);
         self.running.spawn(async move {
             let started = clock.now();
-            let Some(Probed { ended, at, opened }) = probe(ask, to, tls, limit, clock).await else {
-                return Event::NotAsked { list, target, asked, why: Skip::Own };
+            let Some(TimedResult { ended, at, opened }) = probe(request, to, tls, limit, clock).await else {
+                return Event::NotSent { list, target, kind, why: SkipReason::LocalError };
             };
             let since = |at: Mono| Duration::from_nanos(at.0.saturating_sub(started.0));
-            Event::Probed { list, target, asked, started, ended, took: since(at), opened: opened.map(since) }
+            Event::Probed { list, target, kind, started, ended, took: since(at), opened: opened.map(since) }
         });
     }
 
     fn report(&mut self, report: OwnReport) {
-        let words = [
+        let labels = [
             (TargetState::Unseen, "unseen"),
             (TargetState::Ok, "ok"),
             (TargetState::Slow, "slow"),
             (TargetState::UserPath, "user_path"),
             (TargetState::Failing, "failing"),
         ];
-        for (state, word) in &words {
+        for (state, label) in &labels {
             let count = report.states.iter().filter(|s| *s == state).count();
-            self.metrics.targets.with_label_values(&[word]).set(i64::try_from(count).unwrap_or(i64::MAX));
+            self.metrics.targets.with_label_values(&[label]).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
         let now = self.clock.now();
-        if let Some(since) = self.doubted.replace((now, report.own.self_doubt)).filter(|(_, doubt)| *doubt) {
+        if let Some(since) =
+            self.last_report.replace((now, report.own.unreliable)).filter(|(_, self_doubt)| *self_doubt)
+        {
             self.metrics.self_doubt_seconds.inc_by(now.since(since.0).0 as f64 / 1_000.0);
         }
-        self.metrics.self_doubt.set(i64::from(report.own.self_doubt));
+        self.metrics.self_doubt.set(i64::from(report.own.unreliable));
         self.metrics.references.set(i64::from(report.own.references_reached));
-        (self.outlets.report)(report);
+        (self.sinks.report)(report);
     }
 }

@@ -7,9 +7,9 @@ use backon::BackoffBuilder;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_detector::probe::List;
+use tidegate_detector::probe::ProbeList;
 use tidegate_domain::Name;
-use tidegate_identity::{Identity, explained, may_call};
+use tidegate_identity::{Identity, check_url, explain_tls_error};
 use tidegate_proto::v1::WatchTargets;
 use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
 use tokio::sync::watch;
@@ -19,11 +19,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keep-alive interval and timeout. A silent server failure is noticed after twice this.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-pub(crate) struct Feed {
+pub(crate) struct TargetFeed {
     pub(crate) vantage: Name,
     pub(crate) servers: Vec<Server>,
     pub(crate) state_dir: Option<PathBuf>,
-    pub(crate) lists: watch::Sender<Option<Arc<List>>>,
+    pub(crate) lists: watch::Sender<Option<Arc<ProbeList>>>,
 }
 
 /// A server's endpoint and this prober's client identity.
@@ -36,7 +36,7 @@ pub(crate) struct Server {
 impl Server {
     /// Parses a server address. Plaintext requires loopback or `insecure`.
     pub(crate) fn new(address: &str, identity: Option<&Arc<Identity>>, insecure: bool) -> anyhow::Result<Self> {
-        let uri = may_call(&format!("--server {address}"), address, identity.is_some(), insecure)?;
+        let uri = check_url(&format!("--server {address}"), address, identity.is_some(), insecure)?;
         let endpoint = Endpoint::from(uri)
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEP_ALIVE)
@@ -56,7 +56,7 @@ impl Server {
     }
 }
 
-impl Feed {
+impl TargetFeed {
     /// Follows the feed forever, moving to the next server when a stream ends.
     pub(crate) async fn run(self) {
         let backoff = || {
@@ -71,7 +71,7 @@ impl Feed {
             if got_one {
                 delays = backoff();
             }
-            let error = explained(&format!("{error:#}"));
+            let error = explain_tls_error(&format!("{error:#}"));
             tracing::warn!(server = %server.uri(), error, "target feed ended; keeping the current list");
             at += 1;
             tokio::time::sleep(delays.next().unwrap_or(CONNECT_TIMEOUT)).await;
@@ -96,8 +96,8 @@ impl Feed {
             match stream.message().await {
                 Ok(Some(wire)) => match targets::checked(&wire) {
                     Ok(list) => {
-                        let kept = self.state_dir.as_ref().map(|folder| targets::keep(folder, &wire));
-                        if let Some(Err(error)) = kept {
+                        let cached = self.state_dir.as_ref().map(|folder| targets::save_cache(folder, &wire));
+                        if let Some(Err(error)) = cached {
                             tracing::error!(%error, "using the new target list, but could not cache it");
                         }
                         self.lists.send_replace(Some(Arc::new(list)));

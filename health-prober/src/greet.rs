@@ -9,23 +9,23 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
 const EVERY: Duration = Duration::from_secs(30);
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Repeats the handshake with one server for as long as the program runs.
-pub(crate) async fn greet(vantage: Name, server: Server) {
+pub(crate) async fn run_handshakes(vantage: Name, server: Server) {
     let mut client = None;
     loop {
-        let told = timeout(ANSWER, measure_and_tell(&vantage, &server, &mut client)).await;
-        if !matches!(told, Ok(Ok(()))) {
+        let result = timeout(RESPONSE_TIMEOUT, report_clock_offset(&vantage, &server, &mut client)).await;
+        if !matches!(result, Ok(Ok(()))) {
             // The feed already warns about unreachable servers, and older servers lack this RPC.
-            tracing::debug!(server = %server.uri(), ?told, "handshake failed");
+            tracing::debug!(server = %server.uri(), ?result, "handshake failed");
             client = None;
         }
         sleep(EVERY).await;
     }
 }
 
-async fn measure_and_tell(
+async fn report_clock_offset(
     vantage: &Name,
     server: &Server,
     client: &mut Option<ProberFeedClient<Channel>>,
@@ -35,18 +35,18 @@ async fn measure_and_tell(
         None => client.insert(ProberFeedClient::new(server.connect().await?)),
     };
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let mut greeting = Greeting { vantage: vantage.to_string(), version, ahead_ms: None, error_ms: 0 };
-    let (asked, wall) = (Instant::now(), wall_ms());
-    let there = client.greet(greeting.clone()).await?.into_inner().wall_ms;
-    let half = i64::try_from(asked.elapsed().as_millis() / 2).unwrap_or(i64::MAX);
-    (greeting.ahead_ms, greeting.error_ms) = ahead(wall, there, half);
-    client.greet(greeting).await?;
+    let mut handshake = Greeting { vantage: vantage.to_string(), version, ahead_ms: None, error_ms: 0 };
+    let (sent, wall) = (Instant::now(), wall_ms());
+    let there = client.greet(handshake.clone()).await?.into_inner().wall_ms;
+    let half = i64::try_from(sent.elapsed().as_millis() / 2).unwrap_or(i64::MAX);
+    (handshake.ahead_ms, handshake.error_ms) = clock_offset(wall, there, half);
+    client.greet(handshake).await?;
     Ok(())
 }
 
 /// Returns the local clock's offset and its error bound. `here` is the local time when the request left, and `there` is
 /// the server's time about `half` a round trip later.
-fn ahead(here: i64, there: i64, half: i64) -> (Option<i64>, u64) {
+fn clock_offset(here: i64, there: i64, half: i64) -> (Option<i64>, u64) {
     (Some(here.saturating_add(half).saturating_sub(there)), half.unsigned_abs() + 1)
 }
 
@@ -57,12 +57,12 @@ fn wall_ms() -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::ahead;
+    use super::clock_offset;
 
     #[test]
-    fn half_the_round_trip_is_what_is_not_known() {
-        assert_eq!(ahead(1_000, 1_040, 40), (Some(0), 41));
-        assert_eq!(ahead(1_800, 1_005, 5), (Some(800), 6));
-        assert_eq!(ahead(200, 1_005, 5), (Some(-800), 6));
+    fn offset_error_is_half_the_round_trip() {
+        assert_eq!(clock_offset(1_000, 1_040, 40), (Some(0), 41));
+        assert_eq!(clock_offset(1_800, 1_005, 5), (Some(800), 6));
+        assert_eq!(clock_offset(200, 1_005, 5), (Some(-800), 6));
     }
 }

@@ -8,13 +8,13 @@ use backon::BackoffBuilder;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::path::Path;
 use std::time::Duration;
-use tidegate_detector::gossip::join::{Joining, NONCE_BYTES};
+use tidegate_detector::gossip::join::{JoinAttempt, NONCE_BYTES};
 use tidegate_domain::Name;
 use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
 use tonic::{Code, Status};
 
 /// Timeout for a server's reply.
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// If `keyring` is missing, fetches it with the token in `token_file`. Retries while servers are unreachable, and fails
 /// once all of them refuse.
@@ -36,7 +36,7 @@ pub(crate) async fn keyring(
     let text = loop {
         match round(&joining, servers).await? {
             Some(text) => break text,
-            None => tokio::time::sleep(delays.next().unwrap_or(ANSWER)).await,
+            None => tokio::time::sleep(delays.next().unwrap_or(RESPONSE_TIMEOUT)).await,
         }
     };
     targets::write_as(keyring, text.as_bytes(), 0o600).with_context(|| format!("{shown} cannot be written"))?;
@@ -44,23 +44,23 @@ pub(crate) async fn keyring(
     Ok(())
 }
 
-fn joining(file: &Path, vantage: &Name) -> anyhow::Result<Joining> {
+fn joining(file: &Path, vantage: &Name) -> anyhow::Result<JoinAttempt> {
     let shown = file.display();
     let token = tidegate_process::secret::read(file).map_err(|error| anyhow::anyhow!("--join-token {error}"))?;
     let mut nonce = [0; NONCE_BYTES];
     SystemRandom::new().fill(&mut nonce).ok().context("the system's random source failed")?;
-    Joining::new(&token, vantage, nonce).with_context(|| format!("--join-token {shown}"))
+    JoinAttempt::new(&token, vantage, nonce).with_context(|| format!("--join-token {shown}"))
 }
 
 /// Tries each server once. Returns `None` if none accepted and at least one did not answer.
-async fn round(joining: &Joining, servers: &[Server]) -> anyhow::Result<Option<String>> {
+async fn round(joining: &JoinAttempt, servers: &[Server]) -> anyhow::Result<Option<String>> {
     let mut refusals = Vec::new();
     for server in servers {
-        let asked = async {
+        let request = async {
             let channel = server.connect().await.map_err(|e| Status::unavailable(e.to_string()))?;
             ProberFeedClient::new(channel).join(joining.request()).await
         };
-        let answer = tokio::time::timeout(ANSWER, asked).await;
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
         match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer"))) {
             Ok(reply) => return Ok(Some(joining.open(reply.get_ref())?)),
             Err(status) => {

@@ -2,7 +2,7 @@
 //!
 //! The targets run in a process of their own, so that only the prober's CPU is counted.
 
-use crate::engine::{Engine, Outlets};
+use crate::engine::{Engine, EngineSinks};
 use crate::metrics::Metrics;
 use crate::probe::connectors;
 use anyhow::Context;
@@ -11,8 +11,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::shell::Clock;
-use tidegate_detector::probe::{List, Target, Tuning};
-use tidegate_domain::{Check, CheckKind, Millis, Revision};
+use tidegate_detector::probe::{ProbeList, Target, Tuning};
+use tidegate_domain::{CheckKind, HealthCheck, Millis, Revision};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -24,11 +24,11 @@ const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 3\r\nconnection: clos
 
 /// How targets are probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum By {
+pub(crate) enum Protocol {
     Http,
     Grpc,
 }
-impl By {
+impl Protocol {
     fn as_str(self) -> &'static str {
         match self {
             Self::Http => "http",
@@ -44,7 +44,7 @@ impl By {
 }
 
 /// Serves `count` targets on loopback, prints their ports on one line, and exits when stdin closes.
-pub(crate) async fn serve(count: usize, by: By) -> anyhow::Result<()> {
+pub(crate) async fn serve(count: usize, by: Protocol) -> anyhow::Result<()> {
     let mut serving = tokio::task::JoinSet::new();
     let mut ports = Vec::new();
     // The server reports SERVING for as long as the reporter lives.
@@ -55,8 +55,10 @@ pub(crate) async fn serve(count: usize, by: By) -> anyhow::Result<()> {
         let server = Server::builder().add_service(health.clone());
         serving.spawn(async move {
             match by {
-                By::Http => answer(listener).await,
-                By::Grpc => server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap_or_default(),
+                Protocol::Http => answer(listener).await,
+                Protocol::Grpc => {
+                    server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap_or_default()
+                }
             }
         });
     }
@@ -86,7 +88,7 @@ fn cpu() -> nix::Result<Duration> {
 }
 
 /// Probes `count` targets every 500 ms for `seconds`, then prints lateness and CPU use.
-pub(crate) async fn run(count: usize, seconds: u64, by: By) -> anyhow::Result<()> {
+pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("own path")?;
     let mut child = tokio::process::Command::new(program)
         .args(["serve-targets", "--targets", &count.to_string(), "--by", by.as_str()])
@@ -97,7 +99,7 @@ pub(crate) async fn run(count: usize, seconds: u64, by: By) -> anyhow::Result<()
     let mut line = String::new();
     BufReader::new(child.stdout.take().context("output of the targets")?).read_line(&mut line).await?;
     let ports: Vec<u16> = line.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-    let check = Check {
+    let check = HealthCheck {
         kind: by.kind(),
         interval: Millis(500),
         timeout: Millis(1_000),
@@ -114,22 +116,22 @@ pub(crate) async fn run(count: usize, seconds: u64, by: By) -> anyhow::Result<()
         sample: Vec::new(),
     };
     let targets = ports.iter().enumerate().map(target).collect();
-    let list = List { revision: Revision([1; 32]), targets, references: vec![], peers: vec![] };
+    let list = ProbeList { revision: Revision([1; 32]), targets, references: vec![], peers: vec![] };
     let (_keep, lists) = watch::channel(Some(Arc::new(list)));
     let metrics = Arc::new(Metrics::new()?);
-    let (tell, mut told) = mpsc::unbounded_channel();
+    let (lateness_tx, mut lateness_rx) = mpsc::unbounded_channel();
     let lateness = Box::new(move |micros| {
-        let _ = tell.send(micros);
+        let _ = lateness_tx.send(micros);
     });
-    let outlets = Outlets { report: Box::new(|_| {}), lateness };
-    let engine = Engine::new(Clock::start(), Tuning::default(), Arc::clone(&metrics), connectors()?, outlets);
+    let sinks = EngineSinks { report: Box::new(|_| {}), lateness };
+    let engine = Engine::new(Clock::start(), Tuning::default(), Arc::clone(&metrics), connectors()?, sinks);
     let measured = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        while told.try_recv().is_ok() {}
+        while lateness_rx.try_recv().is_ok() {}
         let before = cpu()?;
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let spent = cpu()? - before;
-        let mut late: Vec<u64> = std::iter::from_fn(|| told.try_recv().ok()).collect();
+        let mut late: Vec<u64> = std::iter::from_fn(|| lateness_rx.try_recv().ok()).collect();
         late.sort_unstable();
         anyhow::Ok((spent, late))
     };

@@ -11,7 +11,7 @@ use prometheus::{
 };
 use std::sync::Arc;
 use tidegate_detector::gossip::shell::Snapshot;
-use tidegate_detector::probe::Asked;
+use tidegate_detector::probe::ProbeKind;
 use tidegate_identity::Identity;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -55,8 +55,8 @@ impl Metrics {
         registry.register(Box::new(lateness.clone()))?;
         let targets = IntGaugeVec::new(Opts::new("tidegate_prober_targets", "Targets by state."), &["state"])?;
         registry.register(Box::new(targets.clone()))?;
-        let doubted = "Time during which the vantage distrusted its own results.";
-        let self_doubt_seconds = Counter::new("tidegate_prober_self_doubt_seconds_total", doubted)?;
+        let help = "Time during which the vantage distrusted its own results.";
+        let self_doubt_seconds = Counter::new("tidegate_prober_self_doubt_seconds_total", help)?;
         registry.register(Box::new(self_doubt_seconds.clone()))?;
         let user_path = "Probes of user paths by result.";
         let r = &registry;
@@ -74,10 +74,10 @@ impl Metrics {
     }
 
     /// The counter for probes of this kind.
-    pub(crate) fn of(&self, asked: Asked) -> &IntCounterVec {
-        match asked {
-            Asked::Health => &self.probes,
-            Asked::UserPath => &self.user_path_probes,
+    pub(crate) fn of(&self, kind: ProbeKind) -> &IntCounterVec {
+        match kind {
+            ProbeKind::Health => &self.probes,
+            ProbeKind::UserPath => &self.user_path_probes,
         }
     }
 
@@ -95,8 +95,9 @@ fn gossip_page(gossip: &Snapshot) -> prometheus::Result<Registry> {
     let registry = Registry::new_custom(Some("tidegate".to_owned()), None)?;
     let members = gauge(&registry, "gossip_members", "Other members, up or suspect.")?;
     members.set(i64::try_from(gossip.members.len()).unwrap_or(i64::MAX));
-    let doubt = gauge(&registry, "gossip_doubts_itself", "1 while poor local health makes the node extend its suspicions.")?;
-    doubt.set(i64::from(gossip.doubts_itself));
+    let degraded =
+        gauge(&registry, "gossip_doubts_itself", "1 while poor local health makes the node extend its suspicions.")?;
+    degraded.set(i64::from(gossip.locally_degraded));
     for family in gossip.counters.families() {
         let made = IntCounterVec::new(Opts::new(family.name, family.help), family.label.as_slice())?;
         registry.register(Box::new(made.clone()))?;
@@ -127,11 +128,11 @@ mod tests {
     use tidegate_detector::gossip::shell::Snapshot;
 
     #[test]
-    fn the_page_shows_what_the_gossip_counts_each_time_anew() {
+    fn page_shows_gossip_counters_on_every_scrape() {
         let metrics = Metrics::new().unwrap();
         let mut snapshot = Snapshot::default();
         snapshot.counters.rejoins = 3;
-        snapshot.doubts_itself = true;
+        snapshot.locally_degraded = true;
         for _ in 0..2 {
             let page = metrics.text(&snapshot).unwrap();
             for line in [

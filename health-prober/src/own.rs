@@ -8,12 +8,12 @@ use std::net::{IpAddr, Ipv6Addr};
 
 /// The address families this host can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Families {
+pub(crate) struct AddressFamilies {
     v4: bool,
     v6: bool,
 }
 
-impl Families {
+impl AddressFamilies {
     /// Reads the current interfaces. If that fails, assumes both families, so failures count normally.
     pub(crate) fn now() -> Self {
         let Ok(all) = getifaddrs() else { return Self { v4: true, v6: true } };
@@ -38,7 +38,7 @@ impl Families {
     }
 
     /// Whether this host can reach addresses of `to`'s family.
-    pub(crate) fn speak_to(self, to: IpAddr) -> bool {
+    pub(crate) fn can_reach(self, to: IpAddr) -> bool {
         to.is_loopback()
             || match to {
                 IpAddr::V4(_) => self.v4,
@@ -49,7 +49,7 @@ impl Families {
     /// Filters resolved addresses to usable families, since a vantage without IPv6 would otherwise fail every other
     /// probe of a dual-stack name. Returns all if none is usable. Prefers IPv4, as edges do.
     pub(crate) fn pick(self, found: Vec<IpAddr>) -> Vec<IpAddr> {
-        let mut picked: Vec<IpAddr> = found.iter().copied().filter(|to| self.speak_to(*to)).collect();
+        let mut picked: Vec<IpAddr> = found.iter().copied().filter(|to| self.can_reach(*to)).collect();
         if picked.iter().any(IpAddr::is_ipv4) {
             picked.retain(IpAddr::is_ipv4);
         }
@@ -59,7 +59,7 @@ impl Families {
 
 /// Whether a connection to `to` failed for a local reason. A missing route to one network is not local: that is how a
 /// lost path looks from here.
-pub(crate) fn is_own(error: &Error, to: IpAddr) -> bool {
+pub(crate) fn is_local_error(error: &Error, to: IpAddr) -> bool {
     let spent = [Errno::EMFILE, Errno::ENFILE, Errno::ENOBUFS, Errno::ENOMEM, Errno::EAFNOSUPPORT];
     if error.raw_os_error().is_some_and(|code| spent.contains(&Errno::from_raw(code))) {
         return true;
@@ -67,7 +67,7 @@ pub(crate) fn is_own(error: &Error, to: IpAddr) -> bool {
     match error.kind() {
         // No source address or port is available.
         ErrorKind::AddrNotAvailable => true,
-        ErrorKind::NetworkUnreachable | ErrorKind::HostUnreachable => !Families::now().speak_to(to),
+        ErrorKind::NetworkUnreachable | ErrorKind::HostUnreachable => !AddressFamilies::now().can_reach(to),
         _ => false,
     }
 }
@@ -81,24 +81,24 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_address_counts_where_it_leads_somewhere() {
-        let here = Families::of(ips(&["127.0.0.1", "10.0.0.7", "::1", "fe80::1"]));
-        assert_eq!(here, Families { v4: true, v6: false });
+    fn only_routable_address_families_count() {
+        let here = AddressFamilies::of(ips(&["127.0.0.1", "10.0.0.7", "::1", "fe80::1"]));
+        assert_eq!(here, AddressFamilies { v4: true, v6: false });
         assert_eq!(here.pick(ips(&["2001:db8::1", "192.0.2.1"])), ips(&["192.0.2.1"]));
         assert_eq!(here.pick(ips(&["2001:db8::1"])), ips(&["2001:db8::1"]), "better a bad address than none");
         assert_eq!(here.pick(ips(&["::1"])), ips(&["::1"]));
-        let both = Families::of(ips(&["10.0.0.7", "2001:db8::7"]));
+        let both = AddressFamilies::of(ips(&["10.0.0.7", "2001:db8::7"]));
         assert_eq!(both.pick(ips(&["2001:db8::1", "192.0.2.1"])), ips(&["192.0.2.1"]), "as it is for edges");
     }
 
     #[test]
-    fn only_what_the_machine_lacks_is_its_own_fault() {
+    fn only_local_resource_errors_are_local() {
         let v4 = ips(&["192.0.2.1"])[0];
-        let own = |errno: Errno| is_own(&Error::from(errno), v4);
+        let own = |errno: Errno| is_local_error(&Error::from(errno), v4);
         assert!(own(Errno::EMFILE) && own(Errno::EADDRNOTAVAIL) && own(Errno::EAFNOSUPPORT));
         assert!(!own(Errno::ECONNREFUSED) && !own(Errno::ETIMEDOUT) && !own(Errno::ECONNRESET));
         let lost = Error::from(Errno::ENETUNREACH);
-        assert_eq!(is_own(&lost, v4), !Families::now().v4, "an unreachable network is a lost path");
-        assert!(!is_own(&lost, ips(&["127.0.0.1"])[0]));
+        assert_eq!(is_local_error(&lost, v4), !AddressFamilies::now().v4, "an unreachable network is a lost path");
+        assert!(!is_local_error(&lost, ips(&["127.0.0.1"])[0]));
     }
 }

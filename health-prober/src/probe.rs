@@ -6,8 +6,8 @@
 
 mod grpc;
 
-use crate::own::is_own;
-use grpc::Question;
+use crate::own::is_local_error;
+use grpc::GrpcRequest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName, UnixTime};
@@ -17,7 +17,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::shell::Clock;
-use tidegate_detector::probe::Ended;
+use tidegate_detector::probe::ProbeResult;
 use tidegate_domain::{CheckKind, Mono, UserPath};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -29,18 +29,18 @@ const USER_AGENT: &str = "tidegate-health-prober";
 /// Maximum size of a response head.
 const HEAD_MAX: usize = 8 * 1024;
 /// Limits on draining the response after the result is known.
-const REST_MAX: u64 = 64 * 1024;
-const REST_WAIT: Duration = Duration::from_millis(50);
+const DRAIN_MAX: u64 = 64 * 1024;
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A probe request, prepared once per target.
 #[derive(Debug, Clone)]
-pub(crate) enum Ask {
+pub(crate) enum ProbeRequest {
     Tcp,
     Http { request: Arc<[u8]>, tls: Option<ServerName<'static>> },
-    Grpc { question: Arc<Question>, tls: Option<ServerName<'static>> },
+    Grpc { request: Arc<GrpcRequest>, tls: Option<ServerName<'static>> },
 }
 
-impl Ask {
+impl ProbeRequest {
     /// Returns `None` if the check's host is not a valid server name or authority.
     pub(crate) fn new(kind: &CheckKind, host: &str, port: u16) -> Option<Self> {
         match kind {
@@ -48,15 +48,15 @@ impl Ask {
             CheckKind::Http { path, tls, host: named } => Self::get(path, None, (*tls, named.as_deref()), (host, port)),
             CheckKind::Grpc { service, tls, host: named } => {
                 let authority = authority(named.as_deref(), host, port, *tls);
-                let question = Arc::new(Question::new(&authority, *tls, service)?);
-                Some(Self::Grpc { question, tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()? })
+                let request = Arc::new(GrpcRequest::new(&authority, *tls, service)?);
+                Some(Self::Grpc { request, tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()? })
             }
         }
     }
 }
 
-impl Ask {
-    /// Builds a user-path request. Returns `None` as [`Ask::new`] does.
+impl ProbeRequest {
+    /// Builds a user-path request. Returns `None` as [`ProbeRequest::new`] does.
     pub(crate) fn of_user_path(user: &UserPath, host: &str, port: u16) -> Option<Self> {
         let UserPath { path, tls, host: named, header, interval: _, timeout: _ } = user;
         let header = header.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -83,8 +83,8 @@ impl Ask {
 fn authority(named: Option<&str>, host: &str, port: u16, tls: bool) -> String {
     let name = named.unwrap_or(host);
     let bracketed = if name.parse::<Ipv6Addr>().is_ok() { format!("[{name}]") } else { name.to_owned() };
-    let usual = if tls { 443 } else { 80 };
-    if named.is_some() || port == usual { bracketed } else { format!("{bracketed}:{port}") }
+    let default_port = if tls { 443 } else { 80 };
+    if named.is_some() || port == default_port { bracketed } else { format!("{bracketed}:{port}") }
 }
 
 /// The TLS server name, without a port. `None` without TLS.
@@ -98,7 +98,7 @@ fn server_name(tls: bool, name: &str) -> Result<Option<ServerName<'static>>, Inv
 }
 
 /// Cleanup left to do once a probe's result is known.
-enum Rest {
+enum Cleanup {
     /// Bytes to be read.
     Answer(Box<dyn AsyncRead + Send + Unpin>),
     /// Tasks that close a connection.
@@ -107,8 +107,8 @@ enum Rest {
 
 /// A probe's result and timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Probed {
-    pub(crate) ended: Ended,
+pub(crate) struct TimedResult {
+    pub(crate) ended: ProbeResult,
     /// When the result was known.
     pub(crate) at: Mono,
     /// When the connection opened, even if the probe then timed out.
@@ -116,93 +116,104 @@ pub(crate) struct Probed {
 }
 
 /// Runs one probe with timeout `limit`. Returns `None` if a local error prevented it.
-pub(crate) async fn probe(ask: Ask, to: SocketAddr, tls: Connectors, limit: Duration, clock: Clock) -> Option<Probed> {
+pub(crate) async fn probe(
+    probe_request: ProbeRequest,
+    to: SocketAddr,
+    tls: Connectors,
+    limit: Duration,
+    clock: Clock,
+) -> Option<TimedResult> {
     let mut opened = None;
-    let asked = async {
+    let probing = async {
         let stream = match TcpStream::connect(to).await {
             Ok(stream) => stream,
-            Err(error) if is_own(&error, to.ip()) => {
+            Err(error) if is_local_error(&error, to.ip()) => {
                 tracing::debug!(%error, %to, "probe not sent");
                 return None;
             }
-            Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Some((Ended::Refused, None)),
-            Err(_) => return Some((Ended::Connect, None)),
+            Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Some((ProbeResult::Refused, None)),
+            Err(_) => return Some((ProbeResult::Connect, None)),
         };
         opened = Some(clock.now());
-        Some(answer(ask, stream, tls, limit).await)
+        Some(answer(probe_request, stream, tls, limit).await)
     };
-    let (ended, rest) = timeout(limit, asked).await.unwrap_or(Some((Ended::Timeout, None)))?;
+    let (ended, rest) = timeout(limit, probing).await.unwrap_or(Some((ProbeResult::Timeout, None)))?;
     let at = clock.now();
     // Closing with unread bytes or an open stream resets the connection, which the endpoint would log as an error.
     // Drain it first, within limits.
     match rest {
-        Some(Rest::Answer(rest)) => {
-            let mut rest = rest.take(REST_MAX);
-            let _ = timeout(REST_WAIT, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
+        Some(Cleanup::Answer(rest)) => {
+            let mut rest = rest.take(DRAIN_MAX);
+            let _ = timeout(DRAIN_TIMEOUT, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
         }
-        Some(Rest::Closing(mut tasks)) => {
-            let _ = timeout(REST_WAIT, async { while tasks.join_next().await.is_some() {} }).await;
+        Some(Cleanup::Closing(mut tasks)) => {
+            let _ = timeout(DRAIN_TIMEOUT, async { while tasks.join_next().await.is_some() {} }).await;
         }
         None => {}
     }
-    Some(Probed { ended, at, opened })
+    Some(TimedResult { ended, at, opened })
 }
 
-async fn answer(ask: Ask, stream: TcpStream, tls: Connectors, limit: Duration) -> (Ended, Option<Rest>) {
-    match ask {
-        Ask::Tcp => (Ended::Ok, None),
-        Ask::Http { request, tls: None } => exchange(stream, &request).await,
-        Ask::Http { request, tls: Some(name) } => match tls.http.connect(name, stream).await {
+async fn answer(
+    probe_request: ProbeRequest,
+    stream: TcpStream,
+    tls: Connectors,
+    limit: Duration,
+) -> (ProbeResult, Option<Cleanup>) {
+    match probe_request {
+        ProbeRequest::Tcp => (ProbeResult::Ok, None),
+        ProbeRequest::Http { request, tls: None } => exchange(stream, &request).await,
+        ProbeRequest::Http { request, tls: Some(name) } => match tls.http.connect(name, stream).await {
             Ok(stream) => exchange(stream, &request).await,
-            Err(_) => (Ended::Tls, None),
+            Err(_) => (ProbeResult::Tls, None),
         },
-        Ask::Grpc { question, tls: name } => {
+        ProbeRequest::Grpc { request: question, tls: name } => {
             // HTTP/2 opens with several small writes, which Nagle's algorithm would delay.
             let _ = stream.set_nodelay(true);
             let Some(name) = name else { return grpc::check(stream, &question, limit).await };
             match tls.grpc.connect(name, stream).await {
                 Ok(stream) => grpc::check(stream, &question, limit).await,
-                Err(_) => (Ended::Tls, None),
+                Err(_) => (ProbeResult::Tls, None),
             }
         }
     }
 }
 
-async fn exchange<S>(mut stream: S, request: &[u8]) -> (Ended, Option<Rest>)
+async fn exchange<S>(mut stream: S, request: &[u8]) -> (ProbeResult, Option<Cleanup>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     if stream.write_all(request).await.is_err() {
-        return (Ended::Protocol, None);
+        return (ProbeResult::Protocol, None);
     }
     let mut head = Vec::with_capacity(512);
     loop {
         match stream.read_buf(&mut head).await {
-            Ok(0) | Err(_) => return (Ended::Protocol, None),
+            Ok(0) | Err(_) => return (ProbeResult::Protocol, None),
             Ok(_) => {}
         }
         if let Some(ended) = status(&mut head) {
-            return (ended, Some(Rest::Answer(Box::new(stream))));
+            return (ended, Some(Cleanup::Answer(Box::new(stream))));
         }
         if head.len() > HEAD_MAX {
-            return (Ended::Protocol, None);
+            return (ProbeResult::Protocol, None);
         }
     }
 }
 
 /// Parses the final status line once it is complete, skipping interim (1xx) responses. Returns `None` if more bytes are
 /// needed.
-pub(crate) fn status(head: &mut Vec<u8>) -> Option<Ended> {
+pub(crate) fn status(head: &mut Vec<u8>) -> Option<ProbeResult> {
     loop {
         let line = head.windows(2).position(|pair| pair == b"\r\n")?;
-        let Some(code) = code(&head[..line]) else { return Some(Ended::Protocol) };
+        let Some(code) = code(&head[..line]) else { return Some(ProbeResult::Protocol) };
         match code {
             100..=199 => {
                 let end = head.windows(4).position(|four| four == b"\r\n\r\n")?;
                 head.drain(..end + 4);
             }
-            200..=299 => return Some(Ended::Ok),
-            _ => return Some(Ended::Status(code)),
+            200..=299 => return Some(ProbeResult::Ok),
+            _ => return Some(ProbeResult::Status(code)),
         }
     }
 }
@@ -292,48 +303,51 @@ mod tests {
     }
 
     /// Answers one request with `status` behind a self-signed certificate, and records the SNI.
-    async fn behind_tls(listener: TcpListener, status: &'static str, asked: Arc<Mutex<Option<String>>>) {
+    async fn behind_tls(listener: TcpListener, status: &'static str, probing: Arc<Mutex<Option<String>>>) {
         let config = server_config("elsewhere.example");
         let (stream, _) = listener.accept().await.expect("a probe");
         let Ok(mut stream) = TlsAcceptor::from(Arc::new(config)).accept(stream).await else { return };
-        *asked.lock().expect("lock") = stream.get_ref().1.server_name().map(str::to_owned);
+        *probing.lock().expect("lock") = stream.get_ref().1.server_name().map(str::to_owned);
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") && stream.read_buf(&mut head).await.is_ok_and(|n| n > 0) {}
         let _ = stream.write_all(format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").as_bytes()).await;
         let _ = stream.shutdown().await;
     }
 
-    fn https(host: Option<&str>) -> Ask {
+    fn https(host: Option<&str>) -> ProbeRequest {
         let kind = CheckKind::Http { path: "/healthz".to_owned(), tls: true, host: host.map(str::to_owned) };
-        Ask::new(&kind, "127.0.0.1", 443).expect("a valid request")
+        ProbeRequest::new(&kind, "127.0.0.1", 443).expect("a valid request")
     }
 
-    async fn asked_of(serve: impl AsyncFnOnce(TcpListener) + Send + 'static, ask: Ask) -> Ended {
+    async fn probe_server(
+        serve: impl AsyncFnOnce(TcpListener) + Send + 'static,
+        probe_request: ProbeRequest,
+    ) -> ProbeResult {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let at = listener.local_addr().expect("an address");
         let limit = Duration::from_secs(5);
-        let asked = probe(ask, at, connectors().expect("connectors"), limit, Clock::start());
-        tokio::join!(asked, serve(listener)).0.expect("asked").ended
+        let probing = probe(probe_request, at, connectors().expect("connectors"), limit, Clock::start());
+        tokio::join!(probing, serve(listener)).0.expect("asked").ended
     }
 
     #[tokio::test]
     async fn an_https_endpoint_is_judged_by_its_status_and_not_by_its_certificate() {
-        for (status, ended) in [("200 OK", Ended::Ok), ("503 Service Unavailable", Ended::Status(503))] {
+        for (status, ended) in [("200 OK", ProbeResult::Ok), ("503 Service Unavailable", ProbeResult::Status(503))] {
             let name = Arc::new(Mutex::new(None));
-            let heard = Arc::clone(&name);
-            let serve = async move |listener| behind_tls(listener, status, heard).await;
-            assert_eq!(asked_of(serve, https(Some("payroll.example"))).await, ended);
+            let sni = Arc::clone(&name);
+            let serve = async move |listener| behind_tls(listener, status, sni).await;
+            assert_eq!(probe_server(serve, https(Some("payroll.example"))).await, ended);
             assert_eq!(name.lock().expect("lock").as_deref(), Some("payroll.example"), "the name that was configured");
         }
     }
 
     #[tokio::test]
-    async fn what_does_not_speak_tls_fails_an_https_probe() {
+    async fn plaintext_server_fails_an_https_probe() {
         let plain = async |listener: TcpListener| {
             let (mut stream, _) = listener.accept().await.expect("a probe");
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
         };
-        assert_eq!(asked_of(plain, https(None)).await, Ended::Tls);
+        assert_eq!(probe_server(plain, https(None)).await, ProbeResult::Tls);
     }
 
     #[test]

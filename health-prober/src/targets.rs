@@ -7,12 +7,12 @@ use serde::Deserialize;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use tidegate_detector::probe::{List, ListError, peers_left_out};
+use tidegate_detector::probe::{ListError, ProbeList, skipped_peers};
 use tidegate_proto::v1;
 
 /// Failure to load a list from a file. The current list stays in use.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FileError {
+pub(crate) enum TargetFileError {
     #[error(transparent)]
     List(#[from] ListError),
     #[error("{0} does not match its hash: it is truncated or was modified")]
@@ -28,21 +28,21 @@ pub(crate) enum FileError {
 }
 
 /// Validates a list and logs the peers it skips.
-pub(crate) fn checked(wire: &v1::TargetList) -> Result<List, ListError> {
-    let list = List::try_from(wire)?;
-    for peer in peers_left_out(wire) {
+pub(crate) fn checked(wire: &v1::TargetList) -> Result<ProbeList, ListError> {
+    let list = ProbeList::try_from(wire)?;
+    for peer in skipped_peers(wire) {
         tracing::warn!(%peer, "skipping peer that is not ip:port");
     }
     Ok(list)
 }
 
 /// Path of the cache file, which holds a SHA-256 followed by the list as protobuf.
-fn kept(folder: &Path) -> PathBuf {
+fn cache_path(folder: &Path) -> PathBuf {
     folder.join("targets.bin")
 }
 
-fn io(path: &Path) -> impl Fn(std::io::Error) -> FileError + '_ {
-    |error| FileError::Io(path.to_owned(), error)
+fn io(path: &Path) -> impl Fn(std::io::Error) -> TargetFileError + '_ {
+    |error| TargetFileError::Io(path.to_owned(), error)
 }
 
 /// Writes `bytes` atomically, so the file always holds either the old or the new content.
@@ -71,37 +71,37 @@ pub(crate) fn folder_of(path: &Path) -> &Path {
 }
 
 /// Caches a list for the next start.
-pub(crate) fn keep(folder: &Path, wire: &v1::TargetList) -> Result<(), FileError> {
-    let path = kept(folder);
-    write_atomically(&path, &to_keep(&wire.encode_to_vec())).map_err(io(&path))
+pub(crate) fn save_cache(folder: &Path, wire: &v1::TargetList) -> Result<(), TargetFileError> {
+    let path = cache_path(folder);
+    write_atomically(&path, &to_cache_bytes(&wire.encode_to_vec())).map_err(io(&path))
 }
 
 /// Prefixes an encoded list with its checksum.
-pub(crate) fn to_keep(body: &[u8]) -> Vec<u8> {
+pub(crate) fn to_cache_bytes(body: &[u8]) -> Vec<u8> {
     [digest(&SHA256, body).as_ref(), body].concat()
 }
 
 /// Loads the cached list, if there is one.
-pub(crate) fn recall(folder: &Path) -> Result<Option<List>, FileError> {
-    let path = kept(folder);
+pub(crate) fn load_cache(folder: &Path) -> Result<Option<ProbeList>, TargetFileError> {
+    let path = cache_path(folder);
     if !path.exists() {
         return Ok(None);
     }
-    from_kept(&path, &std::fs::read(&path).map_err(io(&path))?).map(Some)
+    from_cache_bytes(&path, &std::fs::read(&path).map_err(io(&path))?).map(Some)
 }
 
-pub(crate) fn from_kept(path: &Path, bytes: &[u8]) -> Result<List, FileError> {
-    let (hash, body) = bytes.split_at_checked(32).ok_or_else(|| FileError::Hash(path.to_owned()))?;
+pub(crate) fn from_cache_bytes(path: &Path, bytes: &[u8]) -> Result<ProbeList, TargetFileError> {
+    let (hash, body) = bytes.split_at_checked(32).ok_or_else(|| TargetFileError::Hash(path.to_owned()))?;
     if digest(&SHA256, body).as_ref() != hash {
-        return Err(FileError::Hash(path.to_owned()));
+        return Err(TargetFileError::Hash(path.to_owned()));
     }
     Ok(checked(&v1::TargetList::decode(body)?)?)
 }
 
 /// Reads a list from a file: JSON if the name ends in `.json`, otherwise the cache format.
-pub(crate) fn read(path: &Path) -> Result<List, FileError> {
+pub(crate) fn read(path: &Path) -> Result<ProbeList, TargetFileError> {
     let bytes = std::fs::read(path).map_err(io(path))?;
-    if path.extension().is_some_and(|end| end == "json") { from_json(&bytes) } else { from_kept(path, &bytes) }
+    if path.extension().is_some_and(|end| end == "json") { from_json(&bytes) } else { from_cache_bytes(path, &bytes) }
 }
 
 fn unhex(text: &str) -> Option<Vec<u8>> {
@@ -188,11 +188,11 @@ struct JsonReference {
     network: String,
 }
 
-pub(crate) fn from_json(bytes: &[u8]) -> Result<List, FileError> {
+pub(crate) fn from_json(bytes: &[u8]) -> Result<ProbeList, TargetFileError> {
     let json: JsonList = serde_json::from_slice(bytes)?;
     let revision = match &json.revision {
         None => digest(&SHA256, bytes).as_ref().to_vec(),
-        Some(text) => unhex(text).ok_or(FileError::Revision)?,
+        Some(text) => unhex(text).ok_or(TargetFileError::Revision)?,
     };
     let user_path = |u: JsonUserPath| v1::UserPath {
         http: Some(v1::HttpCheck { path: u.path, tls: u.tls, host: u.host }),

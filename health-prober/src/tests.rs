@@ -1,11 +1,11 @@
 //! Cached lists, the target feed, and probes on loopback.
 
-use crate::engine::{Engine, Outlets};
-use crate::feed::{Feed, Server};
+use crate::engine::{Engine, EngineSinks};
+use crate::feed::{Server, TargetFeed};
 use crate::join;
 use crate::metrics::Metrics;
 use crate::probe::{connectors, status};
-use crate::targets::{self, FileError};
+use crate::targets::{self, TargetFileError};
 use prost::Message;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -13,10 +13,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_detector::gossip::OwnReport;
-use tidegate_detector::gossip::join::{Invitations, JoinRefusal, TOKEN_BYTES};
+use tidegate_detector::gossip::join::{JoinTokens, RedeemTokenError, TOKEN_BYTES};
 use tidegate_detector::gossip::shell::Clock;
-use tidegate_detector::probe::{Ended, List, PAUSE, Reference, Target, Tuning};
-use tidegate_domain::{Check, CheckKind, Millis, Mono, Name, Revision, TargetState, UserPath};
+use tidegate_detector::probe::{PAUSE, ProbeList, ProbeResult, Reference, Target, Tuning};
+use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, Name, Revision, TargetState, UserPath};
 use tidegate_proto::v1;
 use tidegate_proto::v1::prober_feed_server::{ProberFeed, ProberFeedServer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,25 +25,36 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::{TcpListenerStream, WatchStream};
 
-fn check() -> Check {
+fn check() -> HealthCheck {
     let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
-    Check { kind, interval: Millis(50), timeout: Millis(1_000), unhealthy_after: 3, healthy_after: 2, user_path: None }
+    HealthCheck {
+        kind,
+        interval: Millis(50),
+        timeout: Millis(1_000),
+        unhealthy_after: 3,
+        healthy_after: 2,
+        user_path: None,
+    }
 }
 #[test]
 fn status_lines_are_read_as_soon_as_they_are_whole() {
     let read = |text: &str| status(&mut text.as_bytes().to_vec());
-    assert_eq!(read("HTTP/1.1 200 OK\r\n"), Some(Ended::Ok));
-    assert_eq!(read("HTTP/1.0 204\r\n"), Some(Ended::Ok));
+    assert_eq!(read("HTTP/1.1 200 OK\r\n"), Some(ProbeResult::Ok));
+    assert_eq!(read("HTTP/1.0 204\r\n"), Some(ProbeResult::Ok));
     assert_eq!(read("HTTP/1.1 200 O"), None);
-    assert_eq!(read("HTTP/1.1 503 x\r\n"), Some(Ended::Status(503)));
-    assert_eq!(read("HTTP/1.1 302 x\r\n"), Some(Ended::Status(302)));
+    assert_eq!(read("HTTP/1.1 503 x\r\n"), Some(ProbeResult::Status(503)));
+    assert_eq!(read("HTTP/1.1 302 x\r\n"), Some(ProbeResult::Status(302)));
     assert_eq!(read("HTTP/1.1 103 Early Hints\r\nlink: a\r\n"), None);
-    assert_eq!(read("HTTP/1.1 103 Early Hints\r\nlink: a\r\n\r\nHTTP/1.1 200 OK\r\n"), Some(Ended::Ok));
-    assert_eq!(status(&mut b"HTTP/1.1 200 Tr\xe8s bien\r\n".to_vec()), Some(Ended::Ok), "a reason may hold any byte");
+    assert_eq!(read("HTTP/1.1 103 Early Hints\r\nlink: a\r\n\r\nHTTP/1.1 200 OK\r\n"), Some(ProbeResult::Ok));
+    assert_eq!(
+        status(&mut b"HTTP/1.1 200 Tr\xe8s bien\r\n".to_vec()),
+        Some(ProbeResult::Ok),
+        "a reason may hold any byte"
+    );
     let broken =
         ["SSH-2.0-x\r\n", "\r\n", "HTTP/1.1 99\r\n", "HTTP/2 200\r\n", "HTTP/1.1 2000 x\r\n", "HTTP/1.1 +20 x\r\n"];
     for text in broken.into_iter().chain(["HTTP/1.1 099 x\r\n", "HTTP/1.1x 200 OK\r\n", "HTTP/1. 200 OK\r\n"]) {
-        assert_eq!(read(text), Some(Ended::Protocol), "{text:?}");
+        assert_eq!(read(text), Some(ProbeResult::Protocol), "{text:?}");
     }
 }
 
@@ -68,22 +79,22 @@ fn wire(revision: u8, ports: &[u16]) -> v1::TargetList {
 }
 
 #[test]
-fn the_kept_list_comes_back_and_a_cut_one_does_not() {
+fn cached_list_loads_and_corrupt_cache_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
-    assert_eq!(targets::recall(folder.path()).unwrap(), None);
+    assert_eq!(targets::load_cache(folder.path()).unwrap(), None);
     let list = wire(3, &[80, 81]);
-    targets::keep(folder.path(), &list).unwrap();
-    assert_eq!(targets::recall(folder.path()).unwrap(), Some(List::try_from(&list).unwrap()));
+    targets::save_cache(folder.path(), &list).unwrap();
+    assert_eq!(targets::load_cache(folder.path()).unwrap(), Some(ProbeList::try_from(&list).unwrap()));
     let path = folder.path().join("targets.bin");
     let whole = std::fs::read(&path).unwrap();
     for cut in [0, 10, 32, whole.len() - 1] {
         std::fs::write(&path, &whole[..cut]).unwrap();
-        assert!(matches!(targets::recall(folder.path()), Err(FileError::Hash(_))), "cut to {cut} bytes");
+        assert!(matches!(targets::load_cache(folder.path()), Err(TargetFileError::Hash(_))), "cut to {cut} bytes");
     }
     let mut changed = whole.clone();
     changed[40] ^= 1;
     std::fs::write(&path, changed).unwrap();
-    assert!(matches!(targets::read(&path), Err(FileError::Hash(_))));
+    assert!(matches!(targets::read(&path), Err(TargetFileError::Hash(_))));
 }
 
 /// The wire and cache formats must match `golden/target-list.txt`.
@@ -128,27 +139,27 @@ fn target_lists_keep_their_bytes() {
         peers: vec!["192.0.2.7:7946".to_owned(), "[2001:db8::7]:8402".to_owned()],
     };
     let folder = tempfile::tempdir().unwrap();
-    targets::keep(folder.path(), &list).unwrap();
+    targets::save_cache(folder.path(), &list).unwrap();
     let path = folder.path().join("targets.bin");
     let line = |name: &str, bytes: &[u8]| {
         let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
         format!("{name} {hex}\n")
     };
-    let mut asked = v1::TargetList { targets: list.targets[..1].to_vec(), ..list.clone() };
+    let mut variant = v1::TargetList { targets: list.targets[..1].to_vec(), ..list.clone() };
     let http = Some(v1::HttpCheck { path: "/pay".to_owned(), tls: true, host: "payroll.example".to_owned() });
     let (header_name, header_value) = ("x-class".to_owned(), "eu".to_owned());
     let user_path = v1::UserPath { http, header_name, header_value, interval_ms: 2_000, timeout_ms: 1_000 };
-    asked.targets[0].check.as_mut().unwrap().user_path = Some(user_path);
+    variant.targets[0].check.as_mut().unwrap().user_path = Some(user_path);
     let made = line("wire", &list.encode_to_vec())
         + &line("kept", &std::fs::read(&path).unwrap())
-        + &line("user-path", &asked.encode_to_vec());
+        + &line("user-path", &variant.encode_to_vec());
     let golden = include_str!("../golden/target-list.txt");
     assert_eq!(made, golden);
-    let kept: Vec<Vec<u8>> = golden.lines().map(|line| unhex(line.split_once(' ').unwrap().1)).collect();
-    assert_eq!(v1::TargetList::decode(&kept[0][..]).unwrap(), list);
-    assert_eq!(v1::TargetList::decode(&kept[2][..]).unwrap(), asked);
-    std::fs::write(&path, &kept[1]).unwrap();
-    assert_eq!(targets::recall(folder.path()).unwrap(), Some(List::try_from(&list).unwrap()));
+    let stored: Vec<Vec<u8>> = golden.lines().map(|line| unhex(line.split_once(' ').unwrap().1)).collect();
+    assert_eq!(v1::TargetList::decode(&stored[0][..]).unwrap(), list);
+    assert_eq!(v1::TargetList::decode(&stored[2][..]).unwrap(), variant);
+    std::fs::write(&path, &stored[1]).unwrap();
+    assert_eq!(targets::load_cache(folder.path()).unwrap(), Some(ProbeList::try_from(&list).unwrap()));
 }
 fn unhex(text: &str) -> Vec<u8> {
     (0..text.len() / 2).map(|i| u8::from_str_radix(&text[2 * i..2 * i + 2], 16).unwrap()).collect()
@@ -166,9 +177,9 @@ fn json_lists_are_read_and_unknown_keys_refused() {
     assert!(!list.targets[1].assigned);
     assert!(targets::from_json(text.replace("assigned", "asigned").as_bytes()).is_err());
     let more = r#""healthy_after":2,"user_path":{"path":"/ping","interval_ms":2000,"timeout_ms":1000}"#;
-    let asked = targets::from_json(text.replacen(r#""healthy_after":2"#, more, 1).as_bytes()).unwrap();
+    let variant = targets::from_json(text.replacen(r#""healthy_after":2"#, more, 1).as_bytes()).unwrap();
     let user_paths: Vec<_> =
-        asked.targets.iter().map(|t| t.check.user_path.as_ref().map(|u| u.path.as_str())).collect();
+        variant.targets.iter().map(|t| t.check.user_path.as_ref().map(|u| u.path.as_str())).collect();
     assert_eq!(user_paths, [Some("/ping"), None]);
     let of = |digits: &str| {
         let text = text.replacen("\"format\":1,", &format!("\"format\":1,\"revision\":\"{digits}\","), 1);
@@ -176,7 +187,7 @@ fn json_lists_are_read_and_unknown_keys_refused() {
     };
     assert_eq!(of(&"0aF9".repeat(16)).unwrap(), Revision(std::array::from_fn(|i| [0x0a, 0xf9][i % 2])));
     for bad in ["0".repeat(63), "+f".repeat(32), "é".repeat(32), String::new()] {
-        assert!(matches!(of(&bad), Err(FileError::Revision)), "{bad}");
+        assert!(matches!(of(&bad), Err(TargetFileError::Revision)), "{bad}");
     }
 }
 
@@ -231,17 +242,17 @@ async fn until(
 }
 
 fn engine() -> (Engine, mpsc::UnboundedReceiver<OwnReport>) {
-    let (tell, told) = mpsc::unbounded_channel();
+    let (reports_tx, received) = mpsc::unbounded_channel();
     let report = Box::new(move |report| {
-        let _ = tell.send(report);
+        let _ = reports_tx.send(report);
     });
-    let outlets = Outlets { report, lateness: Box::new(|_| {}) };
+    let sinks = EngineSinks { report, lateness: Box::new(|_| {}) };
     let metrics = Arc::new(Metrics::new().unwrap());
-    (Engine::new(Clock::start(), Tuning::default(), metrics, connectors().unwrap(), outlets), told)
+    (Engine::new(Clock::start(), Tuning::default(), metrics, connectors().unwrap(), sinks), received)
 }
 
 #[tokio::test]
-async fn refused_hung_and_erring_targets_fail_and_come_back() {
+async fn refused_hung_and_5xx_targets_fail_and_recover() {
     const UP: &str = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
     let (first, first_in) = watch::channel(UP);
     let (second, second_in) = watch::channel(UP);
@@ -258,7 +269,7 @@ async fn refused_hung_and_erring_targets_fail_and_come_back() {
     // The second one by name.
     let targets = vec![target("127.0.0.1", first_port), target("localhost", second_port), target("127.0.0.1", refused)];
     let references = vec![Reference { host: "127.0.0.1".to_owned(), port: first_port, network: "n".to_owned() }];
-    let list = List { revision: Revision([9; 32]), targets, references, peers: vec![] };
+    let list = ProbeList { revision: Revision([9; 32]), targets, references, peers: vec![] };
     let (lists, lists_in) = watch::channel(Some(Arc::new(list.clone())));
     let (engine, mut reports) = engine();
     let running = tokio::spawn(engine.run(lists_in));
@@ -285,7 +296,7 @@ async fn refused_hung_and_erring_targets_fail_and_come_back() {
 
 /// A prober sleeps until its first list, and does not count that as a pause.
 #[tokio::test]
-async fn without_a_list_the_loop_does_not_turn() {
+async fn loop_sleeps_until_first_list() {
     let (engine, mut reports) = engine();
     let metrics = engine.metrics();
     let (lists, lists_in) = watch::channel(None);
@@ -298,11 +309,11 @@ async fn without_a_list_the_loop_does_not_turn() {
     let waited = tokio::time::timeout(Duration::from_millis(PAUSE.0 + 100), counted).await;
     // Polled once at the start and once at the timeout.
     assert!(waited.is_err() && polled <= 2, "woken {polled} times");
-    let list = List { revision: Revision([9; 32]), targets: vec![], references: vec![], peers: vec![] };
+    let list = ProbeList { revision: Revision([9; 32]), targets: vec![], references: vec![], peers: vec![] };
     lists.send_replace(Some(Arc::new(list)));
     let running = tokio::spawn(running);
-    let told = until(&mut reports, "the list", |_| true).await;
-    assert_eq!((told.own.self_doubt, metrics.pauses.get()), (false, 0));
+    let received = until(&mut reports, "the list", |_| true).await;
+    assert_eq!((received.own.unreliable, metrics.pauses.get()), (false, 0));
     running.abort();
 }
 
@@ -315,9 +326,9 @@ async fn shallow(pay: watch::Receiver<&'static str>) -> u16 {
             let mut head = Vec::new();
             while !head.ends_with(b"\r\n\r\n") && stream.read_buf(&mut head).await.is_ok_and(|n| n > 0) {}
             let head = String::from_utf8_lossy(&head).into_owned();
-            let people =
+            let is_user_request =
                 head.starts_with("GET /pay HTTP/1.1\r\nhost: pay.example\r\n") && head.contains("\r\nx-class: eu\r\n");
-            let status = match people {
+            let status = match is_user_request {
                 true => *pay.borrow(),
                 false if head.starts_with("GET /up ") => "200 OK",
                 false => "400 Bad Request",
@@ -329,7 +340,7 @@ async fn shallow(pay: watch::Receiver<&'static str>) -> u16 {
 }
 
 #[tokio::test]
-async fn a_service_whose_health_path_alone_answers_is_told_by_its_user_path() {
+async fn user_path_detects_service_with_only_a_working_health_path() {
     let (pay, pay_in) = watch::channel("200 OK");
     let port = shallow(pay_in).await;
     let user_path = UserPath {
@@ -340,7 +351,7 @@ async fn a_service_whose_health_path_alone_answers_is_told_by_its_user_path() {
         interval: Millis(60),
         timeout: Millis(1_000),
     };
-    let check = Check { user_path: Some(user_path), ..check() };
+    let check = HealthCheck { user_path: Some(user_path), ..check() };
     let target = Target {
         endpoint: "e".to_owned(),
         host: "127.0.0.1".to_owned(),
@@ -349,25 +360,25 @@ async fn a_service_whose_health_path_alone_answers_is_told_by_its_user_path() {
         assigned: true,
         sample: Vec::new(),
     };
-    let list = List { revision: Revision([9; 32]), targets: vec![target], references: vec![], peers: vec![] };
+    let list = ProbeList { revision: Revision([9; 32]), targets: vec![target], references: vec![], peers: vec![] };
     let (_lists, lists_in) = watch::channel(Some(Arc::new(list)));
     let (engine, mut reports) = engine();
     let metrics = engine.metrics();
     let running = tokio::spawn(engine.run(lists_in));
     until(&mut reports, "well", |r| r.states == [TargetState::Ok]).await;
-    let erred = |counter: &prometheus::IntCounterVec| counter.with_label_values(&["status"]).get();
+    let errors = |counter: &prometheus::IntCounterVec| counter.with_label_values(&["status"]).get();
     // Both requests were well-formed before the failure is injected.
-    let well = async {
+    let healthy = async {
         while metrics.user_path_probes.with_label_values(&["ok"]).get() < 3 {
             reports.recv().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), well).await.expect("the user path is probed");
-    assert_eq!((erred(&metrics.probes), erred(&metrics.user_path_probes)), (0, 0));
+    tokio::time::timeout(Duration::from_secs(10), healthy).await.expect("the user path is probed");
+    assert_eq!((errors(&metrics.probes), errors(&metrics.user_path_probes)), (0, 0));
     pay.send_replace("503 Service Unavailable");
     until(&mut reports, "gray by its user path", |r| r.states == [TargetState::UserPath]).await;
-    assert_eq!(erred(&metrics.probes), 0, "the health path answers");
-    assert!(erred(&metrics.user_path_probes) >= 3, "its own counter, after its own streak");
+    assert_eq!(errors(&metrics.probes), 0, "the health path answers");
+    assert!(errors(&metrics.user_path_probes) >= 3, "its own counter, after its own streak");
     assert_eq!(metrics.targets.with_label_values(&["user_path"]).get(), 1);
     pay.send_replace("200 OK");
     until(&mut reports, "healthy again", |r| r.states == [TargetState::Ok]).await;
@@ -375,12 +386,12 @@ async fn a_service_whose_health_path_alone_answers_is_told_by_its_user_path() {
 }
 
 /// A fake server feed: its list, its join tokens, and whether it turns away probers that have another server.
-struct Lists(watch::Receiver<v1::TargetList>, Mutex<Invitations>, watch::Receiver<bool>);
+struct FakeFeed(watch::Receiver<v1::TargetList>, Mutex<JoinTokens>, watch::Receiver<bool>);
 
 const RING: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\n";
 
 #[tonic::async_trait]
-impl ProberFeed for Lists {
+impl ProberFeed for FakeFeed {
     type WatchStream = tonic::codegen::BoxStream<v1::TargetList>;
     async fn watch(
         &self,
@@ -401,7 +412,7 @@ impl ProberFeed for Lists {
         request: tonic::Request<v1::JoinRequest>,
     ) -> Result<tonic::Response<v1::JoinReply>, tonic::Status> {
         let redeemed = self.1.lock().unwrap().redeem(&request.into_inner(), RING, Mono(1));
-        let refused = |e: JoinRefusal| tonic::Status::permission_denied(e.to_string());
+        let refused = |e: RedeemTokenError| tonic::Status::permission_denied(e.to_string());
         redeemed.map(|(_, reply)| tonic::Response::new(reply)).map_err(refused)
     }
     async fn greet(&self, _: tonic::Request<v1::Greeting>) -> Result<tonic::Response<v1::Greeted>, tonic::Status> {
@@ -410,7 +421,7 @@ impl ProberFeed for Lists {
 }
 
 /// Serves `lists` and returns the address.
-async fn listen(lists: Lists) -> SocketAddr {
+async fn listen(lists: FakeFeed) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let service = ProberFeedServer::new(lists);
@@ -421,10 +432,10 @@ async fn listen(lists: Lists) -> SocketAddr {
 
 /// Starts a server that has issued a join token for `v1`. Returns its address and the token.
 async fn serve() -> (SocketAddr, String) {
-    let mut open = Invitations::default();
-    let token = open.invite(Name::new("v1").unwrap(), Millis(60_000), [3; TOKEN_BYTES], Mono(0)).unwrap();
+    let mut open = JoinTokens::default();
+    let token = open.issue(Name::new("v1").unwrap(), Millis(60_000), [3; TOKEN_BYTES], Mono(0)).unwrap();
     let (_, lists) = watch::channel(wire(7, &[80]));
-    (listen(Lists(lists, Mutex::new(open), watch::channel(false).1)).await, token)
+    (listen(FakeFeed(lists, Mutex::new(open), watch::channel(false).1)).await, token)
 }
 
 #[tokio::test]
@@ -440,9 +451,9 @@ async fn a_prober_without_a_keyring_is_let_in_once_by_its_token() {
     };
     let (v1, v2) = (Name::new("v1").unwrap(), Name::new("v2").unwrap());
     let refusal = async |keyring: &str, token: &str, vantage: &Name| {
-        let asked = join::keyring(&file(keyring), &file(token), vantage, &servers[1..]).await;
+        let variant = join::keyring(&file(keyring), &file(token), vantage, &servers[1..]).await;
         assert!(!file(keyring).exists(), "nothing is written");
-        format!("{:#}", asked.expect_err("the join must fail"))
+        format!("{:#}", variant.expect_err("the join must fail"))
     };
     write("open", &token, 0o644);
     assert!(refusal("a", "open", &v1).await.contains("chmod 600"));
@@ -463,12 +474,12 @@ async fn the_feed_takes_the_server_that_answers_and_keeps_its_list() {
     let folder = tempfile::tempdir().unwrap();
     let (_behind, is_behind) = watch::channel(false);
     let (_lists, lists_in) = watch::channel(wire(7, &[80]));
-    let address = listen(Lists(lists_in, Mutex::default(), is_behind)).await;
+    let address = listen(FakeFeed(lists_in, Mutex::default(), is_behind)).await;
     let dead = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let (running, mut seen) = follow(&[dead, address], Some(folder.path().to_owned()));
     let list = next(&mut seen).await;
     assert_eq!(list.revision, Revision([7; 32]));
-    assert_eq!(targets::recall(folder.path()).unwrap().as_ref(), Some(&*list));
+    assert_eq!(targets::load_cache(folder.path()).unwrap().as_ref(), Some(&*list));
     running.abort();
 }
 
@@ -476,25 +487,25 @@ async fn the_feed_takes_the_server_that_answers_and_keeps_its_list() {
 fn follow(
     servers: &[SocketAddr],
     state_dir: Option<PathBuf>,
-) -> (tokio::task::JoinHandle<()>, watch::Receiver<Option<Arc<List>>>) {
+) -> (tokio::task::JoinHandle<()>, watch::Receiver<Option<Arc<ProbeList>>>) {
     let (lists, seen) = watch::channel(None);
     let servers = servers.iter().map(|a| server(&format!("http://{a}"), false).unwrap()).collect();
-    let feed = Feed { vantage: Name::new("v1").unwrap(), servers, state_dir, lists };
+    let feed = TargetFeed { vantage: Name::new("v1").unwrap(), servers, state_dir, lists };
     (tokio::spawn(feed.run()), seen)
 }
 
 /// Waits for the next list, which is never `None`.
-async fn next(seen: &mut watch::Receiver<Option<Arc<List>>>) -> Arc<List> {
+async fn next(seen: &mut watch::Receiver<Option<Arc<ProbeList>>>) -> Arc<ProbeList> {
     tokio::time::timeout(Duration::from_secs(10), seen.changed()).await.expect("in time").unwrap();
     seen.borrow_and_update().clone().expect("a list")
 }
 
 #[tokio::test]
-async fn a_server_that_sends_it_on_is_left_and_its_list_stays_in_use() {
+async fn feed_switches_server_when_turned_away_and_keeps_its_list() {
     let (behind, is_behind) = watch::channel(false);
-    let (_well, is_well) = watch::channel(false);
-    let old = listen(Lists(watch::channel(wire(7, &[80])).1, Mutex::default(), is_behind)).await;
-    let new = listen(Lists(watch::channel(wire(8, &[80, 81])).1, Mutex::default(), is_well)).await;
+    let (_current, is_current) = watch::channel(false);
+    let old = listen(FakeFeed(watch::channel(wire(7, &[80])).1, Mutex::default(), is_behind)).await;
+    let new = listen(FakeFeed(watch::channel(wire(8, &[80, 81])).1, Mutex::default(), is_current)).await;
     let (running, mut seen) = follow(&[old, new], None);
     assert_eq!(next(&mut seen).await.revision, Revision([7; 32]));
     behind.send_replace(true);

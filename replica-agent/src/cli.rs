@@ -1,13 +1,13 @@
 //! Subcommands and flags.
 
-use crate::guard::{Cluster, Watchman, exec};
+use crate::guard::{PostgresInstance, WatchdogProcess, exec};
 use crate::{epoch_trigger, found, serve};
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use tidegate_identity::Access;
+use tidegate_identity::TlsArgs;
 use tidegate_process::log::LogFormat;
 use tidegate_process::shutdown_signal;
 use tokio::net::UnixListener;
@@ -18,23 +18,23 @@ use tokio::net::UnixListener;
 #[command(version)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Subcommands,
     /// Log format.
     #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Subcommands {
     /// Run the watchdog, which starts PostgreSQL on the agent's command and stops it if the agent goes silent.
-    Guard(Owned),
+    Guard(PostgresPaths),
     /// Run the agent: the client gate, lease renewal, and the RPC service.
-    Run(Box<Run>),
+    Run(Box<RunArgs>),
     /// Create a database's initial record, with this member as primary. Run it on that member's host.
-    Found(Found),
+    Found(FoundArgs),
     /// Install a trigger that rejects writes from sessions that declare an old epoch. Run it on the primary; standbys
     /// get it through replication.
-    EpochTrigger(epoch_trigger::Flags),
+    EpochTrigger(epoch_trigger::EpochTriggerArgs),
     /// Execute a program that exits when the process with this pid does.
     #[command(hide = true)]
     Exec {
@@ -47,7 +47,7 @@ enum Verb {
 
 /// PostgreSQL's directories.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Owned {
+pub(crate) struct PostgresPaths {
     /// PostgreSQL's data directory.
     #[arg(long, env = "PGDATA")]
     pub(crate) data: PathBuf,
@@ -58,15 +58,15 @@ pub(crate) struct Owned {
     #[arg(long, default_value = "/run/tidegate")]
     pub(crate) run: PathBuf,
 }
-impl Owned {
-    pub(crate) fn guard(&self) -> PathBuf {
+impl PostgresPaths {
+    pub(crate) fn watchdog_socket(&self) -> PathBuf {
         self.run.join("guard")
     }
 }
 
 /// Identifies the database, this member, and the store.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Which {
+pub(crate) struct MemberArgs {
     /// The database's configuration, identical on all members: one document of `kind: Database`.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
@@ -79,18 +79,18 @@ pub(crate) struct Which {
     /// Credentials for the store.
     #[cfg(feature = "etcd")]
     #[command(flatten)]
-    pub(crate) store_access: tidegate_store_etcd::Access,
+    pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
     /// Allow plaintext connections beyond loopback.
     #[arg(long)]
     pub(crate) insecure_plaintext: bool,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Run {
+pub(crate) struct RunArgs {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) which: MemberArgs,
     #[command(flatten)]
-    pub(crate) owned: Owned,
+    pub(crate) owned: PostgresPaths,
     /// Directory for the agent's persistent state.
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: PathBuf,
@@ -137,15 +137,15 @@ pub(crate) struct Run {
     #[arg(long, value_name = "FILE")]
     pub(crate) standby_ca: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) tls: Access,
+    pub(crate) tls: TlsArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Found {
+pub(crate) struct FoundArgs {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) which: MemberArgs,
     #[command(flatten)]
-    pub(crate) owned: Owned,
+    pub(crate) owned: PostgresPaths,
 }
 
 /// Runs the program. Exits with 0 after SIGTERM or SIGINT, and 1 after an error.
@@ -157,11 +157,11 @@ pub fn main() -> ExitCode {
     // threads.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match verb {
-        Verb::Guard(owned) => runtime.block_on(guard(owned)),
-        Verb::Run(run) => runtime.block_on(async { serve::serve(*run, shutdown_signal()?).await }),
-        Verb::Found(found) => runtime.block_on(found::found(found)),
-        Verb::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
-        Verb::Exec { guard, program, args } => {
+        Subcommands::Guard(owned) => runtime.block_on(run_watchdog(owned)),
+        Subcommands::Run(run) => runtime.block_on(async { serve::serve(*run, shutdown_signal()?).await }),
+        Subcommands::Found(found) => runtime.block_on(found::bootstrap(found)),
+        Subcommands::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
+        Subcommands::Exec { guard, program, args } => {
             Err(exec(guard, &program, &args)).with_context(|| format!("cannot start {}", program.display()))
         }
     });
@@ -183,14 +183,14 @@ fn bind(socket: &Path) -> anyhow::Result<UnixListener> {
     UnixListener::bind(socket).with_context(|| format!("cannot listen on {}", socket.display()))
 }
 
-async fn guard(owned: Owned) -> anyhow::Result<()> {
+async fn run_watchdog(owned: PostgresPaths) -> anyhow::Result<()> {
     let until = shutdown_signal()?;
-    let agents = bind(&owned.guard())?;
+    let agents = bind(&owned.watchdog_socket())?;
     let own = PathBuf::from("/proc/self/exe");
-    let Owned { data, bin, run } = owned;
-    let watchman = Watchman::new(Cluster { bin, data, run, own }).await;
+    let PostgresPaths { data, bin, run } = owned;
+    let watchdog = WatchdogProcess::new(PostgresInstance { bin, data, run, own }).await;
     tracing::info!("watchdog started; waiting for the agent");
-    Ok(watchman.run(agents, until).await?)
+    Ok(watchdog.run(agents, until).await?)
 }
 
 #[cfg(test)]
@@ -199,10 +199,10 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn flags_fit_together() {
+    fn cli_definition_is_valid() {
         Cli::command().debug_assert();
         let exec =
             Cli::try_parse_from(["replica-agent", "exec", "7", "/bin/postgres", "-D", "data", "-c", "x="]).unwrap();
-        assert!(matches!(exec.verb, Verb::Exec { guard: 7, args, .. } if args == ["-D", "data", "-c", "x="]));
+        assert!(matches!(exec.verb, Subcommands::Exec { guard: 7, args, .. } if args == ["-D", "data", "-c", "x="]));
     }
 }

@@ -4,13 +4,13 @@
 //! It protects work that spans a failover. It is not a fence, because a partitioned old primary knows only its own
 //! epoch.
 
-use crate::agent::{Spare, Sql};
+use crate::agent::{CachedConnection, Sql};
 use anyhow::anyhow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Flags {
+pub(crate) struct EpochTriggerArgs {
     /// The PostgreSQL database that contains the tables.
     #[arg(long)]
     dbname: String,
@@ -32,8 +32,8 @@ pub(crate) struct Flags {
 }
 
 /// Installs or removes the trigger on all tables atomically.
-pub(crate) async fn install(flags: Flags) -> anyhow::Result<()> {
-    let Flags { dbname, table: tables, required, remove, run, role } = flags;
+pub(crate) async fn install(flags: EpochTriggerArgs) -> anyhow::Result<()> {
+    let EpochTriggerArgs { dbname, table: tables, required, remove, run, role } = flags;
     // Waiting for a table's lock blocks all its writers, so limit the wait.
     let mut statements = format!("set lock_timeout = '2s'; {}", include_str!("epoch_trigger.sql"));
     for table in &tables {
@@ -49,7 +49,7 @@ pub(crate) async fn install(flags: Flags) -> anyhow::Result<()> {
             )
         };
     }
-    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0, spare: Spare::default() };
+    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0, spare: CachedConnection::default() };
     sql.run_in(&dbname, &statements).await.map_err(|why| {
         anyhow!(
             "nothing was changed in {dbname} at {}: {why}; run this on the primary's host as the PostgreSQL user",

@@ -1,7 +1,7 @@
 //! The agent's Prometheus metrics.
 
 use crate::clock;
-use crate::gate::{Desk, Gate};
+use crate::gate::{Gate, GateState};
 use anyhow::Context;
 use axum::Router;
 use axum::extract::State;
@@ -10,13 +10,13 @@ use axum::routing::get;
 use prometheus::{Encoder, IntCounter, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tidegate_failover::core::agent::Postgres;
+use tidegate_failover::core::agent::PostgresRole;
 use tidegate_identity::Identity;
 use tokio::net::TcpListener;
 
-type Shared = (Arc<Desk>, Arc<Gate>, Option<Arc<Identity>>);
+type MetricsSources = (Arc<GateState>, Arc<Gate>, Option<Arc<Identity>>);
 
-fn text((desk, gate, identity): &Shared) -> prometheus::Result<String> {
+fn text((gate_state, gate, identity): &MetricsSources) -> prometheus::Result<String> {
     let registry = Registry::new_custom(Some("tidegate_database".to_owned()), None)?;
     let gauge = |name: &str, help: &str, value: u64| {
         let made = IntGauge::new(name, help)?;
@@ -28,12 +28,12 @@ fn text((desk, gate, identity): &Shared) -> prometheus::Result<String> {
         made.inc_by(value.load(Ordering::Relaxed));
         registry.register(Box::new(made))
     };
-    let agent = desk.agent();
+    let agent = gate_state.agent();
     let role = IntGaugeVec::new(Opts::new("role", "1 for PostgreSQL's current role on this member."), &["role"])?;
     let runs = match agent.postgres {
-        Postgres::Stopped => "stopped",
-        Postgres::Standby => "standby",
-        Postgres::Primary(_) => "primary",
+        PostgresRole::Stopped => "stopped",
+        PostgresRole::Standby => "standby",
+        PostgresRole::Primary(_) => "primary",
     };
     for known in ["stopped", "standby", "primary"] {
         role.with_label_values(&[known]).set(i64::from(known == runs));
@@ -49,7 +49,7 @@ fn text((desk, gate, identity): &Shared) -> prometheus::Result<String> {
     gauge(
         "members_counted",
         "Members whose confirmation this primary needs while the store is unavailable.",
-        agent.counts.len().into(),
+        agent.required.len().into(),
     )?;
     gauge("sessions", "Open writer and reader sessions at the gate.", gate.sessions() as u64)?;
     let counts = gate.counts();
@@ -67,12 +67,12 @@ fn text((desk, gate, identity): &Shared) -> prometheus::Result<String> {
     Ok(String::from_utf8_lossy(&page).into_owned() + &certificates)
 }
 
-async fn page(State(shared): State<Shared>) -> Result<String, (StatusCode, String)> {
+async fn page(State(shared): State<MetricsSources>) -> Result<String, (StatusCode, String)> {
     text(&shared).map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
 
 /// Serves `/metrics` and `/healthz` until it is dropped.
-pub(crate) async fn serve(listener: TcpListener, shared: Shared) -> anyhow::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, shared: MetricsSources) -> anyhow::Result<()> {
     let routes = Router::new().route("/metrics", get(page)).route("/healthz", get(async || "ok\n")).with_state(shared);
     axum::serve(listener, routes).await.context("metrics page")
 }

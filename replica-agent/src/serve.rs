@@ -1,18 +1,20 @@
 //! Wires up the agent, its gate and its metrics.
 
-use crate::agent::{Folder, Login, Me, Parts, Running, Seals, Spare, Sql, begin};
-use crate::cli::{Run, Which};
-use crate::gate::{Gate, Settings, certificate};
+use crate::agent::{
+    AgentDeps, CachedConnection, DataDir, MemberIdentity, ReplicationLogin, RunningAgent, Sql, StampFile, start,
+};
+use crate::cli::{MemberArgs, RunArgs};
+use crate::gate::{Gate, GateSettings, certificate};
 use crate::metrics;
 use anyhow::{Context, bail};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::sync::Arc;
 use tidegate_config::{Database, load_database};
-use tidegate_failover::core::Times;
-use tidegate_failover::core::agent::Door;
-use tidegate_failover::{Agents, Ledger, Member};
-use tidegate_identity::{Identity, Listener, Part, Spoken, refuse_plain_text};
+use tidegate_failover::core::LeaseTimes;
+use tidegate_failover::core::agent::GateAccess;
+use tidegate_failover::{AgentAddress, Agents, DatabaseRecordStore};
+use tidegate_identity::{ComponentRole, Identity, Listener, PortProtocol, refuse_plain_text};
 use tidegate_store::Store;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -20,8 +22,8 @@ use tonic::transport::Server;
 
 /// Connects to the store, waiting until it responds.
 #[cfg(feature = "etcd")]
-pub(crate) async fn store(which: &Which) -> anyhow::Result<Arc<dyn Store>> {
-    let mut place: tidegate_store_etcd::Place = which.store.parse()?;
+pub(crate) async fn store(which: &MemberArgs) -> anyhow::Result<Arc<dyn Store>> {
+    let mut place: tidegate_store_etcd::EtcdLocation = which.store.parse()?;
     place.access = which.store_access.clone();
     place.access.insecure_plaintext = which.insecure_plaintext;
     Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(place).await?))
@@ -32,31 +34,35 @@ pub(crate) async fn store(_: &Which) -> anyhow::Result<Arc<dyn Store>> {
 }
 
 /// Loads the database's configuration and identifies this member.
-pub(crate) fn me(which: &Which) -> anyhow::Result<Me> {
+pub(crate) fn load_identity(which: &MemberArgs) -> anyhow::Result<MemberIdentity> {
     let database: Database = load_database(&which.config)?;
     let Some(id) = database.named(&which.member).map(|member| member.id) else {
         let names: Vec<&str> = database.members.iter().map(|m| m.name.as_str()).collect();
         bail!("--member {}: {} has {}", which.member, which.config.display(), names.join(", "));
     };
-    Ok(Me { database, id, times: Times::DEFAULT })
+    Ok(MemberIdentity { database, id, times: LeaseTimes::DEFAULT })
 }
 
-fn doors(run: &Run) -> anyhow::Result<BTreeMap<Door, StdListener>> {
-    let all =
-        [(Door::Writer, Some(run.writer)), (Door::Replication, Some(run.replication)), (Door::Reader, run.reader)];
-    let bind = |(door, address): (Door, Option<SocketAddr>)| {
+fn bind_ports(run: &RunArgs) -> anyhow::Result<BTreeMap<GateAccess, StdListener>> {
+    let all = [
+        (GateAccess::Writer, Some(run.writer)),
+        (GateAccess::Replication, Some(run.replication)),
+        (GateAccess::Reader, run.reader),
+    ];
+    let bind = |(port, address): (GateAccess, Option<SocketAddr>)| {
         let address = address?;
-        Some(StdListener::bind(address).map(|bound| (door, bound)).with_context(|| format!("{door:?} at {address}")))
+        Some(StdListener::bind(address).map(|bound| (port, bound)).with_context(|| format!("{port:?} at {address}")))
     };
     all.into_iter().filter_map(bind).collect()
 }
 
 /// Refuses plaintext beyond loopback unless it is explicitly allowed.
-fn check_plain_text(run: &Run) -> anyhow::Result<()> {
+fn check_plain_text(run: &RunArgs) -> anyhow::Result<()> {
     let (mut exposed, far) = (Vec::new(), |at: &SocketAddr| !at.ip().is_loopback());
     if run.door_cert.is_none() {
-        let doors = [Some(run.writer), Some(run.replication), run.reader];
-        exposed.extend(doors.into_iter().flatten().filter(far).map(|at| format!("the gate port at {at} (--door-cert)")));
+        let ports = [Some(run.writer), Some(run.replication), run.reader];
+        exposed
+            .extend(ports.into_iter().flatten().filter(far).map(|at| format!("the gate port at {at} (--door-cert)")));
     }
     if !run.tls.is_given() && far(&run.listen) {
         exposed.push(format!("--listen {}", run.listen));
@@ -65,27 +71,27 @@ fn check_plain_text(run: &Run) -> anyhow::Result<()> {
 }
 
 /// Serves until `until` completes. PostgreSQL then keeps running under its watchdog until the lease expires.
-pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::Result<()> {
+pub(crate) async fn serve(run: RunArgs, until: impl Future<Output = ()>) -> anyhow::Result<()> {
     check_plain_text(&run)?;
-    let me = me(&run.which)?;
+    let me = load_identity(&run.which)?;
     std::fs::create_dir_all(&run.state_dir).with_context(|| format!("--state-dir {}", run.state_dir.display()))?;
-    let identity = Identity::open(&run.tls, Part::Agent, Some(&me.certificate(&run.which.member)))?;
+    let identity = Identity::open(&run.tls, ComponentRole::Agent, Some(&me.certificate(&run.which.member)))?;
     let tls = run.door_cert.as_deref().map(certificate).transpose().map_err(anyhow::Error::msg)?;
     // Bind first: an agent that cannot get its ports must not acquire a lease.
-    let doors = doors(&run)?;
-    let listener = Listener::bind(run.listen, Spoken::Grpc, identity.as_ref(), false).await?;
+    let ports = bind_ports(&run)?;
+    let listener = Listener::bind(run.listen, PortProtocol::Grpc, identity.as_ref(), false).await?;
     let metrics = match run.metrics {
         Some(address) => Some(TcpListener::bind(address).await.with_context(|| format!("--metrics {address}"))?),
         None => None,
     };
     tokio::pin!(until);
     let begun = tokio::select! {
-        begun = start(&run, me, identity.clone()) => begun?,
+        begun = start_agent(&run, me, identity.clone()) => begun?,
         () = &mut until => return Ok(()),
     };
-    let Running { desk, service, mut work } = begun;
+    let RunningAgent { gate_state, service, mut tasks } = begun;
     let os_user = nix::unistd::User::from_uid(nix::unistd::geteuid())?.map(|user| user.name);
-    let settings = Settings {
+    let settings = GateSettings {
         socket: run.owned.run.join(".s.PGSQL.5432"),
         sessions_max: run.sessions_max,
         threads: run.gate_threads,
@@ -93,20 +99,20 @@ pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::
         trusts_network: run.insecure_trust,
         tls,
     };
-    let gate = Arc::new(Gate::new(settings, Arc::clone(&desk)));
-    let _open = gate.open(&doors)?;
+    let gate = Arc::new(Gate::new(settings, Arc::clone(&gate_state)));
+    let _open = gate.open(&ports)?;
     let mut services: JoinSet<anyhow::Result<()>> = JoinSet::new();
     services.spawn(async move {
         Ok(Server::builder().add_service(service).serve_with_incoming(listener.incoming(|peer| peer)).await?)
     });
     if let Some(file) = run.door_cert {
-        identity.iter().for_each(|identity| identity.tell_of("door", &file));
-        work.spawn(Arc::clone(&gate).follow(file));
+        identity.iter().for_each(|identity| identity.track_expiry("door", &file));
+        tasks.spawn(Arc::clone(&gate).watch_certificate(file));
     }
     #[cfg(feature = "etcd")]
-    identity.iter().zip(&run.which.store_access.certificate).for_each(|(own, file)| own.tell_of("store", file));
+    identity.iter().zip(&run.which.store_access.certificate).for_each(|(own, file)| own.track_expiry("store", file));
     if let Some(listener) = metrics {
-        services.spawn(metrics::serve(listener, (desk, gate, identity.clone())));
+        services.spawn(metrics::serve(listener, (gate_state, gate, identity.clone())));
     }
     services.spawn(async move {
         Identity::watch(identity).await;
@@ -114,7 +120,7 @@ pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::
     });
     tokio::select! {
         () = until => Ok(()),
-        _ = work.join_next() => bail!("an agent task exited unexpectedly"),
+        _ = tasks.join_next() => bail!("an agent task exited unexpectedly"),
         Some(ended) = services.join_next() => {
             ended?.context("a service failed")?;
             bail!("a service exited unexpectedly")
@@ -122,38 +128,42 @@ pub(crate) async fn serve(run: Run, until: impl Future<Output = ()>) -> anyhow::
     }
 }
 
-async fn start(run: &Run, me: Me, identity: Option<Arc<Identity>>) -> anyhow::Result<Running> {
+async fn start_agent(
+    run: &RunArgs,
+    me: MemberIdentity,
+    identity: Option<Arc<Identity>>,
+) -> anyhow::Result<RunningAgent> {
     let name = me.database.name.as_str();
-    let members: Vec<Member> =
-        me.database.members.iter().map(|m| Member { id: m.id, agent: m.agent.clone() }).collect();
+    let members: Vec<AgentAddress> =
+        me.database.members.iter().map(|m| AgentAddress { id: m.id, agent: m.agent.clone() }).collect();
     let agents = Arc::new(Agents::new(name, &members, identity, run.which.insecure_plaintext)?);
-    let ledger = Ledger::new(store(&run.which).await?, name);
+    let ledger = DatabaseRecordStore::new(store(&run.which).await?, name);
     // PostgreSQL resolves relative paths from its data directory.
-    let whole = |file: Option<&std::path::PathBuf>| file.map(std::path::absolute).transpose();
+    let absolute_path = |file: Option<&std::path::PathBuf>| file.map(std::path::absolute).transpose();
     // With a CA file, libpq verifies the certificate even under `require`.
-    let usual = run.tls.tls_ca.as_ref().filter(|_| run.standby_sslmode.starts_with("verify"));
-    let login = Login {
+    let default_ca = run.tls.tls_ca.as_ref().filter(|_| run.standby_sslmode.starts_with("verify"));
+    let login = ReplicationLogin {
         user: run.standby_user.clone(),
-        passfile: whole(run.standby_passfile.as_ref())?,
-        sslrootcert: whole(run.standby_ca.as_ref().or(usual))?,
+        passfile: absolute_path(run.standby_passfile.as_ref())?,
+        sslrootcert: absolute_path(run.standby_ca.as_ref().or(default_ca))?,
         sslmode: run.standby_sslmode.clone(),
     };
     let (data, bin) = (run.owned.data.clone(), run.owned.bin.clone());
     let names = me.database.members.iter().map(|m| (m.name.to_string(), m.id)).collect();
-    let parts = Parts {
-        folder: Folder { data, bin, state: run.state_dir.clone(), name: run.which.member.clone(), login },
+    let deps = AgentDeps {
+        folder: DataDir { data, bin, state: run.state_dir.clone(), name: run.which.member.clone(), login },
         sql: Sql {
             run: run.owned.run.clone(),
             role: run.role.clone(),
             names,
             quorum: me.database.quorum,
-            spare: Spare::default(),
+            spare: CachedConnection::default(),
         },
-        seals: Seals::new(&run.state_dir),
-        guard: run.owned.guard(),
+        seals: StampFile::new(&run.state_dir),
+        watchdog: run.owned.watchdog_socket(),
         me: Arc::new(me),
         ledger,
         agents,
     };
-    begin(parts).await.context("--state-dir")
+    start(deps).await.context("--state-dir")
 }

@@ -4,54 +4,54 @@ use anyhow::{Result, ensure};
 use std::fs;
 use std::process::Command;
 use tidegate_e2e::process::program;
-use tidegate_e2e::stand::PATIENCE;
-use tidegate_e2e::{Stand, until};
+use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::{Testbed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_store_comes_back_from_a_backup_and_edges_take_it() -> Result<()> {
-    let mut stand = Stand::start().await?;
-    let _edge = stand.edge().await?;
-    stand.tidegate(&["drain", "one", "--reason", "practice", "--wait", "--grace", "100ms", "--timeout", "30s"])?;
-    let (backup, before) = (stand.file("store.backup"), stand.splits().await?);
+async fn lost_store_is_restored_from_backup_and_edges_accept_it() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let _edge = testbed.edge().await?;
+    testbed.tidegate(&["drain", "one", "--reason", "practice", "--wait", "--grace", "100ms", "--timeout", "30s"])?;
+    let (backup, before) = (testbed.file("store.backup"), testbed.splits().await?);
     let shown = backup.display().to_string();
-    ensure!(stand.tidegate(&["store", "backup", &shown])?.contains("is complete"));
-    let again = stand.cli(&["store", "backup", &shown])?;
+    ensure!(testbed.tidegate(&["store", "backup", &shown])?.contains("is complete"));
+    let again = testbed.cli(&["store", "backup", &shown])?;
     ensure!(again.status.code() == Some(2), "a backup must not overwrite an existing file: {again:?}");
-    ensure!(stand.cli_as("token-viewer", &["store", "backup", &format!("{shown}.2")])?.status.code() == Some(1));
+    ensure!(testbed.cli_as("token-viewer", &["store", "backup", &format!("{shown}.2")])?.status.code() == Some(1));
 
     // Changes after the backup are lost with the store, but the edges have already seen them.
-    stand.tidegate(&["restore", "one", "--reason", "practice"])?;
-    let lost = until("a later plan", PATIENCE, || async {
-        let now = stand.splits().await?;
+    testbed.tidegate(&["restore", "one", "--reason", "practice"])?;
+    let lost = until("a later plan", TIMEOUT, || async {
+        let now = testbed.splits().await?;
         ensure!(now.generation > before.generation, "{}", now.generation);
         Ok(now.generation)
     })
     .await?;
-    stand.server.kill_nine()?;
-    fs::remove_dir_all(stand.store())?;
+    testbed.server.sigkill()?;
+    fs::remove_dir_all(testbed.store())?;
     let restore = || -> Result<(bool, String)> {
         let done = Command::new(program("xds-server")?)
             .arg("--store")
-            .arg(stand.store())
+            .arg(testbed.store())
             .arg("--restore")
             .arg(&backup)
             .output()?;
         Ok((done.status.success(), String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned()))
     };
-    let (done, said) = restore()?;
-    ensure!(done && said.contains("is now generation"), "{said}");
-    let (done, said) = restore()?;
-    ensure!(!done && said.contains("not empty"), "a non-empty store must not be overwritten: {said}");
+    let (done, output) = restore()?;
+    ensure!(done && output.contains("is now generation"), "{output}");
+    let (done, output) = restore()?;
+    ensure!(!done && output.contains("not empty"), "a non-empty store must not be overwritten: {output}");
 
-    stand.restart_server()?;
-    until("the drain is active again, and the edge has acknowledged it", PATIENCE, || async {
-        let (status, after) = (stand.status().await?, stand.splits().await?);
+    testbed.restart_server()?;
+    until("the drain is active again, and the edge has acknowledged it", TIMEOUT, || async {
+        let (status, after) = (testbed.status().await?, testbed.splits().await?);
         ensure!(after.splits == before.splits && status.drains.len() == 1, "{status:?}");
         ensure!(after.generation > lost, "generation {} is not newer than the edge's {lost}", after.generation);
         ensure!(status.edges == 1 && status.edges_acked == 1, "{status:?}");
         Ok(())
     })
     .await?;
-    ensure!(stand.tidegate(&["events"])?.contains("restored from a backup"));
-    stand.records_hold()
+    ensure!(testbed.tidegate(&["events"])?.contains("restored from a backup"));
+    testbed.verify_records()
 }

@@ -4,16 +4,16 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::time::Duration;
-use tidegate_e2e::parts::alone;
+use tidegate_e2e::parts::exclusive_host;
 use tidegate_e2e::process::envoy;
-use tidegate_e2e::{NO_ENVOY, left_out, played};
+use tidegate_e2e::{NO_ENVOY, played, skip};
 
 /// The default demo takes under three minutes on an idle machine.
 const LIMIT: Duration = Duration::from_secs(300);
 
 /// Runs one scenario, requires its own checks to pass, and returns its summary row.
-async fn play(args: &[&str]) -> Result<Value> {
-    let _machine = alone().await;
+async fn run_scenario(args: &[&str]) -> Result<Value> {
+    let _machine = exclusive_host().await;
     let dir = tempfile::tempdir()?;
     let (summary, _) = played::demo(args, dir.path(), LIMIT).await?;
     let recomputed = played::verify(dir.path()).await?;
@@ -25,12 +25,12 @@ async fn play(args: &[&str]) -> Result<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Result<()> {
     if envoy().is_none() {
-        return left_out(NO_ENVOY);
+        return skip(NO_ENVOY);
     }
     if !tidegate_harness::kubernetes::is_installed() {
         return Ok(());
     }
-    let row = play(&[]).await?;
+    let row = run_scenario(&[]).await?;
     ensure!(row["name"] == "payroll-kubernetes" && row["skipped"].is_null(), "{row:#}");
     ensure!(row["forbidden_requests"] == 0 && row["double_posts"] == 0, "{row:#}");
     ensure!(row["money"]["belgium_others"] == 0 && row["money"]["moves"] == 1, "{row:#}");
@@ -41,9 +41,9 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drain_moves_real_pods_without_a_failed_request() -> Result<()> {
     if envoy().is_none() {
-        return left_out(NO_ENVOY);
+        return skip(NO_ENVOY);
     }
-    let row = play(&["--story", "pods-move"]).await?;
+    let row = run_scenario(&["--story", "pods-move"]).await?;
     // No installation can give a machine the cgroups that a kubelet needs, so a skip is not a failure.
     if let Some(reason) = row["skipped"].as_str() {
         eprintln!("skipped: {reason}");

@@ -7,22 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
-use tidegate_e2e::stand::PATIENCE;
-use tidegate_e2e::{Process, Remote, until};
-use tidegate_store::{Changed, Clock, Condition, Held, Op, Reason, Store, StoreError, Txn, WatchEnd};
+use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::{Process, TestEtcd, until};
+use tidegate_store::{
+    Clock, Condition, HeldLease, Op, Store, StoreError, Txn, UnavailableReason, WatchEnd, WriteEffect,
+};
 
 /// Results of a writer.
 #[derive(Debug, Default)]
 struct Written {
     /// Numbers that were acknowledged, or found after an unknown outcome.
     kept: BTreeSet<u64>,
-    doubts: u64,
+    unknown_outcomes: u64,
     longest: Duration,
 }
 
 /// Writes consecutive numbers until stopped. After an unknown outcome it reads, and rewrites only if the key is absent,
 /// which the trait guarantees is safe.
-fn write_on(store: &dyn Store, stop: &AtomicBool) -> Result<Written> {
+fn write_until_stopped(store: &dyn Store, stop: &AtomicBool) -> Result<Written> {
     let mut done = Written::default();
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -33,9 +35,9 @@ fn write_on(store: &dyn Store, stop: &AtomicBool) -> Result<Written> {
         done.longest = done.longest.max(started.elapsed());
         match result {
             Ok(_) => {}
-            Err(StoreError::Unavailable { changed: Changed::No, .. }) => continue,
-            Err(StoreError::Unavailable { changed: Changed::Perhaps, .. }) => {
-                done.doubts += 1;
+            Err(StoreError::Unavailable { changed: WriteEffect::No, .. }) => continue,
+            Err(StoreError::Unavailable { changed: WriteEffect::Perhaps, .. }) => {
+                done.unknown_outcomes += 1;
                 let found = loop {
                     match store.get(&key) {
                         Ok(found) => break found,
@@ -61,11 +63,14 @@ fn nothing_lost_nothing_twice(store: &dyn Store, written: &Written) -> Result<()
     ensure!(there == written.kept, "kept {} and found {}", written.kept.len(), there.len());
     let count = store.get("count")?.context("the count")?.version;
     ensure!(count == there.len() as u64, "{} numbers by {count} writes", there.len());
-    println!("{} writes, {} with unknown outcome, the longest took {:?}", count, written.doubts, written.longest);
+    println!(
+        "{} writes, {} with unknown outcome, the longest took {:?}",
+        count, written.unknown_outcomes, written.longest
+    );
     Ok(())
 }
 
-fn went_on(store: &dyn Store, since: u64) -> Result<()> {
+fn has_progressed(store: &dyn Store, since: u64) -> Result<()> {
     let now = store.revision()?;
     ensure!(now > since + 20, "{now}, and was {since}");
     Ok(())
@@ -73,17 +78,17 @@ fn went_on(store: &dyn Store, since: u64) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leaders_lose_nothing_and_no_write_happens_twice() -> Result<()> {
-    let Some(mut remote) = Remote::start().await? else { return Ok(()) };
+    let Some(mut remote) = TestEtcd::start().await? else { return Ok(()) };
     let (store, stop) = (remote.open("/kills")?, Arc::new(AtomicBool::new(false)));
-    let (own, told) = (Arc::clone(&store), Arc::clone(&stop));
-    let writer = tokio::task::spawn_blocking(move || write_on(&*own, &told));
+    let (own, stop_flag) = (Arc::clone(&store), Arc::clone(&stop));
+    let writer = tokio::task::spawn_blocking(move || write_until_stopped(&*own, &stop_flag));
     for _ in 0..3 {
         let leader = remote.etcd.leader().await?;
         let before = store.revision()?;
-        until("writes go on", PATIENCE, || async { went_on(&*store, before) }).await?;
+        until("writes go on", TIMEOUT, || async { has_progressed(&*store, before) }).await?;
         remote.etcd.kill(leader).await;
-        let after = until("another leads", PATIENCE, || async { Ok(store.revision()?) }).await?;
-        until("writes go on", PATIENCE, || async { went_on(&*store, after) }).await?;
+        let after = until("another leads", TIMEOUT, || async { Ok(store.revision()?) }).await?;
+        until("writes go on", TIMEOUT, || async { has_progressed(&*store, after) }).await?;
         remote.etcd.start(leader)?;
     }
     stop.store(true, Ordering::Relaxed);
@@ -91,9 +96,9 @@ async fn killed_leaders_lose_nothing_and_no_write_happens_twice() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_stands_still_is_left_and_what_lay_in_it_never_happens() -> Result<()> {
+async fn paused_member_is_abandoned_and_its_queued_writes_never_apply() -> Result<()> {
     const WRITERS: usize = 16;
-    let Some(remote) = Remote::start().await? else { return Ok(()) };
+    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
     let store = remote.open("/still")?;
     store.txn(Txn::of(vec![Op::put("a", "1")]))?;
     // The store uses the first listed member as long as it responds.
@@ -105,18 +110,20 @@ async fn a_member_that_stands_still_is_left_and_what_lay_in_it_never_happens() -
         writers.into_iter().map(|w| w.join().expect("no panic")).collect::<Vec<_>>()
     });
     for late in &late {
-        let Err(StoreError::Unavailable { changed: Changed::Perhaps, reason: Reason::TimedOut, .. }) = late else {
+        let Err(StoreError::Unavailable { changed: WriteEffect::Perhaps, reason: UnavailableReason::TimedOut, .. }) =
+            late
+        else {
             bail!("{late:?}")
         };
     }
     // If it was the leader, the others must elect a new one first.
-    let kept = until("the others answer", PATIENCE, || async { Ok(store.range("late/")?.1) }).await?;
+    let kept = until("the others answer", TIMEOUT, || async { Ok(store.range("late/")?.1) }).await?;
     ensure!(kept.is_empty(), "timed-out writes were visible on the first read");
     ensure!(started.elapsed() < Duration::from_secs(12), "another member answered after {:?}", started.elapsed());
     remote.etcd.thaw(0);
     // The member processes the requests queued in its sockets before this one.
     let itself = remote.client(0).await?;
-    until("the member is there again", PATIENCE, || {
+    until("the member is there again", TIMEOUT, || {
         let mut itself = itself.clone();
         async move { Ok(itself.put("/other/key", "", None).await?) }
     })
@@ -132,8 +139,8 @@ fn write(store: &dyn Store, times: usize) -> Result<Vec<u64>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_outlives_its_member_and_is_told_of_a_compaction_that_passed_it() -> Result<()> {
-    let Some(remote) = Remote::start().await? else { return Ok(()) };
+async fn watch_survives_member_loss_and_reports_compaction() -> Result<()> {
+    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
     let leader = remote.etcd.leader().await?;
     let follower = (leader + 1) % 3;
     let writer = remote.open_at("/watch", leader)?;
@@ -144,7 +151,7 @@ async fn a_watch_outlives_its_member_and_is_told_of_a_compaction_that_passed_it(
     ensure!(watch.next().await?.revision == first);
     remote.etcd.freeze(follower);
     for revision in write(&*writer, 5)? {
-        let next = tokio::time::timeout(PATIENCE, watch.next()).await??;
+        let next = tokio::time::timeout(TIMEOUT, watch.next()).await??;
         ensure!(next.revision == revision, "no gap and nothing twice: {} for {revision}", next.revision);
     }
     remote.etcd.thaw(follower);
@@ -157,7 +164,7 @@ async fn a_watch_outlives_its_member_and_is_told_of_a_compaction_that_passed_it(
     let away = write(&*writer, 5)?;
     let last = away[4];
     remote.client(leader).await?.compact(i64::try_from(last)?, None).await?;
-    let end = tokio::time::timeout(PATIENCE, passed.next()).await?;
+    let end = tokio::time::timeout(TIMEOUT, passed.next()).await?;
     ensure!(end == Err(WatchEnd::Compacted { oldest: last + 1 }), "{end:?}");
     remote.etcd.thaw(follower);
     let (at, rows) = reader.range("")?;
@@ -167,15 +174,15 @@ async fn a_watch_outlives_its_member_and_is_told_of_a_compaction_that_passed_it(
     ensure!(resumed.next().await?.revision == next);
     // The first watch moved to another member and saw every revision, so the compaction does not affect it.
     for revision in [seen].into_iter().chain(away).chain([next]) {
-        let heard = tokio::time::timeout(PATIENCE, watch.next()).await??;
-        ensure!(heard.revision == revision, "{} for {revision}", heard.revision);
+        let observed = tokio::time::timeout(TIMEOUT, watch.next()).await??;
+        ensure!(observed.revision == revision, "{} for {revision}", observed.revision);
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_members_end_and_everything_goes_on_when_they_are_back() -> Result<()> {
-    let Some(mut remote) = Remote::start().await? else { return Ok(()) };
+async fn store_recovers_after_all_members_restart() -> Result<()> {
+    let Some(mut remote) = TestEtcd::start().await? else { return Ok(()) };
     let store = remote.open("/all")?;
     let before = write(&*store, 3)?[2];
     let mut watch = store.watch("", before + 1)?;
@@ -184,47 +191,50 @@ async fn all_members_end_and_everything_goes_on_when_they_are_back() -> Result<(
     watch.next().await?;
 
     let reason = || match store.get("a") {
-        Err(StoreError::Unavailable { reason, changed: Changed::No, .. }) => Ok(reason),
+        Err(StoreError::Unavailable { reason, changed: WriteEffect::No, .. }) => Ok(reason),
         other => bail!("{other:?}"),
     };
     remote.etcd.kill(0).await;
     remote.etcd.kill(1).await;
-    until("the last member reports no quorum", PATIENCE, || async {
+    until("the last member reports no quorum", TIMEOUT, || async {
         let reason = reason()?;
-        ensure!(reason == Reason::NoQuorum, "{reason:?}");
+        ensure!(reason == UnavailableReason::NoQuorum, "{reason:?}");
         Ok(())
     })
     .await?;
     remote.etcd.kill(2).await;
     let started = Instant::now();
-    ensure!(reason()? == Reason::Unreachable);
+    ensure!(reason()? == UnavailableReason::Unreachable);
     let refused = store.txn(Txn::of(vec![Op::put("a", "")])).err();
-    ensure!(refused.is_some_and(|e| e.changed() == Changed::No && e.retry()), "the write must be reported as definitely not applied");
+    ensure!(
+        refused.is_some_and(|e| e.changed() == WriteEffect::No && e.retry()),
+        "the write must be reported as definitely not applied"
+    );
     ensure!(started.elapsed() < Duration::from_secs(12), "a call hung: {:?}", started.elapsed());
 
     (0..3).try_for_each(|i| remote.etcd.start(i))?;
-    let after = until("writes succeed again", PATIENCE, || async { write(&*store, 1) }).await?;
+    let after = until("writes succeed again", TIMEOUT, || async { write(&*store, 1) }).await?;
     // Earlier writes with an unknown outcome may have been applied, and arrive first.
-    let mut heard = 0;
-    while heard < after[0] {
-        heard = tokio::time::timeout(PATIENCE, watch.next()).await.context("the watch goes on by itself")??.revision;
+    let mut observed = 0;
+    while observed < after[0] {
+        observed = tokio::time::timeout(TIMEOUT, watch.next()).await.context("the watch goes on by itself")??.revision;
     }
-    ensure!(heard == after[0], "{heard} for {}", after[0]);
+    ensure!(observed == after[0], "{observed} for {}", after[0]);
     store.keep_alive(lease)?;
     ensure!(store.get("leased")?.is_some(), "a lease outlives a restart");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_away_at_the_start_is_not_missed() -> Result<()> {
-    let Some(mut remote) = Remote::first_away().await? else { return Ok(()) };
+async fn member_down_at_startup_causes_no_delay() -> Result<()> {
+    let Some(mut remote) = TestEtcd::with_first_stopped().await? else { return Ok(()) };
     let started = Instant::now();
     let store = remote.open("/away")?;
     write(&*store, 1)?;
     ensure!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
     remote.etcd.start(0)?;
     remote.etcd.kill(1).await;
-    until("the late member provides quorum when another stops", PATIENCE, || async { write(&*store, 1) }).await?;
+    until("the late member provides quorum when another stops", TIMEOUT, || async { write(&*store, 1) }).await?;
     Ok(())
 }
 
@@ -240,11 +250,11 @@ const TTL: Millis = Millis(4_000);
 /// Environment variable that passes the etcd URL to the holder subprocess.
 const HOLDER: &str = "TIDEGATE_E2E_HOLDER";
 
-pub(crate) fn take_office(store: &Arc<tidegate_store_etcd::Etcd>) -> Result<Option<Held>> {
+pub(crate) fn take_lock(store: &Arc<tidegate_store_etcd::Etcd>) -> Result<Option<HeldLease>> {
     if store.get("office")?.is_some() {
         return Ok(None);
     }
-    let held = Held::take(Arc::clone(store) as Arc<dyn Store>, TTL, boot_time())?;
+    let held = HeldLease::take(Arc::clone(store) as Arc<dyn Store>, TTL, boot_time())?;
     let op = Op::Put { key: "office".into(), value: vec![], lease: Some(held.id()) };
     let taken = store.txn(Txn::of(vec![op]).when("office", Condition::Absent))?.succeeded;
     Ok(taken.then_some(held))
@@ -254,9 +264,9 @@ pub(crate) fn take_office(store: &Arc<tidegate_store_etcd::Etcd>) -> Result<Opti
 #[test]
 fn holder() -> Result<()> {
     let Ok(place) = std::env::var(HOLDER) else { return Ok(()) };
-    let store = Arc::new(tidegate_store_etcd::Etcd::open(place.parse::<tidegate_store_etcd::Place>()?)?);
-    let held = take_office(&store)?.context("the lock is already held")?;
-    while held.lives() {
+    let store = Arc::new(tidegate_store_etcd::Etcd::open(place.parse::<tidegate_store_etcd::EtcdLocation>()?)?);
+    let held = take_lock(&store)?.context("the lock is already held")?;
+    while held.is_held() {
         std::thread::park_timeout(Duration::from_millis(100));
     }
     bail!("a busy holder lost its lease")
@@ -264,28 +274,31 @@ fn holder() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_holder_keeps_its_lease_and_a_stopped_process_loses_it() -> Result<()> {
-    let Some(remote) = Remote::start().await? else { return Ok(()) };
+    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
     let store = remote.open("/lease")?;
     let log = remote.dir().join("holder.log");
     let args = ["etcd_faults::holder", "--exact", "--nocapture"].map(str::to_owned);
-    let env = [(HOLDER.to_owned(), remote.etcd.place("/lease"))];
+    let env = [(HOLDER.to_owned(), remote.etcd.store_url("/lease"))];
     let mut holder = Process::start_with(&std::env::current_exe()?, &args, &env, &log)?;
-    let taken = until("the lock is taken", PATIENCE, || async { store.get("office")?.context("nobody") }).await?;
+    let taken = until("the lock is taken", TIMEOUT, || async { store.get("office")?.context("nobody") }).await?;
     // The busy holder keeps the lock for three times its TTL.
     let end = Instant::now() + Duration::from_millis(3 * TTL.0);
     while Instant::now() < end {
         ensure!(store.get("office")?.is_some_and(|row| row.created == taken.created), "{}", holder.printed());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    ensure!(take_office(&store)?.is_none(), "two holders of one lock");
+    ensure!(take_lock(&store)?.is_none(), "two holders of one lock");
     holder.signal(Signal::SIGSTOP)?;
     let stopped = Instant::now();
-    let held = until("the lock is free", PATIENCE, || async { take_office(&store)?.context("taken") }).await?;
+    let held = until("the lock is free", TIMEOUT, || async { take_lock(&store)?.context("taken") }).await?;
     let after = stopped.elapsed();
     println!("free {after:?} after the holder was paused, with a lease of {TTL}");
     ensure!(after > Duration::from_millis(TTL.0 / 2), "the last renewal was at most a third of the TTL ago");
     holder.signal(Signal::SIGCONT)?;
-    ensure!(!holder.end(PATIENCE).await?.success() && holder.printed().contains("lost its lease"), "the holder notices the loss immediately");
+    ensure!(
+        !holder.wait_for_exit(TIMEOUT).await?.success() && holder.printed().contains("lost its lease"),
+        "the holder notices the loss immediately"
+    );
     held.release()?;
     ensure!(store.get("office")?.is_none(), "releasing frees the lock");
     Ok(())
@@ -293,45 +306,45 @@ async fn a_busy_holder_keeps_its_lease_and_a_stopped_process_loses_it() -> Resul
 
 /// Pauses the etcd leader, the only member the holder knows, for `still` ms. It briefly acts as leader after resuming.
 /// Returns whether the lock became free.
-async fn freed(remote: &Remote, still: u64) -> Result<bool> {
+async fn freed(remote: &TestEtcd, pause_ms: u64) -> Result<bool> {
     let leader = remote.etcd.leader().await?;
     let holder = remote.open_alone("/office", leader)?;
-    let held = until("the lock is taken", PATIENCE, || async { take_office(&holder)?.context("taken") }).await?;
+    let held = until("the lock is taken", TIMEOUT, || async { take_lock(&holder)?.context("taken") }).await?;
     let other = remote.open_at("/office", (leader + 1) % 3)?;
     remote.etcd.freeze(leader);
     let started = Instant::now();
     let (mut frozen, mut free) = (true, false);
-    while !free && started.elapsed() < Duration::from_millis(2 * TTL.0 + still) {
-        if frozen && started.elapsed() > Duration::from_millis(still) {
+    while !free && started.elapsed() < Duration::from_millis(2 * TTL.0 + pause_ms) {
+        if frozen && started.elapsed() > Duration::from_millis(pause_ms) {
             remote.etcd.thaw(leader);
             frozen = false;
         }
         // Order matters: a lease that is alive after the lock was seen free was also alive while it was free.
         free = matches!(other.get("office"), Ok(None));
         ensure!(
-            !free || !held.lives(),
+            !free || !held.is_held(),
             "after {:?} the lock is free, but its holder has not noticed",
             started.elapsed()
         );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     remote.etcd.thaw(leader);
-    println!("paused for {still} ms: free {free} after {:?}", started.elapsed());
+    println!("paused for {pause_ms} ms: free {free} after {:?}", started.elapsed());
     Ok(free)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_is_let_in_before_the_holder_takes_its_lease_as_lost() -> Result<()> {
-    let Some(remote) = Remote::start().await? else { return Ok(()) };
-    for (still, lost) in [(800, false), (1_600, false), (12_000, true)] {
-        let mut free = freed(&remote, still).await?;
+async fn lock_is_not_freed_before_holder_considers_lease_lost() -> Result<()> {
+    let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
+    for (pause_ms, lost) in [(800, false), (1_600, false), (12_000, true)] {
+        let mut free = freed(&remote, pause_ms).await?;
         // A busy host may pause for longer than intended, which never grants the lock too early.
         for _ in 0..2 {
             if free != lost {
-                free = freed(&remote, still).await?;
+                free = freed(&remote, pause_ms).await?;
             }
         }
-        ensure!(free == lost, "leader paused for {still} ms, three times: free is {free}");
+        ensure!(free == lost, "leader paused for {pause_ms} ms, three times: free is {free}");
     }
     Ok(())
 }

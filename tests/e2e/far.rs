@@ -4,9 +4,9 @@
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
 use std::time::Duration;
-use tidegate_e2e::parts::alone;
+use tidegate_e2e::parts::exclusive_host;
 use tidegate_e2e::process::envoy;
-use tidegate_e2e::{NO_ENVOY, left_out, played};
+use tidegate_e2e::{NO_ENVOY, played, skip};
 
 const MATRIX: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/simulator/scenarios/latency/invented.csv");
 const LIMIT: Duration = Duration::from_secs(180);
@@ -21,7 +21,7 @@ fn farthest(path: &Path) -> Result<i64> {
 const TUN: &str = "/dev/net/tun";
 
 /// The prerequisite that this host lacks, if any.
-fn want(envoy: bool, root: bool, tun: &Path) -> Option<&'static str> {
+fn missing_prerequisite(envoy: bool, root: bool, tun: &Path) -> Option<&'static str> {
     // No setup step can provide a device or a privilege.
     match (envoy, root, tun.exists()) {
         (false, ..) => Some(NO_ENVOY),
@@ -32,34 +32,36 @@ fn want(envoy: bool, root: bool, tun: &Path) -> Option<&'static str> {
 }
 
 #[test]
-fn whatever_is_missing_is_told() {
+fn missing_prerequisites_are_reported() {
     let (there, gone) = (Path::new("/dev/null"), Path::new("/dev/net/no-such-device"));
-    assert_eq!(want(true, true, there), None);
+    assert_eq!(missing_prerequisite(true, true, there), None);
     for (envoy, root, tun, word) in
         [(false, true, there, "Envoy"), (true, false, there, "root"), (true, true, gone, "tun")]
     {
-        assert!(want(envoy, root, tun).is_some_and(|text| text.contains(word)), "{word}");
+        assert!(missing_prerequisite(envoy, root, tun).is_some_and(|text| text.contains(word)), "{word}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_accused_for_being_far_and_a_dead_provider_is_left() -> Result<()> {
-    if let Some(want) = want(envoy().is_some(), nix::unistd::geteuid().is_root(), Path::new(TUN)) {
-        return left_out(want);
+async fn latency_causes_no_false_positives_and_outage_is_detected() -> Result<()> {
+    if let Some(want) = missing_prerequisite(envoy().is_some(), nix::unistd::geteuid().is_root(), Path::new(TUN)) {
+        return skip(want);
     }
-    let _machine = alone().await;
+    let _machine = exclusive_host().await;
     let dir = tempfile::tempdir()?;
     // Use a low rate, because every packet passes through one unoptimised thread. This tests probes and gossip, not
     // load.
     let args = ["--links", MATRIX, "--rate", "60", "--loss", "1", "--story", "far-places"];
-    let (said, _) = played::demo(&args, dir.path(), LIMIT).await?;
-    ensure!(said["network"] == "namespaces with late links", "{said:#}");
-    let story = said["stories"].as_array().and_then(|s| s.first()).context("no scenario")?;
-    ensure!(story["broken"] == serde_json::json!([]) && story["skipped"].is_null(), "{story:#}");
+    let (summary, _) = played::demo(&args, dir.path(), LIMIT).await?;
+    ensure!(summary["network"] == "namespaces with late links", "{summary:#}");
+    let scenario = summary["stories"].as_array().and_then(|s| s.first()).context("no scenario")?;
+    ensure!(scenario["broken"] == serde_json::json!([]) && scenario["skipped"].is_null(), "{scenario:#}");
     // Check that the scenario actually made its assertions: 30 s without a failed probe, verdict or lost member, and no
     // false positives after the outage.
     let marks = std::fs::read_to_string(dir.path().join("runs/marks.jsonl"))?;
-    for claim in ["none failed", "nothing is marked unhealthy while everything is up", "no live member is reported lost"] {
+    for claim in
+        ["none failed", "nothing is marked unhealthy while everything is up", "no live member is reported lost"]
+    {
         ensure!(marks.contains(claim), "the scenario did not assert that {claim}");
     }
     let far = farthest(Path::new(MATRIX))?;
@@ -69,7 +71,7 @@ async fn nothing_is_accused_for_being_far_and_a_dead_provider_is_left() -> Resul
     let verdict_within = 3 * 500 + far + 3 * far / 2 + 500;
     // Add the plan's trip to an edge and the acknowledgement's trip back.
     let acked_within = verdict_within + 2 * far + 500;
-    let ms = |name: &str| story[name].as_i64().with_context(|| format!("{name} is not there: {story:#}"));
+    let ms = |name: &str| scenario[name].as_i64().with_context(|| format!("{name} is not there: {scenario:#}"));
     let (verdict, acked) = (ms("fault_to_verdict_ms")?, ms("fault_to_all_acked_ms")?);
     eprintln!("verdict {verdict} ms of {verdict_within}, all acked {acked} ms of {acked_within}");
     ensure!(verdict <= verdict_within, "verdict after {verdict} ms, expected at most {verdict_within}");

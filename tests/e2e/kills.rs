@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 use std::time::Duration;
-use tidegate_e2e::parts::{Chance, Edge, answers};
-use tidegate_e2e::stand::PATIENCE;
-use tidegate_e2e::{Backend, Load, Process, Stand, until};
+use tidegate_e2e::parts::{Edge, SeededRng, await_serving};
+use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::{Backend, Load, Process, Testbed, until};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
@@ -15,39 +15,39 @@ enum Victim {
 }
 
 /// Everything that can be killed.
-struct Cast {
-    stand: Stand,
+struct Victims {
+    testbed: Testbed,
     envoy: Option<Process>,
     edge: Edge,
 }
 
-impl Cast {
+impl Victims {
     async fn kill_and_bring_back(&mut self, victim: Victim) -> Result<()> {
         match victim {
             Victim::Server => {
-                self.stand.server.kill_nine()?;
-                self.stand.restart_server()?;
+                self.testbed.server.sigkill()?;
+                self.testbed.restart_server()?;
             }
             Victim::Prober(i) => {
-                self.stand.probers[i].kill_nine()?;
-                self.stand.restart_prober(i)?;
+                self.testbed.probers[i].sigkill()?;
+                self.testbed.restart_prober(i)?;
             }
             Victim::Envoy => {
                 if let Some(mut envoy) = self.envoy.take() {
-                    envoy.kill_nine()?;
-                    self.envoy = self.stand.envoy().await?.map(|(process, _)| process);
+                    envoy.sigkill()?;
+                    self.envoy = self.testbed.envoy().await?.map(|(process, _)| process);
                 }
             }
             Victim::Edge => {
-                self.edge.process.kill_nine()?;
+                self.edge.process.sigkill()?;
                 self.edge.restart()?;
-                answers(self.edge.listener).await?;
+                await_serving(self.edge.listener).await?;
             }
         }
-        self.stand.whole().await?;
+        self.testbed.await_healthy().await?;
         let wanted = 1 + u32::from(self.envoy.is_some());
-        until("every edge holds the plan", PATIENCE, || async {
-            let status = self.stand.status().await?;
+        until("every edge holds the plan", TIMEOUT, || async {
+            let status = self.testbed.status().await?;
             ensure!(status.edges == wanted && status.edges_acked == wanted, "{status:?}");
             Ok(())
         })
@@ -57,113 +57,113 @@ impl Cast {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_program_may_be_killed_under_load() -> Result<()> {
-    let mut chance = Chance::new();
-    let stand = Stand::start().await?;
-    let envoy = stand.envoy().await?.map(|(process, _)| process);
-    let edge = stand.edge().await?;
+    let mut rng = SeededRng::new();
+    let testbed = Testbed::start().await?;
+    let envoy = testbed.envoy().await?.map(|(process, _)| process);
+    let edge = testbed.edge().await?;
     let at_edge = Load::start(edge.listener)?;
-    let at_envoy = envoy.is_some().then(|| Load::start(stand.at.listener)).transpose()?;
-    let mut cast = Cast { stand, envoy, edge };
-    let before = cast.stand.splits().await?;
+    let at_envoy = envoy.is_some().then(|| Load::start(testbed.at.listener)).transpose()?;
+    let mut processes = Victims { testbed, envoy, edge };
+    let before = processes.testbed.splits().await?;
     let mut victims = vec![Victim::Server, Victim::Envoy, Victim::Edge];
-    victims.extend((0..cast.stand.probers.len()).map(Victim::Prober));
+    victims.extend((0..processes.testbed.probers.len()).map(Victim::Prober));
     while !victims.is_empty() {
-        let pick = chance.below(victims.len() as u64);
+        let pick = rng.below(victims.len() as u64);
         let victim = victims.remove(usize::try_from(pick)?);
-        tokio::time::sleep(Duration::from_millis(chance.below(200))).await;
-        let failed = |load: &Option<Load>| load.as_ref().map_or(0, |l| l.so_far().1);
-        let (edge_before, envoy_before) = (at_edge.so_far().1, failed(&at_envoy));
-        cast.kill_and_bring_back(victim).await?;
-        let (edge_lost, envoy_lost) = (at_edge.so_far().1 - edge_before, failed(&at_envoy) - envoy_before);
+        tokio::time::sleep(Duration::from_millis(rng.below(200))).await;
+        let failed = |load: &Option<Load>| load.as_ref().map_or(0, |l| l.counts().1);
+        let (edge_before, envoy_before) = (at_edge.counts().1, failed(&at_envoy));
+        processes.kill_and_bring_back(victim).await?;
+        let (edge_lost, envoy_lost) = (at_edge.counts().1 - edge_before, failed(&at_envoy) - envoy_before);
         eprintln!("{victim:?}: {edge_lost} failed at the edge, {envoy_lost} at the Envoy");
         ensure!(edge_lost == 0 || victim == Victim::Edge, "{victim:?} cost the edge {edge_lost} requests");
         ensure!(envoy_lost == 0 || victim == Victim::Envoy, "{victim:?} cost the Envoy {envoy_lost} requests");
         ensure!(envoy_lost > 0 || victim != Victim::Envoy || at_envoy.is_none(), "the load did not see the Envoy die");
-        ensure!(cast.stand.splits().await?.splits == before.splits, "{victim:?} moved traffic");
+        ensure!(processes.testbed.splits().await?.splits == before.splits, "{victim:?} moved traffic");
     }
     for load in [Some(at_edge), at_envoy].into_iter().flatten() {
         let (sent, _) = load.end().await?;
         ensure!(sent > 100, "only {sent} requests were sent");
     }
-    cast.stand.records_hold()
+    processes.testbed.verify_records()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_killed_while_it_writes_has_the_old_or_the_new_state() -> Result<()> {
-    let mut chance = Chance::new();
-    let mut stand = Stand::start().await?;
+async fn server_killed_during_write_has_old_or_new_state() -> Result<()> {
+    let mut rng = SeededRng::new();
+    let mut testbed = Testbed::start().await?;
     let (mut drained, mut unsure) = (false, 0);
     for round in 0..8_u32 {
-        let wish: &[&str] =
+        let command: &[&str] =
             if drained { &["restore", "two", "--reason", "r"] } else { &["drain", "two", "--reason", "d"] };
-        let generation = stand.status().await?.generation;
-        let (token, api) = (stand.file("token-admin"), stand.api);
-        let delay = Duration::from_millis(chance.below(60));
+        let generation = testbed.status().await?.generation;
+        let (token, api) = (testbed.file("token-admin"), testbed.api);
+        let delay = Duration::from_millis(rng.below(60));
         let killing = async {
             tokio::time::sleep(delay).await;
-            stand.server.kill_nine()
+            testbed.server.sigkill()
         };
-        let request = ask(&token, api, wish);
-        let (killed, said_yes) = tokio::join!(killing, request);
+        let request = run_cli(&token, api, command);
+        let (killed, acknowledged) = tokio::join!(killing, request);
         killed?;
-        let said_yes = said_yes?;
-        stand.restart_server()?;
-        let status = until("the server is back", PATIENCE, || stand.status()).await?;
+        let acknowledged = acknowledged?;
+        testbed.restart_server()?;
+        let status = until("the server is back", TIMEOUT, || testbed.status()).await?;
         let now = !status.drains.is_empty();
-        eprintln!("round {round}: killed after {delay:?}, acknowledged: {said_yes}, drained: {now}");
-        ensure!(!said_yes || now != drained, "round {round}: an acknowledged intent was lost: {status:?}");
+        eprintln!("round {round}: killed after {delay:?}, acknowledged: {acknowledged}, drained: {now}");
+        ensure!(!acknowledged || now != drained, "round {round}: an acknowledged intent was lost: {status:?}");
         ensure!(status.drains.len() <= 1 && status.generation >= generation, "round {round}: {status:?}");
-        unsure += u32::from(!said_yes);
+        unsure += u32::from(!acknowledged);
         drained = now;
-        stand.whole().await?;
-        stand.records_hold()?;
+        testbed.await_healthy().await?;
+        testbed.verify_records()?;
     }
     eprintln!("{unsure} of 8 requests got no response");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_killed_in_an_outage_ends_it_after_its_return() -> Result<()> {
-    let mut chance = Chance::new();
-    let mut stand = Stand::start().await?;
-    let edge = stand.edge().await?;
-    let (before, generation) = (stand.splits().await?, stand.status().await?.generation);
-    stand.one.clear();
+async fn server_killed_during_outage_completes_failover_after_restart() -> Result<()> {
+    let mut rng = SeededRng::new();
+    let mut testbed = Testbed::start().await?;
+    let edge = testbed.edge().await?;
+    let (before, generation) = (testbed.splits().await?, testbed.status().await?.generation);
+    testbed.one.clear();
     // The verdict comes after 0.5 to 1 s, so the kill lands before, during or after its write.
-    let delay = Duration::from_millis(chance.below(1_200));
+    let delay = Duration::from_millis(rng.below(1_200));
     tokio::time::sleep(delay).await;
-    stand.server.kill_nine()?;
-    stand.restart_server()?;
-    let after = until("the server is back", PATIENCE, || stand.splits()).await?;
+    testbed.server.sigkill()?;
+    testbed.restart_server()?;
+    let after = until("the server is back", TIMEOUT, || testbed.splits()).await?;
     let moved = after.splits != before.splits;
     eprintln!("killed after {delay:?}; the move was {}", if moved { "on record" } else { "not yet on record" });
     ensure!(after.generation >= generation && (!moved || after.generation > generation), "{after:?}");
-    until("traffic has left the failed region", PATIENCE, || async {
-        ensure!(stand.share("one/a").await? == 0);
-        let status = stand.status().await?;
+    until("traffic has left the failed region", TIMEOUT, || async {
+        ensure!(testbed.share("one/a").await? == 0);
+        let status = testbed.status().await?;
         ensure!(status.edges == 1 && status.edges_acked == 1, "{status:?}");
         Ok(())
     })
     .await?;
-    answers(edge.listener).await?;
-    let carried = |stand: &Stand| stand.two.iter().map(Backend::count).sum::<u64>();
-    let served = carried(&stand);
+    await_serving(edge.listener).await?;
+    let carried = |testbed: &Testbed| testbed.two.iter().map(Backend::count).sum::<u64>();
+    let served = carried(&testbed);
     let load = Load::start(edge.listener)?;
-    until("a hundred requests", PATIENCE, || async {
-        ensure!(load.so_far().0 >= 100);
+    until("a hundred requests", TIMEOUT, || async {
+        ensure!(load.counts().0 >= 100);
         Ok(())
     })
     .await?;
     let (sent, failed) = load.end().await?;
     ensure!(failed == 0, "{failed} of {sent} failed after the move");
-    ensure!(carried(&stand) >= served + sent, "they went elsewhere");
-    stand.records_hold()
+    ensure!(carried(&testbed) >= served + sent, "they went elsewhere");
+    testbed.verify_records()
 }
 
 /// Runs `tidegate` asynchronously so that the kill can race with it. Returns whether the command succeeded.
-async fn ask(token: &std::path::Path, api: std::net::SocketAddr, wish: &[&str]) -> Result<bool> {
+async fn run_cli(token: &std::path::Path, api: std::net::SocketAddr, command: &[&str]) -> Result<bool> {
     let out = tokio::process::Command::new(tidegate_e2e::program("tidegate")?)
-        .args(wish)
+        .args(command)
         .env("TIDEGATE_SERVER", format!("http://{api}"))
         .env("TIDEGATE_TOKEN_FILE", token)
         .output()

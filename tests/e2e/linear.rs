@@ -10,39 +10,39 @@ pub(crate) type Value = Option<u64>;
 
 /// Result of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Done {
+pub(crate) enum CallResult {
     /// The call was issued. Its result is recorded with the response.
-    Asked,
+    Pending,
     /// A read that returned this value.
     Read(Value),
     /// A compare-and-set from the first value to the second, and whether it succeeded.
     Swap(Value, u64, bool),
     /// A compare-and-set with an unknown outcome.
-    Perhaps(Value, u64),
+    Indeterminate(Value, u64),
     /// The call definitely had no effect.
-    Nothing,
+    NoEffect,
 }
 
 /// Models a key as the set of values it may hold. After a lost response there are several, until the next read.
 struct Key;
 impl Specification for Key {
     type State = BTreeSet<Value>;
-    type Operation = Done;
+    type Operation = CallResult;
 
     fn init() -> Self::State {
         BTreeSet::from([None])
     }
 
-    fn apply(done: &Done, may: &Self::State) -> (bool, Self::State) {
+    fn apply(done: &CallResult, possible: &Self::State) -> (bool, Self::State) {
         let next = match done {
-            Done::Asked => return (false, may.clone()),
-            Done::Nothing => may.clone(),
-            Done::Read(value) => may.iter().copied().filter(|v| v == value).collect(),
-            Done::Swap(from, to, true) => may.iter().filter(|v| *v == from).map(|_| Some(*to)).collect(),
-            Done::Swap(from, _, false) => may.iter().copied().filter(|v| v != from).collect(),
-            Done::Perhaps(from, to) => {
-                let written = may.iter().filter(|v| *v == from).map(|_| Some(*to));
-                may.iter().copied().chain(written).collect()
+            CallResult::Pending => return (false, possible.clone()),
+            CallResult::NoEffect => possible.clone(),
+            CallResult::Read(value) => possible.iter().copied().filter(|v| v == value).collect(),
+            CallResult::Swap(from, to, true) => possible.iter().filter(|v| *v == from).map(|_| Some(*to)).collect(),
+            CallResult::Swap(from, _, false) => possible.iter().copied().filter(|v| v != from).collect(),
+            CallResult::Indeterminate(from, to) => {
+                let written = possible.iter().filter(|v| *v == from).map(|_| Some(*to));
+                possible.iter().copied().chain(written).collect()
             }
         };
         (!next.is_empty(), next)
@@ -50,89 +50,89 @@ impl Specification for Key {
 }
 
 /// One key's calls and responses in observed order, each with its process.
-pub(crate) type Seen = Vec<(usize, Action<Done>)>;
+pub(crate) type KeyHistory = Vec<(usize, Action<CallResult>)>;
 
 /// The calls of all clients, by key.
 #[derive(Debug, Default)]
-pub(crate) struct Record(Mutex<BTreeMap<String, Seen>>);
+pub(crate) struct HistoryRecorder(Mutex<BTreeMap<String, KeyHistory>>);
 
-impl Record {
-    fn note(&self, key: &str, process: usize, action: Action<Done>) {
+impl HistoryRecorder {
+    fn note(&self, key: &str, process: usize, action: Action<CallResult>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.entry(key.to_owned()).or_default().push((process, action));
     }
     /// Records a call. Must precede sending it.
-    pub(crate) fn ask(&self, key: &str, process: usize) {
-        self.note(key, process, Action::Call(Done::Asked));
+    pub(crate) fn invoke(&self, key: &str, process: usize) {
+        self.note(key, process, Action::Call(CallResult::Pending));
     }
     /// Records a result, once the response has arrived or the call can no longer take effect.
-    pub(crate) fn tell(&self, key: &str, process: usize, done: Done) {
+    pub(crate) fn complete(&self, key: &str, process: usize, done: CallResult) {
         self.note(key, process, Action::Response(done));
     }
-    pub(crate) fn end(self) -> BTreeMap<String, Seen> {
+    pub(crate) fn end(self) -> BTreeMap<String, KeyHistory> {
         self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Whether there is an order in which each call takes effect at one instant between its invocation and its response.
-pub(crate) fn holds(seen: &Seen) -> bool {
+pub(crate) fn is_linearizable(seen: &KeyHistory) -> bool {
     seen.is_empty() || WGLChecker::<Key>::is_linearizable(History::from_actions(seen.clone()))
 }
 
 /// Mutates the history to drop an acknowledged write that was later read, as if the store had lost it. Returns `None`
 /// if there is no such write.
-pub(crate) fn with_a_lost_write(seen: &Seen) -> Option<Seen> {
-    let told = |value: u64| seen.iter().any(|(_, a)| *a == Action::Response(Done::Read(Some(value))));
-    let lost = |(_, a): &(usize, Action<Done>)| matches!(a, Action::Response(Done::Swap(_, to, true)) if told(*to));
+pub(crate) fn with_a_lost_write(seen: &KeyHistory) -> Option<KeyHistory> {
+    let was_read = |value: u64| seen.iter().any(|(_, a)| *a == Action::Response(CallResult::Read(Some(value))));
+    let lost = |(_, a): &(usize, Action<CallResult>)| matches!(a, Action::Response(CallResult::Swap(_, to, true)) if was_read(*to));
     let at = seen.iter().position(lost)?;
     let mut broken = seen.clone();
-    broken[at].1 = Action::Response(Done::Nothing);
+    broken[at].1 = Action::Response(CallResult::NoEffect);
     Some(broken)
 }
 
 /// Mutates the history so that one read returns a stale value, as a deposed leader might.
-pub(crate) fn with_a_stale_read(seen: &Seen) -> Option<Seen> {
+pub(crate) fn with_a_stale_read(seen: &KeyHistory) -> Option<KeyHistory> {
     let reads = seen.iter().enumerate().filter_map(|(at, (_, a))| match a {
-        Action::Response(Done::Read(value)) => Some((at, *value)),
+        Action::Response(CallResult::Read(value)) => Some((at, *value)),
         Action::Response(_) | Action::Call(_) => None,
     });
     let reads: Vec<(usize, Value)> = reads.collect();
     let (last, old) = (reads.last()?, reads.first()?);
     let mut broken = seen.clone();
-    broken[last.0].1 = Action::Response(Done::Read(old.1));
+    broken[last.0].1 = Action::Response(CallResult::Read(old.1));
     (last.1 != old.1).then_some(broken)
 }
 
 #[test]
-fn what_cannot_have_happened_is_told() {
+fn checker_rejects_non_linearizable_histories() {
     use Action::{Call, Response};
-    use Done::{Asked, Nothing, Perhaps, Read, Swap};
-    let one = |process, done| [(process, Call(Asked)), (process, Response(done))];
-    let row = |all: &[Done]| -> Seen { all.iter().flat_map(|done| one(0, *done)).collect() };
+    use CallResult::{Indeterminate, NoEffect, Pending, Read, Swap};
+    let one = |process, done| [(process, Call(Pending)), (process, Response(done))];
+    let row = |all: &[CallResult]| -> KeyHistory { all.iter().flat_map(|done| one(0, *done)).collect() };
     let first = Swap(None, 1, true);
     for (all, expected) in [
         (vec![Read(None), first, Read(Some(1)), Swap(None, 2, false), Swap(Some(1), 3, true), Read(Some(3))], true),
         (vec![first, Read(None)], false),
         (vec![first, Swap(None, 2, true)], false),
         (vec![first, Swap(Some(1), 2, false)], false),
-        (vec![first, Perhaps(Some(1), 2), Read(Some(2)), Read(Some(2))], true),
-        (vec![first, Perhaps(Some(1), 2), Read(Some(1)), Read(Some(1))], true),
+        (vec![first, Indeterminate(Some(1), 2), Read(Some(2)), Read(Some(2))], true),
+        (vec![first, Indeterminate(Some(1), 2), Read(Some(1)), Read(Some(1))], true),
         // A write that a read did not show never takes effect, and one that it showed stays.
-        (vec![first, Perhaps(Some(1), 2), Read(Some(1)), Read(Some(2))], false),
-        (vec![first, Perhaps(Some(1), 2), Read(Some(2)), Read(Some(1))], false),
-        (vec![first, Nothing, Read(Some(1))], true),
+        (vec![first, Indeterminate(Some(1), 2), Read(Some(1)), Read(Some(2))], false),
+        (vec![first, Indeterminate(Some(1), 2), Read(Some(2)), Read(Some(1))], false),
+        (vec![first, NoEffect, Read(Some(1))], true),
     ] {
-        assert_eq!(holds(&row(&all)), expected, "{all:?}");
+        assert_eq!(is_linearizable(&row(&all)), expected, "{all:?}");
     }
     // Two concurrent calls may take effect in either order, but not in both.
-    let both = |reads: [u64; 2]| -> Seen {
+    let both = |reads: [u64; 2]| -> KeyHistory {
         let mut seen = one(0, first).to_vec();
-        seen.extend([(1, Call(Asked)), (2, Call(Asked))]);
+        seen.extend([(1, Call(Pending)), (2, Call(Pending))]);
         seen.extend([(1, Response(Swap(Some(1), 2, true))), (2, Response(Swap(Some(2), 3, true)))]);
         seen.extend(reads.iter().flat_map(|value| one(0, Read(Some(*value)))));
         seen
     };
-    assert!(holds(&both([3, 3])) && !holds(&both([3, 2])) && !holds(&both([2, 2])));
-    let well = both([3, 3]);
-    assert!(with_a_lost_write(&well).is_some_and(|broken| !holds(&broken)));
+    assert!(is_linearizable(&both([3, 3])) && !is_linearizable(&both([3, 2])) && !is_linearizable(&both([2, 2])));
+    let valid = both([3, 3]);
+    assert!(with_a_lost_write(&valid).is_some_and(|broken| !is_linearizable(&broken)));
 }

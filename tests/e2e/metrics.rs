@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
-use tidegate_e2e::stand::{PATIENCE, client};
-use tidegate_e2e::{Stand, real_parts_required, until};
+use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::{Testbed, real_dependencies_required, until};
 
 fn rules(name: &str) -> Result<PathBuf> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -14,13 +14,13 @@ fn rules(name: &str) -> Result<PathBuf> {
 }
 
 /// All Tidegate metric names that the rules mention.
-fn asked_for() -> Result<BTreeSet<String>> {
+fn metrics_in_rules() -> Result<BTreeSet<String>> {
     let text = std::fs::read_to_string(rules("alerts.yml")?)?;
-    let words = text
+    let tokens = text
         .split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))
         .filter(|w| w.starts_with("tidegate_"))
         .map(str::to_owned);
-    let found: BTreeSet<String> = words.collect();
+    let found: BTreeSet<String> = tokens.collect();
     ensure!(found.len() > 10, "the rules only use {found:?}");
     Ok(found)
 }
@@ -32,15 +32,15 @@ async fn page(address: SocketAddr) -> Result<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<()> {
     // Use TLS, because certificates have their own metrics.
-    let mut stand = Stand::by_tls().await?;
-    let edge = stand.edge().await?;
+    let mut testbed = Testbed::with_tls().await?;
+    let edge = testbed.edge().await?;
     let noise = UdpSocket::bind("127.0.0.1:0")?;
     // Losing all regions raises an alarm in addition to the verdicts.
-    stand.one.clear();
-    stand.two.clear();
-    let shown = until("both regions are shown as down, with an alarm", PATIENCE, || async {
-        noise.send_to(&[7; 200], stand.at.gossip[3])?;
-        let page = stand.get("/metrics").await?;
+    testbed.one.clear();
+    testbed.two.clear();
+    let shown = until("both regions are shown as down, with an alarm", TIMEOUT, || async {
+        noise.send_to(&[7; 200], testbed.at.gossip[3])?;
+        let page = testbed.get("/metrics").await?;
         for region in ["one/a", "two/b"] {
             let line = format!("tidegate_region_down{{region=\"{region}\"}} 1");
             ensure!(page.contains(&line), "{line} is not there: {page}");
@@ -50,13 +50,13 @@ async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<(
     })
     .await?;
     ensure!(shown.contains("tidegate_automation_on{kind=\"safety\"} 1"), "{shown}");
-    let pages = shown + &page(stand.prober_metrics[3]).await? + &page(edge.admin).await?;
+    let pages = shown + &page(testbed.prober_metrics[3]).await? + &page(edge.admin).await?;
     let names: BTreeSet<&str> =
         pages.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split(['{', ' ']).next()).collect();
     // This fleet has no cluster. tests/kubernetes/fleet/residency.rs checks these two.
     let of_clusters = ["tidegate_cluster_api_age_milliseconds", "tidegate_workload_problems"];
     let is_shown = |name: &str| names.contains(name) || of_clusters.contains(&name);
-    let missing: Vec<String> = asked_for()?.into_iter().filter(|name| !is_shown(name)).collect();
+    let missing: Vec<String> = metrics_in_rules()?.into_iter().filter(|name| !is_shown(name)).collect();
     ensure!(missing.is_empty(), "the rules use metrics that nothing exports: {missing:?}; exported: {names:?}");
     Ok(())
 }
@@ -66,14 +66,14 @@ fn the_alert_rules_pass_promtool() -> Result<()> {
     for (verb, file) in [("check", "alerts.yml"), ("test", "alerts_test.yml"), ("test", "cost_alerts_test.yml")] {
         let out = match Command::new("promtool").args([verb, "rules"]).arg(rules(file)?).output() {
             Ok(out) => out,
-            Err(_) if !real_parts_required() => {
+            Err(_) if !real_dependencies_required() => {
                 eprintln!("skipped: promtool not found; `cargo xtask test` installs it");
                 return Ok(());
             }
             Err(error) => bail!("promtool: {error}: run `cargo xtask setup`"),
         };
-        let said = [out.stdout, out.stderr].concat();
-        ensure!(out.status.success(), "promtool {verb} rules {file}: {}", String::from_utf8_lossy(&said));
+        let output = [out.stdout, out.stderr].concat();
+        ensure!(out.status.success(), "promtool {verb} rules {file}: {}", String::from_utf8_lossy(&output));
     }
-    asked_for().map(|_| ()).context("deploy/prometheus/alerts.yml")
+    metrics_in_rules().map(|_| ()).context("deploy/prometheus/alerts.yml")
 }

@@ -3,51 +3,51 @@
 
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
-use tidegate_e2e::stand::PATIENCE;
-use tidegate_e2e::{Load, Stand, until};
+use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::{Load, Testbed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_lying_endpoint_is_left_and_its_place_stays() -> Result<()> {
-    let stand = Stand::start().await?;
-    let Some((_envoy, _)) = stand.envoy().await? else { return Ok(()) };
-    let edge = stand.edge().await?;
-    let loads = [Load::start(stand.at.listener)?, Load::start(edge.listener)?];
-    let before = stand.splits().await?;
-    until("every endpoint of the region serves", PATIENCE, || async {
-        ensure!(stand.one.iter().all(|b| b.count() >= 50));
+async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()> {
+    let testbed = Testbed::start().await?;
+    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
+    let edge = testbed.edge().await?;
+    let loads = [Load::start(testbed.at.listener)?, Load::start(edge.listener)?];
+    let before = testbed.splits().await?;
+    until("every endpoint of the region serves", TIMEOUT, || async {
+        ensure!(testbed.one.iter().all(|b| b.count() >= 50));
         Ok(())
     })
     .await?;
-    stand.one[0].lie();
+    testbed.one[0].fail_requests();
     let began = Instant::now();
-    until("the endpoint is detected and removed", PATIENCE, || async {
-        let found = stand.verdict("endpoint", "shop-a-0").await?;
+    until("the endpoint is detected and removed", TIMEOUT, || async {
+        let found = testbed.verdict("endpoint", "shop-a-0").await?;
         ensure!(found == "down" || found == "degraded", "{found}");
-        let status = stand.status().await?;
+        let status = testbed.status().await?;
         ensure!(status.edges == 2 && status.edges_acked == 2, "{status:?}");
         Ok(())
     })
     .await
-    .with_context(|| stand.server.printed())?;
+    .with_context(|| testbed.server.printed())?;
     let took = began.elapsed();
-    let count = stand.one[0].count();
-    let sibling = stand.one[1].count();
-    until("its sibling carries on", PATIENCE, || async {
-        ensure!(stand.one[1].count() >= sibling + 200);
+    let count = testbed.one[0].count();
+    let sibling = testbed.one[1].count();
+    until("its sibling carries on", TIMEOUT, || async {
+        ensure!(testbed.one[1].count() >= sibling + 200);
         Ok(())
     })
     .await?;
     // Allow for requests in flight when the last edge applied the assignment.
-    ensure!(stand.one[0].count() <= count + 5, "{} requests after it was removed", stand.one[0].count() - count);
-    ensure!(stand.splits().await?.splits == before.splits, "the region lost weight");
-    ensure!(stand.verdict("region", "one/a").await? == "healthy");
-    let told = stand.tidegate(&["verdicts", "--all"])?;
-    ensure!(told.contains("endpoint shop-a-0 is"), "{told}");
+    ensure!(testbed.one[0].count() <= count + 5, "{} requests after it was removed", testbed.one[0].count() - count);
+    ensure!(testbed.splits().await?.splits == before.splits, "the region lost weight");
+    ensure!(testbed.verdict("region", "one/a").await? == "healthy");
+    let verdicts = testbed.tidegate(&["verdicts", "--all"])?;
+    ensure!(verdicts.contains("endpoint shop-a-0 is"), "{verdicts}");
     for load in loads {
         let (sent, failed) = load.end().await?;
         eprintln!("removed after {} ms; {failed} of {sent} GETs failed", took.as_millis());
         ensure!(failed * 100 <= sent, "{failed} of {sent} failed");
     }
     ensure!(took < Duration::from_secs(10), "{took:?}");
-    stand.records_hold()
+    testbed.verify_records()
 }

@@ -6,19 +6,19 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::path::Path;
 use tidegate_api::Checks;
-use tidegate_e2e::stand::PATIENCE;
-use tidegate_e2e::{Backend, OnCall, Stand, until};
+use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::{Backend, OnCall, Testbed, until};
 
 /// Returns the grade and finding of the Alertmanager check.
-async fn check(stand: &Stand) -> Result<(String, String)> {
-    let checks: Checks = serde_json::from_str(&stand.get("/v1/checks").await?)?;
+async fn check(testbed: &Testbed) -> Result<(String, String)> {
+    let checks: Checks = serde_json::from_str(&testbed.get("/v1/checks").await?)?;
     let line = checks.checks.into_iter().find(|c| c.name == "alerts reach the Alertmanagers");
     line.map(|l| (l.grade, l.found)).context("there is no such check")
 }
 
-async fn checked(stand: &Stand, grade: &str, word: &str) -> Result<()> {
-    until(&format!("`tidegate check` says {grade}: {word}"), PATIENCE, || async {
-        let (is, found) = check(stand).await?;
+async fn checked(testbed: &Testbed, grade: &str, word: &str) -> Result<()> {
+    until(&format!("`tidegate check` says {grade}: {word}"), TIMEOUT, || async {
+        let (is, found) = check(testbed).await?;
         ensure!(is == grade && found.contains(word), "{is}: {found}");
         Ok(())
     })
@@ -30,11 +30,11 @@ fn named(alert: &Value, name: &str) -> bool {
 }
 
 /// Waits for the provider-down alert that has the label `by`, and checks its runbook.
-async fn woken(on_call: &OnCall, by: &str) -> Result<()> {
-    let alert = until(&format!("the on-call is paged by {by}"), PATIENCE, || async {
-        let told = on_call.told("/on-call");
-        let found = told.iter().find(|a| named(a, "TidegateProviderDown") && a["labels"][by].is_string());
-        found.cloned().with_context(|| format!("received: {told:?}"))
+async fn await_page(on_call: &OnCall, by: &str) -> Result<()> {
+    let alert = until(&format!("the on-call is paged by {by}"), TIMEOUT, || async {
+        let received = on_call.received("/on-call");
+        let found = received.iter().find(|a| named(a, "TidegateProviderDown") && a["labels"][by].is_string());
+        found.cloned().with_context(|| format!("received: {received:?}"))
     })
     .await?;
     ensure!(alert["labels"]["provider"] == "one" && alert["status"] == "firing", "{alert}");
@@ -45,25 +45,25 @@ async fn woken(on_call: &OnCall, by: &str) -> Result<()> {
     Ok(())
 }
 
-async fn on_call(stand: &mut Stand) -> Result<Option<OnCall>> {
+async fn on_call(testbed: &mut Testbed) -> Result<Option<OnCall>> {
     let Some(on_call) = OnCall::start().await? else { return Ok(None) };
-    stand.server.kill_nine()?;
-    stand.server_flags = vec!["--alertmanager".to_owned(), format!("http://{}", on_call.address)];
-    stand.restart_server()?;
-    stand.whole().await?;
-    checked(stand, "ok", "1 of 1").await?;
+    testbed.server.sigkill()?;
+    testbed.server_flags = vec!["--alertmanager".to_owned(), format!("http://{}", on_call.address)];
+    testbed.restart_server()?;
+    testbed.await_healthy().await?;
+    checked(testbed, "ok", "1 of 1").await?;
     Ok(Some(on_call))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outage_wakes_somebody_by_both_ways() -> Result<()> {
-    let mut stand = Stand::start().await?;
-    let Some(on_call) = on_call(&mut stand).await? else { return Ok(()) };
-    let Some(prometheus) = on_call.prometheus(stand.api)? else { return Ok(()) };
-    stand.one.clear();
-    woken(&on_call, "server").await?;
+async fn outage_pages_via_server_and_prometheus() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let Some(on_call) = on_call(&mut testbed).await? else { return Ok(()) };
+    let Some(prometheus) = on_call.prometheus(testbed.api)? else { return Ok(()) };
+    testbed.one.clear();
+    await_page(&on_call, "server").await?;
     // Both alerts are in one notification, so nobody is paged twice.
-    until("Prometheus fires the alert too, in the same group", PATIENCE, || async {
+    until("Prometheus fires the alert too, in the same group", TIMEOUT, || async {
         let groups = on_call.groups().await?;
         let has = |group: &Value, by: &str| {
             let all = group["alerts"].as_array();
@@ -75,36 +75,36 @@ async fn an_outage_wakes_somebody_by_both_ways() -> Result<()> {
     .await
     .with_context(|| prometheus.printed())?;
     // The provider's alert inhibits its region's.
-    let told = on_call.told("/on-call");
-    ensure!(told.iter().all(|a| !named(a, "TidegateRegionDown")), "{told:?}");
+    let received = on_call.received("/on-call");
+    ensure!(received.iter().all(|a| !named(a, "TidegateRegionDown")), "{received:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_alertmanager_that_was_away_is_told_what_stands_and_what_has_ended() -> Result<()> {
-    let mut stand = Stand::start().await?;
-    let Some(mut on_call) = on_call(&mut stand).await? else { return Ok(()) };
-    on_call.alertmanager.kill_nine()?;
-    let places = stand.at.one.clone();
-    stand.one.clear();
-    checked(&stand, "failed", "refused").await?;
+async fn recovered_alertmanager_receives_firing_and_resolved_alerts() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let Some(mut on_call) = on_call(&mut testbed).await? else { return Ok(()) };
+    on_call.alertmanager.sigkill()?;
+    let places = testbed.at.one.clone();
+    testbed.one.clear();
+    checked(&testbed, "failed", "refused").await?;
     on_call.restart().await?;
-    woken(&on_call, "server").await?;
-    checked(&stand, "ok", "1 of 1").await?;
+    await_page(&on_call, "server").await?;
+    checked(&testbed, "ok", "1 of 1").await?;
     // Alertmanager hangs while the outage ends.
     on_call.alertmanager.signal(Signal::SIGSTOP)?;
     for address in places {
-        stand.one.push(Backend::start("one/a", address).await?);
+        testbed.one.push(Backend::start("one/a", address).await?);
     }
-    stand.whole().await?;
-    checked(&stand, "failed", "timed out").await?;
+    testbed.await_healthy().await?;
+    checked(&testbed, "failed", "timed out").await?;
     on_call.alertmanager.signal(Signal::SIGCONT)?;
-    until("the alert is resolved", PATIENCE, || async {
+    until("the alert is resolved", TIMEOUT, || async {
         let alerts = on_call.alerts().await?;
         // Resolved alerts are no longer listed.
         ensure!(alerts.iter().all(|a| !named(a, "TidegateProviderDown")), "{alerts:?}");
         Ok(())
     })
     .await?;
-    checked(&stand, "ok", "1 of 1").await
+    checked(&testbed, "ok", "1 of 1").await
 }

@@ -12,15 +12,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tidegate_api::Members;
 use tidegate_e2e::parts::Edge;
-use tidegate_e2e::stand::{PATIENCE, client};
-use tidegate_e2e::{Backend, Load, Remote, Stand, until};
+use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
 use tidegate_store::{Op, Store, Txn};
 
 /// Environment variable with the directory of the previous version's programs.
 const BEFORE: &str = "TIDEGATE_BEFORE";
 
 /// Passive health check failures are honoured for a minute, even if probes recover immediately.
-const BLAMED: Duration = Duration::from_secs(90);
+const PASSIVE_HOLD_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Counters that a component increments when it cannot use a peer's message.
 const REFUSED: [&str; 10] = [
@@ -38,9 +38,9 @@ const REFUSED: [&str; 10] = [
 
 /// Counts by component, phase and series. A restarted component counts from zero.
 #[derive(Default)]
-struct Refused(BTreeMap<(String, u32, String), u64>);
+struct RejectionCounts(BTreeMap<(String, u32, String), u64>);
 
-impl Refused {
+impl RejectionCounts {
     /// Reads every component's counters. `start` numbers the phase, within which nothing is restarted.
     async fn read(&mut self, start: u32, parts: &[(String, SocketAddr)]) -> Result<()> {
         for (part, at) in parts {
@@ -54,37 +54,37 @@ impl Refused {
         Ok(())
     }
 
-    fn told(&self) -> Vec<String> {
+    fn nonzero(&self) -> Vec<String> {
         let some = self.0.iter().filter(|(_, count)| **count > 0);
         some.map(|((part, start, series), count)| format!("{part}, phase {start}: {series} {count}")).collect()
     }
 }
 
-struct Cast {
-    stand: Stand,
+struct UpgradeFixture {
+    testbed: Testbed,
     edges: Vec<Edge>,
-    refused: Refused,
+    refused: RejectionCounts,
 }
 
-impl Cast {
+impl UpgradeFixture {
     fn parts(&self) -> Vec<(String, SocketAddr)> {
         let part = |name: String, at: &SocketAddr| (name, *at);
-        let servers = [self.stand.api].into_iter().chain(self.stand.others.iter().map(|o| o.api));
+        let servers = [self.testbed.api].into_iter().chain(self.testbed.others.iter().map(|o| o.api));
         let mut all: Vec<_> = servers.enumerate().map(|(i, at)| (format!("server-{}", i + 1), at)).collect();
-        all.extend(self.stand.prober_metrics.iter().enumerate().map(|(i, at)| part(format!("prober {i}"), at)));
+        all.extend(self.testbed.prober_metrics.iter().enumerate().map(|(i, at)| part(format!("prober {i}"), at)));
         all.extend(self.edges.iter().enumerate().map(|(i, edge)| part(format!("edge {i}"), &edge.admin)));
         all
     }
 
     /// Waits until both servers see each other, serve the same plan, and have votes from every prober.
-    async fn together(&self, driver: &str) -> Result<()> {
-        until("both servers agree", PATIENCE, || async {
+    async fn await_agreement(&self, leader: &str) -> Result<()> {
+        until("both servers agree", TIMEOUT, || async {
             let mut generations = Vec::new();
-            for api in [self.stand.api, self.stand.others[0].api] {
-                let members: Members = serde_json::from_str(&self.stand.get_at(api, "/v1/members").await?)?;
+            for api in [self.testbed.api, self.testbed.others[0].api] {
+                let members: Members = serde_json::from_str(&self.testbed.get_at(api, "/v1/members").await?)?;
                 ensure!(members.servers.len() == 2, "{members:?}");
                 ensure!(
-                    members.servers.iter().all(|s| s.state == "alive" && s.drives == (s.name == driver)),
+                    members.servers.iter().all(|s| s.state == "alive" && s.is_leader == (s.name == leader)),
                     "{members:?}"
                 );
                 ensure!(members.members.iter().filter(|m| m.eligible).count() == 4, "{members:?}");
@@ -97,106 +97,109 @@ impl Cast {
     }
 
     async fn share(&self, region: &str, wanted: impl Fn(u16) -> bool) -> Result<()> {
-        until(&format!("the share of {region}"), BLAMED, || async {
-            let share = self.stand.share(region).await?;
+        until(&format!("the share of {region}"), PASSIVE_HOLD_TIMEOUT, || async {
+            let share = self.testbed.share(region).await?;
             ensure!(wanted(share), "{share}");
             Ok(())
         })
         .await
-        .with_context(|| self.stand.server.printed())
+        .with_context(|| self.testbed.server.printed())
     }
 
     /// Exercises a drain, a restore and an outage. Recovery from the outage is checked by the next phase.
-    async fn work(&mut self, phase: u32, driver: &str) -> Result<()> {
-        self.together(driver).await?;
+    async fn work(&mut self, phase: u32, leader: &str) -> Result<()> {
+        self.await_agreement(leader).await?;
         self.share("two/b", |share| share >= 3_000).await?;
-        self.stand.tidegate(&["drain", "two", "--reason", "an upgrade"])?;
+        self.testbed.tidegate(&["drain", "two", "--reason", "an upgrade"])?;
         self.share("two/b", |share| share == 0).await?;
-        self.stand.tidegate(&["restore", "two", "--reason", "an upgrade"])?;
+        self.testbed.tidegate(&["restore", "two", "--reason", "an upgrade"])?;
         self.share("two/b", |share| share >= 3_000).await?;
-        let (places, began) = (self.stand.at.two.clone(), Instant::now());
-        self.stand.two.clear();
+        let (places, began) = (self.testbed.at.two.clone(), Instant::now());
+        self.testbed.two.clear();
         self.share("two/b", |share| share == 0).await?;
-        println!("phase {phase}, leader {driver}: a failed region was evacuated after {} ms", began.elapsed().as_millis());
+        println!(
+            "phase {phase}, leader {leader}: a failed region was evacuated after {} ms",
+            began.elapsed().as_millis()
+        );
         for address in places {
-            self.stand.two.push(Backend::start("two/b", address).await?);
+            self.testbed.two.push(Backend::start("two/b", address).await?);
         }
         let parts = self.parts();
         self.refused.read(phase, &parts).await
     }
 
-    fn renew_probers(&mut self, which: [usize; 2]) -> Result<()> {
+    fn upgrade_probers(&mut self, which: [usize; 2]) -> Result<()> {
         for i in which {
-            self.stand.probers[i].kill_nine()?;
-            self.stand.restart_prober(i)?;
+            self.testbed.probers[i].sigkill()?;
+            self.testbed.restart_prober(i)?;
         }
         Ok(())
     }
 }
 
 /// Starts the older version as leader, alongside a newer server, two newer probers and a newer edge.
-async fn begin(remote: &Remote, before: Option<PathBuf>) -> Result<Cast> {
-    let place = remote.etcd.place("/upgrade");
-    let mut stand = Stand::on_store_by(Path::new(&place), before.clone()).await?;
-    stand.programs = None;
-    stand.add_server(2)?;
-    let mut cast = Cast { stand, edges: Vec::new(), refused: Refused::default() };
-    cast.renew_probers([1, 3])?;
-    cast.stand.whole().await?;
-    cast.stand.programs = before;
-    cast.edges.push(cast.stand.edge_as("edge-before").await?);
-    cast.stand.programs = None;
-    cast.edges.push(cast.stand.edge_as("edge-now").await?);
-    Ok(cast)
+async fn begin(remote: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFixture> {
+    let place = remote.etcd.store_url("/upgrade");
+    let mut testbed = Testbed::on_store_with_programs(Path::new(&place), before.clone()).await?;
+    testbed.programs = None;
+    testbed.add_server(2)?;
+    let mut fixture = UpgradeFixture { testbed, edges: Vec::new(), refused: RejectionCounts::default() };
+    fixture.upgrade_probers([1, 3])?;
+    fixture.testbed.await_healthy().await?;
+    fixture.testbed.programs = before;
+    fixture.edges.push(fixture.testbed.edge_as("edge-before").await?);
+    fixture.testbed.programs = None;
+    fixture.edges.push(fixture.testbed.edge_as("edge-now").await?);
+    Ok(fixture)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_versions_run_one_control_plane_and_no_request_notices() -> Result<()> {
+async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     let before = std::env::var_os(BEFORE).map(PathBuf::from);
-    let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
-    let mut cast = begin(&remote, before.clone()).await?;
-    let Some((_envoy, _)) = cast.stand.envoy().await? else { return Ok(()) };
-    let at = [cast.stand.at.listener, cast.edges[0].listener, cast.edges[1].listener];
+    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut fixture = begin(&remote, before.clone()).await?;
+    let Some((_envoy, _)) = fixture.testbed.envoy().await? else { return Ok(()) };
+    let at = [fixture.testbed.at.listener, fixture.edges[0].listener, fixture.edges[1].listener];
     let loads = at.map(Load::start).into_iter().collect::<Result<Vec<_>>>()?;
-    cast.work(1, "server-1").await?;
+    fixture.work(1, "server-1").await?;
     // The older server restarts gracefully as a follower, and reads what the newer one writes.
-    cast.stand.server.signal(Signal::SIGTERM)?;
-    cast.stand.server.end(PATIENCE).await?;
-    cast.stand.programs = before;
-    cast.stand.restart_server()?;
-    cast.stand.programs = None;
-    cast.work(2, "server-2").await?;
+    fixture.testbed.server.signal(Signal::SIGTERM)?;
+    fixture.testbed.server.wait_for_exit(TIMEOUT).await?;
+    fixture.testbed.programs = before;
+    fixture.testbed.restart_server()?;
+    fixture.testbed.programs = None;
+    fixture.work(2, "server-2").await?;
     // Upgrade the rest.
-    cast.stand.server.signal(Signal::SIGTERM)?;
-    cast.stand.server.end(PATIENCE).await?;
-    cast.stand.restart_server()?;
-    cast.renew_probers([0, 2])?;
-    cast.work(3, "server-2").await?;
+    fixture.testbed.server.signal(Signal::SIGTERM)?;
+    fixture.testbed.server.wait_for_exit(TIMEOUT).await?;
+    fixture.testbed.restart_server()?;
+    fixture.upgrade_probers([0, 2])?;
+    fixture.work(3, "server-2").await?;
     let (mut all, mut bad) = (0, 0);
     for (load, proxy) in loads.into_iter().zip(["Envoy", "the old edge", "the new edge"]) {
         let (sent, failed) = load.end().await?;
         println!("{proxy}: {failed} of {sent} GETs failed");
         (all, bad) = (all + sent, bad + failed);
     }
-    let refused = cast.refused.told();
+    let refused = fixture.refused.nonzero();
     println!("failed requests: {bad} of {all}; refused messages: {}", refused.len());
     ensure!(refused.is_empty(), "refused: {refused:#?}");
     ensure!(all > 1_000 && bad == 0, "{bad} of {all} GETs failed");
-    cast.stand.records_hold()
+    fixture.testbed.verify_records()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_is_brought_up_after_a_backup_and_not_while_an_older_server_lives() -> Result<()> {
-    let Some(remote) = Remote::beside(None).await? else { return Ok(()) };
-    let mut stand = Stand::on_store(Path::new(&remote.etcd.place("/layout"))).await?;
-    let (store, backups) = (remote.open("/layout")?, stand.file("backups"));
-    stand.server_flags = vec!["--store-backups".to_owned(), backups.display().to_string()];
+async fn store_migrates_after_backup_and_only_without_older_servers() -> Result<()> {
+    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::on_store(Path::new(&remote.etcd.store_url("/layout"))).await?;
+    let (store, backups) = (remote.open("/layout")?, testbed.file("backups"));
+    testbed.server_flags = vec!["--store-backups".to_owned(), backups.display().to_string()];
     let write = |op: Op| tokio::task::block_in_place(|| store.txn(Txn::of(vec![op])));
     let mut restart = async || {
-        stand.server.signal(Signal::SIGTERM)?;
-        stand.server.end(PATIENCE).await?;
-        stand.restart_server()?;
-        until("it serves", PATIENCE, || stand.splits()).await.with_context(|| stand.server.printed())?;
+        testbed.server.signal(Signal::SIGTERM)?;
+        testbed.server.wait_for_exit(TIMEOUT).await?;
+        testbed.restart_server()?;
+        until("it serves", TIMEOUT, || testbed.splits()).await.with_context(|| testbed.server.printed())?;
         let numbered = tokio::task::block_in_place(|| store.get("tidegate/v1/layout"))?.is_some();
         anyhow::Ok((numbered, backups.read_dir().map_or(0, Iterator::count)))
     };

@@ -1,74 +1,74 @@
 //! Operator actions: drain, restore, ramp and automation. The server authorizes and audits each.
 
-use crate::args::{Drain, Half, Output, ProviderApi, RampAction, SwitchAction};
+use crate::args::{AutomationKind, Drain, Output, ProviderApi, RampAction, SwitchAction};
 use crate::client::Client;
-use crate::failure::{After, Failure, PENDING, TIMED_OUT};
+use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
 use crate::show;
 use crate::ui::out;
 use crate::ui::{age, go_on_without_stdout, percent, state, table, when};
 use serde::Serialize;
 use std::time::Duration;
 use tidegate_api::{
-    AutomationRequest, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinAsked, JoinToken, ProviderApiRequest,
-    RampRequest, RegionShare, RestoreRequest,
+    AutomationRequest, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest,
+    ProviderApiRequest, RampRequest, RegionShare, RestoreRequest,
 };
 
-pub(crate) async fn drain(client: &Client, out: Output, wish: &Drain) -> Result<u8, Failure> {
+pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<u8, Failure> {
     let request = DrainRequest {
-        place: wish.place.clone(),
-        service: wish.service.clone(),
-        for_ms: wish.lasting_ms,
-        grace_ms: Some(wish.grace),
-        reason: wish.reason.clone(),
-        dry_run: wish.dry_run,
+        location: args.place.clone(),
+        service: args.service.clone(),
+        for_ms: args.lasting_ms,
+        grace_ms: Some(args.grace),
+        reason: args.reason.clone(),
+        dry_run: args.dry_run,
     };
     let answer: DrainAnswer = client.post("/v1/drains", &request).await?;
-    if wish.dry_run || !wish.wait {
+    if args.dry_run || !args.wait {
         show(out, &answer, print_answer)?;
-        return Ok(if wish.dry_run && !answer.splits.is_empty() { PENDING } else { 0 });
+        return Ok(if args.dry_run && !answer.splits.is_empty() { PENDING } else { 0 });
     }
     // The drain is now active, so keep waiting even if stdout closes.
     go_on_without_stdout();
     if out == Output::Table {
         print_answer(&answer);
     }
-    let (id, place) = (answer.id, answer_place(wish));
+    let (id, location) = (answer.id, restore_args(args));
     let mut last = None;
-    let outcome = wait(client, id, &place, wish.timeout, &mut last).await;
+    let outcome = wait(client, id, &location, args.timeout, &mut last).await;
     if out == Output::Json {
         // Print one JSON document whatever the outcome. The last state shows the drain's progress.
         let done = outcome.is_ok();
-        show(out, &Waited { api_version: tidegate_api::VERSION, done, answer, state: last }, |_| {})?;
+        show(out, &DrainWaitOutput { api_version: tidegate_api::VERSION, done, answer, state: last }, |_| {})?;
     }
     outcome.map(|()| 0)
 }
 
 /// JSON output of `drain --wait`.
 #[derive(Debug, Serialize)]
-struct Waited {
+struct DrainWaitOutput {
     api_version: &'static str,
     done: bool,
     answer: DrainAnswer,
     state: Option<DrainState>,
 }
 
-fn answer_place(wish: &Drain) -> String {
-    match &wish.service {
-        Some(service) => format!("{} --service {service}", wish.place),
-        None => wish.place.clone(),
+fn restore_args(args: &Drain) -> String {
+    match &args.service {
+        Some(service) => format!("{} --service {service}", args.place),
+        None => args.place.clone(),
     }
 }
 
 pub(crate) async fn restore(
     client: &Client,
     out: Output,
-    place: &str,
+    location: &str,
     service: Option<&str>,
     reason: &str,
     dry_run: bool,
 ) -> Result<u8, Failure> {
     let request = RestoreRequest {
-        place: place.to_owned(),
+        location: location.to_owned(),
         service: service.map(str::to_owned),
         reason: reason.to_owned(),
         dry_run,
@@ -100,20 +100,20 @@ fn print_answer(answer: &DrainAnswer) {
 }
 
 /// Interval between polls of a drain.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until the drain is done, printing progress to stderr. Retries while the server is unreachable or starting,
 /// because the drain is persisted. `last` receives the last state seen.
 async fn wait(
     client: &Client,
     id: u64,
-    place: &str,
+    location: &str,
     timeout_ms: u64,
     last: &mut Option<DrainState>,
 ) -> Result<(), Failure> {
     let deadline = tokio::time::Instant::now() + Duration::from_millis(timeout_ms);
-    let mut told_of = None;
-    let mut told_at = tokio::time::Instant::now();
+    let mut printed_state = None;
+    let mut printed_at = tokio::time::Instant::now();
     let mut done_before = false;
     loop {
         let line = match client.get::<DrainState>(&format!("/v1/drains/{id}")).await {
@@ -121,10 +121,10 @@ async fn wait(
                 let line = drain_line(&drain);
                 // Print when something other than the countdown changed, or every ten seconds.
                 let of = Some((drain.phase.clone(), drain.left.clone(), drain.edges_behind.len(), drain.in_progress));
-                if told_of != of || told_at.elapsed() >= Duration::from_secs(10) {
+                if printed_state != of || printed_at.elapsed() >= Duration::from_secs(10) {
                     eprintln!("{line}");
-                    told_at = tokio::time::Instant::now();
-                    told_of = of;
+                    printed_at = tokio::time::Instant::now();
+                    printed_state = of;
                 }
                 let done = drain.phase == "done";
                 *last = Some(drain);
@@ -135,15 +135,15 @@ async fn wait(
                 done_before = done;
                 line
             }
-            Err(failure) if failure.after == After::Gone => {
+            Err(failure) if failure.after == RetryAdvice::Gone => {
                 let what = format!("drain #{id} ended before it finished: it was restored, or its --for expired");
                 return Err(Failure::new(what, "`tidegate events --last 20` shows who ended it"));
             }
-            Err(failure) if failure.after == After::Again => {
+            Err(failure) if failure.after == RetryAdvice::Retry => {
                 let silent = Some((String::new(), Vec::new(), 0, None));
-                if told_of != silent {
+                if printed_state != silent {
                     eprintln!("{}; retrying", failure.message);
-                    told_of = silent;
+                    printed_state = silent;
                 }
                 done_before = false;
                 failure.message
@@ -152,16 +152,16 @@ async fn wait(
         };
         if tokio::time::Instant::now() >= deadline {
             let next = format!(
-                "the drain is still active; watch it with `tidegate drains -w`, or end it with `tidegate restore {place} --reason \"...\"`"
+                "the drain is still active; watch it with `tidegate drains -w`, or end it with `tidegate restore {location} --reason \"...\"`"
             );
             return Err(Failure::new(format!("not done after {}: {line}", age(timeout_ms)), next).with_code(TIMED_OUT));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 fn drain_line(d: &DrainState) -> String {
-    let mut parts = vec![format!("drain #{} of {}: {}", d.id, d.place, d.phase)];
+    let mut parts = vec![format!("drain #{} of {}: {}", d.id, d.location, d.phase)];
     let left: Vec<String> =
         d.left.iter().map(|l| format!("{} at {} {}", l.class, l.group, percent(l.share_bps))).collect();
     if !left.is_empty() {
@@ -212,8 +212,8 @@ pub(crate) async fn join_token(
     for_ms: u64,
     reason: &str,
 ) -> Result<u8, Failure> {
-    let asked = JoinAsked { vantage: vantage.to_owned(), for_ms, reason: reason.to_owned() };
-    let made: JoinToken = client.post("/v1/joins", &asked).await?;
+    let request = JoinTokenRequest { vantage: vantage.to_owned(), for_ms, reason: reason.to_owned() };
+    let made: JoinToken = client.post("/v1/joins", &request).await?;
     // Print only the token on stdout, so that `> FILE` captures it. Instructions go to stderr.
     show(out, &made, |made| out!("{}", made.token))?;
     eprintln!(
@@ -227,18 +227,18 @@ pub(crate) async fn join_token(
     Ok(0)
 }
 
-pub(crate) async fn provider_api(client: &Client, out: Output, wish: &ProviderApi) -> Result<u8, Failure> {
-    if let Some((provider, _)) = wish.provider.split_once('/') {
+pub(crate) async fn provider_api(client: &Client, out: Output, args: &ProviderApi) -> Result<u8, Failure> {
+    if let Some((provider, _)) = args.provider.split_once('/') {
         return Err(Failure::usage("an API override applies to a provider, not a region", format!("use `{provider}`")));
     }
-    let word = match (wish.trouble, wish.well) {
+    let word = match (args.trouble, args.well) {
         (true, _) => "trouble",
         (false, true) => "well",
         (false, false) => "forget",
     };
-    let (for_ms, reason) = (Some(wish.lasting_ms), wish.reason.clone());
-    let request = ProviderApiRequest { word: word.to_owned(), for_ms, reason };
-    let done: Done = client.post(&format!("/v1/providers/{}/api", wish.provider), &request).await?;
+    let (for_ms, reason) = (Some(args.lasting_ms), args.reason.clone());
+    let request = ProviderApiRequest { state: word.to_owned(), for_ms, reason };
+    let done: Done = client.post(&format!("/v1/providers/{}/api", args.provider), &request).await?;
     show(out, &done, print_done)?;
     Ok(0)
 }
@@ -247,7 +247,7 @@ pub(crate) async fn automation(
     client: &Client,
     out: Output,
     action: SwitchAction,
-    half: Half,
+    half: AutomationKind,
     for_ms: Option<u64>,
     reason: &str,
 ) -> Result<u8, Failure> {
@@ -256,9 +256,9 @@ pub(crate) async fn automation(
         SwitchAction::Resume => "resume",
     };
     let kind = match half {
-        Half::Safety => "safety",
-        Half::Economic => "economic",
-        Half::All => "all",
+        AutomationKind::Safety => "safety",
+        AutomationKind::Economic => "economic",
+        AutomationKind::All => "all",
     };
     let request =
         AutomationRequest { action: action.to_owned(), kind: kind.to_owned(), for_ms, reason: reason.to_owned() };
@@ -268,7 +268,7 @@ pub(crate) async fn automation(
 }
 
 pub(crate) fn print_done(done: &Done) {
-    for sentence in &done.sentences {
-        out!("{} {sentence}", state(if done.changed { "done" } else { "no change" }));
+    for message in &done.messages {
+        out!("{} {message}", state(if done.changed { "done" } else { "no change" }));
     }
 }

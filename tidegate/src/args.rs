@@ -4,8 +4,8 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use tidegate_api::AcceptedLoss;
-use tidegate_identity::authority::{AUTHORITY_DAYS, DAYS};
-use tidegate_identity::{Access, Part};
+use tidegate_identity::authority::{CA_DAYS, DAYS};
+use tidegate_identity::{ComponentRole, TlsArgs};
 use tidegate_process::duration::DurationError;
 pub(crate) use tidegate_process::duration::parse_millis as duration_ms;
 
@@ -43,7 +43,7 @@ pub(crate) struct Global {
     pub(crate) token_file: Option<PathBuf>,
     /// TLS settings for https:// servers. A client certificate can replace the token.
     #[command(flatten)]
-    pub(crate) tls: Access,
+    pub(crate) tls: TlsArgs,
     /// Allow plaintext to other hosts, for the token or in a generated Envoy bootstrap. Use only on a trusted network.
     #[arg(long, global = true)]
     pub(crate) insecure_plaintext: bool,
@@ -88,7 +88,7 @@ pub(crate) enum Verb {
     /// Move a database's primary without data loss. Writes pause during the handover.
     Switchover {
         #[command(flatten)]
-        order: DatabaseOrder,
+        order: DatabaseArgs,
         /// Target region, provider or member.
         #[arg(long, value_name = "PLACE")]
         to: String,
@@ -174,8 +174,8 @@ pub(crate) enum Verb {
         #[arg(value_enum)]
         action: SwitchAction,
         /// Kind of automation to pause or resume.
-        #[arg(long, value_enum, default_value_t = Half::All)]
-        only: Half,
+        #[arg(long, value_enum, default_value_t = AutomationKind::All)]
+        only: AutomationKind,
         /// End the pause automatically after this long, such as `30m` or `2h`.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
         lasting_ms: Option<u64>,
@@ -237,7 +237,7 @@ pub(crate) enum Verb {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DatabaseOrder {
+pub(crate) struct DatabaseArgs {
     /// Database name.
     #[arg(value_name = "DB")]
     pub(crate) database: String,
@@ -255,7 +255,7 @@ pub(crate) struct DatabaseOrder {
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
     #[command(flatten)]
-    pub(crate) order: DatabaseOrder,
+    pub(crate) order: DatabaseArgs,
     /// Target region, provider or member. Defaults to the most up-to-date member.
     #[arg(long, value_name = "PLACE")]
     pub(crate) to: Option<String>,
@@ -357,7 +357,7 @@ pub(crate) enum SwitchAction {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum Half {
+pub(crate) enum AutomationKind {
     Safety,
     Economic,
     All,
@@ -401,7 +401,7 @@ pub(crate) enum ConfigVerb {
         /// Configuration directory.
         dir: PathBuf,
         #[command(flatten)]
-        how: Sending,
+        how: RolloutArgs,
     },
     /// List past rollouts with their time, author, changes and outcome.
     History,
@@ -410,7 +410,7 @@ pub(crate) enum ConfigVerb {
         /// Revision or rollout number from `config history`. Defaults to the one before the active revision.
         revision: Option<String>,
         #[command(flatten)]
-        how: Sending,
+        how: RolloutArgs,
     },
     /// Print the configuration's JSON schema.
     Schema,
@@ -418,7 +418,7 @@ pub(crate) enum ConfigVerb {
 
 /// Rollout options.
 #[derive(Debug, Args)]
-pub(crate) struct Sending {
+pub(crate) struct RolloutArgs {
     /// Edge to use as the canary. Defaults to one with little traffic.
     #[arg(long, value_name = "NODE", conflicts_with = "at_once")]
     pub(crate) edge: Option<String>,
@@ -498,7 +498,7 @@ pub(crate) enum PkiVerb {
         #[arg(long, value_name = "DOMAIN", default_value = "tidegate.internal")]
         trust_domain: String,
         /// Validity in days.
-        #[arg(long, default_value_t = AUTHORITY_DAYS)]
+        #[arg(long, default_value_t = CA_DAYS)]
         days: u32,
     },
     /// Issue a certificate for one component, with its key in the same file.
@@ -513,7 +513,7 @@ pub(crate) enum PkiVerb {
         /// Run one of the three steps of a CA rotation instead. Distribute the files to every component before the next
         /// step.
         #[arg(long, value_enum, conflicts_with_all = ["file", "all", "days"])]
-        authority: Option<AuthorityStep>,
+        authority: Option<CaRotationStep>,
         /// CA directory.
         #[arg(long, default_value = "pki")]
         dir: PathBuf,
@@ -524,7 +524,7 @@ pub(crate) enum PkiVerb {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum AuthorityStep {
+pub(crate) enum CaRotationStep {
     /// Trust a new CA alongside the old one.
     Add,
     /// Sign with the new CA while trusting both.
@@ -537,8 +537,8 @@ pub(crate) enum AuthorityStep {
 pub(crate) struct PkiIssue {
     /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies, or
     /// `operator` for a user or program that runs this command.
-    #[arg(value_parser = PossibleValuesParser::new(Part::ALL.map(Part::word)).try_map(|word| word.parse::<Part>()))]
-    pub(crate) part: Part,
+    #[arg(value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::word)).try_map(|word| word.parse::<ComponentRole>()))]
+    pub(crate) part: ComponentRole,
     /// Certificate name. For a prober, its vantage; for an edge, its client group.
     pub(crate) name: String,
     /// Host name or IP address that clients use to reach the server. Repeatable. Loopback names are always included.
@@ -561,7 +561,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_tree_is_sound() {
+    fn command_tree_is_valid() {
         Cli::command().debug_assert();
     }
 }

@@ -9,37 +9,37 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::GroupIx;
-use tidegate_identity::{Access, Identity, Part, connect, explained, is_near};
+use tidegate_identity::{ComponentRole, Identity, TlsArgs, connect, explain_tls_error, is_local_address};
 use tidegate_translate::GroupResources;
-use tidegate_translate::bootstrap::{HostPort, Params, Source, Tls, envoy as document, files, secrets};
+use tidegate_translate::bootstrap::{BootstrapParams, HostPort, Source, Tls, envoy as document, files, secrets};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{AdsClient, ClientConfig, ClientEvent, Connect, NodeIdentity};
 
 /// Timeout for fetching one group's resources.
-const PULL: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) async fn envoy(wish: &BootstrapEnvoy, global: &Global) -> Result<u8, Failure> {
-    let servers = wish.xds.iter().map(|s| host_port("--xds", s)).collect::<Result<Vec<_>, _>>()?;
+pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, Failure> {
+    let servers = args.xds.iter().map(|s| host_port("--xds", s)).collect::<Result<Vec<_>, _>>()?;
     // An explicit request for plaintext overrides the command's own certificate.
-    let access = if global.insecure_plaintext { &Access::default() } else { &global.tls };
-    let identity = Identity::open(access, Part::Edge, Some(&wish.group))?;
-    let far = wish.xds.iter().find(|s| !is_near(s));
+    let access = if global.insecure_plaintext { &TlsArgs::default() } else { &global.tls };
+    let identity = Identity::open(access, ComponentRole::Edge, Some(&args.group))?;
+    let far = args.xds.iter().find(|s| !is_local_address(s));
     if let Some(far) = far.filter(|_| identity.is_none() && !global.insecure_plaintext) {
         return Err(Failure::usage(
             format!("--xds {far}: Envoy would use plaintext to another host"),
             "pass the edge's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
         ));
     }
-    if servers.len() == 1 && wish.static_dir.is_none() {
+    if servers.len() == 1 && args.static_dir.is_none() {
         eprintln!(
             "tidegate: only one server given: an Envoy that restarts while it is down serves nothing; pass --xds at least twice"
         );
     }
-    let source = match &wish.static_dir {
+    let source = match &args.static_dir {
         Some(dir) => {
             let whole =
                 std::path::absolute(dir).map_err(|e| Failure::usage(format!("--static {}: {e}", dir.display()), ""))?;
-            write(&whole, &files(&pull(wish, identity).await?))?;
+            write(&whole, &files(&pull(args, identity).await?))?;
             Source::Files(whole.display().to_string())
         }
         None => {
@@ -47,15 +47,15 @@ pub(crate) async fn envoy(wish: &BootstrapEnvoy, global: &Global) -> Result<u8, 
             Source::Servers { servers, tls }
         }
     };
-    let params = Params {
-        node_id: wish.node.clone(),
-        node_cluster: wish.group.clone(),
-        group: wish.group.clone(),
-        admin: host_port("--admin", &wish.admin)?,
+    let params = BootstrapParams {
+        node_id: args.node.clone(),
+        node_cluster: args.group.clone(),
+        group: args.group.clone(),
+        admin: host_port("--admin", &args.admin)?,
         source,
     };
-    let text =
-        serde_json::to_string_pretty(&document(&params)).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
+    let text = serde_json::to_string_pretty(&document(&params))
+        .map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
     out!("{text}");
     Ok(0)
 }
@@ -69,7 +69,7 @@ fn host_port(flag: &str, text: &str) -> Result<HostPort, Failure> {
 }
 
 /// Builds Envoy's TLS settings, and writes the secret files that point to the certificates next to them.
-fn tls(access: &Access, identity: &Identity) -> Result<Tls, Failure> {
+fn tls(access: &TlsArgs, identity: &Identity) -> Result<Tls, Failure> {
     let whole = |file: Option<&PathBuf>| {
         let file = std::path::absolute(file.map_or(Path::new(""), PathBuf::as_path));
         file.map_err(|e| Failure::usage(format!("invalid certificate path: {e}"), "use an absolute path"))
@@ -86,7 +86,7 @@ fn tls(access: &Access, identity: &Identity) -> Result<Tls, Failure> {
 }
 
 /// Fetches the resources currently served to the group, acting as one of its Envoys.
-async fn pull(wish: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<GroupResources, Failure> {
+async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<GroupResources, Failure> {
     let failed = |e: &dyn std::fmt::Display| {
         Failure::new(
             format!("cannot fetch the resources: {e}"),
@@ -94,15 +94,15 @@ async fn pull(wish: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
         )
     };
     let node = NodeIdentity {
-        id: format!("{}-files", wish.node),
-        cluster: wish.group.clone(),
-        region: wish.group.clone(),
+        id: format!("{}-files", args.node),
+        cluster: args.group.clone(),
+        region: args.group.clone(),
         user_agent: "tidegate".to_owned(),
         user_agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         ..NodeIdentity::default()
     };
     let scheme = if identity.is_some() { "https" } else { "http" };
-    let servers = wish.xds.iter().map(|s| format!("{scheme}://{s}")).collect();
+    let servers = args.xds.iter().map(|s| format!("{scheme}://{s}")).collect();
     let everything = || vec!["*".to_owned()];
     let mut config = ClientConfig::new(servers, node);
     config.subscriptions = vec![(TypeUrl::Cds, everything()), (TypeUrl::Lds, everything())];
@@ -113,12 +113,12 @@ async fn pull(wish: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
     let (client, mut events, task) = AdsClient::spawn(config).map_err(|e| failed(&e))?;
     let mut held: BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>> = BTreeMap::new();
     let mut last = "no server has answered yet".to_owned();
-    let pulled = tokio::time::timeout(PULL, async {
+    let pulled = tokio::time::timeout(FETCH_TIMEOUT, async {
         while let Some(event) = events.recv().await {
             let update = match event {
                 ClientEvent::Update(update) => update,
                 ClientEvent::Disconnected { server, reason } => {
-                    last = format!("{server}: {}", explained(&reason));
+                    last = format!("{server}: {}", explain_tls_error(&reason));
                     continue;
                 }
                 ClientEvent::Connected { .. } => continue,
@@ -132,7 +132,7 @@ async fn pull(wish: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
                 TypeUrl::Lds => client.subscribe(TypeUrl::Rds, names).await.map_err(|e| failed(&e))?,
                 TypeUrl::Eds | TypeUrl::Rds => {}
             }
-            if whole(&held) {
+            if is_complete(&held) {
                 return Ok(());
             }
         }
@@ -146,7 +146,7 @@ async fn pull(wish: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
 }
 
 /// Whether every cluster has its endpoints and every listener its routes.
-fn whole(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> bool {
+fn is_complete(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> bool {
     let covered = |of: TypeUrl, by: TypeUrl| {
         held.get(&of).is_some_and(|of| held.get(&by).is_some_and(|by| of.keys().all(|name| by.contains_key(name))))
     };
@@ -176,9 +176,8 @@ fn decode(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> Result<GroupRe
 
 /// Writes each file atomically by renaming it into place, which is also the event that Envoy watches for.
 fn write(dir: &Path, all: &[(&str, Vec<u8>)]) -> Result<(), Failure> {
-    let failed = |path: &Path, e: std::io::Error| {
-        Failure::new(format!("{}: {e}", path.display()), "use a writable directory")
-    };
+    let failed =
+        |path: &Path, e: std::io::Error| Failure::new(format!("{}: {e}", path.display()), "use a writable directory");
     std::fs::create_dir_all(dir).map_err(|e| failed(dir, e))?;
     for (name, bytes) in all {
         let (part, path) = (dir.join(format!("{name}.part")), dir.join(name));

@@ -13,14 +13,16 @@ use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::time::Duration;
 use tidegate_api::{ApiError, Code, EventLine};
-use tidegate_identity::{Identity, explained, is_near, refuse_plain_text, told, whole};
+use tidegate_identity::{
+    Identity, error_chain, explain_tls_error, is_local_address, refuse_plain_text, with_rejection_reason,
+};
 use tidegate_process::secret::{self, SecretError};
 use tokio::time::timeout;
 
 /// A read moves on to the next server if the response does not start within this time.
-const NEXT: Duration = Duration::from_secs(3);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the last server, longer because servers respond slowly while the store is unavailable.
-const LAST: Duration = Duration::from_secs(10);
+const LAST_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Client {
     http: reqwest::Client,
@@ -30,14 +32,14 @@ pub(crate) struct Client {
 }
 
 /// The outcome of a request to one server.
-enum Asked {
+enum ServerOutcome {
     Answered(Response),
     /// Unreachable, or a read timed out. Another server may be tried.
-    Away(Failure),
+    Unreachable(Failure),
     /// The server is not ready or knows no leader, and did nothing. Another server may be tried.
-    Idle(Failure),
+    NotReady(Failure),
     /// The server is a follower, and this is the leader's address.
-    Elsewhere(String),
+    Redirect(String),
 }
 
 impl Client {
@@ -61,18 +63,18 @@ impl Client {
         let (mut away, mut idle) = (None, None);
         let last = self.servers.len().saturating_sub(1);
         for (i, server) in self.servers.iter().enumerate() {
-            let patience = reads.then_some(if i < last { NEXT } else { LAST });
-            match self.ask(server, patience, &make).await? {
-                Asked::Answered(response) => return Ok(response),
-                Asked::Away(failure) => away = Some(failure),
-                Asked::Idle(failure) => idle = Some(failure),
-                Asked::Elsewhere(driver) => {
-                    let driver = onward(&self.servers, server, driver.trim_end_matches('/'))?;
-                    eprintln!("{server} is a follower; using {driver}");
-                    return match self.ask(driver, reads.then_some(LAST), &make).await? {
-                        Asked::Answered(response) => Ok(response),
-                        Asked::Away(failure) | Asked::Idle(failure) => Err(failure),
-                        Asked::Elsewhere(_) => {
+            let read_timeout = reads.then_some(if i < last { FAILOVER_TIMEOUT } else { LAST_SERVER_TIMEOUT });
+            match self.request(server, read_timeout, &make).await? {
+                ServerOutcome::Answered(response) => return Ok(response),
+                ServerOutcome::Unreachable(failure) => away = Some(failure),
+                ServerOutcome::NotReady(failure) => idle = Some(failure),
+                ServerOutcome::Redirect(leader) => {
+                    let leader = leader_url(&self.servers, server, leader.trim_end_matches('/'))?;
+                    eprintln!("{server} is a follower; using {leader}");
+                    return match self.request(leader, reads.then_some(LAST_SERVER_TIMEOUT), &make).await? {
+                        ServerOutcome::Answered(response) => Ok(response),
+                        ServerOutcome::Unreachable(failure) | ServerOutcome::NotReady(failure) => Err(failure),
+                        ServerOutcome::Redirect(_) => {
                             Err(Failure::new("the leader is changing", "try again in a few seconds").retryable())
                         }
                     };
@@ -85,10 +87,10 @@ impl Client {
     }
 
     /// Fails if the token would reach `server` in plaintext over the network, unless that is allowed.
-    fn may_be_told(&self, server: &str) -> Result<(), Failure> {
+    fn check_token_transport(&self, server: &str) -> Result<(), Failure> {
         // An invalid URL fails when the request is made. Check the parsed URL, because one supplied by a server may
         // only look local.
-        let far = Url::parse(server).is_ok_and(|url| url.scheme() != "https" && !is_near(url.as_str()));
+        let far = Url::parse(server).is_ok_and(|url| url.scheme() != "https" && !is_local_address(url.as_str()));
         if self.token.is_some() && far {
             refuse_plain_text(&[format!("the token to {server}")], self.insecure_plaintext)?;
         }
@@ -96,48 +98,56 @@ impl Client {
     }
 
     /// `patience` is the time allowed for a read's response to start; `None` for a write.
-    async fn ask(
+    async fn request(
         &self,
         server: &str,
-        patience: Option<Duration>,
+        read_timeout: Option<Duration>,
         make: impl Fn(&str) -> RequestBuilder,
-    ) -> Result<Asked, Failure> {
-        self.may_be_told(server)?;
+    ) -> Result<ServerOutcome, Failure> {
+        self.check_token_transport(server)?;
         let request = match &self.token {
             Some(token) => make(server).bearer_auth(token),
             None => make(server),
         };
         let live = "point --server or TIDEGATE_SERVER at a running server; edges keep serving without one";
-        let limit = patience.unwrap_or(Duration::MAX);
-        let Ok((sent, untrusted)) = timeout(limit, told(request.send())).await else {
+        let limit = read_timeout.unwrap_or(Duration::MAX);
+        let Ok((sent, untrusted)) = timeout(limit, with_rejection_reason(request.send())).await else {
             let why = format!("server {server}: connected, but no response within {limit:?}");
-            return Ok(Asked::Away(Failure::new(why, live).retryable()));
+            return Ok(ServerOutcome::Unreachable(Failure::new(why, live).retryable()));
         };
         let response = match sent {
             Ok(response) => response,
             Err(e) => {
                 let why = if e.is_connect() { "cannot connect" } else { "the request was interrupted" };
-                let causes = whole(&e);
-                let meaning = Some(explained(&causes)).filter(|meaning| *meaning != causes);
+                let causes = error_chain(&e);
+                let meaning = Some(explain_tls_error(&causes)).filter(|meaning| *meaning != causes);
                 let refused = untrusted.or(meaning);
                 // An interrupted write may have been applied, so it is not retried elsewhere. A refused connection
                 // applied nothing.
-                let in_doubt = patience.is_none() && !e.is_connect() && refused.is_none();
-                let next = if in_doubt { "the request may have been applied: check `tidegate audit` before retrying" } else { live };
+                let outcome_unknown = read_timeout.is_none() && !e.is_connect() && refused.is_none();
+                let next = if outcome_unknown {
+                    "the request may have been applied: check `tidegate audit` before retrying"
+                } else {
+                    live
+                };
                 let why = refused.unwrap_or_else(|| format!("{why} ({causes})"));
                 let failure = Failure::new(format!("server {server}: {why}"), next).retryable();
-                return if e.is_connect() || patience.is_some() { Ok(Asked::Away(failure)) } else { Err(failure) };
+                return if e.is_connect() || read_timeout.is_some() {
+                    Ok(ServerOutcome::Unreachable(failure))
+                } else {
+                    Err(failure)
+                };
             }
         };
         if response.status().is_success() {
-            return Ok(Asked::Answered(response));
+            return Ok(ServerOutcome::Answered(response));
         }
         let status = response.status();
         let body = response.text().await.unwrap_or_default();
         match serde_json::from_str::<ApiError>(&body) {
-            Ok(ApiError { elsewhere: Some(driver), .. }) => Ok(Asked::Elsewhere(driver)),
+            Ok(ApiError { redirect: Some(leader), .. }) => Ok(ServerOutcome::Redirect(leader)),
             Ok(error) if matches!(error.catalogued(), Code::Follows | Code::NotReady) => {
-                Ok(Asked::Idle(Failure::from(error)))
+                Ok(ServerOutcome::NotReady(Failure::from(error)))
             }
             Ok(error) => Err(Failure::from(error)),
             Err(_) => Err(Failure::new(
@@ -149,7 +159,10 @@ impl Client {
 
     async fn read<T: DeserializeOwned>(&self, response: Response) -> Result<T, Failure> {
         response.json().await.map_err(|e| {
-            Failure::new(format!("cannot parse the server's response: {e}"), "check that the server and this command have the same version")
+            Failure::new(
+                format!("cannot parse the server's response: {e}"),
+                "check that the server and this command have the same version",
+            )
         })
     }
 
@@ -213,19 +226,19 @@ impl Client {
 
 /// Chooses the URL for the leader that `follower` redirects to, preferring the matching entry in `servers`. During a
 /// migration to TLS, a server may advertise the wrong scheme.
-fn onward<'a>(servers: &'a [String], follower: &str, driver: &'a str) -> Result<&'a str, Failure> {
+fn leader_url<'a>(servers: &'a [String], follower: &str, leader: &'a str) -> Result<&'a str, Failure> {
     let at =
         |url: &str| Url::parse(url).ok().map(|url| (url.host_str().map(str::to_owned), url.port_or_known_default()));
     let secret = |url: &str| Url::parse(url).is_ok_and(|url| url.scheme() == "https");
-    let said = servers.iter().find(|server| at(server).is_some() && at(server) == at(driver));
-    let way = said.map_or(driver, String::as_str);
-    if secret(follower) && !secret(way) {
+    let configured = servers.iter().find(|server| at(server).is_some() && at(server) == at(leader));
+    let url_to_use = configured.map_or(leader, String::as_str);
+    if secret(follower) && !secret(url_to_use) {
         return Err(Failure::new(
-            format!("{follower} redirects to {way}, which uses plaintext; not following the redirect"),
+            format!("{follower} redirects to {url_to_use}, which uses plaintext; not following the redirect"),
             "start that server with certificates, or pass it explicitly with --server",
         ));
     }
-    Ok(way)
+    Ok(url_to_use)
 }
 
 /// Reads a file that only its owner may access. Errors call it `what` and mention `flag`.
@@ -247,10 +260,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_is_asked_as_people_call_it_and_never_in_plain_text_for_tls() {
-        let onward = |said: &[&str], follower: &str, driver: &str| {
-            let said: Vec<String> = said.iter().map(|s| (*s).to_owned()).collect();
-            onward(&said, follower, driver).map(str::to_owned).map_err(|failure| failure.message)
+    fn redirect_prefers_configured_url_and_never_downgrades_tls() {
+        let onward = |configured: &[&str], follower: &str, leader: &str| {
+            let configured: Vec<String> = configured.iter().map(|s| (*s).to_owned()).collect();
+            leader_url(&configured, follower, leader).map(str::to_owned).map_err(|failure| failure.message)
         };
         let (a, b) = ("https://10.0.1.5:8400", "https://10.0.2.5:8400");
         assert_eq!(onward(&[a], a, b), Ok(b.to_owned()));
@@ -259,6 +272,10 @@ mod tests {
             assert!(onward(&[a], a, plain).is_err_and(|why| why.contains("uses plaintext")), "{plain}");
         }
         let plain = "http://10.0.2.5:8400";
-        assert_eq!(onward(&[], "http://10.0.1.5:8400", plain), Ok(plain.to_owned()), "the token has its own plaintext check");
+        assert_eq!(
+            onward(&[], "http://10.0.1.5:8400", plain),
+            Ok(plain.to_owned()),
+            "the token has its own plaintext check"
+        );
     }
 }

@@ -11,24 +11,24 @@ use crate::{diff, rollout};
 use serde::Serialize;
 use std::path::Path;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
-use tidegate_config::{Fault, Faults, Loaded, Severity, json_schema, load_dir};
+use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, json_schema, load_dir};
 use tidegate_controller::policy::Bundle;
-use tidegate_domain::{Fleet, Mask};
-use tidegate_planner::health::tellable;
+use tidegate_domain::{Fleet, PolicyMask};
+use tidegate_planner::health::detectability;
 use tidegate_planner::{contingencies, gaps, single_losses};
 
 /// Loads and validates a directory, reporting all errors.
 pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
-    load_dir(dir).map_err(|faults| faulty(dir, &faults))
+    load_dir(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics))
 }
 
-fn faulty(dir: &Path, faults: &Faults) -> Failure {
-    let count = match faults.errors() {
+fn invalid_config(dir: &Path, diagnostics: &Diagnostics) -> Failure {
+    let count = match diagnostics.errors() {
         1 => "1 error".to_owned(),
         n => format!("{n} errors"),
     };
     Failure::new(
-        format!("TG-2003 {count} in {}:\n{faults}", dir.display()),
+        format!("TG-2003 {count} in {}:\n{diagnostics}", dir.display()),
         "fix the errors and check again; nothing was changed",
     )
 }
@@ -52,7 +52,7 @@ pub(crate) async fn config(
             let done: Done = client()?.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
             // A dry run has no pending change if the revision is already active.
-            let ahead = *dry_run && !done.sentences.iter().any(|s| s.contains("and its policy are already active"));
+            let ahead = *dry_run && !done.messages.iter().any(|s| s.contains("and its policy are already active"));
             Ok(if ahead { PENDING } else { 0 })
         }
         ConfigVerb::Diff { old, new: Some(new) } => diff::offline(out, old, new),
@@ -61,8 +61,8 @@ pub(crate) async fn config(
         ConfigVerb::History => rollout::history(&client()?, out).await,
         ConfigVerb::Rollback { revision, how } => rollout::rollback(&client()?, out, revision.as_deref(), how).await,
         ConfigVerb::Schema => {
-            let text =
-                serde_json::to_string_pretty(&json_schema()).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
+            let text = serde_json::to_string_pretty(&json_schema())
+                .map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
             out!("{text}");
             Ok(0)
         }
@@ -81,7 +81,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 /// JSON output of `config check`.
 #[derive(Debug, Default, Serialize)]
-struct Checked {
+struct CheckOutput {
     api_version: &'static str,
     /// Whether a server would accept the configuration.
     ok: bool,
@@ -93,9 +93,11 @@ struct Checked {
     endpoints: usize,
     vantages: usize,
     /// Errors and warnings in the files.
-    faults: Vec<FaultLine>,
+    #[serde(rename = "faults")]
+    diagnostics: Vec<DiagnosticLine>,
     /// Policy evaluation errors.
-    policy_faults: Vec<String>,
+    #[serde(rename = "policy_faults")]
+    policy_errors: Vec<String>,
     /// Whether each loss is detectable.
     losses: Vec<LossLine>,
     /// Losses that have no plan serving all traffic.
@@ -113,30 +115,32 @@ struct LossStart {
 }
 
 #[derive(Debug, Serialize)]
-struct FaultLine {
+struct DiagnosticLine {
     severity: &'static str,
     file: String,
     line: Option<usize>,
     key: String,
     what: String,
-    mend: String,
+    #[serde(rename = "mend")]
+    hint: String,
 }
 
-impl From<&Fault> for FaultLine {
-    fn from(fault: &Fault) -> Self {
-        let Fault { file, line, key, what, mend, severity } = fault.clone();
+impl From<&Diagnostic> for DiagnosticLine {
+    fn from(diagnostic: &Diagnostic) -> Self {
+        let Diagnostic { file, line, key, what, hint, severity } = diagnostic.clone();
         let severity = match severity {
             Severity::Error => "error",
             Severity::Warning => "warning",
         };
-        Self { severity, file, line, key, what, mend }
+        Self { severity, file, line, key, what, hint }
     }
 }
 
 #[derive(Debug, Serialize)]
 struct LossLine {
     lost: String,
-    can_be_told: bool,
+    #[serde(rename = "can_be_told")]
+    detectable: bool,
     why: String,
 }
 
@@ -144,29 +148,30 @@ struct LossLine {
 fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
     let loaded = match (load_dir(dir), out) {
         (Ok(loaded), _) => loaded,
-        (Err(faults), Output::Json) => {
-            let faults = faults.faults.iter().map(FaultLine::from).collect();
-            let checked = Checked { api_version: tidegate_api::VERSION, faults, ..Checked::default() };
+        (Err(diagnostics), Output::Json) => {
+            let diagnostics = diagnostics.diagnostics.iter().map(DiagnosticLine::from).collect();
+            let checked = CheckOutput { api_version: tidegate_api::VERSION, diagnostics, ..CheckOutput::default() };
             show(out, &checked, |_| {})?;
             return Ok(1);
         }
-        (Err(faults), Output::Table) => return Err(faulty(dir, &faults)),
+        (Err(diagnostics), Output::Table) => return Err(invalid_config(dir, &diagnostics)),
     };
     let fleet = &loaded.fleet;
     let outcome = bundle(&loaded)?.mask(fleet, None);
-    let fault =
-        |f: &tidegate_controller::policy::EvaluationFault| format!("policy for {} to {}: {}", f.class, f.place, f.what);
-    let checked = Checked {
+    let diagnostic = |f: &tidegate_controller::policy::PolicyEvaluationError| {
+        format!("policy for {} to {}: {}", f.class, f.place, f.message)
+    };
+    let checked = CheckOutput {
         api_version: tidegate_api::VERSION,
-        ok: outcome.faults.is_empty(),
+        ok: outcome.errors.is_empty(),
         revision: Some(fleet.revision.to_string()),
         regions: fleet.regions.len(),
         services: fleet.services.len(),
         classes: fleet.classes.len(),
         endpoints: fleet.endpoints.len(),
         vantages: fleet.vantages.len(),
-        faults: loaded.warnings.iter().map(FaultLine::from).collect(),
-        policy_faults: outcome.faults.iter().map(fault).collect(),
+        diagnostics: loaded.warnings.iter().map(DiagnosticLine::from).collect(),
+        policy_errors: outcome.errors.iter().map(diagnostic).collect(),
         losses: losses(fleet),
         gaps: gaps(fleet, &outcome.mask),
         pod_starts: pod_starts(fleet, &outcome.mask),
@@ -175,35 +180,35 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
     Ok(if checked.ok { 0 } else { 4 })
 }
 
-fn pod_starts(fleet: &Fleet, mask: &Mask) -> Vec<LossStart> {
+fn pod_starts(fleet: &Fleet, mask: &PolicyMask) -> Vec<LossStart> {
     if fleet.kubernetes.pools.is_empty() {
         return Vec::new();
     }
     let each = contingencies(fleet, mask, &single_losses(fleet)).into_iter().flat_map(|loss| {
-        let lost = loss.lost.iter().map(|lost| fleet.accused_name(*lost)).collect::<Vec<_>>().join(" and ");
+        let lost = loss.lost.iter().map(|lost| fleet.subject_name(*lost)).collect::<Vec<_>>().join(" and ");
         PodStartLine::all(fleet, &loss.starts).into_iter().map(move |start| LossStart { lost: lost.clone(), start })
     });
     each.collect()
 }
 
 fn losses(fleet: &Fleet) -> Vec<LossLine> {
-    let told = tellable(fleet);
-    let line = |lost: String, can: bool, why: String| LossLine { lost, can_be_told: can, why };
+    let told = detectability(fleet);
+    let line = |lost: String, can: bool, why: String| LossLine { lost, detectable: can, why };
     let providers =
         told.providers.into_iter().map(|(p, can, why)| line(fleet.providers[p.at()].name.to_string(), can, why));
     let regions = told.regions.into_iter().map(|(r, can, why)| line(fleet.regions[r.at()].name.to_string(), can, why));
     providers.chain(regions).collect()
 }
 
-fn print_checked(checked: &Checked, warnings: &[Fault]) {
+fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
     for warning in warnings {
         out!("{} {warning}", state("warning"));
     }
-    for fault in &checked.policy_faults {
-        out!("{} {fault}", state("failed"));
+    for diagnostic in &checked.policy_errors {
+        out!("{} {diagnostic}", state("failed"));
     }
-    for LossLine { lost, can_be_told, why } in &checked.losses {
-        out!("{} losing {lost}: {why}", state(if *can_be_told { "ok" } else { "warning" }));
+    for LossLine { lost, detectable, why } in &checked.losses {
+        out!("{} losing {lost}: {why}", state(if *detectable { "ok" } else { "warning" }));
     }
     for LossStart { lost, start } in checked.pod_starts.iter().filter(|loss| loss.start.fits) {
         out!("{} losing {lost}: {start}", state("ok"));

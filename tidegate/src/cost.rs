@@ -73,8 +73,8 @@ fn mass(mg: u64) -> String {
     }
 }
 
-fn or_dash<T>(value: Option<T>, words: impl Fn(T) -> String) -> String {
-    value.map_or_else(|| "-".to_owned(), words)
+fn or_dash<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
+    value.map_or_else(|| "-".to_owned(), format_value)
 }
 
 fn now_ms() -> i64 {
@@ -128,7 +128,7 @@ fn report(all: &CostReport) {
         dollars(spent) + &most.map_or_else(String::new, |most| format!(" of {}", dollars(most)))
     };
     let rows = all.month.iter().map(|s| {
-        let grade = if s.passed { format!("{}: over its budget", state("warning")) } else { state("ok") };
+        let grade = if s.over_budget { format!("{}: over its budget", state("warning")) } else { state("ok") };
         vec![
             s.service.clone(),
             of(s.total_micros, s.total_budget_micros),
@@ -170,10 +170,10 @@ fn feeds(all: &CostFeeds) {
     });
     out!("\n{}", table(&["POOL", "ON DEMAND", "SPOT", "CO2e/kWh", "OLDEST FIGURE", "STATE"], rows.collect()));
     let others =
-        all.unbelieved.iter().filter(|(_, n)| **n > 0).map(|(why, n)| format!(", {n} {}", why.replace('_', " ")));
-    out!("readings: {} accepted{}", all.believed, others.collect::<String>());
-    all.doubted.iter().for_each(|why| out!("{} rejected: {why}", state("warning")));
-    all.unkept.iter().for_each(|why| out!("{} {why}", state("warning")));
+        all.rejected.iter().filter(|(_, n)| **n > 0).map(|(why, n)| format!(", {n} {}", why.replace('_', " ")));
+    out!("readings: {} accepted{}", all.accepted, others.collect::<String>());
+    all.suspect_figures.iter().for_each(|why| out!("{} rejected: {why}", state("warning")));
+    all.persistence_errors.iter().for_each(|why| out!("{} {why}", state("warning")));
     for notice in &all.notices {
         out!(
             "{} {} is being evicted and gets no traffic for {}",

@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::path::Path;
 use tidegate_api::{SplitLine, words};
 use tidegate_config::{Change, Loaded, compare, guard};
-use tidegate_domain::Mask;
+use tidegate_domain::PolicyMask;
 use tidegate_planner::contingencies;
 
 /// JSON output of `config diff`.
@@ -45,7 +45,7 @@ struct WeightLine {
     after: Option<SplitLine>,
 }
 
-fn mask(loaded: &Loaded) -> Result<Mask, Failure> {
+fn mask(loaded: &Loaded) -> Result<PolicyMask, Failure> {
     Ok(bundle(loaded)?.mask(&loaded.fleet, None).mask)
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
     let change = compare(&old.fleet, &new.fleet);
     let policies = [bundle(old)?, bundle(new)?].map(|b| hex(&b.hash()));
     let same = change.same && policies[0] == policies[1];
-    let lifted = tidegate_controller::policy::lifted((&old.fleet, &mask(old)?), (&new.fleet, &mask(new)?));
+    let lifted = tidegate_controller::policy::lifted_denials((&old.fleet, &mask(old)?), (&new.fleet, &mask(new)?));
     Ok(Diff {
         api_version: tidegate_api::VERSION,
         same,
@@ -116,17 +116,17 @@ pub(crate) fn print(diff: &Diff) {
         out_raw!("\n");
         out!("{}", table(&["CLASS", "CLIENTS", "NOW (ALL HEALTHY)", "THEN"], diff.weights.iter().map(row).collect()));
     }
-    for fault in &diff.refusals {
-        out!("{} this is refused without --yes-remove: {fault}", state("warning"));
+    for violation in &diff.refusals {
+        out!("{} this is refused without --yes-remove: {violation}", state("warning"));
     }
 }
 
 /// Compares two directories without a server.
 pub(crate) fn offline(out: Output, old: &Path, new: &Path) -> Result<u8, Failure> {
-    told(out, &between(&load(old)?, &load(new)?)?)
+    report(out, &between(&load(old)?, &load(new)?)?)
 }
 
-pub(crate) fn told(out: Output, diff: &Diff) -> Result<u8, Failure> {
+pub(crate) fn report(out: Output, diff: &Diff) -> Result<u8, Failure> {
     show(out, diff, print)?;
     Ok(if diff.same { 0 } else { PENDING })
 }

@@ -9,7 +9,7 @@ use crate::show;
 use crate::ui::out;
 use crate::ui::{age, percent, state, table, when};
 use serde::Serialize;
-use tidegate_api::{Code, DecisionDetail, Explanation, PlaceLine, VerdictLine};
+use tidegate_api::{Code, DecisionDetail, Explanation, LocationLine, VerdictLine};
 use tidegate_domain::{Name, RegionName};
 
 pub(crate) async fn explain(
@@ -29,8 +29,7 @@ pub(crate) async fn explain(
     let Some(name) = name else { return Err(Failure::usage(format!("`explain {about}` needs a name"), form)) };
     match about {
         "service" | "provider" | "endpoint" => {
-            let name =
-                Name::new(name).map_err(|e| Failure::usage(format!("invalid {about} name: {e}"), form))?;
+            let name = Name::new(name).map_err(|e| Failure::usage(format!("invalid {about} name: {e}"), form))?;
             let explanation: Explanation = client()?.get(&format!("/v1/explain/{about}/{name}")).await?;
             show(out, &explanation, |e| print_explanation(e, about != "service"))?;
         }
@@ -116,13 +115,13 @@ pages!(
 /// or disputed verdicts.
 fn print_explanation(e: &Explanation, votes: bool) {
     out!("{}", e.about);
-    for sentence in &e.sentences {
-        out!("  {sentence}");
+    for message in &e.messages {
+        out!("  {message}");
     }
-    for sentence in &e.would_change {
-        out!("  would change it: {sentence}");
+    for message in &e.would_change {
+        out!("  would change it: {message}");
     }
-    print_places(&e.places);
+    print_locations(&e.locations);
     let shown: Vec<_> = e.verdicts.iter().filter(|v| v.kind != "endpoint" || v.health != "healthy").collect();
     if !shown.is_empty() {
         out!("\n{}", verdict_table(&shown));
@@ -130,7 +129,7 @@ fn print_explanation(e: &Explanation, votes: bool) {
     for verdict in e.verdicts.iter().filter(|v| (votes && v.kind != "endpoint") || matters(v)) {
         print_votes(verdict);
     }
-    for (i, event) in e.lately.iter().enumerate() {
+    for (i, event) in e.recent_events.iter().enumerate() {
         out!("{}{}", if i == 0 { "\nlately\n" } else { "" }, crate::history::line(event));
     }
 }
@@ -140,22 +139,22 @@ fn matters(verdict: &VerdictLine) -> bool {
     verdict.health != "healthy" || verdict.votes.windows(2).any(|w| w[0].vote != w[1].vote)
 }
 
-fn print_places(places: &[PlaceLine]) {
+fn print_locations(locations: &[LocationLine]) {
     // Print one line, instead of identical rows for every region, for a class that may not be served to these clients
     // at all.
-    let barred = |p: &PlaceLine| {
-        places.iter().all(|q| {
+    let barred = |p: &LocationLine| {
+        locations.iter().all(|q| {
             (&q.class, &q.group) != (&p.class, &p.group) || (q.disposition == "excluded" && q.reasons == p.reasons)
         })
     };
-    let mut told: Vec<(&str, &str)> = Vec::new();
-    for p in places.iter().filter(|p| barred(p)) {
-        if !told.contains(&(&p.class, &p.group)) {
-            told.push((&p.class, &p.group));
+    let mut printed: Vec<(&str, &str)> = Vec::new();
+    for p in locations.iter().filter(|p| barred(p)) {
+        if !printed.contains(&(&p.class, &p.group)) {
+            printed.push((&p.class, &p.group));
             out!("  {} at {} gets HTTP 451: {}", p.class, p.group, p.reasons.join("; "));
         }
     }
-    let rows = places.iter().filter(|p| !barred(p)).map(|p| {
+    let rows = locations.iter().filter(|p| !barred(p)).map(|p| {
         vec![
             p.class.clone(),
             p.group.clone(),
@@ -170,26 +169,26 @@ fn print_places(places: &[PlaceLine]) {
 
 fn print_decision(d: &DecisionDetail) {
     out!("decision #{} at {}: {}", d.line.id, when(d.line.at_ms), d.line.summary);
-    for sentence in &d.moves {
-        out!("  {sentence}");
+    for message in &d.moves {
+        out!("  {message}");
     }
-    out!("  generation {} · term {} · planner {}", d.line.generation, d.term, d.kernel);
+    out!("  generation {} · term {} · planner {}", d.line.generation, d.term, d.planner);
     out!("  fleet {} · policy {}", short(&d.fleet), short(&d.policy));
     out!("  input {} · output {} (`tidegate replay {}` compares)", short(&d.input), short(&d.output), d.line.id);
     match d.acked_after_ms {
         Some(ms) => out!("  all edges acknowledged it {} after the decision", age(ms)),
         None => out!("  not all edges have acknowledged it, or the server has restarted since"),
     }
-    if !d.same_kernel {
+    if !d.same_planner {
         out!(
             "  {} this server's planner decides differently on the recorded input; the reasons below are from the replay, not the original",
             state("warning")
         );
     }
-    print_places(&d.places);
-    let unwell: Vec<_> = d.verdicts.iter().filter(|v| v.health != "healthy").collect();
-    if !unwell.is_empty() {
-        out!("\n{}", verdict_table(&unwell));
+    print_locations(&d.locations);
+    let unhealthy: Vec<_> = d.verdicts.iter().filter(|v| v.health != "healthy").collect();
+    if !unhealthy.is_empty() {
+        out!("\n{}", verdict_table(&unhealthy));
     }
     for verdict in d.verdicts.iter().filter(|v| matters(v)) {
         print_votes(verdict);
@@ -205,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_about_is_checked_here() {
+    fn arguments_are_validated_locally() {
         assert_eq!(decision_id("#12").ok(), Some(12));
         assert_eq!(decision_id("12").ok(), Some(12));
         for bad in ["", "#", "##1", "-1", "one", "1/../2"] {
@@ -222,7 +221,7 @@ mod tests {
     fn votes_that_differ_are_shown() {
         let vote = |vote: &str| tidegate_api::VoteLine {
             vantage: "aws-1".to_owned(),
-            place: "aws/us-east-1".to_owned(),
+            location: "aws/us-east-1".to_owned(),
             vote: vote.to_owned(),
             why: None,
             age_ms: Some(1),
@@ -232,7 +231,7 @@ mod tests {
             name: "aws/us-east-1".to_owned(),
             health: health.to_owned(),
             for_ms: 1,
-            electorate: 2,
+            voters: 2,
             eligible: 2,
             agreeing: 2,
             agreeing_providers: 2,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use tidegate_api::{ApiError, Code};
-use tidegate_identity::Fault;
+use tidegate_identity::IdentityError;
 
 /// Changes pending.
 pub(crate) const PENDING: u8 = 3;
@@ -17,23 +17,23 @@ pub(crate) struct Failure {
     pub(crate) code: u8,
     pub(crate) message: String,
     pub(crate) next: String,
-    pub(crate) after: After,
+    pub(crate) after: RetryAdvice,
 }
 
 /// How a polling command should react to a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum After {
+pub(crate) enum RetryAdvice {
     /// Retrying will not help.
     Stop,
     /// The server is unreachable or not ready, so a retry may succeed.
-    Again,
+    Retry,
     /// The requested object does not exist.
     Gone,
 }
 
 impl Failure {
     pub(crate) fn new(message: impl Into<String>, next: impl Into<String>) -> Self {
-        Self { code: 1, message: message.into(), next: next.into(), after: After::Stop }
+        Self { code: 1, message: message.into(), next: next.into(), after: RetryAdvice::Stop }
     }
     pub(crate) fn usage(message: impl Into<String>, next: impl Into<String>) -> Self {
         Self { code: USAGE, ..Self::new(message, next) }
@@ -42,14 +42,14 @@ impl Failure {
         Self { code, ..self }
     }
     pub(crate) fn retryable(self) -> Self {
-        Self { after: After::Again, ..self }
+        Self { after: RetryAdvice::Retry, ..self }
     }
 }
 
 /// The message already includes a hint.
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Self {
-        Self::usage(fault.to_string(), "")
+impl From<IdentityError> for Failure {
+    fn from(error: IdentityError) -> Self {
+        Self::usage(error.to_string(), "")
     }
 }
 
@@ -63,12 +63,12 @@ impl From<ApiError> for Failure {
         }
         let changed = if error.state_changed { " (something was changed before it failed)" } else { "" };
         let after = match code {
-            Code::NotReady | Code::StoreUnavailable => After::Again,
-            Code::NotFound => After::Gone,
-            _ if error.retry => After::Again,
-            _ => After::Stop,
+            Code::NotReady | Code::StoreUnavailable => RetryAdvice::Retry,
+            Code::NotFound => RetryAdvice::Gone,
+            _ if error.retry => RetryAdvice::Retry,
+            _ => RetryAdvice::Stop,
         };
-        Self { code: code.exit(), message: message + changed, next: error.lift, after }
+        Self { code: code.exit(), message: message + changed, next: error.remedy, after }
     }
 }
 

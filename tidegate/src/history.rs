@@ -3,7 +3,7 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::explain::decision_id;
-use crate::failure::{After, Failure};
+use crate::failure::{Failure, RetryAdvice};
 use crate::show;
 use crate::ui::out;
 use crate::ui::{state, table, when};
@@ -28,7 +28,7 @@ struct VersionedEvent<'a> {
 }
 
 /// Delay before resuming an interrupted stream.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn events(
     client: &Client,
@@ -77,38 +77,38 @@ pub(crate) async fn events(
         return Ok(0);
     }
     tokio::select! {
-        ended = follow_on(client, first, denied, &seen, print) => ended.map(|()| 0),
+        ended = follow_with_resume(client, first, denied, &seen, print) => ended.map(|()| 0),
         _ = tokio::signal::ctrl_c() => Ok(0),
     }
 }
 
 /// Follows the event stream, resuming after the last event seen. Stops only on a non-retryable error or if it never
 /// connects.
-async fn follow_on(
+async fn follow_with_resume(
     client: &Client,
     mut path: String,
     denied: bool,
     seen: &Cell<u64>,
     print: impl Fn(EventLine),
 ) -> Result<(), Failure> {
-    let (mut ever, mut told) = (false, false);
+    let (mut ever, mut warned) = (false, false);
     loop {
         let before = seen.get();
         let outcome = client.events(&path, &print).await;
         let came = seen.get() > before || outcome.is_ok();
         ever |= came;
         match outcome {
-            Err(failure) if !ever || failure.after != After::Again => return Err(failure),
+            Err(failure) if !ever || failure.after != RetryAdvice::Retry => return Err(failure),
             // Print once per outage, not once per second.
-            _ if told && !came => {}
+            _ if warned && !came => {}
             _ => eprintln!("tidegate: the stream was cut off after event {}; resuming from there", seen.get()),
         }
-        told = true;
+        warned = true;
         // Fetch missed events from the journal. If none were seen yet, repeat the original request.
         if seen.get() > 0 {
             path = format!("/v1/events?follow=true&from={}&denied={denied}", seen.get());
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -116,21 +116,21 @@ pub(crate) async fn audit(client: &Client, out: Output) -> Result<u8, Failure> {
     let mut audit: Audit = client.get("/v1/audit").await?;
     while let Some(after) = audit.next {
         let page: Audit = client.get(&format!("/v1/audit?after={after}")).await?;
-        let Audit { api_version: _, chain_intact, chain_fault, entries_checked, acts, next } = page;
+        let Audit { api_version: _, chain_intact, chain_error, entries_checked, actions, next } = page;
         audit.chain_intact &= chain_intact;
-        audit.chain_fault = audit.chain_fault.or(chain_fault);
+        audit.chain_error = audit.chain_error.or(chain_error);
         audit.entries_checked += entries_checked;
-        audit.acts.extend(acts);
+        audit.actions.extend(actions);
         // Stop if the cursor does not advance, to avoid looping forever.
         audit.next = next.filter(|n| *n > after);
     }
     show(out, &audit, |a| {
-        for act in &a.acts {
+        for act in &a.actions {
             out!("{}", line(act));
         }
-        match &a.chain_fault {
+        match &a.chain_error {
             None => eprintln!("{} the journal's hash chain is intact over {} entries", state("ok"), a.entries_checked),
-            Some(fault) => eprintln!("{} TG-3004: the journal's hash chain is broken: {fault}", state("failed")),
+            Some(error) => eprintln!("{} TG-3004: the journal's hash chain is broken: {error}", state("failed")),
         }
     })?;
     Ok(u8::from(!audit.chain_intact))
@@ -195,11 +195,12 @@ pub(crate) async fn replay(client: &Client, out: Output, id: &str) -> Result<u8,
     show(out, &replayed, |replayed| {
         for r in &replayed.replays {
             // A different planner version may legitimately decide differently, so this does not indicate tampering.
-            let (word, what) = match (r.same, &r.other_kernel) {
+            let (word, what) = match (r.same, &r.other_planner) {
                 (true, _) => (state("ok"), "replays to the same".to_owned()),
-                (false, Some(of)) => {
-                    (state("warning"), format!("was made by another planner version ({of}); this one produces different output of"))
-                }
+                (false, Some(of)) => (
+                    state("warning"),
+                    format!("was made by another planner version ({of}); this one produces different output of"),
+                ),
                 (false, None) => (state("failed"), "TG-3003: DIFFERS from the record; the replay produced".to_owned()),
             };
             out!("{word} decision {} {what} {} bytes ({})", r.id, r.bytes, r.got.get(..12).unwrap_or(&r.got));

@@ -141,7 +141,7 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Edges => reads::edges(&client()?, out).await,
         Verb::Replicas { database } => replicas::replicas(&client()?, out, database.as_deref()).await,
         Verb::Switchover { order, to } => promote::switchover(&client()?, out, order, to).await,
-        Verb::Promote(wish) => promote::promote(&client()?, out, wish).await,
+        Verb::Promote(args) => promote::promote(&client()?, out, args).await,
         Verb::Clusters => kubernetes::clusters(&client()?, out).await,
         Verb::Workloads => kubernetes::workloads(&client()?, out).await,
         Verb::Splits => reads::splits(&client()?, out).await,
@@ -159,7 +159,7 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
             acts::join_token(&client()?, out, vantage, *lasting_ms, reason).await
         }
         Verb::Ramp { action, reason } => acts::ramp(&client()?, out, *action, reason).await,
-        Verb::Provider(ProviderVerb::Api(wish)) => acts::provider_api(&client()?, out, wish).await,
+        Verb::Provider(ProviderVerb::Api(args)) => acts::provider_api(&client()?, out, args).await,
         Verb::Automation { action, only, lasting_ms, reason } => {
             acts::automation(&client()?, out, *action, *only, *lasting_ms, reason).await
         }
@@ -170,9 +170,9 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Store(StoreVerb::Backup { file }) => store::backup(&client()?, out, file).await,
         Verb::Store(StoreVerb::Verify { file }) => store::verify(out, file),
         Verb::Config(verb) => config::config(client, out, verb).await,
-        Verb::Backtest(wish) => backtest::command::backtest(out, wish),
+        Verb::Backtest(args) => backtest::command::backtest(out, args),
         Verb::Policy(verb) => policy::policy(out, verb),
-        Verb::Bootstrap(args::BootstrapVerb::Envoy(wish)) => bootstrap::envoy(wish, &cli.global).await,
+        Verb::Bootstrap(args::BootstrapVerb::Envoy(args)) => bootstrap::envoy(args, &cli.global).await,
         Verb::Patroni(verb) => patroni::command::patroni(&cli.global, verb).await,
         Verb::Pki(verb) => pki::pki(out, verb),
         Verb::Check { wait } => reads::check(&client()?, out, *wait).await,
@@ -190,7 +190,8 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
 fn show<T: Serialize>(out: Output, value: &T, table: impl FnOnce(&T)) -> Result<(), Failure> {
     match out {
         Output::Json => {
-            let text = serde_json::to_string_pretty(value).map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
+            let text = serde_json::to_string_pretty(value)
+                .map_err(|e| Failure::new(format!("cannot encode JSON: {e}"), ""))?;
             out!("{text}");
         }
         Output::Table => table(value),

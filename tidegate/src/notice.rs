@@ -3,21 +3,21 @@
 
 use crate::args::{Global, duration_ms};
 use crate::client::Client;
-use crate::failure::{After, Failure};
+use crate::failure::{Failure, RetryAdvice};
 use crate::show;
 use crate::ui::out;
 use clap::{Subcommand, ValueEnum};
 use futures::future::{join_all, try_join_all};
 use std::time::Duration;
 use tidegate_api::{Done, Members, NoticeRequest, VERSION};
-use tidegate_feeds::{Feed, Feeds, Kind};
+use tidegate_feeds::{Feed, FeedKind, Feeds};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Resend interval for an active notice, because a restarted server has lost it.
-const AGAIN: Duration = Duration::from_secs(1);
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout per server. An evicted instance may have only 30 s left.
-const PATIENCE: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NoticeVerb {
@@ -71,19 +71,19 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
     let servers: Vec<Server> = global.server.iter().map(|url| Server(url, global)).collect();
     let (endpoint, for_ms, reason) = match verb {
         NoticeVerb::Watch { endpoint, cloud, metadata } => {
-            return keep_watch(&servers, endpoint, *cloud, metadata.as_deref()).await;
+            return watch_metadata(&servers, endpoint, *cloud, metadata.as_deref()).await;
         }
         NoticeVerb::Give { endpoint, lasting_ms, reason } => (endpoint.clone(), *lasting_ms, reason.clone()),
         NoticeVerb::Withdraw { endpoint, reason } => (endpoint.clone(), 0, reason.clone()),
     };
-    let wish = NoticeRequest { endpoint, for_ms, reason, dry_run: false };
-    let answers = join_all(servers.iter().map(|server| server.tell(&wish))).await;
-    let (mut all, mut code) = (Done { api_version: VERSION.to_owned(), changed: false, sentences: Vec::new() }, 0);
+    let request = NoticeRequest { endpoint, for_ms, reason, dry_run: false };
+    let answers = join_all(servers.iter().map(|server| server.send(&request))).await;
+    let (mut all, mut code) = (Done { api_version: VERSION.to_owned(), changed: false, messages: Vec::new() }, 0);
     for (Server(url, _), answer) in servers.iter().zip(answers) {
         match answer {
             Ok(done) => {
                 all.changed |= done.changed;
-                all.sentences.extend(done.sentences.iter().map(|said| format!("{url}: {said}")));
+                all.messages.extend(done.messages.iter().map(|message| format!("{url}: {message}")));
             }
             Err(failure) => {
                 eprintln!("{url} did not accept the notice: {failure}");
@@ -91,73 +91,79 @@ pub(crate) async fn notice(global: &Global, verb: &NoticeVerb) -> Result<u8, Fai
             }
         }
     }
-    show(global.output, &all, |all| all.sentences.iter().for_each(|said| out!("{said}")))?;
+    show(global.output, &all, |all| all.messages.iter().for_each(|message| out!("{message}")))?;
     if code == 0 {
-        all_were_told(global).await?;
+        check_all_notified(global).await?;
     }
     Ok(code)
 }
 
 /// Fails if some live server was not notified. A notice held only by a follower has no effect, and one left on a
 /// follower returns when it becomes leader.
-async fn all_were_told(global: &Global) -> Result<(), Failure> {
+async fn check_all_notified(global: &Global) -> Result<(), Failure> {
     // A `machine` token has no read access.
     let Ok(all) = Client::new(global)?.get::<Members>("/v1/members").await else { return Ok(()) };
     let alive: Vec<&str> = all.servers.iter().filter(|s| s.state == "alive").map(|s| s.api.as_str()).collect();
     if alive.len() <= global.server.len() {
         return Ok(());
     }
-    let what = format!("only {} of {} servers were notified, and servers do not forward notices", global.server.len(), alive.len());
+    let what = format!(
+        "only {} of {} servers were notified, and servers do not forward notices",
+        global.server.len(),
+        alive.len()
+    );
     Err(Failure::new(what, format!("run it again with --server {}", alive.join(","))))
 }
 
-async fn keep_watch(
+async fn watch_metadata(
     servers: &[Server<'_>],
     endpoint: &str,
     cloud: Cloud,
     metadata: Option<&str>,
 ) -> Result<u8, Failure> {
     let kind = match cloud {
-        Cloud::Aws => Kind::AwsNotices,
-        Cloud::Azure => Kind::AzureNotices,
-        Cloud::Gcp => Kind::GcpNotices,
+        Cloud::Aws => FeedKind::AwsNotices,
+        Cloud::Azure => FeedKind::AzureNotices,
+        Cloud::Gcp => FeedKind::GcpNotices,
     };
     let feed = Feed::notices(kind, endpoint, metadata).map_err(|why| Failure::usage(why.to_string(), ""))?;
     let (feeds, mut batches) = Feeds::start(&[feed]).map_err(|why| Failure::new(why.what, why.fix))?;
     let reason = "reported by its metadata service".to_owned();
-    let wish = NoticeRequest { endpoint: endpoint.to_owned(), for_ms: 1, reason, dry_run: true };
+    let request = NoticeRequest { endpoint: endpoint.to_owned(), for_ms: 1, reason, dry_run: true };
     // Detect a wrong token or name now, not in the instance's last seconds.
-    let checked = join_all(servers.iter().map(|server| server.tell(&wish))).await;
-    if checked.iter().all(|answer| answer.as_ref().is_err_and(|failure| failure.after != After::Again)) {
+    let checked = join_all(servers.iter().map(|server| server.send(&request))).await;
+    if checked.iter().all(|answer| answer.as_ref().is_err_and(|failure| failure.after != RetryAdvice::Retry)) {
         return checked.into_iter().collect::<Result<Vec<_>, _>>().map(|_| 1);
     }
-    servers.iter().zip(checked).for_each(|(server, answer)| eprintln!("{}", server.said(answer)));
+    servers.iter().zip(checked).for_each(|(server, answer)| eprintln!("{}", server.describe(answer)));
     let until = watch::Sender::new(Instant::now());
-    let hear = async {
+    let poll = async {
         let mut last = String::new();
         loop {
-            match timeout(AGAIN, batches.recv()).await {
+            match timeout(RESEND_INTERVAL, batches.recv()).await {
                 Ok(Some(batch)) => {
                     let lasts = batch.readings.iter().map(|r| (r.fresh_until - r.available_at).0).max().unwrap_or(0);
                     until.send_replace(Instant::now() + Duration::from_millis(lasts));
                 }
-                Ok(None) => return Err(Failure::new("polling of the metadata service stopped", "restart this command")),
+                Ok(None) => {
+                    return Err(Failure::new("polling of the metadata service stopped", "restart this command"));
+                }
                 Err(_) => {}
             }
             for status in feeds.status().iter().filter(|status| status.polls > 0) {
                 let how =
                     status.failing.values().next().map_or_else(|| "answers".to_owned(), |why| format!("fails: {why}"));
-                say_anew(&mut last, format!("the metadata service {how}"));
+                print_if_changed(&mut last, format!("the metadata service {how}"));
             }
         }
     };
     tokio::select! {
-        ended = hear => ended,
-        _ = try_join_all(servers.iter().map(|server| server.relay(&wish, until.subscribe()))) => Ok(1),
+        ended = poll => ended,
+        _ = try_join_all(servers.iter().map(|server| server.relay(&request, until.subscribe()))) => Ok(1),
     }
 }
 
-fn say_anew(last: &mut String, now: String) {
+fn print_if_changed(last: &mut String, now: String) {
     if *last != now {
         eprintln!("{now}");
         *last = now;
@@ -165,32 +171,33 @@ fn say_anew(last: &mut String, now: String) {
 }
 
 impl Server<'_> {
-    async fn tell(&self, wish: &NoticeRequest) -> Result<Done, Failure> {
-        let silent = |_| Failure::new(format!("no answer within {PATIENCE:?}"), "it is safe to retry").retryable();
+    async fn send(&self, request: &NoticeRequest) -> Result<Done, Failure> {
+        let silent =
+            |_| Failure::new(format!("no answer within {REQUEST_TIMEOUT:?}"), "it is safe to retry").retryable();
         // Build a new client each time, because a watcher outlives its first token and certificate.
         let client = Client::new(&Global { server: vec![self.0.to_owned()], ..self.1.clone() })?;
-        timeout(PATIENCE, client.post("/v1/notices", wish)).await.map_err(silent)?
+        timeout(REQUEST_TIMEOUT, client.post("/v1/notices", request)).await.map_err(silent)?
     }
 
-    fn said(&self, answer: Result<Done, Failure>) -> String {
-        format!("{}: {}", self.0, answer.map_or_else(|failure| failure.message, |done| done.sentences.join("; ")))
+    fn describe(&self, answer: Result<Done, Failure>) -> String {
+        format!("{}: {}", self.0, answer.map_or_else(|failure| failure.message, |done| done.messages.join("; ")))
     }
 
     /// Relays notices to this server independently, so that a hung server does not delay the others.
     async fn relay(
         &self,
-        wish: &NoticeRequest,
+        request: &NoticeRequest,
         mut until: watch::Receiver<Instant>,
     ) -> Result<(), watch::error::RecvError> {
         let mut last = String::new();
         loop {
-            let left = *until.wait_for(|until| *until > Instant::now() + AGAIN).await? - Instant::now();
+            let left = *until.wait_for(|until| *until > Instant::now() + RESEND_INTERVAL).await? - Instant::now();
             let answer =
-                self.tell(&NoticeRequest { for_ms: left.as_millis() as u64, dry_run: false, ..wish.clone() }).await;
+                self.send(&NoticeRequest { for_ms: left.as_millis() as u64, dry_run: false, ..request.clone() }).await;
             if answer.as_ref().map_or(true, |done| done.changed) {
-                say_anew(&mut last, self.said(answer));
+                print_if_changed(&mut last, self.describe(answer));
             }
-            sleep(AGAIN).await;
+            sleep(RESEND_INTERVAL).await;
         }
     }
 }

@@ -1,15 +1,15 @@
 //! `pki`: certificate commands for operators without their own PKI. `tidegate-identity` creates the certificates; this
 //! file prints results and next steps.
 
-use crate::args::{AuthorityStep, Output, PkiIssue, PkiVerb};
+use crate::args::{CaRotationStep as StepArg, Output, PkiIssue, PkiVerb};
 use crate::failure::Failure;
 use crate::show;
 use crate::ui::out;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
-use tidegate_identity::authority::{Authority, CA, CA_KEY, Change, issued};
-use tidegate_identity::{Certificate, Part, Who, day};
+use tidegate_identity::authority::{CA, CA_KEY, CaRotationStep, CertificateAuthority, issued};
+use tidegate_identity::{Certificate, ComponentId, ComponentRole, day};
 
 /// JSON output listing the certificates written.
 #[derive(Serialize)]
@@ -28,8 +28,8 @@ struct Line {
 }
 
 fn line(file: &Path, seen: &Certificate) -> Line {
-    let (id, hosts) = (seen.called().to_owned(), seen.hosts.clone());
-    Line { file: file.display().to_string(), id, hosts, ends_ms: seen.ends * 1_000 }
+    let (id, hosts) = (seen.display_name().to_owned(), seen.hosts.clone());
+    Line { file: file.display().to_string(), id, hosts, ends_ms: seen.not_after * 1_000 }
 }
 
 fn print(out: Output, certificates: Vec<Line>) -> Result<(), Failure> {
@@ -46,26 +46,28 @@ fn now() -> i64 {
 }
 
 /// Warns when the CA's expiry shortens a certificate, because renewing it will not help.
-fn tell_of_end(authority: &Authority, made: &Certificate) {
+fn warn_if_capped_by_ca(authority: &CertificateAuthority, made: &Certificate) {
     if authority.is_cut_short(made) {
         let next = "start a CA rotation with `tidegate pki rotate --authority add`";
-        eprintln!("no certificate can outlast its CA, which expires on {}: {next}", day(made.ends));
+        eprintln!("no certificate can outlast its CA, which expires on {}: {next}", day(made.not_after));
     }
 }
 
 pub(crate) fn pki(out: Output, verb: &PkiVerb) -> Result<u8, Failure> {
     match verb {
         PkiVerb::Init { dir, trust_domain, days } => init(out, dir, trust_domain, *days)?,
-        PkiVerb::Issue(wish) => issue(out, wish)?,
-        PkiVerb::Rotate { authority: Some(step), dir, .. } => change(out, *step, dir)?,
-        PkiVerb::Rotate { file, all, dir, days, .. } => rotate(out, &Authority::open(dir)?, file, (*all, *days))?,
+        PkiVerb::Issue(args) => issue(out, args)?,
+        PkiVerb::Rotate { authority: Some(step), dir, .. } => rotate_ca(out, *step, dir)?,
+        PkiVerb::Rotate { file, all, dir, days, .. } => {
+            rotate(out, &CertificateAuthority::open(dir)?, file, (*all, *days))?
+        }
     }
     Ok(0)
 }
 
 fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure> {
-    let authority = Authority::init(dir, domain, now(), days)?;
-    print(out, vec![line(&dir.join(CA), authority.signs())])?;
+    let authority = CertificateAuthority::init(dir, domain, now(), days)?;
+    print(out, vec![line(&dir.join(CA), authority.signing_certificate())])?;
     let (ca, key) = (dir.join(CA), dir.join(CA_KEY));
     eprintln!(
         "Copy {} to every component.\n{} stays here. Anyone with it can impersonate any component, so keep {} off the servers, \
@@ -80,37 +82,40 @@ fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure>
     Ok(())
 }
 
-fn issue(out: Output, wish: &PkiIssue) -> Result<(), Failure> {
-    let who = Who::new(wish.part, &wish.name).map_err(|fault| Failure::usage(fault, ""))?;
-    if !who.part.is_called() && !wish.san.is_empty() {
-        return Err(Failure::usage("--san is only for servers and agents: other components accept no connections", "omit --san"));
+fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
+    let who = ComponentId::new(args.part, &args.name).map_err(|error| Failure::usage(error, ""))?;
+    if !who.role.accepts_connections() && !args.san.is_empty() {
+        return Err(Failure::usage(
+            "--san is only for servers and agents: other components accept no connections",
+            "omit --san",
+        ));
     }
-    let authority = Authority::open(&wish.dir)?;
-    let mut hosts = wish.san.clone();
-    if who.part.is_called() {
+    let authority = CertificateAuthority::open(&args.dir)?;
+    let mut hosts = args.san.clone();
+    if who.role.accepts_connections() {
         hosts
-            .extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned).into_iter().filter(|h| !wish.san.contains(h)));
+            .extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned).into_iter().filter(|h| !args.san.contains(h)));
     }
-    let file = wish.out.clone().unwrap_or_else(|| wish.dir.join(format!("{}.pem", who.name)));
-    let made = authority.issue(&who, &hosts, now(), wish.days, &file)?;
+    let file = args.out.clone().unwrap_or_else(|| args.dir.join(format!("{}.pem", who.name)));
+    let made = authority.issue(&who, &hosts, now(), args.days, &file)?;
     print(out, vec![line(&file, &made)])?;
-    tell_of_end(&authority, &made);
-    if who.part.is_called() && wish.san.is_empty() {
+    warn_if_capped_by_ca(&authority, &made);
+    if who.role.accepts_connections() && args.san.is_empty() {
         eprintln!("valid only for localhost: to reach it from other hosts, pass `--san` with the address they use");
     }
     let name = file.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
     let files = format!("--tls-cert /etc/tidegate/{name} --tls-ca /etc/tidegate/{CA}");
-    let start = match who.part {
-        Part::Server => format!("xds-server {files} ..."),
-        Part::Agent => format!("replica-agent run --config FILE {files} ..."),
-        Part::Cluster => format!("cluster-agent --cluster NAME --server https://HOST:8401 {files} ..."),
-        Part::Prober => format!("health-prober --name {} {files} --server https://HOST:8401 ...", who.name),
-        Part::Edge => format!(
+    let start = match who.role {
+        ComponentRole::Server => format!("xds-server {files} ..."),
+        ComponentRole::Agent => format!("replica-agent run --config FILE {files} ..."),
+        ComponentRole::Cluster => format!("cluster-agent --cluster NAME --server https://HOST:8401 {files} ..."),
+        ComponentRole::Prober => format!("health-prober --name {} {files} --server https://HOST:8401 ...", who.name),
+        ComponentRole::Edge => format!(
             "edge-proxy --group {0} {files} --server https://HOST:8401 ...\n  \
              or, for an Envoy: tidegate bootstrap envoy --group {0} {files} --node NODE --xds HOST:8401 > envoy.json",
             who.name
         ),
-        Part::Operator => format!(
+        ComponentRole::Operator => format!(
             "tidegate {files} --server https://HOST:8400 status\n  \
              to use it without a token, add this line to the server's token file (viewer, operator or admin):\n  \
              {} operator - {}",
@@ -120,19 +125,19 @@ fn issue(out: Output, wish: &PkiIssue) -> Result<(), Failure> {
     };
     eprintln!(
         "next: copy it and {} to the host, with mode 0600 and owned by the program's user, then run:\n  {start}",
-        wish.dir.join(CA).display()
+        args.dir.join(CA).display()
     );
     Ok(())
 }
 
 /// Whether less than a third of its lifetime is left.
 fn is_due(seen: &Certificate, now: i64) -> bool {
-    (seen.ends - now) * 3 < seen.ends - seen.begins
+    (seen.not_after - now) * 3 < seen.not_after - seen.not_before
 }
 
 fn rotate(
     out: Output,
-    authority: &Authority,
+    authority: &CertificateAuthority,
     files: &[PathBuf],
     (all, days): (bool, Option<u32>),
 ) -> Result<(), Failure> {
@@ -153,10 +158,10 @@ fn rotate(
     }
     print(out, renewed)?;
     if let Some(made) = &last {
-        tell_of_end(authority, made);
+        warn_if_capped_by_ca(authority, made);
     }
-    if let Some((file, seen)) = rest.iter().min_by_key(|(_, seen)| seen.ends) {
-        eprintln!("not due: {}; the first to expire is {}, on {}", rest.len(), file.display(), day(seen.ends));
+    if let Some((file, seen)) = rest.iter().min_by_key(|(_, seen)| seen.not_after) {
+        eprintln!("not due: {}; the first to expire is {}, on {}", rest.len(), file.display(), day(seen.not_after));
     }
     if last.is_some() {
         eprintln!(
@@ -167,26 +172,26 @@ fn rotate(
     Ok(())
 }
 
-fn change(out: Output, step: AuthorityStep, dir: &Path) -> Result<(), Failure> {
+fn rotate_ca(out: Output, step: StepArg, dir: &Path) -> Result<(), Failure> {
     let (step, next) = match step {
-        AuthorityStep::Add => (
-            Change::Add,
+        StepArg::Add => (
+            CaRotationStep::Add,
             "now contains both CAs, and the old one still signs. Install it on every host, then run:\n  \
              tidegate pki rotate --authority use",
         ),
-        AuthorityStep::Use => (
-            Change::Use,
+        StepArg::Use => (
+            CaRotationStep::Use,
             "the new CA now signs. Renew all certificates and install them on every host:\n  \
              tidegate pki rotate --all\nWhen every component has its new certificate, run:\n  \
              tidegate pki rotate --authority drop",
         ),
-        AuthorityStep::Drop => {
-            (Change::Drop, "now contains only the new CA. Install it on every host to finish the rotation.")
+        StepArg::Drop => {
+            (CaRotationStep::Drop, "now contains only the new CA. Install it on every host to finish the rotation.")
         }
     };
-    let authority = Authority::open(dir)?.change(step, now())?;
+    let authority = CertificateAuthority::open(dir)?.rotate(step, now())?;
     let ca = dir.join(CA);
-    print(out, vec![line(&ca, authority.signs())])?;
+    print(out, vec![line(&ca, authority.signing_certificate())])?;
     eprintln!("{}: {next}", ca.display());
     Ok(())
 }

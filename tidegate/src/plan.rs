@@ -10,17 +10,17 @@ use crate::ui::out;
 use crate::ui::{percent, state, table};
 use std::path::Path;
 use tidegate_api::{CostOutlook, PodStartLine, SplitLine, WhatIf, words};
-use tidegate_domain::{Accused, Fleet, Name, RegionName};
+use tidegate_domain::{Fleet, Name, RegionName, Subject};
 use tidegate_planner::contingencies;
 
 /// Validates a price change. The server parses it again.
 pub(crate) fn price(text: &str) -> Result<String, String> {
-    tidegate_api::repriced(text).map(|_| text.to_owned())
+    tidegate_api::parse_price_change(text).map(|_| text.to_owned())
 }
 
 /// Queries a server, using its current drains, verdicts and measured demand.
 pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out: Output) -> Result<u8, Failure> {
-    if let Some(bad) = lose.iter().find(|l| !names_a_place(l)) {
+    if let Some(bad) = lose.iter().find(|l| !is_location(l)) {
         return Err(Failure::usage(
             format!("`{bad}` is not a location: expected PROVIDER or PROVIDER/REGION"),
             "for example `tidegate plan --lose aws --lose gcp/europe-west4`",
@@ -38,7 +38,7 @@ pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out
 pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Failure> {
     let loaded = load(dir)?;
     let fleet = &loaded.fleet;
-    let lost = lose.iter().map(|l| place(fleet, l)).collect::<Result<Vec<_>, _>>()?;
+    let lost = lose.iter().map(|l| find_location(fleet, l)).collect::<Result<Vec<_>, _>>()?;
     let mask = bundle(&loaded)?.mask(fleet, None).mask;
     let mut found = contingencies(fleet, &mask, &[Vec::new(), lost]).into_iter();
     let (Some(before), Some(after)) = (found.next(), found.next()) else {
@@ -53,15 +53,15 @@ fn answer(out: Output, planned: &WhatIf, before: &str) -> Result<u8, Failure> {
     Ok(if planned.gaps.is_empty() { 0 } else { 6 })
 }
 
-fn names_a_place(text: &str) -> bool {
+fn is_location(text: &str) -> bool {
     RegionName::new(text).is_ok() || Name::new(text).is_ok()
 }
 
-fn place(fleet: &Fleet, text: &str) -> Result<Accused, Failure> {
+fn find_location(fleet: &Fleet, text: &str) -> Result<Subject, Failure> {
     let found = if text.contains('/') {
-        RegionName::new(text).ok().and_then(|n| fleet.region(&n)).map(Accused::Region)
+        RegionName::new(text).ok().and_then(|n| fleet.region(&n)).map(Subject::Region)
     } else {
-        Name::new(text).ok().and_then(|n| fleet.provider(&n)).map(Accused::Provider)
+        Name::new(text).ok().and_then(|n| fleet.provider(&n)).map(Subject::Provider)
     };
     found.ok_or_else(|| {
         let known: Vec<String> = fleet.regions.iter().map(|r| r.name.to_string()).collect();
@@ -126,7 +126,7 @@ fn print_outlook(outlook: &CostOutlook) {
             minutes % 60,
             later.class,
             later.group,
-            later.ruling.sentence
+            later.decision.message
         );
     }
     if outlook.moves.is_empty() {

@@ -11,14 +11,15 @@ use serde::Serialize;
 use tidegate_controller::policy::{Bundle, run_tests};
 
 #[derive(Debug, Serialize)]
-struct Checked {
+struct PolicyCheckOutput {
     api_version: &'static str,
     bundle: String,
     tests: Vec<(String, bool, String)>,
     denials: Vec<String>,
     /// Moves that the policy allows but the configuration forbids. The configuration wins.
     widenings_refused: Vec<String>,
-    faults: Vec<String>,
+    #[serde(rename = "faults")]
+    errors: Vec<String>,
 }
 
 /// `an economic move`, `a safety move`.
@@ -33,47 +34,50 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
         PolicyVerb::Test { path, run } => {
             return crate::backtest::command::test(out, path, run.as_deref().unwrap_or_default());
         }
-        PolicyVerb::Diff(wish) => return crate::backtest::command::diff(out, wish),
+        PolicyVerb::Diff(args) => return crate::backtest::command::diff(out, args),
     };
     let loaded = load(dir)?;
-    let mend = |e: tidegate_controller::policy::PolicyError| {
+    let policy_failure = |e: tidegate_controller::policy::PolicyError| {
         Failure::new(format!("TG-2004 {e}"), "fix the policy; see `tidegate explain TG-2004`").with_code(4)
     };
-    let bundle = Bundle::compile(loaded.policy.clone()).map_err(mend)?;
-    let tests = run_tests(&bundle, &loaded.policy_tests).map_err(mend)?;
+    let bundle = Bundle::compile(loaded.policy.clone()).map_err(policy_failure)?;
+    let tests = run_tests(&bundle, &loaded.policy_tests).map_err(policy_failure)?;
     let outcome = bundle.mask(&loaded.fleet, None);
-    let denials = outcome
-        .decisions
-        .iter()
-        .filter(|d| !d.answer.allow)
-        .map(|d| format!("{} may not go to {} for {}: {}", d.class, d.place, kind(d.kind.word()), d.answer.reason));
+    let denials =
+        outcome.decisions.iter().filter(|d| !d.answer.allow).map(|d| {
+            format!("{} may not go to {} for {}: {}", d.class, d.place, kind(d.kind.as_str()), d.answer.reason)
+        });
     let widenings = outcome
         .decisions
         .iter()
         .filter(|d| d.widening_refused)
-        .map(|d| format!("{} to {} for {}", d.class, d.place, kind(d.kind.word())));
-    let faults = outcome.faults.iter().map(|f| format!("{} to {} ({}): {}", f.class, f.place, f.kind.word(), f.what));
-    let checked = Checked {
+        .map(|d| format!("{} to {} for {}", d.class, d.place, kind(d.kind.as_str())));
+    let errors =
+        outcome.errors.iter().map(|f| format!("{} to {} ({}): {}", f.class, f.place, f.kind.as_str(), f.message));
+    let checked = PolicyCheckOutput {
         api_version: tidegate_api::VERSION,
         bundle: hex(&bundle.hash()),
         tests: tests.into_iter().map(|t| (t.name, t.passed, t.what)).collect(),
         denials: denials.collect(),
         widenings_refused: widenings.collect(),
-        faults: faults.collect(),
+        errors: errors.collect(),
     };
-    let failed = checked.tests.iter().any(|t| !t.1) || !checked.faults.is_empty();
+    let failed = checked.tests.iter().any(|t| !t.1) || !checked.errors.is_empty();
     show(out, &checked, |c| {
         for (name, passed, what) in &c.tests {
             out!("{} {name} {what}", state(if *passed { "ok" } else { "failed" }));
         }
-        for fault in &c.faults {
-            out!("{} {fault}", state("failed"));
+        for error in &c.errors {
+            out!("{} {error}", state("failed"));
         }
         for denial in &c.denials {
             out!("- {denial}");
         }
         for widening in &c.widenings_refused {
-            out!("{} the policy allows {widening}, but the configuration forbids it and takes precedence", state("warning"));
+            out!(
+                "{} the policy allows {widening}, but the configuration forbids it and takes precedence",
+                state("warning")
+            );
         }
         eprintln!(
             "bundle {} · {} tests · {} denials · {} widenings refused",

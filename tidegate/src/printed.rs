@@ -6,7 +6,7 @@ use clap::{CommandFactory, Parser};
 use std::path::{Path, PathBuf};
 
 /// Files and directories to scan, relative to the repository root.
-const PLACES: &[&str] = &[
+const SCANNED_PATHS: &[&str] = &[
     "README.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
@@ -120,10 +120,10 @@ fn names_a_verb(words: &[String]) -> bool {
 }
 
 #[test]
-fn every_command_that_is_printed_is_taken() {
+fn every_documented_command_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut paths = Vec::new();
-    PLACES.iter().for_each(|place| files(&root.join(place), &mut paths));
+    SCANNED_PATHS.iter().for_each(|place| files(&root.join(place), &mut paths));
     let (mut count, mut bad) = (0, Vec::new());
     for path in paths {
         let text = std::fs::read_to_string(&path).expect("UTF-8");

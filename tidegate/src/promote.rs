@@ -2,7 +2,7 @@
 
 use crate::args::{self, Output};
 use crate::client::Client;
-use crate::failure::{After, Failure, TIMED_OUT};
+use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
 use crate::replicas::print;
 use crate::show;
 use crate::ui::{age, out};
@@ -11,38 +11,45 @@ use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRe
 use tidegate_domain::Name;
 
 /// Interval between progress polls.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn switchover(
     client: &Client,
     out: Output,
-    flags: &args::DatabaseOrder,
+    flags: &args::DatabaseArgs,
     to: &str,
 ) -> Result<u8, Failure> {
-    give(client, out, flags, DatabaseOrder::Switchover { to: to.to_owned() }).await
+    send_command(client, out, flags, DatabaseOrder::Switchover { to: to.to_owned() }).await
 }
 
-pub(crate) async fn promote(client: &Client, out: Output, wish: &args::Promote) -> Result<u8, Failure> {
-    let order = if wish.destroyed.is_empty() {
-        DatabaseOrder::Promote { to: wish.to.clone(), break_glass: wish.loss_bound }
+pub(crate) async fn promote(client: &Client, out: Output, promote_args: &args::Promote) -> Result<u8, Failure> {
+    let command = if promote_args.destroyed.is_empty() {
+        DatabaseOrder::Promote { to: promote_args.to.clone(), break_glass: promote_args.loss_bound }
     } else {
-        DatabaseOrder::Vouch { destroyed: wish.destroyed.clone() }
+        DatabaseOrder::Attest { destroyed: promote_args.destroyed.clone() }
     };
-    give(client, out, &wish.order, order).await
+    send_command(client, out, &promote_args.order, command).await
 }
 
-async fn give(client: &Client, out: Output, flags: &args::DatabaseOrder, order: DatabaseOrder) -> Result<u8, Failure> {
+async fn send_command(
+    client: &Client,
+    out: Output,
+    flags: &args::DatabaseArgs,
+    command: DatabaseOrder,
+) -> Result<u8, Failure> {
     let name = Name::new(&flags.database)
         .map_err(|e| Failure::usage(format!("invalid database name: {e}"), "`tidegate replicas` lists them"))?;
     let reason = flags.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
-    let request = DatabaseRequest { order, reason, dry_run: flags.dry_run };
+    let request = DatabaseRequest { command, reason, dry_run: flags.dry_run };
     let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
     let Some(epoch) = answer.epoch.filter(|_| !flags.dry_run) else {
         show(out, &answer, |answer| out!("{}\nnothing was changed", answer.steps.join("\n")))?;
         return Ok(0);
     };
     eprintln!("{}", answer.steps.join("\n"));
-    let ended = tokio::time::timeout(Duration::from_millis(flags.timeout), ended(client, name.as_str(), epoch)).await;
+    let ended =
+        tokio::time::timeout(Duration::from_millis(flags.timeout), wait_for_outcome(client, name.as_str(), epoch))
+            .await;
     let database = ended.map_err(|_| {
         let why = format!("{name} is still not accepting writes after {}", age(flags.timeout));
         Failure::new(why, "the server is still working on it; watch with `tidegate replicas -w`").with_code(TIMED_OUT)
@@ -61,11 +68,11 @@ async fn give(client: &Client, out: Output, flags: &args::DatabaseOrder, order: 
 }
 
 /// Waits until the database is serving or blocked in `epoch` or later. Retries across a change of leader.
-async fn ended(client: &Client, name: &str, epoch: u64) -> Result<DatabaseLine, Failure> {
+async fn wait_for_outcome(client: &Client, name: &str, epoch: u64) -> Result<DatabaseLine, Failure> {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let all = match client.get::<Databases>("/v1/databases").await {
-            Err(failure) if failure.after == After::Again => continue,
+            Err(failure) if failure.after == RetryAdvice::Retry => continue,
             all => all?.databases,
         };
         let is_over = |line: &DatabaseLine| line.epoch >= epoch && (line.serves || line.phase == "blocked");

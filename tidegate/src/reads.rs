@@ -2,14 +2,14 @@
 
 use crate::args::Output;
 use crate::client::Client;
-use crate::failure::{After, Failure, TIMED_OUT};
+use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
 use crate::show;
 use crate::ui::out;
 use crate::ui::{age, percent, state, table, when};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_api::present::{Present, versions, versions_sentence};
+use tidegate_api::present::{ComponentInfo, versions, versions_summary};
 use tidegate_api::{Checks, EdgeLine, Edges, Members, ServerLine, Splits, Status, SwitchState, VerdictLine, Verdicts};
 
 pub(crate) async fn status(client: &Client, out: Output) -> Result<u8, Failure> {
@@ -27,17 +27,17 @@ fn print_status(s: &Status) {
         s.server_version,
         s.term
     );
-    if let Some(driver) = &s.driver {
-        let who = match (driver.here, driver.name.as_str()) {
+    if let Some(leader) = &s.leader {
+        let who = match (leader.here, leader.name.as_str()) {
             (true, name) => format!("{name} (this server)"),
             (false, "") if s.store != "ok" => "NONE visible to this server: check its store status below".to_owned(),
             (false, "") => "NONE: another server should take over within seconds".to_owned(),
-            (false, name) => format!("{name} at {}; this server is a follower", driver.api),
+            (false, name) => format!("{name} at {}; this server is a follower", leader.api),
         };
         out!("leader       {who}");
     }
     let down: Vec<String> =
-        s.unwell.iter().map(|u| format!("{} {} for {} ({})", u.what, u.health, age(u.for_ms), u.evidence)).collect();
+        s.unhealthy.iter().map(|u| format!("{} {} for {} ({})", u.what, u.health, age(u.for_ms), u.evidence)).collect();
     out!("down         {}", if down.is_empty() { "nothing".to_owned() } else { down.join("; ") });
     match &s.decision {
         Some(d) => out!("decided      #{} at {}: {}", d.id, when(d.at_ms), d.summary),
@@ -55,7 +55,7 @@ fn print_status(s: &Status) {
         age(s.last_cycle_age_ms)
     );
     let drains: Vec<String> =
-        s.drains.iter().map(|d| format!("#{} {} by {} ({}), {}", d.id, d.place, d.by, d.reason, d.phase)).collect();
+        s.drains.iter().map(|d| format!("#{} {} by {} ({}), {}", d.id, d.location, d.by, d.reason, d.phase)).collect();
     let plain = if s.insecure_plaintext { " · INSECURE: plaintext beyond loopback" } else { "" };
     out!("drains       {} · store {}{plain}", listed(&drains, "none"), s.store);
     if let Some(cost) = &s.cost {
@@ -90,12 +90,12 @@ pub(crate) async fn verdicts(client: &Client, out: Output, all: bool) -> Result<
         for f in &v.findings {
             out!("{} {} is {} for {}: {}", f.kind, f.name, f.finding, age(f.for_ms), f.evidence);
         }
-        let (most, told) = if all { (usize::MAX, shown) } else { (VOTED_MAX, unwell(&shown)) };
-        for verdict in told.iter().take(most) {
+        let (most, with_votes) = if all { (usize::MAX, shown) } else { (VOTED_MAX, unhealthy(&shown)) };
+        for verdict in with_votes.iter().take(most) {
             print_votes(verdict);
         }
-        if told.len() > most {
-            out!("votes on {} more: `tidegate verdicts --all`", told.len() - most);
+        if with_votes.len() > most {
+            out!("votes on {} more: `tidegate verdicts --all`", with_votes.len() - most);
         }
     })?;
     Ok(0)
@@ -104,7 +104,7 @@ pub(crate) async fn verdicts(client: &Client, out: Output, all: bool) -> Result<
 /// Without `--all`, votes are shown for at most this many unhealthy subjects.
 const VOTED_MAX: usize = 12;
 
-fn unwell<'a>(shown: &[&'a VerdictLine]) -> Vec<&'a VerdictLine> {
+fn unhealthy<'a>(shown: &[&'a VerdictLine]) -> Vec<&'a VerdictLine> {
     shown.iter().copied().filter(|v| v.health != "healthy").collect()
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn verdict_table(verdicts: &[&VerdictLine]) -> comfy_table::Table {
             v.name.clone(),
             state(&v.health),
             age(v.for_ms),
-            format!("{} of {}", v.eligible, v.electorate),
+            format!("{} of {}", v.eligible, v.voters),
             agreeing(v),
         ]
     });
@@ -140,7 +140,7 @@ pub(crate) fn print_votes(verdict: &VerdictLine) {
         .iter()
         .map(|v| {
             let why = v.why.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
-            format!("{} ({}) {}{why} {}", v.vantage, v.place, v.vote, v.age_ms.map_or("never".to_owned(), age))
+            format!("{} ({}) {}{why} {}", v.vantage, v.location, v.vote, v.age_ms.map_or("never".to_owned(), age))
         })
         .collect();
     out!("votes on {} {}: {}", verdict.kind, verdict.name, votes.join(" · "));
@@ -152,7 +152,7 @@ pub(crate) async fn members(client: &Client, out: Output) -> Result<u8, Failure>
         let rows = m.members.iter().map(|m| {
             vec![
                 m.name.clone(),
-                m.place.clone(),
+                m.location.clone(),
                 state(&m.gossip),
                 if m.eligible { "yes".to_owned() } else { format!("no: {}", m.why_not) },
                 m.report_age_ms.map_or("never".to_owned(), age),
@@ -180,7 +180,7 @@ fn server_table(servers: &[ServerLine]) -> comfy_table::Table {
     let rows = servers.iter().map(|s| {
         vec![
             s.name.clone(),
-            if s.drives { "drives" } else { "follows" }.to_owned(),
+            if s.is_leader { "drives" } else { "follows" }.to_owned(),
             if s.why_not.is_empty() { state(&s.state) } else { format!("{}: {}", state(&s.state), s.why_not) },
             s.version.clone(),
             clock(s.ahead_ms, s.ahead_error_ms),
@@ -219,12 +219,12 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
         let status: Status = client.get("/v1/status").await?;
         servers.insert("server".to_owned(), status.server_version);
     }
-    let said = members.members.iter().filter(|m| !m.version.is_empty());
-    let probers: BTreeMap<String, String> = said.map(|m| (m.name.clone(), m.version.clone())).collect();
+    let reporting = members.members.iter().filter(|m| !m.version.is_empty());
+    let probers: BTreeMap<String, String> = reporting.map(|m| (m.name.clone(), m.version.clone())).collect();
     let own = |e: &EdgeLine| Some((e.node.clone(), e.agent.strip_prefix(OWN_EDGE)?.to_owned()));
     let edges: BTreeMap<String, String> = edges.edges.iter().filter_map(own).collect();
-    let present = |all: &BTreeMap<String, String>| -> Vec<Present> {
-        all.iter().map(|(name, v)| Present { name: name.clone(), version: v.clone(), ahead: None }).collect()
+    let present = |all: &BTreeMap<String, String>| -> Vec<ComponentInfo> {
+        all.iter().map(|(name, v)| ComponentInfo { name: name.clone(), version: v.clone(), ahead: None }).collect()
     };
     let all = [&servers, &probers, &edges].map(present);
     let mixed = versions(&all.concat()).len() > 1;
@@ -232,7 +232,7 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
     show(out, &found, |v| {
         for (kind, present) in ["servers", "probers", "edges"].into_iter().zip(&all).filter(|(_, all)| !all.is_empty())
         {
-            out!("{kind:<8} {}", versions_sentence(present));
+            out!("{kind:<8} {}", versions_summary(present));
         }
         if v.mixed {
             out!("{} mixed versions are running: see `tidegate explain runbook mixed-versions`", state("warning"));
@@ -267,8 +267,8 @@ pub(crate) async fn edges(client: &Client, out: Output) -> Result<u8, Failure> {
         });
         out!("{}", table(&["NODE", "GROUP", "AGENT", "SERVER", "CDS", "EDS", "LDS", "RDS"], rows.collect()));
         for (edge, t) in e.edges.iter().flat_map(|edge| edge.types.iter().map(move |t| (edge, t))) {
-            if let (Some(generation), Some(words)) = (t.nacked, &t.error) {
-                out!("{} refused {} of generation {generation}: {words}", edge.node, t.kind);
+            if let (Some(generation), Some(message)) = (t.nacked, &t.error) {
+                out!("{} refused {} of generation {generation}: {message}", edge.node, t.kind);
             }
         }
         eprintln!("committed generation {}", e.generation);
@@ -302,39 +302,39 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>) ->
         let answer = client.get::<Checks>("/v1/checks").await;
         let over = deadline.is_none_or(|d| tokio::time::Instant::now() >= d);
         // Do not wait on a non-retryable error, such as a missing token.
-        let (checks, content) = match answer {
+        let (checks, passed) = match answer {
             Ok(checks) => {
-                let content = checks.checks.iter().all(|c| c.grade != "failed");
-                (checks, content)
+                let passed = checks.checks.iter().all(|c| c.grade != "failed");
+                (checks, passed)
             }
-            Err(failure) if wait_ms.is_some() && failure.after == After::Again => {
+            Err(failure) if wait_ms.is_some() && failure.after == RetryAdvice::Retry => {
                 if over {
                     return Err(failure.with_code(TIMED_OUT));
                 }
-                tokio::time::sleep(CHECK_AGAIN).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
-        if content || over {
+        if passed || over {
             show(out, &checks, print_checks)?;
-            return Ok(match (content, wait_ms) {
+            return Ok(match (passed, wait_ms) {
                 (true, _) => 0,
                 (false, Some(_)) => TIMED_OUT,
                 (false, None) => 1,
             });
         }
-        tokio::time::sleep(CHECK_AGAIN).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Interval between attempts of `check --wait`.
-const CHECK_AGAIN: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 fn print_checks(checks: &Checks) {
     let rows = checks.checks.iter().map(|c| {
         let help = if c.grade == "ok" { "" } else { help(&c.name) };
-        vec![state(&c.grade), c.name.clone(), c.found.clone(), c.mend.clone(), help.to_owned()]
+        vec![state(&c.grade), c.name.clone(), c.found.clone(), c.hint.clone(), help.to_owned()]
     });
     out!("{}", table(&["", "CHECK", "FOUND", "MEND", "HELP"], rows.collect()));
 }

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::show;
 use crate::ui::{age, out, state, table, when};
-use tidegate_api::{DatabaseLine, Databases, ObstacleLine};
+use tidegate_api::{BlockerLine, DatabaseLine, Databases};
 
 async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure> {
     let mut found: Databases = client.get("/v1/databases").await?;
@@ -14,7 +14,10 @@ async fn find(client: &Client, only: Option<&str>) -> Result<Databases, Failure>
         found.databases.retain(|database| database.name == only);
         if found.databases.is_empty() {
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            return Err(Failure::usage(format!("database `{only}` is not managed by Tidegate"), format!("managed databases: {known}")));
+            return Err(Failure::usage(
+                format!("database `{only}` is not managed by Tidegate"),
+                format!("managed databases: {known}"),
+            ));
         }
     }
     Ok(found)
@@ -58,7 +61,7 @@ fn print_why(database: &DatabaseLine) {
         for name in database.members.iter().map(|member| &member.name).filter(is_free) {
             out!("  {name} could be promoted");
         }
-        database.outlook.iter().for_each(print_obstacle);
+        database.outlook.iter().for_each(print_blocker);
     }
     if let Some(first) = database.timeline.first() {
         out!("latest failover, started {}:", when(first.at_ms));
@@ -69,17 +72,17 @@ fn print_why(database: &DatabaseLine) {
     }
 }
 
-fn print_obstacle(obstacle: &ObstacleLine) {
-    let who = obstacle.member.as_ref().map_or_else(String::new, |member| format!("{member} "));
-    out!("  {who}{}; clears when: {} (runbook {})", obstacle.why, obstacle.lift, obstacle.runbook);
+fn print_blocker(blocker: &BlockerLine) {
+    let who = blocker.member.as_ref().map_or_else(String::new, |member| format!("{member} "));
+    out!("  {who}{}; clears when: {} (runbook {})", blocker.why, blocker.remedy, blocker.runbook);
 }
 
 pub(crate) fn print(database: &DatabaseLine) {
     let phase = if database.phase == "blocked" { "BLOCKED" } else { &database.phase };
     let primary = database.primary.as_deref().unwrap_or("unknown");
     out!("{}  {phase} · epoch {} · primary {primary}", database.name, database.epoch);
-    if let Some(trouble) = &database.trouble {
-        out!("showing the last known state: {trouble}");
+    if let Some(error) = &database.error {
+        out!("showing the last known state: {error}");
     }
     let rows = database.members.iter().map(|member| {
         vec![
@@ -95,7 +98,7 @@ pub(crate) fn print(database: &DatabaseLine) {
                 None => "unknown".to_owned(),
             },
             if member.counted { "yes" } else { "no" }.to_owned(),
-            member.heard_ms.map_or_else(|| "never".to_owned(), age),
+            member.last_seen_ms.map_or_else(|| "never".to_owned(), age),
         ]
     });
     let heads = ["MEMBER", "REGION", "VERDICT", "RUNS", "LEASE", "POSITION", "LAG", "COUNTED", "HEARD"];
@@ -103,19 +106,22 @@ pub(crate) fn print(database: &DatabaseLine) {
     for route in &database.routes {
         out!("route {route}");
     }
-    if !database.obstacles.is_empty() {
-        let what =
-            if database.phase == "blocked" { "promotion is blocked" } else { "the primary is down, but failover cannot start" };
+    if !database.blockers.is_empty() {
+        let what = if database.phase == "blocked" {
+            "promotion is blocked"
+        } else {
+            "the primary is down, but failover cannot start"
+        };
         out!("{what}:");
     }
-    database.obstacles.iter().for_each(print_obstacle);
-    if !database.lifted_by.is_empty() {
-        out!("minimum to unblock: {}", database.lifted_by.join("; "));
+    database.blockers.iter().for_each(print_blocker);
+    if !database.remedies.is_empty() {
+        out!("minimum to unblock: {}", database.remedies.join("; "));
     }
     for risk in &database.risks {
         out!("at risk: {risk}");
     }
     if let Some(promotion) = &database.last_promotion {
-        out!("last promotion: {}", promotion.sentence());
+        out!("last promotion: {}", promotion.message());
     }
 }

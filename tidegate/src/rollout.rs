@@ -1,10 +1,10 @@
 //! `config diff DIR`, `apply`, `history` and `rollback`: commands that work against the active configuration.
 
-use crate::args::{Output, Sending};
+use crate::args::{Output, RolloutArgs};
 use crate::client::Client;
 use crate::config::{documents, load};
 use crate::diff::{self, Diff, between};
-use crate::failure::{After, Failure, PENDING};
+use crate::failure::{Failure, PENDING, RetryAdvice};
 use crate::show;
 use crate::ui::{go_on_without_stdout, out, state, table, when};
 use serde::Serialize;
@@ -17,15 +17,15 @@ use tidegate_api::{
 use tidegate_config::{Loaded, load_documents};
 
 /// Interval between polls of a rollout.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum changes listed per revision.
-const NAMED: usize = 3;
+const CHANGES_SHOWN: usize = 3;
 
 /// Parses a configuration received from the server.
 fn read(of: &Configuration) -> Result<Loaded, Failure> {
     let texts = of.documents.iter().map(|d| (d.name.clone(), d.text.clone())).collect();
-    load_documents(texts).map_err(|faults| {
-        let what = format!("this command cannot read the server's revision {}:\n{faults}", of.revision);
+    load_documents(texts).map_err(|errors| {
+        let what = format!("this command cannot read the server's revision {}:\n{errors}", of.revision);
         Failure::new(what, "run `tidegate version` to check that the server and this command have the same version")
     })
 }
@@ -39,7 +39,7 @@ pub(crate) async fn live(client: &Client) -> Result<(String, Loaded), Failure> {
 /// Compares `dir` with the active configuration.
 pub(crate) async fn diff(client: &Client, out: Output, dir: &Path) -> Result<u8, Failure> {
     let new = load(dir)?;
-    diff::told(out, &between(&live(client).await?.1, &new)?)
+    diff::report(out, &between(&live(client).await?.1, &new)?)
 }
 
 /// JSON output of a rollout.
@@ -50,7 +50,7 @@ struct Applied<'a> {
     rollout: Option<RolloutLine>,
 }
 
-pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, how: &Sending) -> Result<u8, Failure> {
+pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, how: &RolloutArgs) -> Result<u8, Failure> {
     let new = load(dir)?;
     // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
@@ -62,7 +62,7 @@ async fn send(
     client: &Client,
     out: Output,
     (new, documents): (Loaded, Vec<Document>),
-    how: &Sending,
+    how: &RolloutArgs,
 ) -> Result<u8, Failure> {
     let (from, old) = live(client).await?;
     let diff = between(&old, &new)?;
@@ -76,7 +76,7 @@ async fn send(
     if diff.same {
         return ended(None).map(|()| 0);
     }
-    let wish = |dry_run| RolloutRequest {
+    let request = |dry_run| RolloutRequest {
         documents: documents.clone(),
         from: Some(from.clone()),
         edge: how.edge.clone(),
@@ -87,8 +87,8 @@ async fn send(
         reason: how.reason.clone(),
     };
     // Do a dry run first, so that errors appear before the prompt.
-    let ahead: RolloutBegun = client.post("/v1/config/rollouts", &wish(true)).await?;
-    ahead.sentences.iter().for_each(|sentence| eprintln!("{sentence}"));
+    let ahead: RolloutBegun = client.post("/v1/config/rollouts", &request(true)).await?;
+    ahead.messages.iter().for_each(|message| eprintln!("{message}"));
     if how.dry_run {
         return ended(None).map(|()| PENDING);
     }
@@ -102,10 +102,10 @@ async fn send(
             ));
         }
     }
-    let begun: RolloutBegun = client.post("/v1/config/rollouts", &wish(false)).await?;
+    let begun: RolloutBegun = client.post("/v1/config/rollouts", &request(false)).await?;
     // The rollout has started, so keep waiting even if stdout closes.
     go_on_without_stdout();
-    let rollout = see_through(client, begun.id).await?;
+    let rollout = wait_for_rollout(client, begun.id).await?;
     let back = rollout.stage == "rolled back";
     let (edge, to, why) = (rollout.edge.clone(), rollout.to.clone(), rollout.why.clone());
     ended(Some(rollout))?;
@@ -122,7 +122,10 @@ async fn send(
 fn confirm() -> Result<(), Failure> {
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
-        return Err(Failure::usage("cannot prompt for confirmation without a terminal; nothing was sent", "pass --yes to confirm"));
+        return Err(Failure::usage(
+            "cannot prompt for confirmation without a terminal; nothing was sent",
+            "pass --yes to confirm",
+        ));
     }
     eprint!("Apply it? [y/N] ");
     let mut answer = String::new();
@@ -135,21 +138,21 @@ fn confirm() -> Result<(), Failure> {
 
 /// Waits until the rollout is applied or rolled back. Retries while the server is unreachable, because the next leader
 /// finishes it.
-async fn see_through(client: &Client, id: u64) -> Result<RolloutLine, Failure> {
-    let mut told = String::new();
+async fn wait_for_rollout(client: &Client, id: u64) -> Result<RolloutLine, Failure> {
+    let mut last_printed = String::new();
     loop {
-        let news = match client.get::<RolloutLine>(&format!("/v1/config/rollouts/{id}")).await {
+        let progress = match client.get::<RolloutLine>(&format!("/v1/config/rollouts/{id}")).await {
             Ok(line) if line.ended_ms.is_some() => return Ok(line),
             Ok(RolloutLine { edge, stage, why, .. }) if why.is_empty() => format!("edge {edge}: {stage}"),
             Ok(RolloutLine { edge, stage, why, .. }) => format!("edge {edge}: {stage} ({why})"),
-            Err(failure) if failure.after == After::Again => format!("{}; retrying", failure.message),
+            Err(failure) if failure.after == RetryAdvice::Retry => format!("{}; retrying", failure.message),
             Err(failure) => return Err(failure),
         };
-        if news != told {
-            eprintln!("{news}");
-            told = news;
+        if progress != last_printed {
+            eprintln!("{progress}");
+            last_printed = progress;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -157,10 +160,10 @@ pub(crate) async fn history(client: &Client, out: Output) -> Result<u8, Failure>
     let found: Rollouts = client.get("/v1/config/rollouts").await?;
     show(out, &found, |found| {
         let rows = found.rollouts.iter().map(|r| {
-            let more = r.changes.len().saturating_sub(NAMED);
-            let mut what: Vec<String> = r.changes.iter().take(NAMED).cloned().collect();
+            let more = r.changes.len().saturating_sub(CHANGES_SHOWN);
+            let mut what: Vec<String> = r.changes.iter().take(CHANGES_SHOWN).cloned().collect();
             what.extend((more > 0).then(|| format!("and {more} more")));
-            let stage = if r.stands { "on".to_owned() } else { r.stage.clone() };
+            let stage = if r.active { "on".to_owned() } else { r.stage.clone() };
             let outcome = if r.why.is_empty() { state(&stage) } else { format!("{} ({})", state(&stage), r.why) };
             let id = r.id.to_string();
             vec![id, when(r.at_ms), r.to.clone(), r.by.clone(), r.reason.clone(), what.join("\n"), outcome]
@@ -175,12 +178,12 @@ pub(crate) async fn rollback(
     client: &Client,
     out: Output,
     revision: Option<&str>,
-    how: &Sending,
+    how: &RolloutArgs,
 ) -> Result<u8, Failure> {
     let found: Rollouts = client.get("/v1/config/rollouts").await?;
-    let trial = found.rollouts.iter().find(|r| r.ended_ms.is_none());
-    if let (Some(trial), None, false) = (trial, revision, how.dry_run) {
-        let request = WithdrawRequest { id: Some(trial.id), reason: how.reason.clone() };
+    let canary = found.rollouts.iter().find(|r| r.ended_ms.is_none());
+    if let (Some(canary), None, false) = (canary, revision, how.dry_run) {
+        let request = WithdrawRequest { id: Some(canary.id), reason: how.reason.clone() };
         let done: Done = client.post("/v1/config/withdraw", &request).await?;
         return show(out, &done, crate::acts::print_done).map(|()| 0);
     }
@@ -205,8 +208,8 @@ fn earlier<'a>(all: &'a [RolloutLine], wanted: Option<&str>) -> Result<&'a Rollo
         }
         return found.ok_or_else(|| Failure::usage(format!("no configuration `{wanted}` was sent"), next));
     }
-    let stands = all.iter().find(|r| r.stands);
+    let active = all.iter().find(|r| r.active);
     let before =
-        |r: &&RolloutLine| stands.is_some_and(|s| r.id < s.id && r.stage == "taken" && r.documents != s.documents);
+        |r: &&RolloutLine| active.is_some_and(|s| r.id < s.id && r.stage == "taken" && r.documents != s.documents);
     all.iter().rfind(before).ok_or_else(|| Failure::new("there is no earlier configuration to go back to", next))
 }

@@ -88,7 +88,10 @@ pub(crate) fn named(path: &str) -> Option<&str> {
 pub(crate) fn print(out: Output, name: &str) -> Result<u8, Failure> {
     let Some((name, page)) = PAGES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
         let known: Vec<&str> = PAGES.iter().map(|(name, _)| *name).collect();
-        return Err(Failure::usage(format!("there is no runbook {name}"), format!("available runbooks: {}", known.join(", "))));
+        return Err(Failure::usage(
+            format!("there is no runbook {name}"),
+            format!("available runbooks: {}", known.join(", ")),
+        ));
     };
     show(out, &Runbook { api_version: tidegate_api::VERSION, runbook: name, page }, |r| out!("{}", r.page))?;
     Ok(0)
@@ -100,7 +103,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_runbook_is_inside() {
+    fn every_runbook_is_built_in() {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(FOLDER);
         let files = std::fs::read_dir(folder).unwrap().map(|f| f.unwrap().file_name().into_string().unwrap());
         let there: BTreeSet<String> = files.map(|f| f.trim_end_matches(".md").to_owned()).collect();

@@ -44,28 +44,27 @@ pub(crate) async fn backup(client: &Client, out: Output, file: &Path) -> Result<
         let next = "nothing was written; if an interrupted backup left this file, delete it";
         Failure::new(format!("{}: {e}", unfinished.display()), next)
     })?;
-    let part = Part(unfinished);
+    let part = PartialFile(unfinished);
     let mut writer = BufWriter::new(opened);
     client.download("/v1/store/backup", |piece| writer.write_all(piece)).await?;
     let written = writer.into_inner().map_err(|e| failed(&e))?;
     written.sync_all().map_err(|e| failed(&e))?;
     let contents = read(&part.0).map_err(|e| failed(&e))?;
     fs::rename(&part.0, file).map_err(|e| failed(&e))?;
-    tell(out, &Contents { file: file.display().to_string(), ..contents })
+    print_contents(out, &Contents { file: file.display().to_string(), ..contents })
 }
 
 /// Deletes the temporary file on drop.
-struct Part(PathBuf);
-impl Drop for Part {
+struct PartialFile(PathBuf);
+impl Drop for PartialFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }
 }
 
 pub(crate) fn verify(out: Output, file: &Path) -> Result<u8, Failure> {
-    let contents =
-        read(file).map_err(|e| Failure::new(format!("{}: {e}", file.display()), "use another backup"))?;
-    tell(out, &contents)
+    let contents = read(file).map_err(|e| Failure::new(format!("{}: {e}", file.display()), "use another backup"))?;
+    print_contents(out, &contents)
 }
 
 fn read(file: &Path) -> Result<Contents, BackupError> {
@@ -91,7 +90,7 @@ fn read(file: &Path) -> Result<Contents, BackupError> {
     })
 }
 
-fn tell(out: Output, contents: &Contents) -> Result<u8, Failure> {
+fn print_contents(out: Output, contents: &Contents) -> Result<u8, Failure> {
     show(out, contents, |c| {
         let Contents { api_version: _, file, made_at_ms, version, keys, blobs, bytes } = c;
         let at = when(*made_at_ms);

@@ -4,8 +4,8 @@ use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_domain::Fleet;
-use tidegate_identity::{Part, expect};
-use tidegate_xds::server::{Admission, Denied, NodeInfo, Variant};
+use tidegate_identity::{ComponentRole, expect};
+use tidegate_xds::server::{Admission, AdmissionError, NodeInfo, Variant};
 
 /// Client groups of the published fleet.
 #[derive(Debug, Default)]
@@ -18,17 +18,18 @@ impl Groups {
 }
 
 impl Admission for Groups {
-    fn admit(&self, node: &NodeInfo) -> Result<Variant, Denied> {
+    fn admit(&self, node: &NodeInfo) -> Result<Variant, AdmissionError> {
         let groups = self.0.load();
         if groups.is_empty() {
-            return Err(Denied::NotNow("the fleet is not loaded yet".to_owned()));
+            return Err(AdmissionError::Unavailable("the fleet is not loaded yet".to_owned()));
         }
-        expect(node.peer.identity.as_deref(), Part::Edge, Some(&node.region)).map_err(Denied::Permission)?;
+        expect(node.peer.identity.as_deref(), ComponentRole::Edge, Some(&node.region))
+            .map_err(AdmissionError::Permission)?;
         if groups.contains(&node.region) {
             return Ok(Variant::new(&node.region));
         }
         let known: Vec<&str> = groups.iter().map(String::as_str).collect();
-        Err(Denied::Permission(format!(
+        Err(AdmissionError::Permission(format!(
             "node `{}` has the locality region `{}`, which is not a client group of the fleet; set node.locality.region to one of: {}",
             node.id,
             node.region,

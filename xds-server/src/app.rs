@@ -1,7 +1,7 @@
 //! State shared by the main loop and the API: immutable snapshots, channels and pending operator requests.
 
 use crate::alerting::Paging;
-use crate::cluster::{Events, Home, Names, Peers, refusal};
+use crate::cluster::{Events, HostResolver, Peers, ServerContext, refusal};
 use crate::cost::Market;
 use crate::databases::Databases;
 use crate::discovery::Discovery;
@@ -14,16 +14,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::tokens::Tokens;
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{Answer, Ask, Candidate, Denial, Input, Model, Ticket};
-use tidegate_detector::gossip::join::Invitations;
+use tidegate_controller::{Candidate, CommandReply, Denial, Input, Model, OperatorCommand, Ticket};
+use tidegate_detector::gossip::join::JoinTokens;
 use tidegate_identity::Identity;
 use tidegate_store::Store;
 use tidegate_store::record::Entry;
-use tidegate_translate::names::Addresses;
+use tidegate_translate::names::EndpointAddressIndex;
 use tidegate_xds::server::Engine;
 use tokio::sync::{mpsc, oneshot};
 
-type Waiter = oneshot::Sender<Result<Answer, Denial>>;
+type Waiter = oneshot::Sender<Result<CommandReply, Denial>>;
 
 /// State shared by all tasks.
 pub(crate) struct App {
@@ -37,7 +37,7 @@ pub(crate) struct App {
     /// The servers that share the store, and their edges.
     pub(crate) peers: Arc<Peers>,
     /// Resolved host names, including those not published yet.
-    pub(crate) names: Arc<Names>,
+    pub(crate) names: Arc<HostResolver>,
     pub(crate) inputs: mpsc::Sender<Input>,
     /// Current contents of the token file.
     pub(crate) tokens: ArcSwap<Tokens>,
@@ -46,7 +46,7 @@ pub(crate) struct App {
     /// Messages about locations that have no address.
     pub(crate) unresolved: ArcSwap<Vec<String>>,
     /// Maps addresses in load reports to endpoints.
-    pub(crate) addresses: Arc<ArcSwap<Addresses>>,
+    pub(crate) addresses: Arc<ArcSwap<EndpointAddressIndex>>,
     /// Sends active alerts to Alertmanagers.
     pub(crate) paging: Arc<Paging>,
     /// Databases whose failover this server currently coordinates.
@@ -57,7 +57,7 @@ pub(crate) struct App {
     /// Another server has taken the store.
     pub(crate) stopped: AtomicBool,
     /// Unredeemed join tokens issued by this server.
-    pub(crate) invitations: Arc<Mutex<Invitations>>,
+    pub(crate) invitations: Arc<Mutex<JoinTokens>>,
     tickets: Mutex<BTreeMap<Ticket, Waiter>>,
     next: AtomicU64,
 }
@@ -74,7 +74,7 @@ impl App {
     ) -> Self {
         let peers = Arc::new(Peers::new(flags.me(identity.clone()), Arc::clone(&store), engine.clone(), clock::now));
         let paging = Arc::new(Paging::new(&flags.name, &flags.paging, clock::now));
-        let names = Arc::new(Names::new(Arc::clone(&store), clock::now));
+        let names = Arc::new(HostResolver::new(Arc::clone(&store), clock::now));
         Self {
             flags,
             identity,
@@ -110,7 +110,7 @@ impl App {
     }
 
     /// Replaces the accepted tokens with those in `lines`. On error, nothing changes.
-    pub(crate) fn let_in(&self, lines: &str) -> Result<(), String> {
+    pub(crate) fn replace_tokens(&self, lines: &str) -> Result<(), String> {
         let tokens = Tokens::parse(lines)?;
         if tokens.count() == 0 && self.tokens.load().count() > 0 {
             return Err("the file has no tokens, which would lock everyone out; add at least one line".to_owned());
@@ -121,18 +121,23 @@ impl App {
     }
 
     /// Sends a command to the main loop and waits for the result.
-    pub(crate) async fn ask(&self, by: &str, reason: &str, ask: Ask) -> Result<Answer, Box<ApiError>> {
+    pub(crate) async fn submit(
+        &self,
+        by: &str,
+        reason: &str,
+        command: OperatorCommand,
+    ) -> Result<CommandReply, Box<ApiError>> {
         let ticket = Ticket(self.next.fetch_add(1, Ordering::Relaxed));
         let (answer, wait) = oneshot::channel();
         self.tickets.lock().unwrap_or_else(PoisonError::into_inner).insert(ticket, answer);
-        let input = Input::Ask { ticket, by: by.to_owned(), reason: reason.to_owned(), ask };
+        let input = Input::Command { ticket, by: by.to_owned(), reason: reason.to_owned(), command };
         let gone = || Box::new(ApiError::new(Code::Internal, "the server is shutting down", "try another server"));
         self.inputs.send(input).await.map_err(|_| gone())?;
         wait.await.map_err(|_| gone())?.map_err(|denial| Box::new(refusal(denial)))
     }
 
     /// Delivers a result to the waiting request.
-    pub(crate) fn answer(&self, ticket: Ticket, answer: Result<Answer, Denial>) {
+    pub(crate) fn answer(&self, ticket: Ticket, answer: Result<CommandReply, Denial>) {
         if let Some(waiter) = self.tickets.lock().unwrap_or_else(PoisonError::into_inner).remove(&ticket) {
             // The client may have gone. The decision still applies and is in the journal.
             let _ = waiter.send(answer);
@@ -140,26 +145,26 @@ impl App {
     }
 }
 
-impl Home for App {
+impl ServerContext for App {
     fn peers(&self) -> &Peers {
         &self.peers
     }
-    fn names(&self) -> &Names {
+    fn names(&self) -> &HostResolver {
         &self.names
     }
     fn term(&self) -> Option<u64> {
-        self.model.load().as_ref().filter(|m| m.drives).map(|m| m.term)
+        self.model.load().as_ref().filter(|m| m.is_leader).map(|m| m.term)
     }
     fn routes_are_current(&self) -> bool {
         self.databases.routes.are_current(&self.store)
     }
     fn candidate(&self, documents: Vec<(String, String)>) -> anyhow::Result<Candidate> {
         let loaded = tidegate_config::load_documents(documents)
-            .map_err(|faults| anyhow::anyhow!("the committed configuration cannot be read: {faults}"))?;
+            .map_err(|errors| anyhow::anyhow!("the committed configuration cannot be read: {errors}"))?;
         start::candidate(loaded, &self.metrics.widenings_refused)
-            .map_err(|faults| anyhow::anyhow!("the committed policy cannot be used: {}", faults.join("; ")))
+            .map_err(|errors| anyhow::anyhow!("the committed policy cannot be used: {}", errors.join("; ")))
     }
-    fn told(&self, entries: &[Entry]) {
+    fn on_journal_entries(&self, entries: &[Entry]) {
         self.events.fill(entries);
     }
 }

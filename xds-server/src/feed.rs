@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::clock;
-use crate::cluster::Greetings;
+use crate::cluster::ProberHandshakes;
 use anyhow::Context;
 use futures::Stream;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_controller::Input;
 use tidegate_detector::gossip::KeyFile;
-use tidegate_detector::gossip::join::{Invitations, TOKEN_BYTES};
+use tidegate_detector::gossip::join::{JoinTokens, TOKEN_BYTES};
 use tidegate_domain::{Discovered, Fleet, Millis, Name, VantageIx};
-use tidegate_identity::{Part, expect};
+use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::prober_feed_server::ProberFeed;
 use tidegate_proto::v1::{Greeted, Greeting, JoinReply, JoinRequest, TargetList, WatchTargets};
 use tidegate_xds::server::PeerInfo;
@@ -29,29 +29,29 @@ const RESAMPLE: Duration = Duration::from_millis(200);
 
 /// The prober feed service. `fleet` holds the committed fleet.
 #[derive(Debug, Clone)]
-pub(crate) struct Feed {
+pub(crate) struct TargetFeed {
     pub(crate) fleet: watch::Receiver<Option<Arc<Fleet>>>,
     /// The addresses of discovered pods.
     pub(crate) discovered: watch::Receiver<Arc<Discovered>>,
     /// Gossip addresses of servers.
     pub(crate) servers: Vec<String>,
     /// Handles join requests from new probers.
-    pub(crate) door: Door,
+    pub(crate) joins: JoinHandler,
     /// Versions and clock offsets reported by probers.
-    pub(crate) greetings: Arc<Greetings>,
+    pub(crate) handshakes: Arc<ProberHandshakes>,
     /// True while other servers have a newer configuration that this one cannot load.
     pub(crate) behind: watch::Receiver<bool>,
 }
 
 /// Join tokens, the keyring they unlock, and the channel that notifies the controller.
 #[derive(Debug, Clone)]
-pub(crate) struct Door {
-    invitations: Arc<Mutex<Invitations>>,
+pub(crate) struct JoinHandler {
+    invitations: Arc<Mutex<JoinTokens>>,
     keyring: Option<PathBuf>,
     inputs: mpsc::Sender<Input>,
 }
 
-impl Door {
+impl JoinHandler {
     pub(crate) fn of(app: &App) -> Self {
         let (invitations, inputs) = (Arc::clone(&app.invitations), app.inputs.clone());
         Self { invitations, keyring: app.flags.keyring.clone(), inputs }
@@ -59,26 +59,26 @@ impl Door {
 }
 
 /// Checks that the client certificate matches `vantage`, and returns the remote address.
-fn proven<T>(request: &Request<T>, vantage: &str) -> Result<Option<SocketAddr>, Status> {
+fn authenticate<T>(request: &Request<T>, vantage: &str) -> Result<Option<SocketAddr>, Status> {
     let Some(peer) = request.extensions().get::<PeerInfo>() else { return Ok(None) };
-    expect(peer.identity.as_deref(), Part::Prober, Some(vantage)).map_err(Status::permission_denied)?;
+    expect(peer.identity.as_deref(), ComponentRole::Prober, Some(vantage)).map_err(Status::permission_denied)?;
     Ok(peer.address)
 }
 
 /// The error that redirects a prober to another server.
-fn elsewhere() -> Status {
+fn stale_server_error() -> Status {
     Status::unavailable("this server's configuration is out of date; try another server")
 }
 
 /// Creates a join token for `vantage`.
-pub(crate) fn invite(open: &Mutex<Invitations>, vantage: &str, lasts: Millis) -> anyhow::Result<String> {
+pub(crate) fn invite(open: &Mutex<JoinTokens>, vantage: &str, ttl: Millis) -> anyhow::Result<String> {
     let mut random = [0; TOKEN_BYTES];
     SystemRandom::new().fill(&mut random).ok().context("cannot read the system's random source")?;
     let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(open.invite(Name::new(vantage)?, lasts, random, clock::mono())?)
+    Ok(open.issue(Name::new(vantage)?, ttl, random, clock::mono())?)
 }
 
-impl Feed {
+impl TargetFeed {
     /// Rejects vantages that are not in the fleet.
     fn configured(&self, vantage: &str) -> Result<(), Status> {
         let Some(fleet) = self.fleet.borrow().clone() else {
@@ -93,16 +93,16 @@ impl Feed {
 }
 
 #[tonic::async_trait]
-impl ProberFeed for Feed {
+impl ProberFeed for TargetFeed {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<TargetList, Status>> + Send>>;
 
     async fn watch(&self, request: Request<WatchTargets>) -> Result<Response<Self::WatchStream>, Status> {
-        proven(&request, &request.get_ref().vantage)?;
+        authenticate(&request, &request.get_ref().vantage)?;
         let WatchTargets { vantage, have_revision, only } = request.into_inner();
         self.configured(&vantage)?;
         // A stale list is better than none. A prober that has a list keeps it while it looks for another server.
         if *self.behind.borrow() && !only && !have_revision.is_empty() {
-            return Err(elsewhere());
+            return Err(stale_server_error());
         }
         let servers = self.servers.clone();
         let mut held = have_revision;
@@ -112,38 +112,38 @@ impl ProberFeed for Feed {
             let fleet = fleet.borrow().clone()?;
             // Compare with the prober's current list, not the one it connected with, so that a rollback is sent too.
             // The revision does not cover the addresses of discovered pods.
-            let news = held != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
+            let changed = held != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
             held = fleet.revision.0.to_vec();
             let discovered = Arc::clone(&discovered.borrow());
-            news.then(|| Ok(list(&fleet, &vantage, &servers, &discovered)))
+            changed.then(|| Ok(list(&fleet, &vantage, &servers, &discovered)))
         });
-        let ends = move |behind: bool| (behind && !only).then(|| Err(elsewhere()));
+        let ends = move |behind: bool| (behind && !only).then(|| Err(stale_server_error()));
         let end = WatchStream::new(self.behind.clone()).filter_map(ends);
         // Send the list first, even if the stream is about to end.
         Ok(Response::new(Box::pin(lists.merge(end))))
     }
 
     async fn greet(&self, request: Request<Greeting>) -> Result<Response<Greeted>, Status> {
-        proven(&request, &request.get_ref().vantage)?;
+        authenticate(&request, &request.get_ref().vantage)?;
         self.configured(&request.get_ref().vantage)?;
-        Ok(Response::new(self.greetings.hear(request.into_inner(), clock::now())))
+        Ok(Response::new(self.handshakes.record(request.into_inner(), clock::now())))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
-        let (from, asked) = (proven(&request, &request.get_ref().vantage)?, request.into_inner());
-        let keyring = KeyFile::text(self.door.keyring.as_deref().unwrap_or(Path::new("")));
+        let (from, request_body) = (authenticate(&request, &request.get_ref().vantage)?, request.into_inner());
+        let keyring = KeyFile::text(self.joins.keyring.as_deref().unwrap_or(Path::new("")));
         let keyring = keyring.map_err(|e| Status::internal(e.to_string()))?;
         let redeemed = {
-            let mut open = self.door.invitations.lock().unwrap_or_else(PoisonError::into_inner);
-            open.redeem(&asked, &keyring, clock::mono())
+            let mut open = self.joins.invitations.lock().unwrap_or_else(PoisonError::into_inner);
+            open.redeem(&request_body, &keyring, clock::mono())
         };
         let (vantage, reply) = redeemed.map_err(|refusal| {
             tracing::warn!(?from, %refusal, "join request rejected");
             Status::permission_denied(refusal.to_string())
         })?;
         tracing::info!(?from, %vantage, "keyring sent to a new prober");
-        let told = self.door.inputs.send(Input::Joined { vantage }).await;
-        told.map_err(|_| Status::unavailable("the server is shutting down"))?;
+        let sent = self.joins.inputs.send(Input::Joined { vantage }).await;
+        sent.map_err(|_| Status::unavailable("the server is shutting down"))?;
         Ok(Response::new(reply))
     }
 }
@@ -151,8 +151,8 @@ impl ProberFeed for Feed {
 /// Builds the target list for `vantage`.
 fn list(fleet: &Fleet, vantage: &str, servers: &[String], discovered: &Discovered) -> TargetList {
     let me = fleet.vantages.iter().position(|v| v.name.as_str() == vantage).map(VantageIx::from);
-    let (regions, apis) = me.map_or_else(Default::default, |me| tidegate_planner::health::duties(fleet, me));
-    tidegate_detector::probe::handout(
+    let (regions, apis) = me.map_or_else(Default::default, |me| tidegate_planner::health::probe_assignments(fleet, me));
+    tidegate_detector::probe::build_target_list(
         fleet,
         &tidegate_detector::probe::Assignment { regions, apis },
         servers,
@@ -166,19 +166,19 @@ mod tests {
     use tidegate_domain::Revision;
 
     /// Returns a feed controlled by `behind`, a sender for fleet changes, and the initial fleet.
-    fn feed(behind: watch::Receiver<bool>) -> (Feed, watch::Sender<Option<Arc<Fleet>>>, Fleet) {
+    fn feed(behind: watch::Receiver<bool>) -> (TargetFeed, watch::Sender<Option<Arc<Fleet>>>, Fleet) {
         let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
         let first = loaded.unwrap_or_else(|f| panic!("{f}")).fleet;
         let (fleet_out, fleet) = watch::channel(Some(Arc::new(first.clone())));
         let (invitations, inputs) = (Arc::default(), mpsc::channel(1).0);
-        let door = Door { invitations, keyring: None, inputs };
+        let joins = JoinHandler { invitations, keyring: None, inputs };
         (
-            Feed {
+            TargetFeed {
                 fleet,
                 discovered: watch::channel(Arc::default()).1,
                 servers: Vec::new(),
-                door,
-                greetings: Arc::default(),
+                joins,
+                handshakes: Arc::default(),
                 behind,
             },
             fleet_out,
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_is_behind_sends_its_probers_on_but_who_has_nowhere_to_go() {
+    async fn stale_server_redirects_probers_that_know_another_server() {
         let (behind, is_behind) = watch::channel(false);
         let (feed, fleet_out, first) = feed(is_behind);
         let held = first.revision.0;
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_rollback_to_the_list_that_the_prober_came_with_reaches_it() {
+    async fn rollback_to_initial_list_reaches_prober() {
         let (_behind, is_behind) = watch::channel(false);
         let (feed, fleet_out, first) = feed(is_behind);
         let second = Fleet { revision: Revision([7; 32]), ..first.clone() };

@@ -1,13 +1,13 @@
 //! Command-line flags of the server.
 
-use crate::cluster::Me;
+use crate::cluster::LocalServer;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Parser, Subcommand};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_api::tokens::Role;
-use tidegate_identity::{Access, Identity};
+use tidegate_identity::{Identity, TlsArgs};
 use tidegate_process::log::LogFormat;
 
 #[derive(Debug, Parser)]
@@ -29,7 +29,7 @@ pub(crate) enum Verb {
         #[arg(long)]
         subject: String,
         /// Role granted by the token.
-        #[arg(long, value_parser = PossibleValuesParser::new(Role::WORDS).try_map(|r| r.parse::<Role>()))]
+        #[arg(long, value_parser = PossibleValuesParser::new(Role::NAMES).try_map(|r| r.parse::<Role>()))]
         role: Role,
         /// Expire after this many days. By default the token never expires.
         #[arg(long)]
@@ -56,7 +56,7 @@ pub(crate) struct Serve {
     pub(crate) store: Option<PathBuf>,
     #[cfg(feature = "etcd")]
     #[command(flatten)]
-    pub(crate) store_access: tidegate_store_etcd::Access,
+    pub(crate) store_access: tidegate_store_etcd::EtcdAccess,
     /// Directory for the automatic backup taken before a store layout migration. Defaults to a location next to the
     /// store directory.
     #[arg(long, value_name = "DIR")]
@@ -95,7 +95,7 @@ pub(crate) struct Serve {
     #[arg(long)]
     pub(crate) advertise: Option<SocketAddr>,
     #[command(flatten)]
-    pub(crate) tls: Access,
+    pub(crate) tls: TlsArgs,
     #[command(flatten)]
     pub(crate) paging: crate::alerting::Access,
     /// Accept plaintext as well as TLS while a fleet migrates to certificates. Non-loopback addresses also need
@@ -114,12 +114,12 @@ pub(crate) struct Serve {
 
 impl Serve {
     /// This server's advertised addresses and identity.
-    pub(crate) fn me(&self, identity: Option<Arc<Identity>>) -> Me {
-        let url = |said: &Option<String>, at: SocketAddr, tls: bool| {
-            said.clone().unwrap_or_else(|| format!("http{}://{at}", if tls { "s" } else { "" }))
+    pub(crate) fn me(&self, identity: Option<Arc<Identity>>) -> LocalServer {
+        let url = |configured: &Option<String>, at: SocketAddr, tls: bool| {
+            configured.clone().unwrap_or_else(|| format!("http{}://{at}", if tls { "s" } else { "" }))
         };
         let tls = self.tls.is_given();
-        Me {
+        LocalServer {
             name: self.name.clone(),
             // Operators send tokens, so never redirect them from TLS to plaintext.
             api: url(&self.api_url, self.api, tls),
@@ -143,16 +143,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_said_later_counts() {
-        let words = ["xds-server", "--store", "/var/lib/tidegate/store", "--store", "etcd://10.0.1.5:2379/tidegate"];
-        let serve = Cli::try_parse_from(words).unwrap().serve;
+    fn last_store_flag_wins() {
+        let args = ["xds-server", "--store", "/var/lib/tidegate/store", "--store", "etcd://10.0.1.5:2379/tidegate"];
+        let serve = Cli::try_parse_from(args).unwrap().serve;
         assert_eq!(serve.store, Some("etcd://10.0.1.5:2379/tidegate".into()));
     }
 
     #[test]
-    fn people_are_sent_to_tls_wherever_there_are_certificates() {
-        let urls = |words: &[&str]| {
-            let me = Cli::try_parse_from([&["xds-server"], words].concat()).unwrap().serve.me(None);
+    fn api_url_uses_tls_when_certificates_are_set() {
+        let urls = |args: &[&str]| {
+            let me = Cli::try_parse_from([&["xds-server"], args].concat()).unwrap().serve.me(None);
             (me.api, me.grpc)
         };
         let (api, grpc) = ("127.0.0.1:8400", "127.0.0.1:8401");

@@ -9,7 +9,7 @@ use prometheus::{Encoder, Histogram, HistogramOpts, HistogramVec, IntCounter, In
 use prometheus::{Opts, Registry, TextEncoder};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::ServerLine;
-use tidegate_api::present::{Present, clocks_apart, versions};
+use tidegate_api::present::{ComponentInfo, max_clock_skew, versions};
 use tidegate_controller::{Model, StoreState};
 use tidegate_detector::gossip::shell::Snapshot;
 use tidegate_domain::{Health, PathFrom, RegionIx, ServiceIx, Serving};
@@ -37,7 +37,7 @@ pub(crate) struct Metrics {
 }
 
 /// The state that one scrape is built from.
-pub(crate) struct Scene<'a> {
+pub(crate) struct ScrapeInputs<'a> {
     /// None before the store is loaded.
     pub(crate) model: Option<&'a Model>,
     pub(crate) engine: &'a Engine,
@@ -48,7 +48,7 @@ pub(crate) struct Scene<'a> {
     /// Servers sharing the store.
     pub(crate) servers: &'a [ServerLine],
     /// All live servers and probers.
-    pub(crate) present: &'a [Present],
+    pub(crate) components: &'a [ComponentInfo],
 }
 
 fn registry() -> anyhow::Result<Registry> {
@@ -56,14 +56,14 @@ fn registry() -> anyhow::Result<Registry> {
 }
 
 /// Creates and registers metrics.
-struct Maker<'a>(&'a Registry);
+struct MetricBuilder<'a>(&'a Registry);
 
-impl Maker<'_> {
+impl MetricBuilder<'_> {
     fn gauge(&self, name: &str, help: &str, value: i64) -> anyhow::Result<()> {
-        self.held(name, help)?.set(value);
+        self.register_gauge(name, help)?.set(value);
         Ok(())
     }
-    fn held(&self, name: &str, help: &str) -> anyhow::Result<IntGauge> {
+    fn register_gauge(&self, name: &str, help: &str) -> anyhow::Result<IntGauge> {
         let gauge = IntGauge::new(name, help)?;
         self.0.register(Box::new(gauge.clone()))?;
         Ok(gauge)
@@ -98,7 +98,7 @@ impl Maker<'_> {
 impl Metrics {
     pub(crate) fn new() -> anyhow::Result<Self> {
         let counted = registry()?;
-        let make = Maker(&counted);
+        let make = MetricBuilder(&counted);
         Ok(Self {
             step_seconds: make.histogram(
                 "step_seconds",
@@ -123,7 +123,7 @@ impl Metrics {
                 "policy_widenings_refused_total",
                 "Policy results that allowed something the configuration forbids and were overruled.",
             )?,
-            last_backup: make.held(
+            last_backup: make.register_gauge(
                 "last_backup_seconds",
                 "Unix time of the latest complete backup taken from this server; 0 if none since startup.",
             )?,
@@ -132,41 +132,45 @@ impl Metrics {
     }
 
     /// Renders the metrics in Prometheus text format.
-    pub(crate) fn page(&self, scene: &Scene<'_>) -> anyhow::Result<String> {
+    pub(crate) fn page(&self, inputs: &ScrapeInputs<'_>) -> anyhow::Result<String> {
         let shown = registry()?;
-        let make = Maker(&shown);
-        make.gauge("edges_connected", "Connected xDS clients.", int(scene.engine.connected()))?;
-        make.gauge("places_unresolved", "Service and region pairs without any resolved address.", int(scene.unresolved))?;
-        make.gauge("store_file_bytes", "Size of the store's file in bytes.", int(scene.store.file_bytes))?;
+        let make = MetricBuilder(&shown);
+        make.gauge("edges_connected", "Connected xDS clients.", int(inputs.engine.connected()))?;
+        make.gauge(
+            "places_unresolved",
+            "Service and region pairs without any resolved address.",
+            int(inputs.unresolved),
+        )?;
+        make.gauge("store_file_bytes", "Size of the store's file in bytes.", int(inputs.store.file_bytes))?;
         make.gauge(
             "store_quota_bytes",
             "The etcd storage quota in bytes; 0 if unknown or if the store is a directory.",
-            int(scene.store.quota_bytes),
+            int(inputs.store.quota_bytes),
         )?;
         make.gauge(
             "store_reserve_bytes",
             "Bytes of disk or etcd quota reserved for safety moves when the store is full.",
-            int(scene.store.reserve_bytes),
+            int(inputs.store.reserve_bytes),
         )?;
         make.gauge(
             "store_reserve_wanted_bytes",
             "Target size of the store's reserve in bytes.",
-            int(scene.store.reserve_wanted),
+            int(inputs.store.reserve_wanted),
         )?;
-        gossip(&make, scene.gossip)?;
-        several(&make, scene.servers, scene.present)?;
-        if scene.model.is_none() {
+        gossip(&make, inputs.gossip)?;
+        peer_metrics(&make, inputs.servers, inputs.components)?;
+        if inputs.model.is_none() {
             // Export 0 so that alerts fire for a server that never loads its store.
             make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, 0)?;
         }
-        if let Some(model) = scene.model {
-            picture(&make, model)?;
+        if let Some(model) = inputs.model {
+            server_state(&make, model)?;
             counts(&make, model)?;
             overrides(&make, model)?;
-            senses(&make, model)?;
+            observations(&make, model)?;
             splits(&make, model)?;
             kubernetes::export(&make, model)?;
-            let behind = scene.engine.acked_by_all(model.generation).outstanding.len();
+            let behind = inputs.engine.acked_by_all(model.generation).outstanding.len();
             make.gauge(
                 "edges_behind",
                 "xDS clients that have not acknowledged the committed generation.",
@@ -186,7 +190,7 @@ fn int(value: impl TryInto<i64>) -> i64 {
 }
 
 /// Exports the counters of the server's gossip member.
-fn gossip(make: &Maker<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
+fn gossip(make: &MetricBuilder<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
     make.gauge("gossip_members", "Other gossip members that are alive or suspect.", int(gossip.members.len()))?;
     for family in gossip.counters.families() {
         let made = make.counters(family.name, family.help, family.label.as_slice())?;
@@ -198,34 +202,38 @@ fn gossip(make: &Maker<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
 }
 
 /// Exports metrics about other servers. A single server exports them too, so that alert rules always find the series.
-fn several(make: &Maker<'_>, servers: &[ServerLine], present: &[Present]) -> anyhow::Result<()> {
-    let unheard = servers.iter().filter(|s| s.state == "unheard").count();
-    let apart = servers.iter().map(|s| s.apart_ms).max().unwrap_or(0);
-    make.gauge("servers_unheard", "Running servers that this server cannot reach.", int(unheard))?;
+fn peer_metrics(make: &MetricBuilder<'_>, servers: &[ServerLine], present: &[ComponentInfo]) -> anyhow::Result<()> {
+    let unreachable = servers.iter().filter(|s| s.state == "unheard").count();
+    let diverged = servers.iter().map(|s| s.diverged_ms).max().unwrap_or(0);
+    make.gauge("servers_unheard", "Running servers that this server cannot reach.", int(unreachable))?;
     make.gauge("versions", "Distinct versions among live servers and probers.", int(versions(present).len()))?;
     make.gauge(
         "clocks_apart_milliseconds",
         "Lower bound on the largest clock skew between any two servers or probers.",
-        int(clocks_apart(present).ms),
+        int(max_clock_skew(present).ms),
     )?;
     make.gauge(
         "server_generations_apart_milliseconds",
         "How long another server has been serving a different generation from this one.",
-        int(apart),
+        int(diverged),
     )
 }
 
 /// Exports the server's own state.
-fn picture(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+fn server_state(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let wall = crate::clock::wall();
     let cycle_age = int(crate::clock::mono().since(model.cycled).0);
     make.gauge("generation", "Generation of the committed plan.", int(model.generation))?;
     make.gauge("term", "Term of this server.", int(model.term))?;
-    make.gauge("drives", "1 if this server is the leader, 0 if it is a follower.", i64::from(model.drives))?;
+    make.gauge("drives", "1 if this server is the leader, 0 if it is a follower.", i64::from(model.is_leader))?;
     make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, (wall.0 - cycle_age) / 1000)?;
-    make.gauge("store_well", "1 if the store accepts writes.", i64::from(model.store == StoreState::Well))?;
+    make.gauge("store_well", "1 if the store accepts writes.", i64::from(model.store == StoreState::Healthy))?;
     let away = matches!(model.store, StoreState::Unavailable { .. });
-    make.gauge("store_away", "1 while the store is unavailable and this server cannot make decisions.", i64::from(away))?;
+    make.gauge(
+        "store_away",
+        "1 while the store is unavailable and this server cannot make decisions.",
+        i64::from(away),
+    )?;
     let automation = make.vec("automation_on", "1 if this kind of automation is enabled.", &["kind"])?;
     let switches = &model.intents.automation;
     automation.with_label_values(&["safety"]).set(i64::from(switches.safety.is_on(wall)));
@@ -238,7 +246,7 @@ fn picture(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
 }
 
 /// Exports the controller's counters.
-fn counts(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+fn counts(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let all = [
         ("cycles_total", "Planning cycles run.", model.cycles),
         ("plans_refused_total", "Plans rejected by the independent checker.", model.refused),
@@ -253,8 +261,7 @@ fn counts(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
     for (name, help, value) in all {
         make.counter(name, help)?.inc_by(value);
     }
-    let rollouts =
-        make.counters("rollouts_total", "Configuration rollouts by outcome.", &["outcome"])?;
+    let rollouts = make.counters("rollouts_total", "Configuration rollouts by outcome.", &["outcome"])?;
     for (outcome, count) in [("taken", model.rollouts.0), ("rolled_back", model.rollouts.1)] {
         rollouts.with_label_values(&[outcome]).inc_by(count);
     }
@@ -266,7 +273,7 @@ fn counts(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
 }
 
 /// Exports the expiry times of operator overrides.
-fn overrides(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+fn overrides(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let help = "Unix time at which the next override of this kind expires; 0 if none will.";
     let ends = make.vec("override_ends_timestamp_seconds", help, &["kind"])?;
     for (kind, end) in model.override_ends(crate::clock::wall()) {
@@ -276,7 +283,7 @@ fn overrides(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
 }
 
 /// Exports reports from vantages and edges, and the resulting verdicts.
-fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let (fleet, now) = (&model.fleet, crate::clock::mono());
     let age_help = "Age of the newest report per vantage; -1 for none.";
     let report_age = make.vec("vantage_report_age_milliseconds", age_help, &["vantage"])?;
@@ -294,7 +301,11 @@ fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
         provider_down.with_label_values(&[provider.name.as_str()]).set(i64::from(*health == Health::Down));
     }
     endpoints(make, model)?;
-    let failing = make.vec("path_failing", "1 while the region is unreachable from this client group or provider.", &["from", "region"])?;
+    let failing = make.vec(
+        "path_failing",
+        "1 while the region is unreachable from this client group or provider.",
+        &["from", "region"],
+    )?;
     // Export a series for every group, so that alert rules find it while everything is healthy.
     for (group, region) in fleet.groups.iter().flat_map(|g| fleet.regions.iter().map(move |r| (g, r))) {
         failing.with_label_values(&[group.name.as_str(), region.name.to_string().as_str()]).set(0);
@@ -306,10 +317,10 @@ fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
         };
         failing.with_label_values(&[from.as_str(), fleet.regions[path.to.at()].name.to_string().as_str()]).set(1);
     }
-    let troubled = make.vec("provider_api_trouble", "1 while the provider's API is impaired.", &["provider"])?;
+    let api_impaired = make.vec("provider_api_trouble", "1 while the provider's API is impaired.", &["provider"])?;
     for (i, provider) in fleet.providers.iter().enumerate() {
-        let trouble = model.state.apis.iter().any(|a| a.provider.at() == i);
-        troubled.with_label_values(&[provider.name.as_str()]).set(i64::from(trouble));
+        let impaired = model.state.apis.iter().any(|a| a.provider.at() == i);
+        api_impaired.with_label_values(&[provider.name.as_str()]).set(i64::from(impaired));
     }
     let cut = model.state.partition.as_ref().map_or(0, |p| p.lost.len());
     make.gauge("gossip_cut_members", "Probers unreachable by gossip although their regions are healthy.", int(cut))?;
@@ -327,7 +338,7 @@ fn senses(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
 }
 
 /// Exports endpoint counts by service, region and health.
-fn endpoints(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
     let help = "Endpoints of a service in a region, by health verdict.";
     let endpoints = make.vec("endpoints", help, &["service", "region", "health"])?;
@@ -339,20 +350,20 @@ fn endpoints(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
         fleet.endpoints.iter().zip(&model.state.endpoints).enumerate().filter(|(i, _)| !idle.contains(i))
     {
         // Export zero counts too, so that alert rules find the series while everything is healthy.
-        let place = counts.entry((endpoint.service, endpoint.region)).or_default();
-        place[HEALTHS.iter().position(|h| *h == verdict.health).unwrap_or(0)] += 1;
+        let counts_here = counts.entry((endpoint.service, endpoint.region)).or_default();
+        counts_here[HEALTHS.iter().position(|h| *h == verdict.health).unwrap_or(0)] += 1;
     }
     for ((service, region), counts) in counts.into_iter().take(SERIES_MAX / HEALTHS.len()) {
         let (service, region) = (&fleet.services[service.at()].name, fleet.regions[region.at()].name.to_string());
         for (health, count) in HEALTHS.iter().zip(counts) {
-            endpoints.with_label_values(&[service.as_str(), &region, health.word()]).set(count);
+            endpoints.with_label_values(&[service.as_str(), &region, health.as_str()]).set(count);
         }
     }
     Ok(())
 }
 
 /// Exports the traffic split of every client group.
-fn splits(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
     let shares = make.vec(
         "split_share_basis_points",

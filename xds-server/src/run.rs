@@ -2,8 +2,8 @@
 
 use crate::admission::Groups;
 use crate::app::App;
-use crate::cluster::{self as peers, Home};
-use crate::databases::Ground;
+use crate::cluster::{self as peers, ServerContext};
+use crate::databases::DatabaseDependencies;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
 use crate::{clock, discovery, feed, http, senses, start};
@@ -12,15 +12,17 @@ use futures::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tidegate_controller::{Controller, Detected, Effect, Head, Input, Model, Trial, Tried, persist};
-use tidegate_detector::gossip::{KeyFile, shell::Running};
+use tidegate_controller::{
+    CanaryEdgeState, CanaryPlan, Controller, DetectionLatency, Effect, HeadRead, Input, Model, persist,
+};
+use tidegate_detector::gossip::{KeyFile, shell::RunningGossip};
 use tidegate_domain::{Fleet, Plan};
-use tidegate_identity::{Identity, Listener, Spoken};
+use tidegate_identity::{Identity, Listener, PortProtocol};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
 use tidegate_proto::v1::prober_feed_server::ProberFeedServer;
-use tidegate_translate::hosts::{hosts, known, lost};
-use tidegate_translate::names::Addresses;
-use tidegate_translate::{Alone, Publisher, Resolved};
+use tidegate_translate::hosts::{hosts, known, unresolved_locations};
+use tidegate_translate::names::EndpointAddressIndex;
+use tidegate_translate::{CanaryPlan as CanaryOverride, Publisher, ResolvedHosts};
 use tidegate_xds::server::lrs::{self, LoadConfig};
 use tidegate_xds::server::{ChannelObserver, Engine, EngineConfig, Limits, PeerInfo, TokioClock};
 use tokio::sync::{mpsc, watch};
@@ -37,7 +39,7 @@ const LOADS: usize = 32_768;
 /// Maximum inputs handled before one step.
 const BATCH: usize = 256;
 /// Polling interval while some edges have not acknowledged.
-const UNACKED: Duration = Duration::from_millis(50);
+const ACK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum interval between publications of discovered addresses, which batches changes.
 const REDISCOVER: Duration = Duration::from_millis(20);
 /// Interval between host name lookups.
@@ -53,14 +55,14 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let keys = KeyFile::open(
         flags.keyring.as_deref().context("--keyring FILE is required; generate its lines with `xds-server key`")?,
     )?;
-    let (front, ending) = (http::Front::default(), CancellationToken::new());
+    let (front, ending) = (http::ApiListener::default(), CancellationToken::new());
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
     tasks.spawn(front.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
     let store = start::store(&flags).await?;
-    start::bring_up(&flags, &store).await?;
+    start::migrate_store(&flags, &store).await?;
     let metrics = Metrics::new()?;
     let (committed, named) = (persist::documents(&*store)?, flags.take_revision.as_deref());
-    let candidate = start::first(&config_dir, committed, named, &metrics.widenings_refused)?;
+    let candidate = start::initial_candidate(&config_dir, committed, named, &metrics.widenings_refused)?;
     let (inputs, input_in) = mpsc::channel(INPUTS);
     let (load_out, load_in) = mpsc::channel(LOADS);
     let groups = Arc::new(Groups::default());
@@ -73,30 +75,31 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
         observer,
     });
     let app = Arc::new(App::new(flags, identity, engine, Arc::clone(&store), inputs, tokens, metrics));
-    peers::tell_journal(&*app)?;
+    peers::emit_journal(&*app)?;
     app.peers.ready(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
-    let (number, Running { handle: gossip, outputs, task: gossip_task, .. }) = senses::join(&app, keys, seeds).await?;
+    let (number, RunningGossip { handle: gossip, outputs, task: gossip_task, .. }) =
+        senses::join(&app, keys, seeds).await?;
     let (fleet_out, fleet_in) = watch::channel(None);
     front.open(&app);
-    let port = senses::LoadPort(load_out.clone(), Arc::clone(&app.addresses), Arc::clone(&app.peers));
+    let port = senses::LoadForwarder(load_out.clone(), Arc::clone(&app.addresses), Arc::clone(&app.peers));
     tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), port), fleet_in, ending.clone()));
     tasks.spawn(senses::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
     tasks.spawn(senses::subscribers(Arc::clone(&app), subscriber_events).map(Ok));
     if app.store.is_shared() {
         tasks.spawn(peers::watch(Arc::clone(&app), app.inputs.clone()).map(Ok));
-        tasks.spawn(peers::vouch(Arc::clone(&app)).map(Ok));
+        tasks.spawn(peers::confirm_freshness(Arc::clone(&app)).map(Ok));
         tasks.spawn(Arc::clone(&app.peers).run(number, load_out, app.inputs.clone()));
     }
     tasks.spawn(Identity::watch(app.identity.clone()).map(Ok));
-    let (door, tokens) = (Arc::clone(&app), app.flags.tokens.clone().unwrap_or_default());
-    tasks.spawn(tidegate_identity::follow(tokens, move |lines| door.let_in(lines)).map(Ok));
-    let books = look_on(&app, &mut tasks)?;
+    let (joins, tokens) = (Arc::clone(&app), app.flags.tokens.clone().unwrap_or_default());
+    tasks.spawn(tidegate_identity::follow(tokens, move |lines| joins.replace_tokens(lines)).map(Ok));
+    let cost_state = spawn_observers(&app, &mut tasks)?;
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let pools = discovery::restore(&app.discovery, &*store)?;
     let mut the_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
-    the_loop.take([Input::Loaded(Box::new(loaded))].into_iter().chain(books).chain(pools).collect()).await;
+    the_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect()).await;
     let ended = tokio::select! {
         ended = the_loop.run(input_in, load_in) => ended,
         Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a server task exited unexpectedly")),
@@ -107,7 +110,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let spread = Duration::from_millis(app.flags.shutdown_spread_ms);
     app.engine.shutdown(spread);
     gossip.leave().await;
-    have_gone(&app.engine, spread + Duration::from_secs(1)).await;
+    wait_for_disconnects(&app.engine, spread + Duration::from_secs(1)).await;
     ending.cancel();
     let _ = gossip_task.await;
     tasks.shutdown().await;
@@ -116,24 +119,27 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
 }
 
 /// Starts the tasks that act on the latest snapshot: alerts, database failover and feeds. Returns the saved cost state.
-fn look_on(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
-    let [paged, driven, priced] = [app, app, app].map(Arc::clone);
-    tasks.spawn(Arc::clone(&app.paging).run(move || Some((paged.model.load_full()?, paged.databases.outages()))));
+fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Option<Input>> {
+    let [for_alerts, for_databases, for_market] = [app, app, app].map(Arc::clone);
+    tasks.spawn(
+        Arc::clone(&app.paging).run(move || Some((for_alerts.model.load_full()?, for_alerts.databases.outages()))),
+    );
     let App { store, identity, inputs, flags, databases, .. } = &**app;
     let (store, identity, inputs) = (Arc::clone(store), identity.clone(), inputs.clone());
     let (engine, peers) = (app.engine.clone(), Arc::clone(&app.peers));
-    let ground = Ground { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
-    let (dir, model) = (flags.databases.as_deref(), move || driven.model.load_full());
-    tasks.spawn(crate::databases::drive(dir, ground, Arc::clone(databases), model)?.map(Ok));
+    let dependencies =
+        DatabaseDependencies { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
+    let (dir, model) = (flags.databases.as_deref(), move || for_databases.model.load_full());
+    tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
     tasks.spawn(discovery::keep_saved(Arc::clone(app)));
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
-    let (books, readings) = app.market.open(&flags.market, &flags.name, beside)?;
-    tasks.spawn(Arc::clone(&app.market).run(readings, move || priced.model.load_full()).map(Ok));
-    Ok(books)
+    let (cost_state, readings) = app.market.open(&flags.market, &flags.name, beside)?;
+    tasks.spawn(Arc::clone(&app.market).run(readings, move || for_market.model.load_full()).map(Ok));
+    Ok(cost_state)
 }
 
 /// Waits up to `limit` for all edges to disconnect.
-async fn have_gone(engine: &Engine, limit: Duration) {
+async fn wait_for_disconnects(engine: &Engine, limit: Duration) {
     let gone = async {
         while engine.connected() > 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -146,16 +152,17 @@ async fn have_gone(engine: &Engine, limit: Duration) {
 
 async fn grpc(
     app: Arc<App>,
-    (groups, loads): (Arc<Groups>, senses::LoadPort),
+    (groups, loads): (Arc<Groups>, senses::LoadForwarder),
     fleet: watch::Receiver<Option<Arc<Fleet>>>,
     ending: CancellationToken,
 ) -> Result<()> {
     let servers = vec![app.flags.advertise.unwrap_or(app.flags.gossip).to_string()];
     let (at, plain_too) = (app.flags.xds, app.flags.tls_optional);
-    let (door, greetings, behind) = (feed::Door::of(&app), Arc::clone(&app.peers.greetings), app.peers.is_behind());
-    let listener = Listener::bind(at, Spoken::Grpc, app.identity.as_ref(), plain_too).await;
+    let (joins, handshakes, behind) =
+        (feed::JoinHandler::of(&app), Arc::clone(&app.peers.handshakes), app.peers.is_behind());
+    let listener = Listener::bind(at, PortProtocol::Grpc, app.identity.as_ref(), plain_too).await;
     let incoming = listener
-        .map_err(|fault| anyhow::anyhow!("xDS {fault}"))?
+        .map_err(|error| anyhow::anyhow!("xDS {error}"))?
         .incoming(|peer| PeerInfo { address: Some(peer.address), identity: peer.who.map(|who| who.to_string()) });
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
@@ -167,12 +174,12 @@ async fn grpc(
             discovery: Arc::clone(&app.discovery),
             inputs: app.inputs.clone(),
         }))
-        .add_service(ProberFeedServer::new(feed::Feed {
+        .add_service(ProberFeedServer::new(feed::TargetFeed {
             fleet,
             discovered: app.discovery.samples(),
             servers,
-            door,
-            greetings,
+            joins,
+            handshakes,
             behind,
         }))
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())
@@ -181,7 +188,7 @@ async fn grpc(
 }
 
 /// The current publication, kept for republishing when addresses change.
-struct Standing {
+struct CurrentPublication {
     fleet: Arc<Fleet>,
     plan: Arc<Plan>,
     generation: u64,
@@ -194,15 +201,15 @@ struct Loop {
     groups: Arc<Groups>,
     fleet_out: watch::Sender<Option<Arc<Fleet>>>,
     /// Addresses of the published host names. Some names may have none.
-    resolved: Resolved,
+    resolved: ResolvedHosts,
     publisher: Publisher,
-    standing: Option<Standing>,
+    current: Option<CurrentPublication>,
     /// The running canary and the time of its next check.
-    trial: Option<(Trial, Instant)>,
+    canary: Option<(CanaryPlan, Instant)>,
     /// The generation and variant of the last publication.
     logged: Option<(u64, String)>,
     /// Error from sending the canary configuration to its edge.
-    untold: Option<String>,
+    canary_error: Option<String>,
     /// Whether some edge had not acknowledged the last decision in the latest snapshot.
     unacked: bool,
     resolve_at: Instant,
@@ -212,7 +219,7 @@ struct Loop {
     writes: JoinSet<Input>,
     lookups: JoinSet<()>,
     /// Writes of resolved addresses in flight.
-    keeps: JoinSet<()>,
+    address_writes: JoinSet<()>,
 }
 
 impl Loop {
@@ -222,18 +229,18 @@ impl Loop {
             app,
             groups,
             fleet_out,
-            resolved: Resolved::new(),
+            resolved: ResolvedHosts::new(),
             publisher: Publisher::default(),
-            standing: None,
-            trial: None,
+            current: None,
+            canary: None,
             logged: None,
-            untold: None,
+            canary_error: None,
             unacked: false,
             resolve_at: Instant::now() + RESOLVE,
             rediscover_at: Instant::now(),
             writes: JoinSet::new(),
             lookups: JoinSet::new(),
-            keeps: JoinSet::new(),
+            address_writes: JoinSet::new(),
         }
     }
 
@@ -255,11 +262,11 @@ impl Loop {
                     // If a write task panicked, the outcome of the write is unknown.
                     batch.push(done?);
                 }
-                Some(_) = self.keeps.join_next() => {}
-                Some(_) = self.lookups.join_next() => self.looked_up(),
+                Some(_) = self.address_writes.join_next() => {}
+                Some(_) = self.lookups.join_next() => self.finish_lookups(),
                 () = sleep_until(deadline) => batch.push(Input::Tick),
             }
-            self.take(std::mem::take(&mut batch)).await;
+            self.process(std::mem::take(&mut batch)).await;
             if self.app.stopped.load(Ordering::Relaxed) {
                 bail!("another server has taken over the store; exiting, and edges keep their current configuration");
             }
@@ -272,25 +279,24 @@ impl Loop {
             .controller
             .next_deadline()
             .map_or(far, |at| Instant::now() + Duration::from_nanos(at.0.saturating_sub(clock::mono().0)));
-        let asks = self.trial.is_some() || (self.unacked && self.app.peers.edges() > 0);
-        let poll = if asks { Instant::now() + UNACKED } else { far };
+        let polling = self.canary.is_some() || (self.unacked && self.app.peers.edges() > 0);
+        let poll = if polling { Instant::now() + ACK_POLL_INTERVAL } else { far };
         let rediscover = if self.app.discovery.is_dirty() { self.rediscover_at } else { far };
         wanted.min(self.resolve_at).min(far).min(poll).min(rediscover)
     }
 
-    async fn take(&mut self, batch: Vec<Input>) {
+    async fn process(&mut self, batch: Vec<Input>) {
         let started = Instant::now();
         let mut effects = Vec::new();
         // Check even without an event: the last lagging edge may have disconnected, or there may be no edges.
         let progress = if self.unacked { senses::progress(&self.app) } else { None };
-        let batch = batch.into_iter().chain(progress).chain(self.tried());
+        let batch = batch.into_iter().chain(progress).chain(self.canary_status());
         for input in batch {
             effects.extend(self.controller.handle(input, clock::now()));
         }
         effects.extend(self.controller.step(clock::now()));
         // Send responses only after the snapshot is updated, so that clients can read their own writes.
-        let (answers, effects): (Vec<_>, Vec<_>) =
-            effects.into_iter().partition(|e| matches!(e, Effect::Answer { .. }));
+        let (answers, effects): (Vec<_>, Vec<_>) = effects.into_iter().partition(|e| matches!(e, Effect::Reply { .. }));
         // Do this before the effects, so that the first publication includes database routes.
         let model = self.controller.model();
         let rerouted = model.as_ref().is_some_and(|m| self.publisher.route(self.app.databases.routes.offer(m)));
@@ -300,14 +306,14 @@ impl Loop {
             self.run_effect(effect).await;
         }
         if rerouted || (rediscovered && !publishes) {
-            self.put_out();
+            self.publish();
         }
         if rediscovered {
             // However large the pools are, the loop spends at most a third of its time on them.
             self.rediscover_at = Instant::now() + REDISCOVER.max(2 * started.elapsed());
         }
         if Instant::now() >= self.resolve_at {
-            self.look_up_again();
+            self.start_lookups();
         }
         if let Some(model) = model {
             self.unacked = model.decision.as_ref().is_some_and(|d| d.acked.is_none());
@@ -343,55 +349,58 @@ impl Loop {
                 self.writes.spawn_blocking(move || {
                     let head = persist::head(&*store).unwrap_or_else(|error| {
                         tracing::warn!("the head of the store cannot be read: {error}");
-                        Head::Unreadable
+                        HeadRead::Unreadable
                     });
                     Input::Head { number, head }
                 });
             }
             Effect::Publish { fleet, plan, generation, decision } => {
-                let anew = self.standing.as_ref().is_none_or(|s| s.fleet.revision != fleet.revision);
+                let new_revision = self.current.as_ref().is_none_or(|s| s.fleet.revision != fleet.revision);
                 self.groups.set(&fleet);
-                self.standing = Some(Standing { fleet, plan, generation, decision });
-                self.trial = None;
-                if anew {
-                    self.take_names();
+                self.current = Some(CurrentPublication { fleet, plan, generation, decision });
+                self.canary = None;
+                if new_revision {
+                    self.refresh_addresses();
                     // Unresolved names are published as soon as they resolve.
                     self.resolve_at = Instant::now();
                 }
-                self.put_out();
+                self.publish();
             }
             // A later publication already ended the canary.
-            Effect::Try(None) if self.trial.is_none() => {}
-            Effect::Try(trial) => {
-                self.trial = trial.map(|trial| (trial, Instant::now()));
-                self.take_names();
+            Effect::Canary(None) if self.canary.is_none() => {}
+            Effect::Canary(canary) => {
+                self.canary = canary.map(|canary| (canary, Instant::now()));
+                self.refresh_addresses();
                 self.resolve_at = Instant::now();
-                self.put_out();
+                self.publish();
             }
             Effect::Targets(fleet) => {
                 self.fleet_out.send_replace(Some(fleet));
             }
-            Effect::Detected(Detected { kind, found, by, after }) => {
+            Effect::Detected(DetectionLatency { kind, found, by, after }) => {
                 self.app.metrics.detection.with_label_values(&[kind, found, by]).observe(after.0 as f64 / 1_000.0);
             }
             Effect::Acked { decision, after } => {
                 self.app.metrics.decision_to_ack.observe(after.0 as f64 / 1000.0);
                 tracing::info!(decision, %after, "acknowledged by all edges");
             }
-            Effect::Lead { seen, me } => {
+            Effect::Campaign { seen, me } => {
                 let app = Arc::clone(&self.app);
-                self.writes.spawn_blocking(move || Input::Led(peers::lead(&*app, seen, &me)));
+                self.writes.spawn_blocking(move || Input::CampaignResult(peers::lead(&*app, seen, &me)));
             }
-            Effect::Beat { number, row } => {
+            Effect::Heartbeat { number, row } => {
                 let store = Arc::clone(&self.app.store);
-                self.writes.spawn_blocking(move || Input::Beaten { number, answer: persist::beat(&*store, &row) });
+                self.writes.spawn_blocking(move || Input::HeartbeatResult {
+                    number,
+                    answer: persist::heartbeat(&*store, &row),
+                });
             }
             Effect::Follow => {
                 tracing::warn!("another server is the leader; now following");
-                self.app.peers.read_anew();
+                self.app.peers.request_reload();
             }
-            Effect::Tell(told) => self.app.events.tell(told, self.controller.drives()),
-            Effect::Answer { ticket, answer } => self.app.answer(ticket, answer),
+            Effect::Notify(event) => self.app.events.emit(event, self.controller.is_leader()),
+            Effect::Reply { ticket, answer } => self.app.answer(ticket, answer),
             Effect::Stop { why } => {
                 tracing::error!("{why}");
                 self.app.stopped.store(true, Ordering::Relaxed);
@@ -399,15 +408,15 @@ impl Loop {
         }
     }
 
-    fn put_out(&mut self) {
-        let Some(Standing { fleet, plan, generation, decision }) = &self.standing else { return };
-        let lost = lost(fleet, &self.resolved);
-        for place in &lost {
-            tracing::error!(decision, generation, "{place}");
+    fn publish(&mut self) {
+        let Some(CurrentPublication { fleet, plan, generation, decision }) = &self.current else { return };
+        let lost = unresolved_locations(fleet, &self.resolved);
+        for location in &lost {
+            tracing::error!(decision, generation, "{location}");
         }
         self.app.unresolved.store(Arc::new(lost));
-        let variant = self.trial.as_ref().map(|(trial, _)| trial.variant()).unwrap_or_default();
-        let alone = self.trial.as_ref().map(|(Trial { edge, group, fleet, plan, .. }, _)| Alone {
+        let variant = self.canary.as_ref().map(|(canary, _)| canary.variant()).unwrap_or_default();
+        let alone = self.canary.as_ref().map(|(CanaryPlan { edge, group, fleet, plan, .. }, _)| CanaryOverride {
             edge,
             group,
             variant: &variant,
@@ -417,71 +426,75 @@ impl Loop {
         match self.publisher.publish(&self.app.engine, (fleet, plan, *generation), alone, &self.resolved) {
             Err(error) => {
                 self.app.metrics.publish_failures.inc();
-                tracing::error!(decision, generation, "publishing failed, the previous configuration stays active: {error:#}");
+                tracing::error!(
+                    decision,
+                    generation,
+                    "publishing failed, the previous configuration stays active: {error:#}"
+                );
             }
-            Ok(untold) => {
+            Ok(canary_error) => {
                 // Pod churn alone is too frequent to log.
                 if self.logged.replace((*generation, variant.clone())).as_ref() != Some(&(*generation, variant.clone()))
                     || fleet.kubernetes.pools.is_empty()
                 {
                     tracing::info!(decision, generation, alone = variant, "published");
                 }
-                self.untold = untold;
+                self.canary_error = canary_error;
                 self.app.databases.routes.published(&self.app.engine);
             }
         }
     }
 
     /// Reports the canary edge's status when a check is due.
-    fn tried(&mut self) -> Option<Input> {
-        let (trial, again) = self.trial.as_mut().filter(|(_, again)| *again <= Instant::now())?;
-        *again = Instant::now() + UNACKED;
-        let untold = self.untold.take().map(|words| Tried::Untold { words });
-        Some(Input::Trial { id: trial.id, seen: untold.or_else(|| self.app.peers.tried(trial))? })
+    fn canary_status(&mut self) -> Option<Input> {
+        let (canary, again) = self.canary.as_mut().filter(|(_, again)| *again <= Instant::now())?;
+        *again = Instant::now() + ACK_POLL_INTERVAL;
+        let canary_error = self.canary_error.take().map(|message| CanaryEdgeState::Untranslatable { message });
+        Some(Input::Canary { id: canary.id, seen: canary_error.or_else(|| self.app.peers.canary_status(canary))? })
     }
 
     /// Resolves all host names in the background, so that decisions never wait for a resolver.
-    fn look_up_again(&mut self) {
+    fn start_lookups(&mut self) {
         self.resolve_at = Instant::now() + RESOLVE;
-        let (Some(standing), names) = (&self.standing, Arc::clone(&self.app.names)) else { return };
-        if !self.controller.drives() {
+        let (Some(current), names) = (&self.current, Arc::clone(&self.app.names)) else { return };
+        if !self.controller.is_leader() {
             // Followers use the leader's results, so that all servers serve byte-identical resources.
             self.lookups.spawn_blocking(move || names.read());
             return;
         }
-        let mut hosts = hosts(&standing.fleet);
-        hosts.extend(self.trial.iter().flat_map(|(trial, _)| tidegate_translate::hosts::hosts(&trial.fleet)));
+        let mut hosts = hosts(&current.fleet);
+        hosts.extend(self.canary.iter().flat_map(|(canary, _)| tidegate_translate::hosts::hosts(&canary.fleet)));
         if !hosts.is_empty() && self.lookups.is_empty() {
             self.lookups.spawn(async move { names.look_up(&hosts).await });
         }
     }
 
     /// Republishes if an address changed. The leader also saves the addresses, retrying until the store has them.
-    fn looked_up(&mut self) {
-        if self.take_names() {
-            self.put_out();
+    fn finish_lookups(&mut self) {
+        if self.refresh_addresses() {
+            self.publish();
         }
-        if let Some(term) = self.app.term().filter(|_| self.keeps.is_empty()) {
+        if let Some(term) = self.app.term().filter(|_| self.address_writes.is_empty()) {
             let names = Arc::clone(&self.app.names);
-            self.keeps.spawn(async move { names.keep(term).await });
+            self.address_writes.spawn(async move { names.persist(term).await });
         }
     }
 
     /// Updates the addresses of the published host names. Returns whether any changed.
-    fn take_names(&mut self) -> bool {
+    fn refresh_addresses(&mut self) -> bool {
         // Keep the last known addresses even if the resolver cache dropped them.
         let mut all = self.resolved.clone();
         all.extend(self.app.names.known());
-        let trial = self.trial.iter().map(|(trial, _)| &trial.fleet);
-        let fleets = self.standing.iter().map(|standing| &standing.fleet).chain(trial);
-        let resolved: Resolved = fleets.flat_map(|fleet| known(fleet, &all)).collect();
-        let news = resolved != self.resolved;
+        let canary = self.canary.iter().map(|(canary, _)| &canary.fleet);
+        let fleets = self.current.iter().map(|current| &current.fleet).chain(canary);
+        let resolved: ResolvedHosts = fleets.flat_map(|fleet| known(fleet, &all)).collect();
+        let changed = resolved != self.resolved;
         self.resolved = resolved;
-        if let Some(Standing { fleet, .. }) = &self.standing
-            && (news || self.app.addresses.load().revision != fleet.revision)
+        if let Some(CurrentPublication { fleet, .. }) = &self.current
+            && (changed || self.app.addresses.load().revision != fleet.revision)
         {
-            self.app.addresses.store(Arc::new(Addresses::of(fleet, &self.resolved)));
+            self.app.addresses.store(Arc::new(EndpointAddressIndex::of(fleet, &self.resolved)));
         }
-        news
+        changed
     }
 }

@@ -6,28 +6,32 @@ use anyhow::Result;
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadIn, PlaceLoad, ReportIn, persist};
-use tidegate_detector::gossip::shell::{self, Clock, Running, Snapshot, Start};
+use tidegate_controller::{
+    ClassLoad, EndpointLoad, EndpointLoads, IncomingReport, Input, LoadEvent, RegionLoad, persist,
+};
+use tidegate_detector::gossip::shell::{self, Clock, GossipOptions, RunningGossip, Snapshot};
 use tidegate_detector::gossip::{GossipOutput, KeyFile, Keyring, Role};
 use tidegate_domain::{Millis, Name};
 use tidegate_proto::load::RESPONSE_MS;
-use tidegate_translate::names::Addresses;
+use tidegate_translate::names::EndpointAddressIndex;
 use tidegate_xds::server::lrs::{ClusterLoad, LoadObserver, LocalityLoad, MetricLoad};
 use tidegate_xds::server::{Event, NodeInfo};
 use tokio::sync::{mpsc, watch};
 
 /// Joins the gossip as a non-probing member. Also returns this process's incarnation number.
-pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketAddr>) -> Result<(u64, Running)> {
+pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketAddr>) -> Result<(u64, RunningGossip)> {
     let (name, bind, advertise) = (Name::new(&app.flags.name)?, app.flags.gossip, app.flags.advertise);
     let (store, of) = (Arc::clone(&app.store), app.flags.name.clone());
     let wall_ms = u64::try_from(crate::clock::wall().0).unwrap_or(0);
     let number =
         move || persist::number_start(&*store, &of, |last| tidegate_detector::gossip::next_start(last, wall_ms));
     let incarnation = tokio::task::spawn_blocking(number).await?.unwrap_or_else(|error| {
-        tracing::warn!("cannot store the incarnation number; using the wall clock, which must not have moved backwards: {error}");
+        tracing::warn!(
+            "cannot store the incarnation number; using the wall clock, which must not have moved backwards: {error}"
+        );
         wall_ms
     });
-    let start = Start { name, incarnation, bind, advertise, seeds, keys, role: Role::Observer };
+    let start = GossipOptions { name, incarnation, bind, advertise, seeds, keys, role: Role::Observer };
     Ok((incarnation, shell::start(start, Clock::start()).await?))
 }
 
@@ -37,12 +41,12 @@ pub(crate) async fn listen(
     mut outputs: mpsc::Receiver<GossipOutput>,
     mut snapshot: watch::Receiver<Snapshot>,
 ) {
-    let mut told: Option<Vec<String>> = None;
+    let mut last_sent: Option<Vec<String>> = None;
     loop {
         tokio::select! {
             output = outputs.recv() => match output {
                 Some(GossipOutput::Report(report)) => {
-                    if app.inputs.send(Input::Report(taken(report))).await.is_err() {
+                    if app.inputs.send(Input::Report(to_controller_report(report))).await.is_err() {
                         return;
                     }
                 }
@@ -58,8 +62,8 @@ pub(crate) async fn listen(
                 let members: Vec<String> = now.members.iter().map(|m| m.name.to_string()).collect();
                 app.gossip.store(Arc::new(now));
                 // The counters change constantly, so send an input only when membership changes.
-                let news = told.as_ref() != Some(&members);
-                told = Some(members.clone());
+                let news = last_sent.as_ref() != Some(&members);
+                last_sent = Some(members.clone());
                 if news && app.inputs.send(Input::Members(members)).await.is_err() {
                     return;
                 }
@@ -68,8 +72,8 @@ pub(crate) async fn listen(
     }
 }
 
-fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
-    let tidegate_detector::gossip::ReportIn {
+fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> IncomingReport {
+    let tidegate_detector::gossip::ReceivedReport {
         vantage,
         incarnation,
         sequence,
@@ -79,7 +83,7 @@ fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
         rtt,
         causes,
     } = report;
-    ReportIn {
+    IncomingReport {
         vantage: vantage.to_string(),
         incarnation,
         sequence,
@@ -94,11 +98,15 @@ fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
 /// Forwards load reports to the main loop and to other servers. Reports are dropped when the queue is full; the next
 /// arrives in a second.
 #[derive(Debug)]
-pub(crate) struct LoadPort(pub(crate) mpsc::Sender<Input>, pub(crate) Arc<ArcSwap<Addresses>>, pub(crate) Arc<Peers>);
+pub(crate) struct LoadForwarder(
+    pub(crate) mpsc::Sender<Input>,
+    pub(crate) Arc<ArcSwap<EndpointAddressIndex>>,
+    pub(crate) Arc<Peers>,
+);
 
-impl LoadPort {
-    fn send(&self, load: LoadIn) {
-        self.2.heard(&load);
+impl LoadForwarder {
+    fn send(&self, load: LoadEvent) {
+        self.2.record_load(&load);
         if self.0.try_send(Input::Load(load)).is_err() {
             tracing::debug!("load report dropped: queue full");
         }
@@ -113,7 +121,7 @@ fn times(of: &[MetricLoad]) -> (u64, Millis) {
 }
 
 /// Extracts a cluster's load for known endpoints.
-fn endpoints<'a>(addresses: &'a Addresses, of: &'a ClusterLoad) -> impl Iterator<Item = EndpointLoad> + 'a {
+fn endpoints<'a>(addresses: &'a EndpointAddressIndex, of: &'a ClusterLoad) -> impl Iterator<Item = EndpointLoad> + 'a {
     of.localities.iter().flat_map(|l| &l.endpoints).filter_map(|e| {
         let (timed, took) = times(&e.metrics);
         let endpoint = addresses.endpoint(&of.cluster, e.address)?;
@@ -121,14 +129,14 @@ fn endpoints<'a>(addresses: &'a Addresses, of: &'a ClusterLoad) -> impl Iterator
     })
 }
 
-fn place(of: LocalityLoad) -> PlaceLoad {
+fn location_load(of: LocalityLoad) -> RegionLoad {
     let (timed, took) = times(&of.metrics);
-    PlaceLoad { region: of.region, issued: of.issued, errors: of.errors, open: of.in_progress, timed, took }
+    RegionLoad { region: of.region, issued: of.issued, errors: of.errors, open: of.in_progress, timed, took }
 }
 
-impl LoadObserver for LoadPort {
+impl LoadObserver for LoadForwarder {
     fn opened(&self, node: &Arc<NodeInfo>, stream: u64) {
-        self.send(LoadIn::Opened { edge: node.id.clone(), stream });
+        self.send(LoadEvent::Opened { edge: node.id.clone(), stream });
     }
 
     /// Envoy clusters and localities are named after classes and regions (`translate::names`).
@@ -140,14 +148,14 @@ impl LoadObserver for LoadPort {
             class: of.cluster,
             interval: Millis(u64::try_from(of.interval.as_millis()).unwrap_or(u64::MAX)),
             dropped: of.dropped,
-            places: of.localities.into_iter().map(place).collect(),
+            regions: of.localities.into_iter().map(location_load).collect(),
         });
         let (edge, group) = (node.id.clone(), node.region.clone());
-        self.send(LoadIn::Reported { edge, group, stream, classes: classes.collect(), endpoints });
+        self.send(LoadEvent::Reported { edge, group, stream, classes: classes.collect(), endpoints });
     }
 
-    fn gone(&self, node: &Arc<NodeInfo>, stream: u64) {
-        self.send(LoadIn::Gone { edge: node.id.clone(), stream });
+    fn disconnected(&self, node: &Arc<NodeInfo>, stream: u64) {
+        self.send(LoadEvent::Gone { edge: node.id.clone(), stream });
     }
 }
 
@@ -164,13 +172,13 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
                 Event::Acked(_) => {}
                 Event::Nacked(nack) => {
                     // A NACK from the canary edge is expected, so it must not trigger an alert.
-                    let tries = app.model.load().as_ref().is_some_and(|m| m.tries(&nack.answer.node.id));
-                    app.metrics.nacks.inc_by(u64::from(!tries));
+                    let is_canary = app.model.load().as_ref().is_some_and(|m| m.is_canary(&nack.answer.node.id));
+                    app.metrics.nacks.inc_by(u64::from(!is_canary));
                     let input = Input::Nacked {
                         node: nack.answer.node.id.clone(),
                         resource_type: nack.answer.type_url.short().to_owned(),
                         generation: nack.answer.tag,
-                        words: nack.message,
+                        message: nack.message,
                     };
                     if app.inputs.send(input).await.is_err() {
                         return;
@@ -179,7 +187,7 @@ pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>
                 Event::Connected(node, _) => {
                     tracing::info!(node = node.id, group = node.region, agent = node.user_agent, "edge connected")
                 }
-                Event::Gone(node, _) => tracing::info!(node = node.id, "edge disconnected"),
+                Event::Disconnected(node, _) => tracing::info!(node = node.id, "edge disconnected"),
             }
         }
         let Some(progress) = progress(&app) else { continue };
@@ -204,9 +212,11 @@ mod tests {
 
     /// Edges of every version use this metric name.
     #[test]
-    fn the_time_of_good_answers_is_found_by_its_name() {
+    fn response_time_metric_is_found_by_name() {
         let metric = |name: &str, total| MetricLoad { name: name.to_owned(), finished: 2, total };
-        let of = |metrics| place(LocalityLoad { region: "aws/eu-central-1".to_owned(), metrics, ..Default::default() });
+        let of = |metrics| {
+            location_load(LocalityLoad { region: "aws/eu-central-1".to_owned(), metrics, ..Default::default() })
+        };
         let found = of(vec![metric("other", 7.0), metric("tidegate.response_ms", 430.0)]);
         assert_eq!((found.timed, found.took), (2, Millis(430)));
         let none = of(vec![metric("other", 7.0)]);

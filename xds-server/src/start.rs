@@ -1,6 +1,6 @@
 //! Startup: opens the store and turns configurations into candidates for the controller.
 
-use crate::backup::layout::{self, Brought};
+use crate::backup::layout::{self, MigrationOutcome};
 use crate::clock;
 use crate::flags::Serve;
 use anyhow::{Context, Result, bail};
@@ -13,36 +13,37 @@ use tidegate_config::Loaded;
 use tidegate_controller::Candidate;
 use tidegate_controller::policy::{Bundle, MaskOutcome};
 use tidegate_domain::{Fleet, Revision};
-use tidegate_identity::{Identity, Part};
-use tidegate_store::record::BackupHead;
+use tidegate_identity::{ComponentRole, Identity};
+use tidegate_store::record::BackupHeader;
 use tidegate_store::{Embedded, Options, Store};
 
 /// Loads this server's certificates. Returns `None` if plaintext is configured and allowed.
 pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     tidegate_identity::refuse_plain_text(&flags.exposed(), flags.insecure_plaintext)?;
     flags.paging.check(flags.insecure_plaintext)?;
-    let identity = Identity::open(&flags.tls, Part::Server, None)?;
+    let identity = Identity::open(&flags.tls, ComponentRole::Server, None)?;
     #[cfg(feature = "etcd")]
-    identity.iter().zip(&flags.store_access.certificate).for_each(|(own, file)| own.tell_of("store", file));
+    identity.iter().zip(&flags.store_access.certificate).for_each(|(own, file)| own.track_expiry("store", file));
     Ok(identity)
 }
 
 /// Opens the store that the flags name.
 pub(crate) async fn store(flags: &Serve) -> Result<Arc<dyn Store>> {
-    let place = flags.store.clone().context("--store is required: the directory or etcd where decisions are recorded")?;
-    if let Some(remote) = place.to_str().filter(|p| p.starts_with("etcd://")) {
+    let location =
+        flags.store.clone().context("--store is required: the directory or etcd where decisions are recorded")?;
+    if let Some(remote) = location.to_str().filter(|p| p.starts_with("etcd://")) {
         return on_etcd(remote, flags).await;
     }
-    tokio::task::spawn_blocking(move || open(&place)).await?
+    tokio::task::spawn_blocking(move || open(&location)).await?
 }
 
 #[cfg(feature = "etcd")]
-async fn on_etcd(place: &str, flags: &Serve) -> Result<Arc<dyn Store>> {
-    let mut place: tidegate_store_etcd::Place = place.parse()?;
-    place.access = flags.store_access.clone();
-    place.access.insecure_plaintext = flags.insecure_plaintext;
-    let unusable = format!("the store {place} cannot be used");
-    Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(place).await.context(unusable)?))
+async fn on_etcd(location: &str, flags: &Serve) -> Result<Arc<dyn Store>> {
+    let mut location: tidegate_store_etcd::EtcdLocation = location.parse()?;
+    location.access = flags.store_access.clone();
+    location.access.insecure_plaintext = flags.insecure_plaintext;
+    let unusable = format!("the store {location} cannot be used");
+    Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(location).await.context(unusable)?))
 }
 #[cfg(not(feature = "etcd"))]
 async fn on_etcd(_: &str, _: &Serve) -> Result<Arc<dyn Store>> {
@@ -61,28 +62,25 @@ pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
 }
 
 /// Backs up the store and migrates it to this build's layout, unless a live server could not read the result.
-pub(crate) async fn bring_up(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
-    let behind = crate::cluster::behind(store).await?;
+pub(crate) async fn migrate_store(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
+    let behind = crate::cluster::outdated_servers(store).await?;
     let beside = flags.store.as_ref().filter(|_| !store.is_shared()).map(|dir| {
         let name = dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         dir.with_file_name(format!("{name}-backups"))
     });
     let folder = flags.store_backups.clone().or(beside).filter(|_| behind.is_empty());
     let (store, head) =
-        (Arc::clone(store), BackupHead { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() });
-    let brought = tokio::task::spawn_blocking(move || layout::bring_up(&*store, folder.as_deref(), &head)).await?;
-    match brought.context("cannot migrate the store to this version's layout")? {
-        Brought::Stands => {}
-        Brought::Up(from, backup) => {
+        (Arc::clone(store), BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() });
+    let migration = tokio::task::spawn_blocking(move || layout::migrate(&*store, folder.as_deref(), &head)).await?;
+    match migration.context("cannot migrate the store to this version's layout")? {
+        MigrationOutcome::Current => {}
+        MigrationOutcome::Migrated(from, backup) => {
             tracing::info!(from, backup = %backup.display(), "store backed up and migrated to this version's layout");
         }
-        Brought::Left(layout) if behind.is_empty() => {
-            tracing::warn!(
-                layout,
-                "store not migrated: set --store-backups to a directory for the backup"
-            );
+        MigrationOutcome::Skipped(layout) if behind.is_empty() => {
+            tracing::warn!(layout, "store not migrated: set --store-backups to a directory for the backup");
         }
-        Brought::Left(layout) => {
+        MigrationOutcome::Skipped(layout) => {
             let behind = behind.join(" and ");
             tracing::warn!(layout, behind, "the store keeps its older layout until the last server is upgraded");
         }
@@ -105,82 +103,88 @@ pub(crate) async fn restore(flags: Serve, backup: PathBuf) -> Result<()> {
 /// Reads the token file, which must not be accessible to other users.
 pub(crate) fn tokens(path: &Path) -> Result<Tokens> {
     let text = tidegate_process::secret::read(path).context("the token file cannot be used")?;
-    Tokens::parse(&text).map_err(|fault| anyhow::anyhow!("token file {}: {fault}", path.display()))
+    Tokens::parse(&text).map_err(|error| anyhow::anyhow!("token file {}: {error}", path.display()))
 }
 
 /// Builds a candidate from validated documents. The policy must compile and evaluate for every query of this fleet.
 /// Results are logged, and those that would widen the configuration's permissions are counted.
 pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Result<Candidate, Vec<String>> {
     let bundle = Bundle::compile(loaded.policy).map_err(|e| vec![e.to_string()])?;
-    let outcome = answers(&bundle, &loaded.fleet)?;
+    let outcome = evaluate_policy(&bundle, &loaded.fleet)?;
     let hash = tidegate_api::tokens::hex(&bundle.hash());
     for entry in &outcome.decisions {
         let (allow, reason, question) =
             (entry.answer.allow, &entry.answer.reason, tidegate_api::tokens::hex(&entry.input_hash));
-        let (place, kind, widening_refused) = (entry.place.to_string(), entry.kind.word(), entry.widening_refused);
+        let (location, kind, widening_refused) = (entry.place.to_string(), entry.kind.as_str(), entry.widening_refused);
         widenings_refused.inc_by(u64::from(widening_refused));
         let class = &entry.class;
-        tracing::info!(target: "tidegate::policy", bundle = hash, question, class, place, kind, allow, widening_refused, reason);
+        tracing::info!(target: "tidegate::policy", bundle = hash, question, class, location, kind, allow, widening_refused, reason);
     }
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
 }
 
 /// Evaluates the policy for every query of this fleet, or returns all evaluation errors.
-fn answers(bundle: &Bundle, fleet: &Fleet) -> Result<MaskOutcome, Vec<String>> {
+fn evaluate_policy(bundle: &Bundle, fleet: &Fleet) -> Result<MaskOutcome, Vec<String>> {
     let outcome = bundle.mask(fleet, None);
-    if outcome.faults.is_empty() {
+    if outcome.errors.is_empty() {
         return Ok(outcome);
     }
-    let faults = outcome.faults.iter();
-    Err(faults.map(|f| format!("{} to {} ({} move): {}", f.class, f.place, f.kind.word(), f.what)).collect())
+    let errors = outcome.errors.iter();
+    Err(errors.map(|f| format!("{} to {} ({} move): {}", f.class, f.place, f.kind.as_str(), f.message)).collect())
 }
 
 /// Selects the startup configuration: the last committed one, or the directory's if the store is empty. Changes must go
 /// through a reload and its safety checks, so a restart cannot bypass them.
-pub(crate) fn first(
+pub(crate) fn initial_candidate(
     dir: &Path,
     committed: Option<Vec<(String, Vec<u8>)>>,
     named: Option<&str>,
     widenings_refused: &IntCounter,
 ) -> Result<Candidate> {
-    let fresh = tidegate_config::load_dir(dir).map_err(|faults| anyhow::anyhow!("{faults}"));
+    let fresh = tidegate_config::load_dir(dir).map_err(|errors| anyhow::anyhow!("{errors}"));
     if let Ok(loaded) = &fresh {
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
     }
     let ready = |loaded| {
-        candidate(loaded, widenings_refused).map_err(|faults| anyhow::anyhow!("the policy: {}", faults.join("; ")))
+        candidate(loaded, widenings_refused).map_err(|errors| anyhow::anyhow!("the policy: {}", errors.join("; ")))
     };
     let Some(documents) = committed else {
         let unusable = || format!("the configuration in {} cannot be used", dir.display());
         return fresh.and_then(ready).with_context(unusable);
     };
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())).collect();
-    let stood =
-        match tidegate_config::load_documents(texts).map_err(|faults| anyhow::anyhow!("{faults}")).and_then(ready) {
-            Ok(stood) => stood,
-            Err(why) => return instead(dir, fresh.and_then(ready), named, &why),
+    let committed_candidate =
+        match tidegate_config::load_documents(texts).map_err(|errors| anyhow::anyhow!("{errors}")).and_then(ready) {
+            Ok(committed_candidate) => committed_candidate,
+            Err(why) => return fallback_candidate(dir, fresh.and_then(ready), named, &why),
         };
-    if let Some(differs) = differs(dir, fresh, (stood.fleet.revision, stood.bundle.hash())) {
+    if let Some(differs) = differs(dir, fresh, (committed_candidate.fleet.revision, committed_candidate.bundle.hash()))
+    {
         tracing::error!(
             "{differs}; the committed configuration stays active until you run `tidegate config reload --reason ...`"
         );
     }
-    Ok(stood)
+    Ok(committed_candidate)
 }
 
 /// Falls back to `dir` when this version rejects the committed configuration, but only if its revision is `named`. This
 /// skips the reload safety checks, and an old directory may permit more than the committed configuration did.
-fn instead(dir: &Path, held: Result<Candidate>, named: Option<&str>, why: &anyhow::Error) -> Result<Candidate> {
+fn fallback_candidate(
+    dir: &Path,
+    held: Result<Candidate>,
+    named: Option<&str>,
+    why: &anyhow::Error,
+) -> Result<Candidate> {
     let why = format!("this version cannot use the committed configuration: {why:#}");
-    let mend = "start the previous version and apply a configuration that both versions accept";
+    let hint = "start the previous version and apply a configuration that both versions accept";
     let dir = dir.display();
-    let held = held.with_context(|| format!("{why}\n{mend}; the one in {dir} cannot be used either"))?;
+    let held = held.with_context(|| format!("{why}\n{hint}; the one in {dir} cannot be used either"))?;
     let revision = held.fleet.revision;
     if named != Some(revision.to_string().as_str()) {
         bail!(
-            "{why}\n{mend}; or review the one in {dir} and pass --take-revision {revision} to use it without the reload safety checks"
+            "{why}\n{hint}; or review the one in {dir} and pass --take-revision {revision} to use it without the reload safety checks"
         );
     }
     tracing::error!("{why}; using the one in {dir} because of --take-revision");
@@ -191,12 +195,12 @@ fn instead(dir: &Path, held: Result<Candidate>, named: Option<&str>, why: &anyho
 /// match, however the active one was applied.
 pub(crate) fn differs(dir: &Path, held: Result<Loaded, impl Display>, runs: (Revision, [u8; 32])) -> Option<String> {
     let dir = dir.display();
-    let other = held.map_err(|faults| faults.to_string().trim_end().replace('\n', ", ")).and_then(|held| {
-        let bundle = Bundle::compile(held.policy).map_err(|fault| format!("the policy: {fault}"))?;
+    let other = held.map_err(|errors| errors.to_string().trim_end().replace('\n', ", ")).and_then(|held| {
+        let bundle = Bundle::compile(held.policy).map_err(|error| format!("the policy: {error}"))?;
         if (held.fleet.revision, bundle.hash()) == runs {
             return Ok(None);
         }
-        answers(&bundle, &held.fleet).map_err(|faults| format!("the policy: {}", faults.join("; ")))?;
+        evaluate_policy(&bundle, &held.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;
         Ok(Some(held.fleet.revision))
     });
     match other {
@@ -211,22 +215,22 @@ pub(crate) fn differs(dir: &Path, held: Result<Loaded, impl Display>, runs: (Rev
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_controller::persist::{keep_resolved, number_start, resolved};
-    use tidegate_translate::Resolved;
+    use tidegate_controller::persist::{number_start, resolved, save_resolved};
+    use tidegate_translate::ResolvedHosts;
 
     #[cfg(not(feature = "etcd"))]
     #[tokio::test]
-    async fn a_build_without_etcd_says_all_that_another_one_needs() {
+    async fn build_without_etcd_explains_how_to_enable_it() {
         use clap::Parser;
-        let words = ["xds-server", "--store", "etcd://127.0.0.1:1/tidegate"];
-        let why = format!("{:#}", store(&crate::flags::Cli::parse_from(words).serve).await.unwrap_err());
-        for word in ["etcd://127.0.0.1:1/tidegate", "--features etcd", "protoc ", "protobuf-compiler"] {
-            assert!(why.contains(word), "{why}");
+        let args = ["xds-server", "--store", "etcd://127.0.0.1:1/tidegate"];
+        let why = format!("{:#}", store(&crate::flags::Cli::parse_from(args).serve).await.unwrap_err());
+        for expected in ["etcd://127.0.0.1:1/tidegate", "--features etcd", "protoc ", "protobuf-compiler"] {
+            assert!(why.contains(expected), "{why}");
         }
     }
 
     #[test]
-    fn a_committed_configuration_that_cannot_be_used_gives_way_to_a_named_one_alone() -> Result<()> {
+    fn unusable_committed_configuration_requires_take_revision() -> Result<()> {
         let (dir, refused) = (tempfile::tempdir()?, IntCounter::new("refused", "none")?);
         for (name, text) in tidegate_config::example_payroll() {
             let file = dir.path().join(name);
@@ -235,15 +239,15 @@ mod tests {
         }
         let start = |documents: &str, named: Option<&str>| {
             let committed = vec![("fleet.yaml".to_owned(), documents.as_bytes().to_vec())];
-            let took = first(dir.path(), Some(committed), named, &refused);
+            let took = initial_candidate(dir.path(), Some(committed), named, &refused);
             took.map(|took| took.fleet.revision.to_string()).map_err(|error| format!("{error:#}"))
         };
-        let held = first(dir.path(), None, None, &refused)?.fleet.revision.to_string();
+        let held = initial_candidate(dir.path(), None, None, &refused)?.fleet.revision.to_string();
         let of_another_version = "apiVersion: tidegate/v1\nkind: NotKnownHere";
         for named in [None, Some("000000000000")] {
             let why = start(of_another_version, named).expect_err("the directory is not used automatically");
-            for word in ["NotKnownHere", "start the previous version", &format!("--take-revision {held}")] {
-                assert!(why.contains(word), "{word}: {why}");
+            for expected in ["NotKnownHere", "start the previous version", &format!("--take-revision {held}")] {
+                assert!(why.contains(expected), "{expected}: {why}");
             }
         }
         assert_eq!(start(of_another_version, Some(&held)), Ok(held));
@@ -251,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_is_numbered_by_the_last_one() -> Result<()> {
+    fn incarnation_increases_per_server() -> Result<()> {
         let dir = tempfile::tempdir()?;
         let store = open(&dir.path().join("store"))?;
         let number = |name| number_start(&*store, name, |last| last.map_or(5, |last| last + 1));
@@ -260,16 +264,16 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_host_names_outlive_the_process() -> Result<()> {
+    fn resolved_addresses_survive_restart() -> Result<()> {
         let dir = tempfile::tempdir()?;
-        let found: Resolved = [
+        let found: ResolvedHosts = [
             ("db.example".to_owned(), vec!["192.0.2.1".parse()?, "2001:db8::1".parse()?]),
             ("lost.example".to_owned(), Vec::new()),
         ]
         .into();
         let store = open(&dir.path().join("store"))?;
-        assert_eq!(resolved(&*store), Resolved::new());
-        keep_resolved(&*store, &found, None)?;
+        assert_eq!(resolved(&*store), ResolvedHosts::new());
+        save_resolved(&*store, &found, None)?;
         drop(store);
         assert_eq!(resolved(&*open(&dir.path().join("store"))?), found);
         Ok(())

@@ -19,9 +19,10 @@ use tempfile::TempDir;
 use tidegate_api::tokens::{Role, Tokens, new_token};
 use tidegate_api::{ApiError, Audit, Checks, DecisionDetail, EventLine, SplitLine, WhatIf};
 use tidegate_controller::{
-    Answer, Ask, Controller, Denial, Effect, Input, RampAsk, ReportIn, StoreState, Ticket, history, keys, persist,
+    CommandReply, Controller, Denial, Effect, IncomingReport, Input, OperatorCommand, RampCommand, StoreState, Ticket,
+    history, keys, persist,
 };
-use tidegate_domain::{Millis, RttClass, TargetState, VantageSelf};
+use tidegate_domain::{Millis, RttClass, TargetState, VantageHealth};
 use tidegate_proto::v1::{NewsAsked, server_news_server::ServerNews};
 use tidegate_store::record::{Decision, Entry, EntryBody, encode_entry};
 use tidegate_store::{Op, Store, Txn};
@@ -33,14 +34,14 @@ use tower::ServiceExt;
 const OPEN_POLICY: &str =
     "package tidegate.residency\nimport rego.v1\ndecision := {\"allow\": true, \"reason\": \"\"}\n";
 
-struct Stand {
+struct TestServer {
     _dir: TempDir,
     app: Arc<App>,
     /// Inputs sent by the handlers.
-    asked: mpsc::Receiver<Input>,
+    inputs: mpsc::Receiver<Input>,
     token: String,
     controller: Controller,
-    answer: Option<Result<Answer, Denial>>,
+    answer: Option<Result<CommandReply, Denial>>,
 }
 
 fn app(store: Arc<dyn Store>, lines: &str) -> Result<(Arc<App>, mpsc::Receiver<Input>)> {
@@ -52,16 +53,16 @@ fn app(store: Arc<dyn Store>, lines: &str) -> Result<(Arc<App>, mpsc::Receiver<I
         observer: ChannelObserver::new(16).0,
     });
     let flags = Cli::parse_from(["xds-server"]).serve;
-    let (inputs, asked) = mpsc::channel(16);
+    let (inputs, requested) = mpsc::channel(16);
     let tokens = Tokens::parse(lines).map_err(anyhow::Error::msg)?;
-    Ok((Arc::new(App::new(flags, None, engine, store, inputs, tokens, Metrics::new()?)), asked))
+    Ok((Arc::new(App::new(flags, None, engine, store, inputs, tokens, Metrics::new()?)), requested))
 }
 
 fn example() -> Result<tidegate_config::Loaded> {
     tidegate_config::load_documents(tidegate_config::example_payroll()).map_err(|f| anyhow::anyhow!("{f}"))
 }
 
-impl Stand {
+impl TestServer {
     fn new() -> Result<Self> {
         Self::with_tokens("")
     }
@@ -70,17 +71,17 @@ impl Stand {
     fn with_tokens(more: &str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let (token, line) = new_token("anna", Role::Operator, None).map_err(anyhow::Error::msg)?;
-        let (app, asked) = app(start::open(&dir.path().join("store"))?, &format!("{line}\n{more}"))?;
+        let (app, requested) = app(start::open(&dir.path().join("store"))?, &format!("{line}\n{more}"))?;
         let candidate =
             start::candidate(example()?, &app.metrics.widenings_refused).map_err(|f| anyhow::anyhow!("{f:?}"))?;
         let loaded = persist::load(&*app.store, candidate, "0.0.0")?;
-        let mut stand = Self { _dir: dir, app, asked, token, controller: Controller::new(), answer: None };
-        stand.take(Input::Loaded(Box::new(loaded)))?;
-        Ok(stand)
+        let mut server = Self { _dir: dir, app, inputs: requested, token, controller: Controller::new(), answer: None };
+        server.process(Input::Loaded(Box::new(loaded)))?;
+        Ok(server)
     }
 
     /// Runs the main loop's work on this thread.
-    fn take(&mut self, input: Input) -> Result<()> {
+    fn process(&mut self, input: Input) -> Result<()> {
         let mut inputs = vec![input];
         while let Some(input) = inputs.pop() {
             let mut effects = self.controller.handle(input, clock::now());
@@ -91,17 +92,17 @@ impl Stand {
                         let answer = persist::write(&*self.app.store, end_revision, puts, &blobs, safety, term);
                         inputs.push(Input::Stored { number, answer });
                     }
-                    Effect::Tell(told) => self.app.events.tell(told, true),
-                    Effect::Answer { ticket, answer } => {
+                    Effect::Notify(event) => self.app.events.emit(event, true),
+                    Effect::Reply { ticket, answer } => {
                         self.answer = Some(answer.clone());
                         self.app.answer(ticket, answer);
                     }
-                    Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => {
+                    Effect::Campaign { .. } | Effect::Heartbeat { .. } | Effect::Follow => {
                         anyhow::bail!("a single server holds no elections")
                     }
                     Effect::ReadHead { .. }
                     | Effect::Publish { .. }
-                    | Effect::Try(_)
+                    | Effect::Canary(_)
                     | Effect::Targets(_)
                     | Effect::Acked { .. }
                     | Effect::Detected { .. } => {}
@@ -113,23 +114,35 @@ impl Stand {
         Ok(())
     }
 
-    fn ask(&mut self, ask: Ask) -> Result<()> {
+    fn submit(&mut self, command: OperatorCommand) -> Result<()> {
         let (by, reason) = ("anna".to_owned(), "a test".to_owned());
-        self.take(Input::Ask { ticket: Ticket(1), by, reason, ask })?;
+        self.process(Input::Command { ticket: Ticket(1), by, reason, command })?;
         let answer = self.answer.take().context("no answer")?;
         answer.map(|_| ()).map_err(|denial| anyhow::anyhow!("{denial:?}"))
     }
 
-    fn refused(&mut self, asked: String) -> Result<()> {
-        self.take(Input::Refused { by: "anna".to_owned(), reason: "a test".to_owned(), asked, why: "no".to_owned() })
+    fn refused(&mut self, requested: String) -> Result<()> {
+        self.process(Input::Refused {
+            by: "anna".to_owned(),
+            reason: "a test".to_owned(),
+            asked: requested,
+            why: "no".to_owned(),
+        })
     }
 
     /// A server newly started on the same store, with no events in memory.
     fn restarted(&self) -> Result<Self> {
         let (token, line) = new_token("anna", Role::Operator, None).map_err(anyhow::Error::msg)?;
-        let (app, asked) = app(Arc::clone(&self.app.store), &line)?;
+        let (app, requested) = app(Arc::clone(&self.app.store), &line)?;
         app.model.store(self.app.model.load_full());
-        Ok(Self { _dir: tempfile::tempdir()?, app, asked, token, controller: Controller::new(), answer: None })
+        Ok(Self {
+            _dir: tempfile::tempdir()?,
+            app,
+            inputs: requested,
+            token,
+            controller: Controller::new(),
+            answer: None,
+        })
     }
 
     async fn response(&self, path: &str) -> Result<axum::response::Response> {
@@ -162,9 +175,9 @@ impl Stand {
 }
 
 /// Journals copies of the first decision with IDs up to `newest`.
-fn more_decisions(stand: &Stand, newest: u64) -> Result<()> {
-    let store = &*stand.app.store;
-    let mut model = (*stand.app.model.load_full().context("a snapshot")?).clone();
+fn more_decisions(server: &TestServer, newest: u64) -> Result<()> {
+    let store = &*server.app.store;
+    let mut model = (*server.app.model.load_full().context("a snapshot")?).clone();
     let first = history::decision(store, 1)?.context("the first decision")?;
     let mut end = history::end(store)?;
     for id in 2..=newest {
@@ -178,7 +191,7 @@ fn more_decisions(stand: &Stand, newest: u64) -> Result<()> {
         ]))?;
     }
     model.decision.as_mut().context("the newest decision")?.id = newest;
-    stand.app.model.store(Some(Arc::new(model)));
+    server.app.model.store(Some(Arc::new(model)));
     Ok(())
 }
 
@@ -187,51 +200,51 @@ fn sequences(events: &[EventLine]) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn the_audit_comes_in_pages_that_check_the_whole_chain() -> Result<()> {
-    let mut stand = Stand::new()?;
+async fn audit_pages_verify_the_whole_chain() -> Result<()> {
+    let mut server = TestServer::new()?;
     for n in 0..30 {
-        stand.refused(format!("thing {n}"))?;
+        server.refused(format!("thing {n}"))?;
     }
-    let walk = async |stand: &Stand| -> Result<(Vec<String>, u64, Vec<String>)> {
-        let (mut acts, mut checked, mut faults, mut after) = (Vec::new(), 0, Vec::new(), Some(0));
+    let walk = async |server: &TestServer| -> Result<(Vec<String>, u64, Vec<String>)> {
+        let (mut actions, mut checked, mut errors, mut after) = (Vec::new(), 0, Vec::new(), Some(0));
         while let Some(from) = after {
-            let page: Audit = stand.get(&format!("/v1/audit?after={from}&limit=7")).await?;
+            let page: Audit = server.get(&format!("/v1/audit?after={from}&limit=7")).await?;
             ensure!(page.entries_checked <= 7, "{page:?}");
-            acts.extend(page.acts.into_iter().map(|a| a.about));
+            actions.extend(page.actions.into_iter().map(|a| a.about));
             checked += page.entries_checked;
-            faults.extend(page.chain_fault);
+            errors.extend(page.chain_error);
             after = page.next;
         }
-        Ok((acts, checked, faults))
+        Ok((actions, checked, errors))
     };
-    let (acts, checked, faults) = walk(&stand).await?;
-    assert_eq!(acts, (0..30).map(|n| format!("thing {n}")).collect::<Vec<_>>());
-    assert_eq!((checked, faults), (stand.end()?, vec![]));
-    let whole: Audit = stand.get("/v1/audit").await?;
-    assert_eq!((whole.acts.len(), whole.next), (30, None));
+    let (actions, checked, errors) = walk(&server).await?;
+    assert_eq!(actions, (0..30).map(|n| format!("thing {n}")).collect::<Vec<_>>());
+    assert_eq!((checked, errors), (server.end()?, vec![]));
+    let whole: Audit = server.get("/v1/audit").await?;
+    assert_eq!((whole.actions.len(), whole.next), (30, None));
     // Replacing an entry breaks the chain on that entry's page.
-    let other = stand.app.store.get(&keys::journal(12))?.context("entry 12")?.value;
-    stand.app.store.txn(Txn::of(vec![Op::put(keys::journal(10), other)]))?;
-    assert_eq!(walk(&stand).await?.2.len(), 1);
+    let other = server.app.store.get(&keys::journal(12))?.context("entry 12")?.value;
+    server.app.store.txn(Txn::of(vec![Op::put(keys::journal(10), other)]))?;
+    assert_eq!(walk(&server).await?.2.len(), 1);
     // So does deleting an entry at a page boundary.
-    stand.app.store.txn(Txn::of(vec![Op::delete(keys::journal(14))]))?;
-    assert!(!walk(&stand).await?.2.is_empty());
+    server.app.store.txn(Txn::of(vec![Op::delete(keys::journal(14))]))?;
+    assert!(!walk(&server).await?.2.is_empty());
     Ok(())
 }
 
 #[tokio::test]
-async fn decisions_come_in_pages_and_without_a_page_the_newest() -> Result<()> {
+async fn decisions_are_paginated_and_default_to_latest() -> Result<()> {
     #[derive(serde::Deserialize)]
     struct Page {
         decisions: Vec<DecisionDetail>,
     }
-    let stand = Stand::new()?;
+    let server = TestServer::new()?;
     let newest = 5;
-    more_decisions(&stand, newest)?;
+    more_decisions(&server, newest)?;
     let mut ids: Vec<u64> = Vec::new();
     loop {
         let after = ids.last().copied().unwrap_or(0);
-        let page: Page = stand.get(&format!("/v1/decisions?after={after}&limit=2")).await?;
+        let page: Page = server.get(&format!("/v1/decisions?after={after}&limit=2")).await?;
         assert!(page.decisions.len() <= 2);
         if page.decisions.is_empty() {
             break;
@@ -239,35 +252,35 @@ async fn decisions_come_in_pages_and_without_a_page_the_newest() -> Result<()> {
         ids.extend(page.decisions.iter().map(|d| d.line.id));
     }
     assert_eq!(ids, (1..=newest).collect::<Vec<_>>());
-    let last: Page = stand.get("/v1/decisions?limit=2").await?;
+    let last: Page = server.get("/v1/decisions?limit=2").await?;
     assert_eq!(last.decisions.iter().map(|d| d.line.id).collect::<Vec<_>>(), [newest - 1, newest]);
     Ok(())
 }
 
 #[tokio::test]
-async fn who_comes_again_misses_no_event_though_memory_has_forgotten() -> Result<()> {
-    let mut before = Stand::new()?;
+async fn resumed_event_stream_falls_back_to_journal() -> Result<()> {
+    let mut before = TestServer::new()?;
     for n in 0..300 {
         before.refused(format!("thing {n}"))?;
     }
-    let (stand, end) = (before.restarted()?, before.end()?);
+    let (server, end) = (before.restarted()?, before.end()?);
     assert!(end >= 300);
-    assert_eq!(sequences(&stand.events("from=3").await?), (4..=end).collect::<Vec<_>>());
-    assert_eq!(sequences(&stand.events("from=3&limit=5").await?), (4..=8).collect::<Vec<_>>());
-    assert_eq!(sequences(&stand.events("last=4").await?), (end - 3..=end).collect::<Vec<_>>());
+    assert_eq!(sequences(&server.events("from=3").await?), (4..=end).collect::<Vec<_>>());
+    assert_eq!(sequences(&server.events("from=3&limit=5").await?), (4..=8).collect::<Vec<_>>());
+    assert_eq!(sequences(&server.events("last=4").await?), (end - 3..=end).collect::<Vec<_>>());
     // Events still in memory keep their monotonic timestamps.
     assert!(before.events("last=4").await?.iter().all(|e| e.mono_ns > 0));
     // Denials keep their kind on disk.
-    let denied = stand.events("from=0&denied=true").await?;
+    let denied = server.events("from=0&denied=true").await?;
     assert_eq!(denied.len(), 300);
     assert!(denied.iter().all(|e| e.kind == "refused"), "{denied:?}");
     // Past events, then new ones, each exactly once.
     let mut body =
-        stand.response(&format!("/v1/events?follow=true&from={}", end - 2)).await?.into_body().into_data_stream();
-    let told = history::entries(&*stand.app.store, end - 1, end, 1)?;
-    let mut next = tidegate_controller::told_again(&told[0]);
+        server.response(&format!("/v1/events?follow=true&from={}", end - 2)).await?.into_body().into_data_stream();
+    let event = history::entries(&*server.app.store, end - 1, end, 1)?;
+    let mut next = tidegate_controller::notification_from_entry(&event[0]);
     next.sequence = end + 1;
-    stand.app.events.tell(next, true);
+    server.app.events.emit(next, true);
     for expected in [end - 1, end, end + 1] {
         let line = body.next().await.context("the stream ended")??;
         assert_eq!(serde_json::from_slice::<EventLine>(&line)?.sequence, expected);
@@ -276,64 +289,65 @@ async fn who_comes_again_misses_no_event_though_memory_has_forgotten() -> Result
     // returning a partial list.
     before.app.store.txn(Txn::of(vec![Op::put(keys::END, b"no end")]))?;
     assert_eq!(sequences(&before.events("last=4").await?), (end - 3..=end).collect::<Vec<_>>());
-    assert_eq!(stand.text("/v1/events?from=3").await?.0, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(server.text("/v1/events?from=3").await?.0, StatusCode::SERVICE_UNAVAILABLE);
     Ok(())
 }
 
 #[tokio::test]
-async fn events_of_a_server_that_follows_are_those_of_the_journal() -> Result<()> {
-    let mut driver = Stand::new()?;
-    (0..5).try_for_each(|n| driver.refused(format!("thing {n}")))?;
-    let (stand, end) = (driver.restarted()?, driver.end()?);
-    let told = |n: u64| -> Result<tidegate_controller::Told> {
-        Ok(tidegate_controller::told_again(&history::entries(&*driver.app.store, n - 1, n, 1)?[0]))
+async fn follower_events_come_from_journal() -> Result<()> {
+    let mut leader = TestServer::new()?;
+    (0..5).try_for_each(|n| leader.refused(format!("thing {n}")))?;
+    let (server, end) = (leader.restarted()?, leader.end()?);
+    let event = |n: u64| -> Result<tidegate_controller::EventNotification> {
+        Ok(tidegate_controller::notification_from_entry(&history::entries(&*leader.app.store, n - 1, n, 1)?[0]))
     };
-    crate::cluster::tell_journal(&*stand.app)?;
-    assert_eq!(sequences(&stand.events("last=100").await?), (1..=end).collect::<Vec<_>>());
+    crate::cluster::emit_journal(&*server.app)?;
+    assert_eq!(sequences(&server.events("last=100").await?), (1..=end).collect::<Vec<_>>());
     // As leader it emitted an event that was never journaled. Then another server wrote.
-    let lost = tidegate_controller::Told { sequence: end + 1, text: "never kept".to_owned(), ..told(end)? };
-    stand.app.events.tell(lost, true);
+    let lost =
+        tidegate_controller::EventNotification { sequence: end + 1, text: "never kept".to_owned(), ..event(end)? };
+    server.app.events.emit(lost, true);
     // Events that a follower generates go only to its log.
-    stand.app.events.tell(tidegate_controller::Told { sequence: 0, ..told(end)? }, false);
-    driver.refused("one more thing".to_owned())?;
-    crate::cluster::tell_journal(&*stand.app)?;
-    let events = stand.events("last=100").await?;
+    server.app.events.emit(tidegate_controller::EventNotification { sequence: 0, ..event(end)? }, false);
+    leader.refused("one more thing".to_owned())?;
+    crate::cluster::emit_journal(&*server.app)?;
+    let events = server.events("last=100").await?;
     assert_eq!(events.last().map(|e| e.about.as_str()), Some("one more thing"));
     assert!(events.iter().all(|e| e.sequence > 0 && e.text != "never kept"), "{events:?}");
     Ok(())
 }
 
 #[tokio::test]
-async fn faults_of_path_and_query_have_the_shape_of_all_refusals() -> Result<()> {
-    let stand = Stand::new()?;
+async fn invalid_path_and_query_return_api_errors() -> Result<()> {
+    let server = TestServer::new()?;
     for path in
         ["/v1/audit?after=x", "/v1/events?last=-1", "/v1/decisions?limit=1.5", "/v1/decisions/seven", "/v1/drains/x"]
     {
-        let (status, text) = stand.text(path).await?;
+        let (status, text) = server.text(path).await?;
         let error: ApiError = serde_json::from_str(&text).with_context(|| format!("{path}: {text}"))?;
         assert_eq!((status, error.code.as_str()), (StatusCode::BAD_REQUEST, "TG-1003"), "{path}");
-        assert!(!error.lift.is_empty() && !error.message.is_empty(), "{path}");
+        assert!(!error.remedy.is_empty() && !error.message.is_empty(), "{path}");
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn what_if_is_answered_from_what_stands_and_names_what_it_does_not_know() -> Result<()> {
-    let mut stand = Stand::new()?;
+async fn what_if_uses_current_state_and_rejects_unknown_locations() -> Result<()> {
+    let mut server = TestServer::new()?;
     let fleet = example()?.fleet;
     for vantage in &fleet.vantages {
-        stand.take(Input::Report(ReportIn {
+        server.process(Input::Report(IncomingReport {
             vantage: vantage.name.to_string(),
             incarnation: 1,
             sequence: 1,
             revision: fleet.revision.short(),
-            own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             targets: vec![TargetState::Ok; fleet.endpoints.len()],
             rtt: vec![RttClass(4); fleet.endpoints.len()],
             causes: Vec::new(),
         }))?;
     }
-    let found: WhatIf = stand.get("/v1/plan?lose=aws,gcp/europe-west4").await?;
+    let found: WhatIf = server.get("/v1/plan?lose=aws,gcp/europe-west4").await?;
     assert!(found.gaps.is_empty(), "{:?}", found.gaps);
     let sent = |lines: &[SplitLine], place: &str| {
         lines.iter().flat_map(|l| &l.weights).filter(|w| w.region.starts_with(place)).count()
@@ -343,22 +357,22 @@ async fn what_if_is_answered_from_what_stands_and_names_what_it_does_not_know() 
     assert_eq!((sent(&found.after, "aws/"), sent(&found.after, "gcp/europe-west4")), (0, 0), "{found:?}");
     assert_eq!(found.after.len(), found.before.len());
     for (query, status, word) in [("lose=aws,nowhere", 404, "nowhere"), ("lose=", 400, "lost"), ("", 400, "lose")] {
-        let (got, text) = stand.text(&format!("/v1/plan?{query}")).await?;
+        let (got, text) = server.text(&format!("/v1/plan?{query}")).await?;
         assert!(got.as_u16() == status && text.contains(word), "{query}: {got}: {text}");
     }
     // A what-if query changes nothing and is not audited.
-    let audit: Audit = stand.get("/v1/audit").await?;
-    assert!(audit.acts.is_empty(), "{audit:?}");
+    let audit: Audit = server.get("/v1/audit").await?;
+    assert!(audit.actions.is_empty(), "{audit:?}");
     Ok(())
 }
 
 #[tokio::test]
-async fn what_the_edges_say_is_told_to_no_part_but_a_server() -> Result<()> {
-    let stand = Stand::new()?;
+async fn peer_updates_require_server_identity() -> Result<()> {
+    let server = TestServer::new()?;
     for (proven, refused) in [(None, false), (Some("server/server-2"), false), (Some("edge/edge-de"), true)] {
         let mut request = tonic::Request::new(NewsAsked::default());
         request.extensions_mut().insert(PeerInfo { address: None, identity: proven.map(str::to_owned) });
-        let answer = stand.app.peers.news(request).await;
+        let answer = server.app.peers.news(request).await;
         // An authorized peer gets an unsupported-version error instead.
         let status = answer.err().context("an empty request succeeded")?;
         ensure!((status.code() == tonic::Code::PermissionDenied) == refused, "{proven:?}: {status}");
@@ -367,11 +381,11 @@ async fn what_the_edges_say_is_told_to_no_part_but_a_server() -> Result<()> {
 }
 
 #[tokio::test]
-async fn every_check_that_is_not_well_says_how_to_mend_it() -> Result<()> {
-    let stand = Stand::new()?;
-    let checks: Checks = stand.get("/v1/checks").await?;
+async fn every_failing_check_has_a_hint() -> Result<()> {
+    let server = TestServer::new()?;
+    let checks: Checks = server.get("/v1/checks").await?;
     assert_eq!(checks.checks.len(), 22);
-    assert!(checks.checks.iter().all(|c| (c.grade == "ok") == c.mend.is_empty()), "{checks:?}");
+    assert!(checks.checks.iter().all(|c| (c.grade == "ok") == c.hint.is_empty()), "{checks:?}");
     let grade = |name: &str| checks.checks.iter().find(|c| c.name == name).map(|c| c.grade.as_str());
     assert_eq!(grade("vantages vote"), Some("failed"));
     assert_eq!(grade("edges are connected"), Some("warning"));
@@ -381,23 +395,23 @@ async fn every_check_that_is_not_well_says_how_to_mend_it() -> Result<()> {
 
 /// The check ignores the directory's contents at startup and how the active configuration was applied.
 #[tokio::test]
-async fn the_directory_is_compared_by_what_it_says_now() -> Result<()> {
-    let (mut stand, dir) = (Stand::new()?, tempfile::tempdir()?);
-    Arc::get_mut(&mut stand.app).context("the app is shared")?.flags.config = Some(dir.path().to_owned());
-    let found = async |stand: &Stand| -> Result<String> {
-        let checks: Checks = stand.get("/v1/checks").await?;
+async fn directory_check_uses_current_contents() -> Result<()> {
+    let (mut server, dir) = (TestServer::new()?, tempfile::tempdir()?);
+    Arc::get_mut(&mut server.app).context("the app is shared")?.flags.config = Some(dir.path().to_owned());
+    let found = async |server: &TestServer| -> Result<String> {
+        let checks: Checks = server.get("/v1/checks").await?;
         let line = checks.checks.into_iter().find(|c| c.name == "the configuration directory is what runs");
         let line = line.context("it is not checked")?;
         ensure!((line.grade == "ok") == (line.found == "yes"), "{line:?}");
         Ok(line.found)
     };
-    let empty = found(&stand).await?;
+    let empty = found(&server).await?;
     assert!(empty.contains("cannot be used") && empty.contains("there is no configuration here"), "{empty}");
     std::fs::create_dir(dir.path().join("policy"))?;
     for (name, text) in tidegate_config::example_payroll() {
         std::fs::write(dir.path().join(name), text)?;
     }
-    assert_eq!(found(&stand).await?, "yes");
+    assert_eq!(found(&server).await?, "yes");
     for (name, from, to, says) in [
         ("policy.yaml", "settle: 10s", "settle: 10s # a note", "yes"),
         ("policy.yaml", "settle: 10s", "settle: 20s", "the configuration in "),
@@ -408,27 +422,31 @@ async fn the_directory_is_compared_by_what_it_says_now() -> Result<()> {
         let text = std::fs::read_to_string(&path)?;
         ensure!(text.contains(from), "{name} has no `{from}`");
         std::fs::write(path, text.replace(from, to))?;
-        let found = found(&stand).await?;
+        let found = found(&server).await?;
         assert!(found.starts_with(says), "{name}, {to}: {found}");
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn an_api_in_trouble_is_shown_everywhere() -> Result<()> {
-    let mut stand = Stand::new()?;
-    stand.ask(Ask::ProviderApi { provider: "aws".to_owned(), trouble: Some(true), lasting: Millis(3_600_000) })?;
-    stand.take(Input::Tick)?;
-    let status: tidegate_api::Status = stand.get("/v1/status").await?;
-    let shown = status.unwell.iter().find(|u| u.what == "api aws").context("not in status")?;
+async fn impaired_provider_api_appears_in_all_views() -> Result<()> {
+    let mut server = TestServer::new()?;
+    server.submit(OperatorCommand::ProviderApi {
+        provider: "aws".to_owned(),
+        impaired: Some(true),
+        duration: Millis(3_600_000),
+    })?;
+    server.process(Input::Tick)?;
+    let status: tidegate_api::Status = server.get("/v1/status").await?;
+    let shown = status.unhealthy.iter().find(|u| u.what == "api aws").context("not in status")?;
     assert_eq!((shown.health.as_str(), shown.evidence.as_str()), ("in trouble", "anna says so: a test"));
-    let verdicts: tidegate_api::Verdicts = stand.get("/v1/verdicts").await?;
+    let verdicts: tidegate_api::Verdicts = server.get("/v1/verdicts").await?;
     assert!(verdicts.findings.iter().any(|f| (f.kind.as_str(), f.name.as_str()) == ("api", "aws")), "{verdicts:?}");
-    let region: tidegate_api::Explanation = stand.get("/v1/explain/region/aws/us-east-1").await?;
-    assert!(region.sentences.contains(&"api aws is in trouble: anna says so: a test".to_owned()), "{region:?}");
-    let reasons = region.places.iter().flat_map(|p| &p.reasons);
+    let region: tidegate_api::Explanation = server.get("/v1/explain/region/aws/us-east-1").await?;
+    assert!(region.messages.contains(&"api aws is in trouble: anna says so: a test".to_owned()), "{region:?}");
+    let reasons = region.locations.iter().flat_map(|p| &p.reasons);
     assert!(reasons.into_iter().any(|r| r.starts_with("the API of aws is impaired")), "{region:?}");
-    let (_, page) = stand.text("/metrics").await?;
+    let (_, page) = server.text("/metrics").await?;
     for line in
         ["tidegate_provider_api_trouble{provider=\"aws\"} 1", "tidegate_provider_api_trouble{provider=\"gcp\"} 0"]
     {
@@ -440,31 +458,31 @@ async fn an_api_in_trouble_is_shown_everywhere() -> Result<()> {
 
 /// Any subject with a verdict can be explained, healthy or not.
 #[tokio::test]
-async fn a_verdict_is_explained_with_its_evidence_and_what_would_change_it() -> Result<()> {
-    let mut stand = Stand::new()?;
-    stand.take(Input::Tick)?;
+async fn explain_shows_evidence_and_what_would_change_verdict() -> Result<()> {
+    let mut server = TestServer::new()?;
+    server.process(Input::Tick)?;
     for (about, parts) in [("provider/aws", 3), ("region/aws/us-east-1", 1), ("endpoint/payroll-aws-us-east-1-0", 1)] {
-        let found: tidegate_api::Explanation = stand.get(&format!("/v1/explain/{about}")).await?;
-        let first = found.sentences.first().context("no message")?;
+        let found: tidegate_api::Explanation = server.get(&format!("/v1/explain/{about}")).await?;
+        let first = found.messages.first().context("no message")?;
         assert!(first.starts_with("it is unknown: 0 of "), "{about}: {first}");
         assert!(found.would_change.iter().any(|s| s.contains("vantages to be eligible")), "{found:?}");
-        let regions: std::collections::BTreeSet<&str> = found.places.iter().map(|p| p.region.as_str()).collect();
+        let regions: std::collections::BTreeSet<&str> = found.locations.iter().map(|p| p.region.as_str()).collect();
         assert_eq!(regions.len(), parts, "{about}: {regions:?}");
         assert!(found.verdicts.iter().any(|v| about.ends_with(&v.name)), "{about}");
     }
-    let outside: tidegate_api::Explanation = stand.get("/v1/explain/provider/outside").await?;
-    assert_eq!(outside.sentences.first().map(String::as_str), Some("it has no endpoints, so there is no verdict"));
-    let (status, text) = stand.text("/v1/explain/endpoint/payroll").await?;
+    let outside: tidegate_api::Explanation = server.get("/v1/explain/provider/outside").await?;
+    assert_eq!(outside.messages.first().map(String::as_str), Some("it has no endpoints, so there is no verdict"));
+    let (status, text) = server.text("/v1/explain/endpoint/payroll").await?;
     assert!(status == StatusCode::NOT_FOUND && text.contains("payroll-aws-eu-central-1-0"), "{status}: {text}");
     Ok(())
 }
 
 #[tokio::test]
-async fn a_scrape_shows_whole_values_and_counters_as_counters() -> Result<()> {
-    let mut stand = Stand::new()?;
+async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
+    let mut server = TestServer::new()?;
     let end = clock::wall() + Millis(3_600_000);
-    stand.ask(Ask::Ramp(RampAsk::Abort))?;
-    let (_, page) = stand.text("/metrics").await?;
+    server.submit(OperatorCommand::Ramp(RampCommand::Abort))?;
+    let (_, page) = server.text("/metrics").await?;
     for counter in ["cycles", "plans_refused", "plans_held", "decisions_superseded", "journal_entries_dropped"] {
         assert!(page.contains(&format!("# TYPE tidegate_{counter}_total counter")), "{counter}: {page}");
     }
@@ -481,16 +499,17 @@ async fn a_scrape_shows_whole_values_and_counters_as_counters() -> Result<()> {
     assert_eq!(value("tidegate_override_ends_timestamp_seconds{kind=\"drain\"}"), Some(0.0));
     // Concurrent scrapes each see every series.
     let lines = page.lines().filter(|l| !l.starts_with('#')).count();
-    let app = &stand.app;
+    let app = &server.app;
     let counts: Vec<usize> = std::thread::scope(|scope| {
         let scrape = || -> Vec<usize> {
             let (model, store) = (app.model.load_full(), app.store.health());
             let (engine, gossip) = (&app.engine, &app.gossip.load_full());
-            let (model, store, servers, present) = (model.as_deref(), &store, &[], &[]);
-            let scene = crate::metrics::Scene { model, engine, store, unresolved: 0, gossip, servers, present };
+            let (model, store, servers, components) = (model.as_deref(), &store, &[], &[]);
+            let inputs =
+                crate::metrics::ScrapeInputs { model, engine, store, unresolved: 0, gossip, servers, components };
             let others = app.paging.page() + &app.databases.page() + &app.market.page(model);
             let count = |page: String| page.lines().filter(|l| !l.starts_with('#')).count();
-            let page = |_| app.metrics.page(&scene).map_or(0, |p| count(p + &others));
+            let page = |_| app.metrics.page(&inputs).map_or(0, |p| count(p + &others));
             (0..50).map(page).collect()
         };
         let threads = [scope.spawn(scrape), scope.spawn(scrape)];
@@ -501,34 +520,34 @@ async fn a_scrape_shows_whole_values_and_counters_as_counters() -> Result<()> {
 }
 
 #[tokio::test]
-async fn metrics_tell_a_store_that_is_away_from_a_full_one_and_when_it_was_backed_up() -> Result<()> {
-    let stand = Stand::new()?;
-    let mut model = (*stand.app.model.load_full().context("a snapshot")?).clone();
-    let words = "no space, no leader".to_owned();
-    for (store, away, well) in [
-        (StoreState::Well, 0, 1),
-        (StoreState::Full { words: words.clone() }, 0, 0),
-        (StoreState::Unavailable { words }, 1, 0),
+async fn metrics_report_store_state_and_last_backup() -> Result<()> {
+    let server = TestServer::new()?;
+    let mut model = (*server.app.model.load_full().context("a snapshot")?).clone();
+    let message = "no space, no leader".to_owned();
+    for (store, away, healthy) in [
+        (StoreState::Healthy, 0, 1),
+        (StoreState::Full { message: message.clone() }, 0, 0),
+        (StoreState::Unavailable { message }, 1, 0),
     ] {
         model.store = store;
-        stand.app.model.store(Some(Arc::new(model.clone())));
-        let (_, page) = stand.text("/metrics").await?;
-        for line in [format!("tidegate_store_away {away}"), format!("tidegate_store_well {well}")] {
+        server.app.model.store(Some(Arc::new(model.clone())));
+        let (_, page) = server.text("/metrics").await?;
+        for line in [format!("tidegate_store_away {away}"), format!("tidegate_store_well {healthy}")] {
             assert!(page.lines().any(|l| l == line), "{line}, {:?}: {page}", model.store);
         }
     }
     // An interrupted backup does not count.
-    let (taken, began) = (&stand.app.metrics.last_backup, clock::wall().0 / 1000);
-    drop(stand.response("/v1/store/backup").await?);
+    let (taken, began) = (&server.app.metrics.last_backup, clock::wall().0 / 1000);
+    drop(server.response("/v1/store/backup").await?);
     assert_eq!(taken.get(), 0);
-    let backup = stand.response("/v1/store/backup").await?;
+    let backup = server.response("/v1/store/backup").await?;
     assert_eq!((backup.status(), taken.get()), (StatusCode::OK, 0));
     assert!(!axum::body::to_bytes(backup.into_body(), usize::MAX).await?.is_empty() && taken.get() >= began);
     Ok(())
 }
 
 #[tokio::test]
-async fn every_path_of_the_document_says_its_token_its_role_and_its_refusals() -> Result<()> {
+async fn openapi_documents_auth_role_and_errors_for_every_path() -> Result<()> {
     let document = serde_json::to_value(http::openapi())?;
     assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");
     let paths = document["paths"].as_object().context("no paths")?;
@@ -541,8 +560,8 @@ async fn every_path_of_the_document_says_its_token_its_role_and_its_refusals() -
                 let schema = &operation["responses"][status]["content"]["application/json"]["schema"]["$ref"];
                 assert_eq!(schema, "#/components/schemas/ApiError", "{what}: {status}");
             }
-            let judged = verb == "post" && !path.ends_with("/replay");
-            assert_eq!(operation["responses"].get("403").is_some(), judged, "{what}");
+            let authorized_write = verb == "post" && !path.ends_with("/replay");
+            assert_eq!(operation["responses"].get("403").is_some(), authorized_write, "{what}");
         }
     }
     assert!(document["paths"]["/v1/status"]["get"]["responses"].get("404").is_none());
@@ -553,7 +572,7 @@ async fn every_path_of_the_document_says_its_token_its_role_and_its_refusals() -
 }
 
 #[test]
-fn what_policy_would_widen_is_counted() -> Result<()> {
+fn policy_widening_is_counted() -> Result<()> {
     let metrics = Metrics::new()?;
     let narrow = start::candidate(example()?, &metrics.widenings_refused);
     assert!(narrow.is_ok() && metrics.widenings_refused.get() == 0);

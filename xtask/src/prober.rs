@@ -14,7 +14,7 @@ const TARGETS: &str = "500";
 
 /// The results of `health-prober measure`.
 #[derive(Debug, PartialEq)]
-struct Found {
+struct ProberMeasurement {
     probes: u64,
     p50_ms: f64,
     p99_ms: f64,
@@ -29,9 +29,9 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     };
     run("cargo", &["build", "--package", "health-prober"])?;
     let load = load()?;
-    let said = output("target/debug/health-prober", &["measure", "--targets", TARGETS, "--seconds", SECONDS])?;
-    print!("{said}");
-    let found = read(&said).context("cannot parse the output of `health-prober measure`")?;
+    let printed = output("target/debug/health-prober", &["measure", "--targets", TARGETS, "--seconds", SECONDS])?;
+    print!("{printed}");
+    let found = read(&printed).context("cannot parse the output of `health-prober measure`")?;
     let text = std::fs::read_to_string(root().join("benches/targets.toml"))?;
     let rows = rows(&found, &text.parse()?);
     println!("{:<30} {:>8} {:>8}   target", "", "p50", "p99");
@@ -55,7 +55,7 @@ fn load() -> Result<f64> {
 }
 
 /// Builds the result rows. A row without a target counts as missed, so a typo cannot disable a check.
-fn rows(found: &Found, targets: &toml::Table) -> Vec<Value> {
+fn rows(found: &ProberMeasurement, targets: &toml::Table) -> Vec<Value> {
     let row = |id: &str, value: f64, p50: Option<f64>, unit: &str| {
         let target = targets.get("prober").and_then(|t| t.get(id)).and_then(toml::Value::as_float);
         json!({
@@ -70,15 +70,15 @@ fn rows(found: &Found, targets: &toml::Table) -> Vec<Value> {
     ]
 }
 
-fn read(said: &str) -> Option<Found> {
-    let line = |begin: &str| said.lines().find(|l| l.starts_with(begin));
+fn read(printed: &str) -> Option<ProberMeasurement> {
+    let line = |begin: &str| printed.lines().find(|l| l.starts_with(begin));
     let after = |line: &str, word: &str| -> Option<f64> {
         let mut words = line.split_whitespace().skip_while(|w| *w != word).skip(1);
         words.next()?.parse().ok()
     };
     let lateness = line("start lateness")?;
     let probes = line("targets ")?.split(" · ").find_map(|part| part.strip_suffix(" probes started"))?;
-    Some(Found {
+    Some(ProberMeasurement {
         probes: probes.trim().parse().ok().filter(|n| *n > 0)?,
         p50_ms: after(lateness, "p50")?,
         p99_ms: after(lateness, "p99")?,
@@ -90,14 +90,14 @@ fn read(said: &str) -> Option<Found> {
 mod tests {
     use super::*;
 
-    const SAID: &str = "targets 500 · interval 500 ms · 20 s · 20000 probes started\n\
+    const OUTPUT: &str = "targets 500 · interval 500 ms · 20 s · 20000 probes started\n\
                         start lateness  p50 0.3 ms  p99 1.9 ms  max 4.0 ms\ncpu  6.1 % of one core\n  ok  20000\n";
 
     #[test]
-    fn what_is_printed_is_read() {
-        let found = Found { probes: 20_000, p50_ms: 0.3, p99_ms: 1.9, cpu_percent: 6.1 };
-        assert_eq!(read(SAID), Some(found));
-        assert_eq!(read(&SAID.replace("20000 probes", "0 probes")), None);
+    fn measure_output_is_parsed() {
+        let found = ProberMeasurement { probes: 20_000, p50_ms: 0.3, p99_ms: 1.9, cpu_percent: 6.1 };
+        assert_eq!(read(OUTPUT), Some(found));
+        assert_eq!(read(&OUTPUT.replace("20000 probes", "0 probes")), None);
         assert_eq!(read("nothing"), None);
     }
 
@@ -105,13 +105,13 @@ mod tests {
     fn the_shipped_targets_gate_every_row() {
         let path = root().join("benches/targets.toml");
         let targets: toml::Table = std::fs::read_to_string(path).expect("targets").parse().expect("TOML");
-        let well = read(SAID).expect("readable");
-        assert!(rows(&well, &targets).iter().all(|r| r["met"] == true));
-        let late = Found { p99_ms: 51.0, ..read(SAID).expect("readable") };
-        let dear = Found { cpu_percent: 10.1, ..read(SAID).expect("readable") };
-        for bad in [late, dear] {
+        let good = read(OUTPUT).expect("readable");
+        assert!(rows(&good, &targets).iter().all(|r| r["met"] == true));
+        let late = ProberMeasurement { p99_ms: 51.0, ..read(OUTPUT).expect("readable") };
+        let costly = ProberMeasurement { cpu_percent: 10.1, ..read(OUTPUT).expect("readable") };
+        for bad in [late, costly] {
             assert_eq!(rows(&bad, &targets).iter().filter(|r| r["met"] == false).count(), 1, "{bad:?}");
         }
-        assert!(rows(&well, &toml::Table::new()).iter().all(|r| r["met"] == false));
+        assert!(rows(&good, &toml::Table::new()).iter().all(|r| r["met"] == false));
     }
 }

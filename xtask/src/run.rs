@@ -20,7 +20,8 @@ fn build() -> Result<()> {
 
 /// Builds the programs that scenarios run, which excludes the simulator.
 fn build_programs() -> Result<()> {
-    let programs = ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "replica-agent", "tidegate-stage"];
+    let programs =
+        ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "replica-agent", "tidegate-stage"];
     cargo("build", programs.map(|program| ["--bin", program]).as_flattened()).context("the programs do not build")
 }
 
@@ -136,7 +137,8 @@ pub(crate) fn ci() -> Result<()> {
 fn lint() -> Result<()> {
     let target = format!("{}/lint", target_dir());
     let idle = |verb: &str, rest: &[&str]| {
-        let cargo = ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet", "--target-dir", &target];
+        let cargo =
+            ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet", "--target-dir", &target];
         output("env", &[&cargo, ALL, &["--features", FUZZING], rest].concat()).map(drop)
     };
     idle("clippy", &["--all-targets", "--", "-D", "warnings"])?;

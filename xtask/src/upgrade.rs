@@ -38,9 +38,9 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     );
     let programs = older(commit)?.display().to_string();
     run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
-    let story = ["--test", "e2e", "two_versions", "--", "--nocapture"];
+    let test_args = ["--test", "e2e", "two_versions", "--", "--nocapture"];
     let env = [("TIDEGATE_REAL_PARTS", "required"), ("TIDEGATE_BEFORE", programs.as_str())];
-    run_with("cargo", &[&["test"], ALL, &story].concat(), &env)
+    run_with("cargo", &[&["test"], ALL, &test_args].concat(), &env)
 }
 
 /// The last tag before this version, according to `git describe --tags`.

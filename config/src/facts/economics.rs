@@ -1,7 +1,7 @@
 //! Comparison facts for cost and carbon settings.
 
 use super::{Keys, keys, listed, money};
-use tidegate_domain::{Budget, Economics, Fleet, Millis, Pool, Tariff, Tier, Workload};
+use tidegate_domain::{Budget, Economics, Fleet, InstancePool, Millis, PriceTier, Tariff, Workload};
 
 pub(super) fn facts(economics: &Economics, fleet: &Fleet) -> Vec<(String, Keys)> {
     let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets } = economics;
@@ -9,22 +9,22 @@ pub(super) fn facts(economics: &Economics, fleet: &Fleet) -> Vec<(String, Keys)>
         ("tick", time(*tick)),
         ("hour", time(*hour)),
         ("carbonPrice", money(*carbon_price)),
-        ("carbonMethod", carbon_method.word().to_owned()),
+        ("carbonMethod", carbon_method.as_str().to_owned()),
     ]);
     let mut all = vec![("Economics".to_owned(), general)];
-    for Pool { region, list_price, spot_share, spare, watts, carbon } in pools {
-        let said = keys([
+    for InstancePool { region, list_price, spot_share, spare, watts, carbon } in pools {
+        let values = keys([
             ("listPrice", money(*list_price)),
             ("spotShare", spot_share.to_string()),
             ("spare", spare.to_string()),
             ("power", format!("{watts} W")),
             ("carbon", maybe(*carbon, |mg| format!("{}.{:03} g/kWh", mg / 1_000, mg % 1_000))),
         ]);
-        all.push((format!("Pool {}", fleet.regions[region.at()].name), said));
+        all.push((format!("Pool {}", fleet.regions[region.at()].name), values));
     }
     for Budget { service, moves, total } in budgets {
-        let said = keys([("moves", maybe(*moves, money)), ("total", maybe(*total, money))]);
-        all.push((format!("Budget {}", fleet.services[service.at()].name), said));
+        let values = keys([("moves", maybe(*moves, money)), ("total", maybe(*total, money))]);
+        all.push((format!("Budget {}", fleet.services[service.at()].name), values));
     }
     all.extend(tariffs.iter().map(|t| tariff(t, fleet)));
     all.extend(workloads.iter().map(|w| workload(w, fleet)));
@@ -44,8 +44,8 @@ fn tariff(tariff: &Tariff, fleet: &Fleet) -> (String, Keys) {
         address_hourly,
         snapshot_per_gb,
     } = tariff;
-    let tier = |Tier { from_gb, per_gb }: &Tier| format!("{} from {from_gb} GB", money(*per_gb));
-    let said = keys([
+    let tier = |PriceTier { from_gb, per_gb }: &PriceTier| format!("{} from {from_gb} GB", money(*per_gb));
+    let values = keys([
         ("internet", listed(internet.iter().map(tier))),
         ("baseVolume", format!("{base_gb} GB")),
         ("sameArea", money(*same_area)),
@@ -56,14 +56,14 @@ fn tariff(tariff: &Tariff, fleet: &Fleet) -> (String, Keys) {
         ("address", money(*address_hourly)),
         ("snapshot", money(*snapshot_per_gb)),
     ]);
-    (format!("Tariff {}", fleet.providers[provider.at()].name), said)
+    (format!("Tariff {}", fleet.providers[provider.at()].name), values)
 }
 
 fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
     let Workload {
         class,
-        per_machine,
-        one_site,
+        per_instance,
+        single_site,
         response_bytes,
         nat_bytes,
         behind_nat,
@@ -78,9 +78,9 @@ fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
         rtt_max,
         rtt_mean_max,
     } = workload;
-    let said = keys([
-        ("perMachine", per_machine.to_string()),
-        ("oneSite", one_site.to_string()),
+    let values = keys([
+        ("perMachine", per_instance.to_string()),
+        ("oneSite", single_site.to_string()),
         ("response", size(*response_bytes)),
         ("nat", size(*nat_bytes)),
         ("behindNat", behind_nat.to_string()),
@@ -95,11 +95,11 @@ fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
         ("rttMax", maybe(*rtt_max, time)),
         ("rttMeanMax", maybe(*rtt_mean_max, time)),
     ]);
-    (format!("Workload {}", fleet.class_name(*class)), said)
+    (format!("Workload {}", fleet.class_name(*class)), values)
 }
 
-fn maybe<T>(value: Option<T>, words: impl Fn(T) -> String) -> String {
-    value.map_or_else(|| "none".to_owned(), words)
+fn maybe<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
+    value.map_or_else(|| "none".to_owned(), format_value)
 }
 
 fn time(span: Millis) -> String {

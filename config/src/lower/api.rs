@@ -6,7 +6,7 @@ use crate::fault::{Sink, Src};
 use crate::raw::{ApiStatusSpec, At, DurationText, Raw};
 use crate::units;
 use std::collections::BTreeSet;
-use tidegate_domain::{Check, CheckKind, Millis, ProviderApi, ProviderIx};
+use tidegate_domain::{CheckKind, HealthCheck, Millis, ProviderApi, ProviderIx};
 
 /// Provider APIs are probed infrequently: they belong to a third party, and the reaction is not urgent.
 const INTERVAL: Millis = Millis(5_000);
@@ -16,9 +16,9 @@ const URL: &str = "spec.apiStatus.url";
 
 pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, built: &mut Built, sink: &mut Sink) {
     let ApiStatusSpec { url, interval, timeout, unhealthy_after, healthy_after } = &spec.value;
-    let bounds = (Check::INTERVAL_MIN.max(Millis(1_000)), Check::INTERVAL_MAX);
+    let bounds = (HealthCheck::INTERVAL_MIN.max(Millis(1_000)), HealthCheck::INTERVAL_MAX);
     let interval = time(interval.as_ref(), "spec.apiStatus.interval", (INTERVAL, bounds), src, sink);
-    let bounds = (Check::TIMEOUT_MIN, Check::TIMEOUT_MAX);
+    let bounds = (HealthCheck::TIMEOUT_MIN, HealthCheck::TIMEOUT_MAX);
     let timeout = time(timeout.as_ref(), "spec.apiStatus.timeout", (TIMEOUT, bounds), src, sink);
     let mut count = |stated: &Option<At<u8>>, key: &str| {
         if let Some(zero) = stated.as_ref().filter(|c| c.value == 0) {
@@ -30,7 +30,7 @@ pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, b
     let (unhealthy_after, healthy_after) =
         (count(unhealthy_after, "unhealthyAfter"), count(healthy_after, "healthyAfter"));
     let Some((host, port, kind)) = read(url, src, sink) else { return };
-    let check = Check { kind, interval, timeout, unhealthy_after, healthy_after, user_path: None };
+    let check = HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: None };
     built.fleet.apis.push(ProviderApi { provider, host, port, check });
 }
 
@@ -38,11 +38,11 @@ pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, b
 pub(super) fn time(
     stated: Option<&At<DurationText>>,
     key: &str,
-    (usual, (least, most)): (Millis, (Millis, Millis)),
+    (default, (least, most)): (Millis, (Millis, Millis)),
     src: &Src,
     sink: &mut Sink,
 ) -> Millis {
-    let Some(text) = stated else { return usual };
+    let Some(text) = stated else { return default };
     let time = unit(text, units::duration, src, key, sink);
     if units::duration(&text.value.0).is_ok() && !(least..=most).contains(&time) {
         sink.error(src, text.line, key, format!("{time} is out of range"), &format!("write {least} to {most}"));
@@ -52,8 +52,8 @@ pub(super) fn time(
 
 /// Splits `https://host:port/path` into its parts.
 fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, CheckKind)> {
-    let mut bad = |what: String, mend: &str| {
-        sink.error(src, url.line, URL, what, mend);
+    let mut bad = |what: String, hint: &str| {
+        sink.error(src, url.line, URL, what, hint);
         None
     };
     let text = url.value.as_str();
@@ -67,21 +67,26 @@ fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, Ch
     if authority.contains('@') {
         return bad("a probe URL must not contain credentials".to_owned(), "use a path that needs no authentication");
     }
-    if path.contains('#') || !Check::is_sendable(path) {
+    if path.contains('#') || !HealthCheck::is_sendable(path) {
         let what = format!("`{path}` contains a character that is not allowed in an HTTP request line");
         return bad(what, "write it percent-encoded, without `#`");
     }
-    let usual = if tls { 443 } else { 80 };
+    let default = if tls { 443 } else { 80 };
     let (host, port) = match host_port(authority) {
         Some(pair) => pair,
-        None if is_host(authority) => (authority, usual),
-        None => return bad(format!("`{authority}` is not a valid host"), "write a host name or IP address, optionally with `:PORT`"),
+        None if is_host(authority) => (authority, default),
+        None => {
+            return bad(
+                format!("`{authority}` is not a valid host"),
+                "write a host name or IP address, optionally with `:PORT`",
+            );
+        }
     };
     Some((host.to_owned(), port, CheckKind::Http { path: path.to_owned(), tls, host: None }))
 }
 
 /// Warns about APIs with too few vantages to ever be declared impaired.
-pub(super) fn judged(raw: &Raw, built: &Built, sink: &mut Sink) {
+pub(super) fn check_detectable(raw: &Raw, built: &Built, sink: &mut Sink) {
     let fleet = &built.fleet;
     for api in &fleet.apis {
         let of = |v: &tidegate_domain::Vantage| fleet.provider_of(v.region);

@@ -1,7 +1,7 @@
 //! Fleet-wide validation: conflicts, unsatisfiable residency, and too few vantages or references.
 
 use super::text::{covers, host_port};
-use super::{Built, Spot, last_of};
+use super::{Built, SourcePosition, last_of};
 use crate::fault::{Severity, Sink};
 use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,30 +10,30 @@ use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, ProviderIx, S
 /// Minimum number of references, so that two remain after losing one.
 const REFERENCES_MIN: usize = 3;
 
-pub(super) fn whole(raw: &Raw, built: &Built, sink: &mut Sink) {
+pub(super) fn check_fleet(raw: &Raw, built: &Built, sink: &mut Sink) {
     listeners(built, sink);
     let backends = Backends::of(&built.fleet);
     for (i, service) in built.fleet.services.iter().enumerate() {
         matches(service, built, sink);
-        if !built.doubtful {
-            places(ServiceIx::from(i), service, &backends, built, sink);
+        if !built.incomplete {
+            residency(ServiceIx::from(i), service, &backends, built, sink);
         }
     }
     endpoints(built, sink);
     references(raw, built, sink);
-    if !built.doubtful {
+    if !built.incomplete {
         vantages(raw, &built.fleet, sink);
-        super::api::judged(raw, built, sink);
-        super::user_path::refused(raw, built, sink);
+        super::api::check_detectable(raw, built, sink);
+        super::user_path::check_class_residency(raw, built, sink);
         demand(built, sink);
     }
 }
 
-fn at(spot: &Spot, sub: &str, what: String, mend: &str, sink: &mut Sink) {
-    sink.error(&spot.src, spot.line_of(sub), &format!("{}{sub}", spot.key), what, mend);
+fn at(spot: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
+    sink.error(&spot.src, spot.line_of(sub), &format!("{}{sub}", spot.key), what, hint);
 }
-fn warn(spot: &Spot, sub: &str, what: String, mend: &str, sink: &mut Sink) {
-    sink.warn(&spot.src, spot.line_of(sub), &format!("{}{sub}", spot.key), what, mend);
+fn warn(spot: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
+    sink.warn(&spot.src, spot.line_of(sub), &format!("{}{sub}", spot.key), what, hint);
 }
 
 fn listeners(built: &Built, sink: &mut Sink) {
@@ -71,8 +71,8 @@ fn matches(service: &Service, built: &Built, sink: &mut Sink) {
                 _ => Some("can match the same request"),
             };
             if let Some(how) = how {
-                let mend = "distinguish all classes of a service by different values of one header, or all by host";
-                at(spot, ".match", format!("class `{}` {how}", x.name), mend, sink);
+                let hint = "distinguish all classes of a service by different values of one header, or all by host";
+                at(spot, ".match", format!("class `{}` {how}", x.name), hint, sink);
                 // One conflicting class is enough to report.
                 break;
             }
@@ -80,7 +80,7 @@ fn matches(service: &Service, built: &Built, sink: &mut Sink) {
     }
 }
 
-fn places(at_service: ServiceIx, service: &Service, backends: &Backends, built: &Built, sink: &mut Sink) {
+fn residency(at_service: ServiceIx, service: &Service, backends: &Backends, built: &Built, sink: &mut Sink) {
     let fleet = &built.fleet;
     let own: Vec<_> = backends.members(fleet).filter(|(_, e, _)| e.service == at_service).collect();
     let regions: BTreeSet<_> = own.iter().map(|(_, e, _)| e.region).collect();
@@ -102,7 +102,11 @@ fn places(at_service: ServiceIx, service: &Service, backends: &Backends, built: 
             continue;
         }
         if providers.len() * usize::from(of.provider_share_max.get()) < 10_000 {
-            let what = format!("{} at each of {} providers adds up to less than 100 %", of.provider_share_max, providers.len());
+            let what = format!(
+                "{} at each of {} providers adds up to less than 100 %",
+                of.provider_share_max,
+                providers.len()
+            );
             warn(spot, ".providerShareMax", what, "raise the share, or serve the class from one more provider", sink);
         }
     }
@@ -124,13 +128,7 @@ fn endpoints(built: &Built, sink: &mut Sink) {
         let region = fleet.regions.get(endpoint.region.at());
         if let Some(region) = region.filter(|r| r.vantage_only) {
             let what = format!("`{}` is a vantage-only region", region.name);
-            at(
-                spot,
-                ".region",
-                what,
-                "move the endpoint, or remove `vantageOnly` from the region",
-                sink,
-            );
+            at(spot, ".region", what, "move the endpoint, or remove `vantageOnly` from the region", sink);
         }
         if let Some(other) = names.insert(&endpoint.name, spot) {
             let what = format!("the endpoint name `{}` is already used in {}", endpoint.name, other.src.file);
@@ -154,12 +152,13 @@ fn references(raw: &Raw, built: &Built, sink: &mut Sink) {
                 1 => "1 reference is too few".to_owned(),
                 n => format!("{n} references are too few"),
             };
-            let mend = "declare three documents of kind Reference: a vantage must reach two to confirm its own connectivity";
-            sink.whole(Severity::Error, last_of(raw, "Reference"), "Reference", what, mend);
+            let hint =
+                "declare three documents of kind Reference: a vantage must reach two to confirm its own connectivity";
+            sink.fleet_wide(Severity::Error, last_of(raw, "Reference"), "Reference", what, hint);
         } else if networks.len() < 2 {
-            let mend = "spread them over at least two networks, so that one network's outage does not look like lost connectivity";
+            let hint = "spread them over at least two networks, so that one network's outage does not look like lost connectivity";
             let what = "all references are in one network";
-            sink.whole(Severity::Error, last_of(raw, "Reference"), "Reference", what, mend);
+            sink.fleet_wide(Severity::Error, last_of(raw, "Reference"), "Reference", what, hint);
         } else {
             lone_networks(built, sink);
         }
@@ -205,12 +204,12 @@ fn vantages(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
             0 => "the fleet has no vantage".to_owned(),
             n => format!("all {n} vantages are in one provider"),
         };
-        let mend = "run vantages in at least two providers: a verdict needs agreement from two";
-        sink.whole(Severity::Error, last_of(raw, "Vantage"), "Vantage", what, mend);
+        let hint = "run vantages in at least two providers: a verdict needs agreement from two";
+        sink.fleet_wide(Severity::Error, last_of(raw, "Vantage"), "Vantage", what, hint);
     } else if !fleet.vantages.iter().any(|v| fleet.regions[v.region.at()].vantage_only) {
-        let mend = "add one in a region with `vantageOnly: true`, which keeps observing when the clouds cannot";
+        let hint = "add one in a region with `vantageOnly: true`, which keeps observing when the clouds cannot";
         let what = "no vantage is outside the providers that serve traffic";
-        sink.whole(Severity::Warning, last_of(raw, "Vantage"), "Vantage", what, mend);
+        sink.fleet_wide(Severity::Warning, last_of(raw, "Vantage"), "Vantage", what, hint);
     }
 }
 
@@ -234,7 +233,7 @@ fn demand(built: &Built, sink: &mut Sink) {
 }
 
 /// A host match is unreachable if another service on the listener has a more specific domain for that host.
-fn unreachable_host(class: &Class, fleet: &Fleet, spot: &Spot, sink: &mut Sink) {
+fn unreachable_host(class: &Class, fleet: &Fleet, spot: &SourcePosition, sink: &mut Sink) {
     let ClassMatch::Host(host) = &class.matched_by else { return };
     let own = &fleet.services[class.service.at()];
     let best = |s: &Service| s.domains.iter().filter(|d| covers(d, host)).map(|d| (!d.contains('*'), d.len())).max();

@@ -16,7 +16,7 @@ const CODES: &str = "\
     VN VU WF WS YE YT ZA ZM ZW";
 
 /// Common invalid codes and their hints.
-const MEANT: &[(&str, &str)] = &[
+const COMMON_MISTAKES: &[(&str, &str)] = &[
     ("UK", "did you mean `GB`?"),
     ("EN", "did you mean `GB`?"),
     ("EL", "did you mean `GR`?"),
@@ -32,14 +32,14 @@ pub(super) fn is_country(code: &str) -> bool {
 }
 
 /// A hint for the invalid code `given`.
-pub(super) fn instead(given: &str) -> String {
+pub(super) fn hint_for(given: &str) -> String {
     let upper = given.to_ascii_uppercase();
     if is_country(&upper) {
         return format!("write it in upper case: `{upper}`");
     }
-    MEANT.iter().find(|(code, _)| *code == upper).map_or_else(
+    COMMON_MISTAKES.iter().find(|(code, _)| *code == upper).map_or_else(
         || "write a two-letter upper-case ISO 3166-1 code, such as `DE`".to_owned(),
-        |(_, mend)| (*mend).to_owned(),
+        |(_, hint)| (*hint).to_owned(),
     )
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_whole_and_nothing_else_passes() {
+    fn only_assigned_country_codes_are_valid() {
         let codes: Vec<&str> = CODES.split_ascii_whitespace().collect();
         assert_eq!(codes.len(), 249);
         assert!(codes.windows(2).all(|w| w[0] < w[1]) && codes.iter().all(|c| c.len() == 2));
@@ -58,7 +58,7 @@ mod tests {
         for bad in ["XX", "UK", "EU", "ZZ", "de", "DEU", "", "D"] {
             assert!(!is_country(bad), "{bad}");
         }
-        assert_eq!(instead("UK"), "did you mean `GB`?");
-        assert_eq!(instead("de"), "write it in upper case: `DE`");
+        assert_eq!(hint_for("UK"), "did you mean `GB`?");
+        assert_eq!(hint_for("de"), "write it in upper case: `DE`");
     }
 }

@@ -9,8 +9,8 @@ use crate::raw::{At, BudgetSpec, Doc, EconomicsSpec, PoolSpec, Raw, WorkloadSpec
 use crate::units::{self, Expected};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, Budget, CarbonMethod, ClassIx, Economics, Fleet, MilliRps, Millis, PicoDollars, Pool, RegionIx, Scaler,
-    ServiceIx, Workload,
+    Bps, Budget, CarbonMethod, ClassIx, Economics, Fleet, InstancePool, MilliRps, Millis, PicoDollars, RegionIx,
+    Scaler, ServiceIx, Workload,
 };
 
 const TICK_MIN: Millis = Millis(100);
@@ -38,16 +38,16 @@ impl Spec<'_> {
     fn or_zero<T: Default>(&mut self, text: &Option<At<impl AsRef<str>>>, parse: Parse<T>, key: &str) -> T {
         self.maybe(text, parse, key).unwrap_or_default()
     }
-    pub(super) fn error<T>(&mut self, at: &At<T>, key: &str, what: &str, mend: &str) {
-        self.1.error(self.0, at.line, &format!("spec.{key}"), what, mend);
+    pub(super) fn error<T>(&mut self, at: &At<T>, key: &str, what: &str, hint: &str) {
+        self.1.error(self.0, at.line, &format!("spec.{key}"), what, hint);
     }
-    fn warn<T>(&mut self, at: &At<T>, key: &str, what: &str, mend: &str) {
-        self.1.warn(self.0, at.line, &format!("spec.{key}"), what, mend);
+    fn warn<T>(&mut self, at: &At<T>, key: &str, what: &str, hint: &str) {
+        self.1.warn(self.0, at.line, &format!("spec.{key}"), what, hint);
     }
 }
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) -> Option<(Economics, Vec<TariffRow>)> {
-    let doc = the_one(raw, sink)?;
+    let doc = single_document(raw, sink)?;
     let (fleet, mut all) = (&built.fleet, general(&doc.spec, &mut Spec(&doc.src, sink)));
     for doc in &raw.pools {
         let Some(at) = tables.regions.at(&doc.name, &doc.src, "name", sink) else { continue };
@@ -64,20 +64,20 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) 
             if doc.spec.overlap.is_none() {
                 made.overlap = double_running(fleet, *class);
             }
-            if !built.doubtful {
+            if !built.incomplete {
                 contradictions(doc, &made, fleet, &mut Spec(&doc.src, sink));
             }
             all.workloads.push(made);
         } else if !raw.misses("Service") {
-            let mend = suggestion(&doc.name.value, &classes.keys().map(String::as_str).collect::<Vec<_>>());
-            sink.error(&doc.src, doc.name.line, "name", format!("there is no class `{}`", doc.name.value), &mend);
+            let hint = suggestion(&doc.name.value, &classes.keys().map(String::as_str).collect::<Vec<_>>());
+            sink.error(&doc.src, doc.name.line, "name", format!("there is no class `{}`", doc.name.value), &hint);
         }
     }
     all.workloads.sort_by_key(|w| w.class);
     let services = Table::new("Service", names(&raw.services), raw);
     for doc in &raw.budgets {
         let Some(at) = services.at(&doc.name, &doc.src, "name", sink) else { continue };
-        if !built.doubtful && fleet.services[at].classes.iter().all(|c| all.workload(*c).is_none()) {
+        if !built.incomplete && fleet.services[at].classes.iter().all(|c| all.workload(*c).is_none()) {
             let what = "no class of the service has a workload, so nothing counts against its budget";
             sink.warn(&doc.src, doc.name.line, "name", what, "declare a Workload, or remove the budget");
         }
@@ -85,24 +85,25 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) 
     }
     let (tariffs, rows) = tariffs::lower(doc, raw, tables, sink);
     all.tariffs = tariffs;
-    if !built.doubtful {
+    if !built.incomplete {
         gaps(doc, &all, fleet, sink);
     }
     Some((all, rows))
 }
 
-fn the_one<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<EconomicsSpec>> {
+fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<EconomicsSpec>> {
     fn first<S>(docs: &[Doc<S>]) -> Option<(&Src, usize)> {
         docs.first().map(|doc| (&doc.src, doc.name.line))
     }
     for doc in raw.economics.iter().skip(1) {
-        let what = format!("a fleet can have only one document of kind Economics; `{}` is a second one", doc.name.value);
+        let what =
+            format!("a fleet can have only one document of kind Economics; `{}` is a second one", doc.name.value);
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
     }
     let needs = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
     if let Some((src, line)) = needs.filter(|_| raw.economics.is_empty() && !raw.misses("Economics")) {
-        let mend = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::EDITION);
-        sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &mend);
+        let hint = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::EDITION);
+        sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &hint);
     }
     raw.economics.first()
 }
@@ -129,16 +130,16 @@ fn general(raw: &EconomicsSpec, spec: &mut Spec) -> Economics {
     }
     let method = |text: &str| {
         let all = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
-        all.into_iter().find(|m| m.word() == text).ok_or("`average-lifecycle`, `average-direct` or `marginal`")
+        all.into_iter().find(|m| m.as_str() == text).ok_or("`average-lifecycle`, `average-direct` or `marginal`")
     };
     let carbon_method = spec.or_zero(&raw.carbon_method, method, "carbonMethod");
     let carbon_price = spec.or_zero(&raw.carbon_price, units::money, "carbonPrice");
     Economics { tick, hour, carbon_price, carbon_method, ..Economics::default() }
 }
 
-fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: &mut Sink) -> Pool {
+fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: &mut Sink) -> InstancePool {
     let (raw, mut spec) = (&doc.spec, Spec(&doc.src, sink));
-    let pool = Pool {
+    let pool = InstancePool {
         region,
         list_price: spec.read(&raw.list_price, units::money, "listPrice"),
         spot_share: spec.or_zero(&raw.spot_share, units::share, "spotShare"),
@@ -150,8 +151,8 @@ fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: 
         spec.warn(at, "spare", "spare capacity only applies to spot instances", "set `spotShare`, or remove this key");
     }
     if pool.spot_share > Bps::ZERO && units::money(&raw.list_price.value.0) == Ok(PicoDollars::ZERO) {
-        let mend = "set the on-demand price, or remove `spotShare`";
-        spec.error(&raw.list_price, "listPrice", "with a list price of $0, every spot price would be rejected", mend);
+        let hint = "set the on-demand price, or remove `spotShare`";
+        spec.error(&raw.list_price, "listPrice", "with a list price of $0, every spot price would be rejected", hint);
     }
     if raw.power.is_none() && carbon_price > PicoDollars::ZERO {
         let what = "required because carbon has a price; this pool would appear to emit nothing";
@@ -167,12 +168,17 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
     replicas.sort();
     let mut spec = Spec(&doc.src, sink);
     if units::load(&raw.per_machine.value.0) == Ok(MilliRps(0)) {
-        spec.error(&raw.per_machine, "perMachine", "an instance must be able to serve some load", "write a load above 0");
+        spec.error(
+            &raw.per_machine,
+            "perMachine",
+            "an instance must be able to serve some load",
+            "write a load above 0",
+        );
     }
     Workload {
         class,
-        per_machine: spec.read(&raw.per_machine, units::load, "perMachine"),
-        one_site: raw.one_site.as_ref().is_some_and(|at| at.value),
+        per_instance: spec.read(&raw.per_machine, units::load, "perMachine"),
+        single_site: raw.one_site.as_ref().is_some_and(|at| at.value),
         response_bytes: spec.or_zero(&raw.response, units::size, "response"),
         nat_bytes: spec.or_zero(&raw.nat, units::size, "nat"),
         behind_nat: raw.behind_nat,
@@ -201,11 +207,12 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
     let (raw, class) = (&doc.spec, &fleet.classes[made.class.at()]);
     if let Some(at) = raw.one_site.as_ref().filter(|at| at.value) {
         if class.provider_share_max < Bps::FULL {
-            let what = format!("a single site puts 100 % at one provider, but the class allows {}", class.provider_share_max);
+            let what =
+                format!("a single site puts 100 % at one provider, but the class allows {}", class.provider_share_max);
             spec.error(at, "oneSite", &what, "remove this key, or the class's `providerShareMax`");
         }
-        if fleet.rules.min_regions_on > 1 {
-            let what = format!("the rules require every class to be in {} regions", fleet.rules.min_regions_on);
+        if fleet.rules.min_serving_regions > 1 {
+            let what = format!("the rules require every class to be in {} regions", fleet.rules.min_serving_regions);
             spec.error(at, "oneSite", &what, "remove this key, or write `minRegionsOn: 1`");
         }
     }
@@ -247,13 +254,15 @@ fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget 
 
 /// Warns about missing prices, which would make a region look cheaper than the others.
 fn gaps(doc: &Doc<EconomicsSpec>, all: &Economics, fleet: &Fleet, sink: &mut Sink) {
-    let mut warn = |what: String, mend| sink.warn(&doc.src, doc.name.line, "name", what, mend);
+    let mut warn = |what: String, hint| sink.warn(&doc.src, doc.name.line, "name", what, hint);
     if all.workloads.is_empty() {
         warn("no class has a workload, so no costs are evaluated".to_owned(), "declare a document of kind Workload");
     }
-    let weighed = |class: &ClassIx, region| all.workload(*class).is_some() && fleet.permits(*class, region);
-    let used =
-        fleet.endpoints.iter().filter(|e| fleet.services[e.service.at()].classes.iter().any(|c| weighed(c, e.region)));
+    let evaluated = |class: &ClassIx, region| all.workload(*class).is_some() && fleet.permits(*class, region);
+    let used = fleet
+        .endpoints
+        .iter()
+        .filter(|e| fleet.services[e.service.at()].classes.iter().any(|c| evaluated(c, e.region)));
     for region in used.map(|e| e.region).filter(|r| all.pool(*r).is_none()).collect::<BTreeSet<_>>() {
         let name = &fleet.regions[region.at()].name;
         warn(

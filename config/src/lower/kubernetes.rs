@@ -3,12 +3,12 @@
 mod placement;
 
 use super::economics::Spec;
-use super::{Built, Spot, Table, Tables, name, names, stand_in};
+use super::{Built, SourcePosition, Table, Tables, name, names, placeholder_name};
 use crate::fault::Sink;
 use crate::raw::{At, ClusterSpec, Doc, PortText, Raw, ReachSpec};
 use crate::units;
 use placement::Declared;
-use tidegate_domain::{Check, Cluster, Endpoint, Fleet, Name, PlacementIx, PodPool, Reach, ServicePort};
+use tidegate_domain::{Cluster, Endpoint, Fleet, HealthCheck, Name, PlacementIx, PodPool, Reach, ServicePort};
 
 /// Pods per second that kube-controller-manager creates with its default flags.
 const START_RATE: u32 = 20;
@@ -21,15 +21,15 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
     let clusters: Vec<Option<Cluster>> =
         raw.clusters.iter().map(|doc| cluster(doc, tables, &built.fleet, sink)).collect();
     let Some(clusters) = clusters.into_iter().collect::<Option<Vec<Cluster>>>() else {
-        built.doubtful = true;
+        built.incomplete = true;
         return;
     };
     built.fleet.kubernetes.clusters = clusters;
     let table = Table::new("Cluster", names(&raw.clusters), raw);
     let declared: Vec<Declared> =
         raw.placements.iter().filter_map(|doc| placement::read(doc, raw, &table, built, sink)).collect();
-    built.doubtful |= declared.len() < raw.placements.len();
-    if built.doubtful {
+    built.incomplete |= declared.len() < raw.placements.len();
+    if built.incomplete {
         return;
     }
     let workloads = placement::merge(declared, &built.fleet, sink);
@@ -38,10 +38,10 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
         built.fleet.kubernetes.placements.push(workload.placement.clone());
     }
     let (targets, pools) = (built.fleet.targets(), built.fleet.kubernetes.pools.len());
-    if let Some(doc) = raw.placements.last().filter(|_| targets > Check::TARGETS_MAX || pools > POOLS_MAX) {
+    if let Some(doc) = raw.placements.last().filter(|_| targets > HealthCheck::TARGETS_MAX || pools > POOLS_MAX) {
         let what = format!(
             "{targets} probe targets and {pools} pairs of a workload and a cluster exceed the limits of {} and {POOLS_MAX}",
-            Check::TARGETS_MAX
+            HealthCheck::TARGETS_MAX
         );
         sink.error(
             &doc.src,
@@ -129,7 +129,7 @@ fn add_pools(index: PlacementIx, workload: &Declared, all: &[Declared], built: &
                 port: 0,
             });
             let (src, line) = (workload.doc.src.clone(), workload.doc.name.line);
-            built.endpoint_at.push(Spot { src, line, key: "spec.target".to_owned(), subs: Vec::new() });
+            built.endpoint_at.push(SourcePosition { src, line, key: "spec.target".to_owned(), subs: Vec::new() });
         }
         fleet.kubernetes.pools.push(PodPool { placement: index, cluster: i.into(), endpoint });
     }
@@ -140,6 +140,7 @@ fn endpoint_name(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|_| {
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
         let suffix: String = digest.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect();
-        Name::new(&format!("{}-{suffix}", text.chars().take(54).collect::<String>())).unwrap_or_else(|_| stand_in())
+        Name::new(&format!("{}-{suffix}", text.chars().take(54).collect::<String>()))
+            .unwrap_or_else(|_| placeholder_name())
     })
 }

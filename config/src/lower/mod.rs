@@ -56,9 +56,9 @@ impl Table {
         if !self.blind && !self.broken.contains(name) {
             let known: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
             let hint = suggestion(name, &known);
-            let mend = format!("declare a document of kind {} with this name, or {hint}", self.kind);
-            let mend = if known.is_empty() { mend.trim_end_matches(", or remove it").to_owned() } else { mend };
-            sink.error(src, line, key, format!("there is no {} `{name}`", self.kind), &mend);
+            let fix = format!("declare a document of kind {} with this name, or {hint}", self.kind);
+            let fix = if known.is_empty() { fix.trim_end_matches(", or remove it").to_owned() } else { fix };
+            sink.error(src, line, key, format!("there is no {} `{name}`", self.kind), &fix);
         }
         None
     }
@@ -81,20 +81,20 @@ pub(crate) struct Tables {
 pub(crate) struct Built {
     pub(crate) fleet: Fleet,
     /// Position of each class.
-    pub(crate) class_at: Vec<Spot>,
+    pub(crate) class_at: Vec<SourcePosition>,
     /// Position of each endpoint.
-    pub(crate) endpoint_at: Vec<Spot>,
+    pub(crate) endpoint_at: Vec<SourcePosition>,
     /// Position of each reference.
-    pub(crate) reference_at: Vec<Spot>,
+    pub(crate) reference_at: Vec<SourcePosition>,
     /// Position of each service's listener.
-    pub(crate) listener_at: Vec<Spot>,
+    pub(crate) listener_at: Vec<SourcePosition>,
     /// Regions, classes or endpoints had errors, so fleet-wide checks would be misleading.
-    pub(crate) doubtful: bool,
+    pub(crate) incomplete: bool,
 }
 
 /// A position in a file.
 #[derive(Debug, Clone)]
-pub(crate) struct Spot {
+pub(crate) struct SourcePosition {
     pub(crate) src: Src,
     pub(crate) line: usize,
     pub(crate) key: String,
@@ -102,7 +102,7 @@ pub(crate) struct Spot {
     pub(crate) subs: Vec<(String, usize)>,
 }
 
-impl Spot {
+impl SourcePosition {
     /// The line of the nested key `sub`, or of its nearest ancestor that has one.
     fn line_of(&self, sub: &str) -> usize {
         let above =
@@ -115,8 +115,8 @@ impl Spot {
 /// The position of the last document of a kind, where a missing one would be added.
 fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
     fn last<S>(docs: &[Doc<S>]) -> Option<(&Src, usize)> {
-        let place = |d: &&Doc<S>| (d.src.file.to_string(), d.src.offset);
-        docs.iter().max_by_key(place).map(|d| (&d.src, d.name.line))
+        let position = |d: &&Doc<S>| (d.src.file.to_string(), d.src.offset);
+        docs.iter().max_by_key(position).map(|d| (&d.src, d.name.line))
     }
     match kind {
         "Provider" => last(&raw.providers),
@@ -154,12 +154,12 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<Tariff
         regions: Table::new("Region", names(&raw.regions), &raw),
         groups: Table::new("ClientGroup", names(&raw.groups), &raw),
     };
-    let mut built = Built { doubtful: !raw.broken.is_empty(), ..Built::default() };
+    let mut built = Built { incomplete: !raw.broken.is_empty(), ..Built::default() };
     place::lower(&raw, &tables, &mut built, sink);
     service::lower(&raw, &tables, &mut built, sink);
     kubernetes::lower(&raw, &tables, &mut built, sink);
     built.fleet.rules = rules::lower(&raw, sink);
-    check::whole(&raw, &built, sink);
+    check::check_fleet(&raw, &built, sink);
     let policy = policy::lower(&raw, sink);
     let (economics, tariffs) = economics::lower(&raw, &tables, &built, sink).unzip();
     (Fleet { economics, ..built.fleet }, policy, tariffs.unwrap_or_default())
@@ -179,8 +179,8 @@ fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
     docs.retain(|d| {
         let here = format!("{}:{}", d.src.file, d.src.offset + d.name.line);
         match &first {
-            Some((name, place)) if *name == d.name.value => {
-                let what = format!("{kind} `{name}` is declared twice, first at {place}");
+            Some((name, position)) if *name == d.name.value => {
+                let what = format!("{kind} `{name}` is declared twice, first at {position}");
                 sink.error(&d.src, d.name.line, "name", what, "remove or rename one of them");
                 false
             }
@@ -210,7 +210,7 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
     for (kind, count, most) in counts {
         if count > most {
             let what = format!("{count} entries of {kind} exceed the limit of {most}");
-            sink.whole(Severity::Error, last_of(raw, kind), "", what, "split the fleet");
+            sink.fleet_wide(Severity::Error, last_of(raw, kind), "", what, "split the fleet");
         }
     }
     let least = [
@@ -221,8 +221,8 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
     ];
     for (kind, count) in least {
         if count == 0 && !raw.misses(kind) {
-            let mend = format!("declare at least one document of kind {kind}");
-            sink.whole(Severity::Error, None, "", format!("the fleet has no {kind}"), &mend);
+            let fix = format!("declare at least one document of kind {kind}");
+            sink.fleet_wide(Severity::Error, None, "", format!("the fleet has no {kind}"), &fix);
         }
     }
 }
@@ -230,13 +230,19 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
 /// Validates a name. An invalid one is reported and replaced by a placeholder.
 fn name(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Name {
     Name::new(&text.value).unwrap_or_else(|error| {
-        sink.error(src, text.line, key, format!("`{}` is not a valid name", text.value), &format!("write {}", error.expected));
-        stand_in()
+        sink.error(
+            src,
+            text.line,
+            key,
+            format!("`{}` is not a valid name", text.value),
+            &format!("write {}", error.expected),
+        );
+        placeholder_name()
     })
 }
 
 /// The placeholder for an invalid name. It never leaves this crate, because an error is always reported with it.
-fn stand_in() -> Name {
+fn placeholder_name() -> Name {
     // "x" satisfies every rule of `Name`, so this cannot fail.
     ["x", "0"].iter().find_map(|t| Name::new(t).ok()).unwrap_or_else(|| unreachable!("`x` is a name"))
 }

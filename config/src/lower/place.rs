@@ -1,13 +1,13 @@
 //! Validates providers, areas, regions, client groups, vantages and references.
 
 use super::text::{country, host_port, unit};
-use super::{Built, Spot, Tables, name, stand_in};
+use super::{Built, SourcePosition, Tables, name, placeholder_name};
 use crate::fault::Sink;
 use crate::raw::{AreaSpec, Doc, Raw, RegionSpec, VantageSpec};
 use crate::units;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Area, AreaIx, Bps, ClientGroup, Jurisdiction, MilliRps, PicoDollars, Provider, ProviderIx, Reference, Region,
+    Area, AreaIx, Bps, ClientGroup, Jurisdiction, MilliRps, PicoDollars, Provider, ProviderIx, ReferenceHost, Region,
     RegionIx, RegionName, Vantage,
 };
 
@@ -37,17 +37,17 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
     for doc in &raw.groups {
         let name = name(&doc.name, &doc.src, "name", sink);
         let area = tables.areas.at(&doc.spec.area, &doc.src, "spec.area", sink);
-        let law = country(&doc.spec.jurisdiction, &doc.src, "spec.jurisdiction", sink);
-        built.doubtful |= area.is_none() || law.is_none();
+        let code = country(&doc.spec.jurisdiction, &doc.src, "spec.jurisdiction", sink);
+        built.incomplete |= area.is_none() || code.is_none();
         let area = AreaIx::from(area.unwrap_or(0));
-        built.fleet.groups.push(ClientGroup { name, area, jurisdiction: law.unwrap_or_else(nowhere) });
+        built.fleet.groups.push(ClientGroup { name, area, jurisdiction: code.unwrap_or_else(placeholder_country) });
     }
     vantages(raw, tables, built, sink);
     references(raw, built, sink);
 }
 
 /// The placeholder for an invalid country. `ZZ` is a user-assigned ISO 3166 code.
-fn nowhere() -> Jurisdiction {
+fn placeholder_country() -> Jurisdiction {
     Jurisdiction::new("ZZ").unwrap_or_else(|_| unreachable!("two upper-case letters"))
 }
 
@@ -59,7 +59,13 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
     for (i, ring) in spec.value.iter().enumerate() {
         let mut found = Vec::new();
         if ring.is_empty() {
-            sink.error(src, spec.line, &format!("spec.rings[{i}]"), "the ring is empty", "add an area, or remove the ring");
+            sink.error(
+                src,
+                spec.line,
+                &format!("spec.rings[{i}]"),
+                "the ring is empty",
+                "add an area, or remove the ring",
+            );
         }
         for (j, entry) in ring.iter().enumerate() {
             let key = format!("spec.rings[{i}][{j}]");
@@ -93,23 +99,23 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut Built, sink: &mut 
         tables.providers.find(provider, src, doc.name.line, "name", sink)
     });
     let area = tables.areas.at(&spec.area, src, "spec.area", sink);
-    let law = country(&spec.jurisdiction, src, "spec.jurisdiction", sink);
-    built.doubtful |= provider.is_none() || area.is_none() || law.is_none();
+    let code = country(&spec.jurisdiction, src, "spec.jurisdiction", sink);
+    built.incomplete |= provider.is_none() || area.is_none() || code.is_none();
     let zone = spec.zone.as_ref().map(|z| name(z, src, "spec.zone", sink));
     let (capacity, cost) = economics(doc, sink);
     let safe = spec.safe_utilisation.as_ref();
     let safe_utilisation = safe.map_or(Bps::clamped(SAFE_UTILISATION), |text| {
         let read = unit(text, units::share, src, "spec.safeUtilisation", sink);
         if units::share(&text.value.0) == Ok(Bps::ZERO) {
-            let mend = "write a share above 0 %; the default is 80 %";
-            sink.error(src, text.line, "spec.safeUtilisation", "with 0 % the region could serve no traffic", mend);
+            let hint = "write a share above 0 %; the default is 80 %";
+            sink.error(src, text.line, "spec.safeUtilisation", "with 0 % the region could serve no traffic", hint);
         }
         read
     });
     Region {
-        name: full.unwrap_or_else(|_| RegionName { provider: stand_in(), region: stand_in() }),
+        name: full.unwrap_or_else(|_| RegionName { provider: placeholder_name(), region: placeholder_name() }),
         provider: ProviderIx::from(provider.unwrap_or(0)),
-        jurisdiction: law.unwrap_or_else(nowhere),
+        jurisdiction: code.unwrap_or_else(placeholder_country),
         area: AreaIx::from(area.unwrap_or(0)),
         zone,
         capacity,
@@ -134,8 +140,8 @@ fn economics(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) 
                 sink.error(src, line, key, "a vantage-only region serves no traffic", "remove the key");
             }
             (None, false) => {
-                let mend = "set it, or set `vantageOnly: true` for a region that serves no traffic";
-                sink.error(src, doc.name.line, key, "missing", mend);
+                let hint = "set it, or set `vantageOnly: true` for a region that serves no traffic";
+                sink.error(src, doc.name.line, key, "missing", hint);
             }
             _ => {}
         }
@@ -143,8 +149,8 @@ fn economics(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) 
     if let (Some(text), false) = (&spec.capacity, spec.vantage_only)
         && units::load(&text.value.0) == Ok(MilliRps(0))
     {
-        let mend = "set the region's capacity, or `vantageOnly: true`";
-        sink.error(src, text.line, "spec.capacity", "a region with a capacity of 0 can serve no traffic", mend);
+        let hint = "set the region's capacity, or `vantageOnly: true`";
+        sink.error(src, text.line, "spec.capacity", "a region with a capacity of 0 can serve no traffic", hint);
     }
     (capacity.map_or(MilliRps(0), |c| c.1), cost.unwrap_or_default())
 }
@@ -154,7 +160,7 @@ fn vantages(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
     for doc in &raw.vantages {
         let (src, spec) = (&doc.src, &doc.spec);
         let region = tables.regions.at(&spec.region, src, "spec.region", sink);
-        built.doubtful |= region.is_none();
+        built.incomplete |= region.is_none();
         let address = &spec.gossip;
         if !address.value.parse::<std::net::SocketAddr>().is_ok_and(|a| a.port() > 0) {
             let what = format!("`{}` is not a valid address", address.value);
@@ -179,13 +185,13 @@ fn references(raw: &Raw, built: &mut Built, sink: &mut Sink) {
             let what = format!("`{}` is not a valid address", spec.address.value);
             sink.error(src, spec.address.line, "spec.address", what, "write `host:port` with a port above 0");
         }
-        built.fleet.references.push(Reference {
+        built.fleet.references.push(ReferenceHost {
             name: name(&doc.name, src, "name", sink),
             address: spec.address.value.clone(),
             network: name(&spec.network, src, "spec.network", sink),
         });
         let subs = vec![(".address".to_owned(), spec.address.line), (".network".to_owned(), spec.network.line)];
         let (src, key) = (src.clone(), "spec".to_owned());
-        built.reference_at.push(Spot { src, line: spec.address.line, key, subs });
+        built.reference_at.push(SourcePosition { src, line: spec.address.line, key, subs });
     }
 }

@@ -17,8 +17,8 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
     for doc in &raw.policies {
         let files = &doc.spec.files;
         if files.value.is_empty() {
-            let mend = "list a Rego file, or remove the document to use the built-in policy";
-            sink.error(&doc.src, files.line, "spec.files", "the policy has no files", mend);
+            let hint = "list a Rego file, or remove the document to use the built-in policy";
+            sink.error(&doc.src, files.line, "spec.files", "the policy has no files", hint);
         }
         take(&files.value, "spec.files", &doc.src, raw, &mut used, &mut policy.files, sink);
         take(&doc.spec.tests, "spec.tests", &doc.src, raw, &mut used, &mut policy.tests, sink);
@@ -26,8 +26,8 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
     for path in raw.texts.keys().filter(|p| !used.contains(*p)) {
         if !raw.misses("Policy") {
             let src = Src { file: path.as_str().into(), offset: 0 };
-            let mend = "list it under `spec.files` or `spec.tests` of a Policy document, or remove it";
-            sink.warn(&src, 0, "", "no Policy lists this file", mend);
+            let hint = "list it under `spec.files` or `spec.tests` of a Policy document, or remove it";
+            sink.warn(&src, 0, "", "no Policy lists this file", hint);
         }
     }
     if raw.policies.is_empty() && !raw.misses("Policy") {
@@ -55,8 +55,8 @@ fn take(
             into.push((path.value.clone(), text.clone()));
         } else {
             let what = format!("there is no file `{}`", path.value);
-            let mend = "write the relative path of a .rego file inside the configuration directory";
-            sink.error(src, path.line, &key, what, mend);
+            let hint = "write the relative path of a .rego file inside the configuration directory";
+            sink.error(src, path.line, &key, what, hint);
         }
     }
 }

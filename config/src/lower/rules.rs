@@ -4,10 +4,10 @@ use super::text::unit;
 use crate::fault::{Sink, Src};
 use crate::raw::{At, DurationText, Raw, RulesSpec, ShareText};
 use crate::units;
-use tidegate_domain::{Bps, FreezeWindow, Millis, Rules};
+use tidegate_domain::{Bps, FreezeWindow, Millis, SafetyRules};
 
-pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Rules {
-    let mut rules = Rules::default();
+pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> SafetyRules {
+    let mut rules = SafetyRules::default();
     for doc in raw.rules.iter().skip(1) {
         let what = format!("a fleet can have only one document of kind Rules; `{}` is a second one", doc.name.value);
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
@@ -18,9 +18,9 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Rules {
     rules
 }
 
-fn apply(spec: &RulesSpec, src: &Src, rules: &mut Rules, sink: &mut Sink) {
+fn apply(spec: &RulesSpec, src: &Src, rules: &mut SafetyRules, sink: &mut Sink) {
     if let Some(at) = &spec.min_regions_on {
-        rules.min_regions_on = at.value;
+        rules.min_serving_regions = at.value;
         if at.value == 0 {
             let what = "with 0, a class could be left without any region";
             sink.error(src, at.line, "spec.minRegionsOn", what, "write 1 or more");
@@ -35,9 +35,9 @@ fn apply(spec: &RulesSpec, src: &Src, rules: &mut Rules, sink: &mut Sink) {
         }
     };
     time(&spec.settle, &mut rules.settle, "spec.settle", false);
-    time(&spec.min_residency, &mut rules.min_residency, "spec.minResidency", false);
-    time(&spec.report_fresh, &mut rules.report_fresh, "spec.reportFresh", false);
-    time(&spec.doubt_window, &mut rules.doubt_window, "spec.doubtWindow", false);
+    time(&spec.min_residency, &mut rules.min_dwell, "spec.minResidency", false);
+    time(&spec.report_fresh, &mut rules.report_max_age, "spec.reportFresh", false);
+    time(&spec.doubt_window, &mut rules.mass_failure_window, "spec.doubtWindow", false);
     time(&spec.unknown_alarm, &mut rules.unknown_alarm, "spec.unknownAlarm", false);
     time(&spec.up_after, &mut rules.up_after, "spec.upAfter", true);
     let mut share = |text: &Option<At<ShareText>>, into: &mut Bps, key: &str, zero: bool| {

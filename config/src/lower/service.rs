@@ -1,7 +1,7 @@
 //! Services: listener, domains, routes, health check, classes, endpoints.
 
 use super::text::{country, covers, is_domain, is_host, unit};
-use super::{Built, Spot, Tables, name, user_path};
+use super::{Built, SourcePosition, Tables, name, user_path};
 use crate::fault::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
@@ -11,7 +11,7 @@ use crate::raw::{
 use crate::units;
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Bps, Check, CheckKind, Class, ClassIx, ClassMatch, Demand, Endpoint, GroupIx, Listener, Millis, Permitted,
+    Bps, CheckKind, Class, ClassIx, ClassMatch, Demand, Endpoint, GroupIx, HealthCheck, Listener, Millis, Permitted,
     PicoDollars, RegionIx, Route, Service, ServiceIx,
 };
 
@@ -54,13 +54,19 @@ fn listener(doc: &Doc<ServiceSpec>, built: &mut Built, sink: &mut Sink) -> Liste
     let (src, spec) = (&doc.src, &doc.spec.listener);
     if spec.address.value.parse::<std::net::IpAddr>().is_err() {
         let what = format!("`{}` is not an IP address", spec.address.value);
-        sink.error(src, spec.address.line, "spec.listener.address", what, "write an IP address, or `0.0.0.0` for all interfaces");
+        sink.error(
+            src,
+            spec.address.line,
+            "spec.listener.address",
+            what,
+            "write an IP address, or `0.0.0.0` for all interfaces",
+        );
     }
     port(&spec.port, src, "spec.listener.port", sink);
     let key = "spec.listener".to_owned();
     let subs = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
     let subs = subs.map(|(key, line)| (key.to_owned(), line)).to_vec();
-    built.listener_at.push(Spot { src: src.clone(), line: spec.name.line, key, subs });
+    built.listener_at.push(SourcePosition { src: src.clone(), line: spec.name.line, key, subs });
     let name = name(&spec.name, src, "spec.listener.name", sink);
     Listener { name, address: spec.address.value.clone(), port: spec.port.value }
 }
@@ -73,8 +79,8 @@ fn port(port: &At<u16>, src: &Src, key: &str, sink: &mut Sink) {
 
 fn domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
     if domains.value.is_empty() {
-        let mend = "list at least one host, or `*` for all";
-        sink.error(src, domains.line, "spec.domains", "a service without a domain gets no requests", mend);
+        let hint = "list at least one host, or `*` for all";
+        sink.error(src, domains.line, "spec.domains", "a service without a domain gets no requests", hint);
     }
     let mut seen = BTreeSet::new();
     for (i, domain) in domains.value.iter().enumerate() {
@@ -110,8 +116,8 @@ fn routes(specs: &At<Vec<RouteSpec>>, src: &Src, sink: &mut Sink) -> Vec<Route> 
             sink.error(src, spec.per_try_timeout.line, &key("perTryTimeout"), what, "lower it to `timeout` or less");
         }
         if spec.retries.value > RETRIES_MAX {
-            let mend = format!("write at most {RETRIES_MAX}");
-            sink.error(src, spec.retries.line, &key("retries"), "this many retries can cause a retry storm", &mend);
+            let hint = format!("write at most {RETRIES_MAX}");
+            sink.error(src, spec.retries.line, &key("retries"), "this many retries can cause a retry storm", &hint);
         }
         let prefix = prefix.clone();
         routes.push(Route { prefix, timeout, per_try_timeout: per_try, retries: spec.retries.value });
@@ -123,24 +129,30 @@ fn routes(specs: &At<Vec<RouteSpec>>, src: &Src, sink: &mut Sink) -> Vec<Route> 
 fn times(spec: &HealthCheckSpec, interval: Millis, timeout: Millis, src: &Src, sink: &mut Sink) {
     let (every, longest) = (&spec.interval, &spec.timeout);
     let stated = |text: &At<DurationText>| units::duration(&text.value.0);
-    if stated(every).is_ok_and(|t| t < Check::INTERVAL_MIN) {
-        let mend = format!("write {} or more", Check::INTERVAL_MIN);
-        sink.error(src, every.line, "spec.healthCheck.interval", format!("an interval of {interval} would flood the endpoint with probes"), &mend);
-    } else if interval > Check::INTERVAL_MAX {
-        let mend = format!("write {} or less", Check::INTERVAL_MAX);
+    if stated(every).is_ok_and(|t| t < HealthCheck::INTERVAL_MIN) {
+        let hint = format!("write {} or more", HealthCheck::INTERVAL_MIN);
+        sink.error(
+            src,
+            every.line,
+            "spec.healthCheck.interval",
+            format!("an interval of {interval} would flood the endpoint with probes"),
+            &hint,
+        );
+    } else if interval > HealthCheck::INTERVAL_MAX {
+        let hint = format!("write {} or less", HealthCheck::INTERVAL_MAX);
         let what = format!("an interval of {interval} is too long to detect an outage");
-        sink.error(src, every.line, "spec.healthCheck.interval", what, &mend);
+        sink.error(src, every.line, "spec.healthCheck.interval", what, &hint);
     }
     let key = "spec.healthCheck.timeout";
     if stated(longest) == Ok(Millis(0)) {
         sink.error(src, longest.line, key, "a timeout of 0 fails every probe", "write a duration above 0");
-    } else if stated(longest).is_ok_and(|t| t < Check::TIMEOUT_MIN) {
-        let mend = format!("write {} or more", Check::TIMEOUT_MIN);
-        sink.error(src, longest.line, key, format!("{timeout} is too short for any network"), &mend);
-    } else if timeout > Check::TIMEOUT_MAX {
-        let mend = format!("write {} or less", Check::TIMEOUT_MAX);
-        sink.error(src, longest.line, key, format!("a timeout of {timeout} is too long to detect an outage"), &mend);
-    } else if timeout.0 > interval.0.saturating_mul(2) && interval >= Check::INTERVAL_MIN {
+    } else if stated(longest).is_ok_and(|t| t < HealthCheck::TIMEOUT_MIN) {
+        let hint = format!("write {} or more", HealthCheck::TIMEOUT_MIN);
+        sink.error(src, longest.line, key, format!("{timeout} is too short for any network"), &hint);
+    } else if timeout > HealthCheck::TIMEOUT_MAX {
+        let hint = format!("write {} or less", HealthCheck::TIMEOUT_MAX);
+        sink.error(src, longest.line, key, format!("a timeout of {timeout} is too long to detect an outage"), &hint);
+    } else if timeout.0 > interval.0.saturating_mul(2) && interval >= HealthCheck::INTERVAL_MIN {
         let what = format!("{timeout} is more than twice the interval of {interval}: probes would pile up");
         sink.error(src, longest.line, key, what, "lower the timeout or raise the interval");
     }
@@ -155,17 +167,20 @@ fn http(spec: &HttpSpec, src: &Src, sink: &mut Sink) -> CheckKind {
 pub(super) fn path(path: &At<String>, key: &str, src: &Src, sink: &mut Sink) {
     if !path.value.starts_with('/') {
         sink.error(src, path.line, key, format!("`{}` is not a valid path", path.value), "start with `/`");
-    } else if !Check::is_sendable(&path.value) {
-        let what = format!("`{}` contains a space or another character that is not allowed in an HTTP request line", path.value);
+    } else if !HealthCheck::is_sendable(&path.value) {
+        let what = format!(
+            "`{}` contains a space or another character that is not allowed in an HTTP request line",
+            path.value
+        );
         sink.error(src, path.line, key, what, "write it percent-encoded, such as `%20`");
     }
 }
 
 fn grpc(spec: &GrpcSpec, src: &Src, sink: &mut Sink) -> CheckKind {
-    if let Some(service) = spec.service.as_ref().filter(|s| !Check::is_sendable(&s.value)) {
+    if let Some(service) = spec.service.as_ref().filter(|s| !HealthCheck::is_sendable(&s.value)) {
         let what = format!("`{}` is not a valid gRPC service name", service.value);
-        let mend = "write its full name, such as `payroll.v1.Payroll`";
-        sink.error(src, service.line, "spec.healthCheck.grpc.service", what, mend);
+        let hint = "write its full name, such as `payroll.v1.Payroll`";
+        sink.error(src, service.line, "spec.healthCheck.grpc.service", what, hint);
     }
     let host = host(spec.host.as_ref(), "spec.healthCheck.grpc.host", src, sink);
     CheckKind::Grpc {
@@ -183,7 +198,7 @@ pub(super) fn host(stated: Option<&At<String>>, key: &str, src: &Src, sink: &mut
     stated.map(|host| host.value.clone())
 }
 
-fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> Check {
+fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> HealthCheck {
     let key = |k: &str| format!("spec.healthCheck.{k}");
     let interval = unit(&spec.interval, units::duration, src, &key("interval"), sink);
     let timeout = unit(&spec.timeout, units::duration, src, &key("timeout"), sink);
@@ -199,8 +214,8 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> Check {
         (None, None, Some(spec)) => grpc(&spec.value, src, sink),
         (None, None, None) => {
             let what = "none of `tcp`, `http` or `grpc` is set";
-            let mend = "add `tcp: {}`, `http:` with a path or `grpc: {}`";
-            sink.error(src, spec.interval.line, "spec.healthCheck", what, mend);
+            let hint = "add `tcp: {}`, `http:` with a path or `grpc: {}`";
+            sink.error(src, spec.interval.line, "spec.healthCheck", what, hint);
             CheckKind::Tcp
         }
         (tcp, http, grpc) => {
@@ -217,7 +232,7 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> Check {
     };
     let (unhealthy_after, healthy_after) = (spec.unhealthy_after.value, spec.healthy_after.value);
     let user_path = spec.user_path.as_ref().map(|user| user_path::lower(&user.value, &kind, src, sink));
-    Check { kind, interval, timeout, unhealthy_after, healthy_after, user_path }
+    HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path }
 }
 
 fn classes(
@@ -229,8 +244,8 @@ fn classes(
 ) -> Vec<ClassIx> {
     let (src, specs) = (&doc.src, &doc.spec.classes);
     if specs.value.is_empty() {
-        let mend = "add one, with `permitted: [anywhere]` if it has no residency requirement";
-        sink.error(src, specs.line, "spec.classes", "a service needs a residency class", mend);
+        let hint = "add one, with `permitted: [anywhere]` if it has no residency requirement";
+        sink.error(src, specs.line, "spec.classes", "a service needs a residency class", hint);
     }
     let mut found = Vec::new();
     let mut names = BTreeSet::new();
@@ -243,7 +258,7 @@ fn classes(
         let class = class(spec, doc, service, &key, tables, built, sink);
         found.push(ClassIx::from(built.fleet.classes.len()));
         let subs = class_lines(spec);
-        built.class_at.push(Spot { src: src.clone(), line: spec.name.line, key, subs });
+        built.class_at.push(SourcePosition { src: src.clone(), line: spec.name.line, key, subs });
         built.fleet.classes.push(class);
     }
     found
@@ -273,9 +288,9 @@ fn class(
     let client_can_set = match (&spec.client_can_set, &spec.matched_by.value.header) {
         (Some(stated), _) => stated.value,
         (None, Some(header)) => {
-            let mend = "set `clientCanSet`; use false only if something in front of the edge sets or strips the header";
+            let hint = "set `clientCanSet`; use false only if something in front of the edge sets or strips the header";
             let what = "required for a class selected by a header";
-            sink.error(src, header.name.line, &format!("{key}.clientCanSet"), what, mend);
+            sink.error(src, header.name.line, &format!("{key}.clientCanSet"), what, hint);
             true
         }
         // A client can always choose the host.
@@ -320,17 +335,17 @@ fn permitted(list: &At<Vec<At<String>>>, src: &Src, key: &str, built: &mut Built
         return Permitted::Anywhere;
     }
     if list.value.is_empty() {
-        let mend = "list countries, such as `[DE, NL]`, or write `[anywhere]`";
-        sink.error(src, list.line, key, "an empty set permits no region", mend);
-        built.doubtful = true;
+        let hint = "list countries, such as `[DE, NL]`, or write `[anywhere]`";
+        sink.error(src, list.line, key, "an empty set permits no region", hint);
+        built.incomplete = true;
     }
     let mut set = BTreeSet::new();
     for (i, text) in list.value.iter().enumerate() {
         match country(text, src, &format!("{key}[{i}]"), sink) {
-            Some(law) => {
-                set.insert(law);
+            Some(code) => {
+                set.insert(code);
             }
-            None => built.doubtful = true,
+            None => built.incomplete = true,
         }
     }
     Permitted::Only(set)
@@ -340,9 +355,15 @@ fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mu
     let (src, key) = (&doc.src, format!("{key}.match"));
     match (&spec.value.header, &spec.value.host) {
         (Some(header), None) => {
-            if !Check::is_header(&header.name.value) {
+            if !HealthCheck::is_header(&header.name.value) {
                 let what = format!("`{}` is not a valid header name", header.name.value);
-                sink.error(src, header.name.line, &format!("{key}.header.name"), what, "write an HTTP token in lower case");
+                sink.error(
+                    src,
+                    header.name.line,
+                    &format!("{key}.header.name"),
+                    what,
+                    "write an HTTP token in lower case",
+                );
             }
             let value = &header.value;
             if value.value.is_empty() || value.value.trim() != value.value || value.value.chars().any(char::is_control)
@@ -393,11 +414,11 @@ fn endpoints(
 ) {
     let src = &doc.src;
     let mut count: std::collections::BTreeMap<&str, usize> = std::collections::BTreeMap::new();
-    let mut own: Vec<(Endpoint, Spot)> = Vec::new();
+    let mut own: Vec<(Endpoint, SourcePosition)> = Vec::new();
     for (i, spec) in specs.value.iter().enumerate() {
         let key = format!("spec.endpoints[{i}]");
         let region = tables.regions.at(&spec.region, src, &format!("{key}.region"), sink);
-        built.doubtful |= region.is_none();
+        built.incomplete |= region.is_none();
         if !is_host(&spec.host.value) {
             let what = format!("`{}` is not a valid host", spec.host.value);
             sink.error(src, spec.host.line, &format!("{key}.host"), what, "write an IP address or a host name");
@@ -420,15 +441,21 @@ fn endpoints(
             (".port".to_owned(), spec.port.line),
         ];
         subs.extend(spec.name.as_ref().map(|n| (".name".to_owned(), n.line)));
-        own.push((endpoint, Spot { src: src.clone(), line: spec.region.line, key, subs }));
+        own.push((endpoint, SourcePosition { src: src.clone(), line: spec.region.line, key, subs }));
     }
     let all = built.fleet.targets();
-    if all <= Check::TARGETS_MAX && all + own.len() > Check::TARGETS_MAX {
+    if all <= HealthCheck::TARGETS_MAX && all + own.len() > HealthCheck::TARGETS_MAX {
         let what = format!(
             "a prober supports at most {} targets, counting all services' endpoints and provider APIs",
-            Check::TARGETS_MAX
+            HealthCheck::TARGETS_MAX
         );
-        sink.error(src, specs.line, "spec.endpoints", what, "declare each load balancer as one endpoint instead of the hosts behind it");
+        sink.error(
+            src,
+            specs.line,
+            "spec.endpoints",
+            what,
+            "declare each load balancer as one endpoint instead of the hosts behind it",
+        );
     }
     // Sort by region and name, so that file order does not affect target indexes.
     own.sort_by(|a, b| (a.0.region, &a.0.name, &a.0.host).cmp(&(b.0.region, &b.0.name, &b.0.host)));

@@ -6,7 +6,7 @@ use super::economics::Spec;
 use crate::fault::Sink;
 use crate::raw::{Doc, EconomicsSpec, Raw, RowSpec, TariffSpec};
 use crate::{parse, units};
-use tidegate_domain::{PicoDollars, Tariff, Tier, Wall};
+use tidegate_domain::{PicoDollars, PriceTier, Tariff, Wall};
 
 /// INVARIANT: an edition's prices never change, or two server versions would derive different fleets from the same
 /// files (`revisions_stay_what_they_were`).
@@ -34,7 +34,7 @@ pub struct TariffRow {
     /// The unit being priced.
     pub unit: &'static str,
     /// Price tiers, starting at 0. Only `internet` has more than one.
-    pub tiers: Vec<Tier>,
+    pub tiers: Vec<PriceTier>,
     /// The price list or contract that the price comes from.
     pub source: String,
     /// When the price was looked up.
@@ -64,8 +64,9 @@ pub(super) fn lower(
 ) -> (Vec<Tariff>, Vec<TariffRow>) {
     let edition = &doc.spec.tariffs;
     if ![EDITION, "none"].contains(&edition.value.as_str()) {
-        let (what, mend) = (format!("there is no built-in table `{}`", edition.value), format!("write `{EDITION}` or `none`"));
-        Spec(&doc.src, sink).error(edition, "tariffs", &what, &mend);
+        let (what, hint) =
+            (format!("there is no built-in table `{}`", edition.value), format!("write `{EDITION}` or `none`"));
+        Spec(&doc.src, sink).error(edition, "tariffs", &what, &hint);
     }
     let table = if edition.value == EDITION { shipped(sink) } else { Vec::new() };
     for own in &raw.tariffs {
@@ -84,7 +85,7 @@ pub(super) fn lower(
             rows.each_ref().map(|row| row.as_ref().map_or(PicoDollars::ZERO, |row| row.tiers[0].per_gb));
         tariffs.push(Tariff {
             provider: at.into(),
-            internet: rows[0].as_ref().map_or_else(|| vec![Tier { from_gb: 0, per_gb }], |row| row.tiers.clone()),
+            internet: rows[0].as_ref().map_or_else(|| vec![PriceTier { from_gb: 0, per_gb }], |row| row.tiers.clone()),
             base_gb: base.unwrap_or(0),
             same_area,
             other_area,
@@ -110,16 +111,21 @@ fn rows(docs: &[&Doc<TariffSpec>], sink: &mut Sink) -> [Option<TariffRow>; 8] {
         let (doc, raw) = docs.iter().find_map(|doc| Some((doc, stated(&doc.spec)[at]?)))?;
         let ((item, unit), mut spec) = (ITEMS[at], Spec(&doc.src, sink));
         let mut tiers =
-            vec![Tier { from_gb: 0, per_gb: spec.read(&raw.price, units::money, &format!("{item}.price")) }];
+            vec![PriceTier { from_gb: 0, per_gb: spec.read(&raw.price, units::money, &format!("{item}.price")) }];
         for (i, tier) in raw.tiers.iter().enumerate() {
             let key = format!("{item}.tiers[{i}]");
             if item != "internet" {
                 spec.error(&tier.from, &key, "only `internet` has tiers", "write the effective price for your volume");
             } else if units::gigabytes(&tier.from.value.0).is_ok_and(|from| from <= tiers[i].from_gb) {
-                spec.error(&tier.from, &key, "the tier does not start above the previous one", "list tiers by increasing volume");
+                spec.error(
+                    &tier.from,
+                    &key,
+                    "the tier does not start above the previous one",
+                    "list tiers by increasing volume",
+                );
             }
             let from_gb = spec.read(&tier.from, units::gigabytes, &format!("{key}.from"));
-            tiers.push(Tier { from_gb, per_gb: spec.read(&tier.price, units::money, &format!("{key}.price")) });
+            tiers.push(PriceTier { from_gb, per_gb: spec.read(&tier.price, units::money, &format!("{key}.price")) });
         }
         if raw.source.value.trim().is_empty() {
             spec.error(&raw.source, &format!("{item}.source"), "it is empty", "name the price list or the contract");

@@ -1,6 +1,6 @@
 //! Parses values with units, countries and addresses, reporting invalid ones with a hint.
 
-use super::countries::{instead, is_country};
+use super::countries::{hint_for, is_country};
 use crate::fault::{Sink, Src};
 use crate::raw::At;
 use crate::units::Expected;
@@ -36,7 +36,7 @@ as_text! { DurationText TimeoutText ShareText LoadText MoneyText MomentText Size
 pub(crate) fn country(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Option<Jurisdiction> {
     let read = Jurisdiction::new(&text.value).ok().filter(|_| is_country(&text.value));
     if read.is_none() {
-        sink.error(src, text.line, key, format!("`{}` is not a country code", text.value), &instead(&text.value));
+        sink.error(src, text.line, key, format!("`{}` is not a country code", text.value), &hint_for(&text.value));
     }
     read
 }

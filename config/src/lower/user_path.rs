@@ -6,7 +6,7 @@ use super::service::{host, path};
 use crate::fault::{Sink, Src};
 use crate::raw::{HeaderSpec, Raw, UserPathSpec};
 use std::collections::BTreeSet;
-use tidegate_domain::{Check, CheckKind, ClassMatch, Millis, ServiceIx, UserPath};
+use tidegate_domain::{CheckKind, ClassMatch, HealthCheck, Millis, ServiceIx, UserPath};
 
 /// Longer than for health checks, because the probe is more expensive and the reaction is not urgent.
 const INTERVAL: Millis = Millis(2_000);
@@ -16,26 +16,29 @@ const KEY: &str = "spec.healthCheck.userPath";
 /// `health` is the service's health check, which supplies the defaults.
 pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &mut Sink) -> UserPath {
     let UserPathSpec { path: page, tls, host: named, header: more, interval, timeout } = spec;
-    let (usual_tls, usual_host) = match health {
+    let (default_tls, default_host) = match health {
         CheckKind::Tcp => (false, None),
         CheckKind::Http { tls, host, .. } | CheckKind::Grpc { tls, host, .. } => (*tls, host.clone()),
     };
     let key = |k: &str| format!("{KEY}.{k}");
     path(page, &key("path"), src, sink);
-    let bounds = (Check::INTERVAL_MIN, Check::INTERVAL_MAX);
+    let bounds = (HealthCheck::INTERVAL_MIN, HealthCheck::INTERVAL_MAX);
     let every = time(interval.as_ref(), &key("interval"), (INTERVAL, bounds), src, sink);
-    let bounds = (Check::TIMEOUT_MIN, Check::TIMEOUT_MAX);
+    let bounds = (HealthCheck::TIMEOUT_MIN, HealthCheck::TIMEOUT_MAX);
     let longest = time(timeout.as_ref(), &key("timeout"), (TIMEOUT, bounds), src, sink);
     // Check only if both are in range, to avoid a follow-up error.
-    if longest.0 > every.0.saturating_mul(2) && every >= Check::INTERVAL_MIN && longest <= Check::TIMEOUT_MAX {
+    if longest.0 > every.0.saturating_mul(2)
+        && every >= HealthCheck::INTERVAL_MIN
+        && longest <= HealthCheck::TIMEOUT_MAX
+    {
         let what = format!("{longest} is more than twice the interval of {every}: probes would pile up");
         let line = timeout.as_ref().or(interval.as_ref()).map_or(page.line, |t| t.line);
         sink.error(src, line, &key("timeout"), what, "lower the timeout or raise the interval");
     }
     UserPath {
         path: page.value.clone(),
-        tls: tls.unwrap_or(usual_tls),
-        host: host(named.as_ref(), &key("host"), src, sink).or(usual_host),
+        tls: tls.unwrap_or(default_tls),
+        host: host(named.as_ref(), &key("host"), src, sink).or(default_host),
         header: more.as_ref().map(|more| header(more, src, sink)),
         interval: every,
         timeout: longest,
@@ -45,20 +48,20 @@ pub(super) fn lower(spec: &UserPathSpec, health: &CheckKind, src: &Src, sink: &m
 fn header(HeaderSpec { name, value }: &HeaderSpec, src: &Src, sink: &mut Sink) -> (String, String) {
     if !UserPath::is_header_name(&name.value) {
         let what = format!("a probe cannot add the header `{}`", name.value);
-        let mend = "write a lower-case header name; set the host with `host`";
-        sink.error(src, name.line, &format!("{KEY}.header.name"), what, mend);
+        let hint = "write a lower-case header name; set the host with `host`";
+        sink.error(src, name.line, &format!("{KEY}.header.name"), what, hint);
     }
     if !UserPath::is_header_value(&value.value) {
         let what = format!("`{}` is not a valid header value", value.value);
-        let mend = "write 1 to 1024 visible ASCII characters, without leading or trailing spaces";
-        sink.error(src, value.line, &format!("{KEY}.header.value"), what, mend);
+        let hint = "write 1 to 1024 visible ASCII characters, without leading or trailing spaces";
+        sink.error(src, value.line, &format!("{KEY}.header.value"), what, hint);
     }
     (name.value.clone(), value.value.clone())
 }
 
 /// Warns if the probe selects a class that some endpoints may not serve. It goes to every endpoint, and one that
 /// rejects it would stay degraded.
-pub(super) fn refused(raw: &Raw, built: &Built, sink: &mut Sink) {
+pub(super) fn check_class_residency(raw: &Raw, built: &Built, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
         let Some(spec) = doc.spec.health_check.user_path.as_ref().and_then(|u| u.value.header.as_ref()) else {
@@ -69,13 +72,14 @@ pub(super) fn refused(raw: &Raw, built: &Built, sink: &mut Sink) {
         let Some(class) = service.classes.iter().find(|c| fleet.classes[c.at()].matched_by == named) else { continue };
         let own =
             fleet.endpoints.iter().filter(|e| e.service == ServiceIx::from(i) && !fleet.permits(*class, e.region));
-        let places: BTreeSet<String> = own.map(|e| fleet.regions[e.region.at()].name.to_string()).collect();
-        if let Some(first) = places.first() {
+        let regions: BTreeSet<String> = own.map(|e| fleet.regions[e.region.at()].name.to_string()).collect();
+        if let Some(first) = regions.first() {
             let class = fleet.class_name(*class);
-            let what =
-                format!("it selects class {class}, which is not permitted in `{first}`: an endpoint that rejects it is marked degraded");
-            let mend = "select a class permitted wherever the service runs, or use a path that needs none";
-            sink.warn(&doc.src, spec.value.line, &format!("{KEY}.header.value"), what, mend);
+            let what = format!(
+                "it selects class {class}, which is not permitted in `{first}`: an endpoint that rejects it is marked degraded"
+            );
+            let hint = "select a class permitted wherever the service runs, or use a path that needs none";
+            sink.warn(&doc.src, spec.value.line, &format!("{KEY}.header.value"), what, hint);
         }
     }
 }

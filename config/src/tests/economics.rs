@@ -1,13 +1,13 @@
 //! Tests of cost documents: units, contradictions, built-in tariffs, and that every key affects the revision and the
 //! diff.
 
-use crate::{EXAMPLE_PRICES, Faults, Loaded, compare, example_payroll, load_dir, load_documents, shipped_tariffs};
+use crate::{Diagnostics, EXAMPLE_PRICES, Loaded, compare, example_payroll, load_dir, load_documents, shipped_tariffs};
 use tidegate_domain::{GB, Millis, PicoDollars};
 
 const OWN: &str = "---\napiVersion: tidegate/v1\nkind: Tariff\nname: aws\nspec:\n  \
     internet: { price: $0.04, tiers: [{ from: 1 TB, price: $0.03 }], source: contract, date: 2026-03-01 }\n";
 
-fn priced(from: &str, to: &str) -> Result<Loaded, Faults> {
+fn priced(from: &str, to: &str) -> Result<Loaded, Diagnostics> {
     let text = format!("{EXAMPLE_PRICES}{OWN}");
     assert!(text.contains(from), "there is no `{from}`");
     load_documents([example_payroll(), vec![("prices.yaml".to_owned(), text.replacen(from, to, 1))]].concat())
@@ -24,7 +24,7 @@ fn revisions_stay_what_they_were() {
 }
 
 #[test]
-fn units_are_read_and_a_row_of_the_fleet_stands_over_the_shipped_one() {
+fn units_parse_and_fleet_tariffs_override_built_in_ones() {
     let loaded = priced("1 GB", "1.5 TiB").unwrap();
     let economics = loaded.fleet.economics.unwrap();
     let (eu, aws, pool) = (&economics.workloads[0], &economics.tariffs[0], &economics.pools[1]);
@@ -77,9 +77,9 @@ fn every_key_changes_the_revision_and_is_one_line_of_the_diff() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_named_with_its_key() {
+fn invalid_values_are_reported_with_their_key() {
     let general = EXAMPLE_PRICES.split("---").next().unwrap();
-    for (from, to, said) in [
+    for (from, to, expected) in [
         (general, "", "requires a document of kind Economics"),
         ("tariffs: 2026-12", "tariffs: latest", "prices.yaml:7: spec.tariffs: there is no built-in table `latest`"),
         ("$100", "$100\n  tick: 0s", "spec.tick"),
@@ -103,16 +103,16 @@ fn what_cannot_be_meant_is_named_with_its_key() {
         ("  internet:", "  nat:", "only `internet` has tiers"),
         ("2026-03-01", "2026-02-30", "spec.internet.date"),
     ] {
-        let faults = priced(from, to).map(drop).expect_err(to);
-        assert!(faults.errors() == 1 && faults.to_string().contains(said), "{to}: {faults}");
+        let errors = priced(from, to).map(drop).expect_err(to);
+        assert!(errors.errors() == 1 && errors.to_string().contains(expected), "{to}: {errors}");
     }
-    for (from, to, said) in [
+    for (from, to, expected) in [
         ("tariffs: 2026-12", "tariffs: none", "`azure` has no tariff"),
         (EXAMPLE_PRICES.split("---").nth(1).unwrap(), "\n", "`aws/eu-central-1` has no pool"),
         (", overlap: 10min", "", "a move costs nothing"),
         ("$100", "$100\n  hour: 1min", "rehearsal"),
     ] {
         let warnings = priced(from, to).unwrap().warnings;
-        assert!(warnings.iter().any(|w| w.to_string().contains(said)), "{to}: {warnings:?}");
+        assert!(warnings.iter().any(|w| w.to_string().contains(expected)), "{to}: {warnings:?}");
     }
 }

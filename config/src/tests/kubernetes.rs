@@ -38,7 +38,7 @@ fn load(edits: &[(&str, &str)]) -> Result<Loaded, String> {
     });
     let mut files = example_payroll();
     files.push(("clusters.yaml".to_owned(), text));
-    load_documents(files).map_err(|faults| faults.to_string())
+    load_documents(files).map_err(|errors| errors.to_string())
 }
 
 /// The pools that may get traffic.

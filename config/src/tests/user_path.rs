@@ -1,6 +1,6 @@
 //! Tests of the user-path probe.
 
-use super::{edited, faults, one, told};
+use super::{diagnostics, diff_lines, edited, one};
 use crate::{example_payroll, load_documents};
 use tidegate_domain::{Millis, UserPath};
 
@@ -18,8 +18,8 @@ fn read(stated: &str) -> UserPath {
 }
 
 #[test]
-fn it_takes_what_is_not_said_from_the_health_check() {
-    let usual = UserPath {
+fn user_path_inherits_defaults_from_health_check() {
+    let defaults = UserPath {
         path: "/payroll/ping".to_owned(),
         tls: false,
         host: None,
@@ -27,29 +27,26 @@ fn it_takes_what_is_not_said_from_the_health_check() {
         interval: Millis(2_000),
         timeout: Millis(1_000),
     };
-    assert_eq!(read("path: /payroll/ping"), usual);
+    assert_eq!(read("path: /payroll/ping"), defaults);
     let header = Some(("x-residency-class".to_owned(), "open".to_owned()));
     let (interval, timeout) = (Millis(5_000), Millis(3_000));
     let whole = "path: /payroll/ping, tls: true, host: payroll.example, header: { name: x-residency-class, value: open }, \
                  interval: 5s, timeout: 3s";
     let host = Some("payroll.example".to_owned());
-    assert_eq!(read(whole), UserPath { tls: true, host: host.clone(), header, interval, timeout, ..usual.clone() });
+    assert_eq!(read(whole), UserPath { tls: true, host: host.clone(), header, interval, timeout, ..defaults.clone() });
     let https = "http: { path: /healthz, tls: true, host: payroll.example }";
     let edits = [(FILE, "http: { path: /healthz }", https), (FILE, LAST, &with("path: /payroll/ping"))];
     let fleet = load_documents(edited(&edits)).unwrap_or_else(|f| panic!("{f}")).fleet;
-    assert_eq!(fleet.services[0].check.user_path, Some(UserPath { tls: true, host, ..usual }));
+    assert_eq!(fleet.services[0].check.user_path, Some(UserPath { tls: true, host, ..defaults }));
 }
 
 #[test]
-fn each_of_its_faults_names_the_key_and_the_mend() {
-    for (stated, fault) in [
+fn user_path_errors_name_key_and_hint() {
+    for (stated, expected) in [
         ("path: ping", "service.yaml:24: spec.healthCheck.userPath.path: `ping` is not a valid path; start with `/`"),
         ("path: /a b", "spec.healthCheck.userPath.path: `/a b` contains a space"),
         ("path: /, host: no host", "spec.healthCheck.userPath.host: `no host` is not a valid host"),
-        (
-            "path: /, interval: 10ms",
-            "spec.healthCheck.userPath.interval: 10 ms is out of range; write 50 ms to 10 min",
-        ),
+        ("path: /, interval: 10ms", "spec.healthCheck.userPath.interval: 10 ms is out of range; write 50 ms to 10 min"),
         ("path: /, timeout: 2min", "spec.healthCheck.userPath.timeout: 2 min is out of range"),
         ("path: /, timeout: 5s", "spec.healthCheck.userPath.timeout: 5.0 s is more than twice the interval of 2.0 s"),
         ("path: /, interval: 100ms", "spec.healthCheck.userPath.timeout: 1.0 s is more than twice the interval"),
@@ -62,14 +59,14 @@ fn each_of_its_faults_names_the_key_and_the_mend() {
             "warning service.yaml:24: spec.healthCheck.userPath.header.value: it selects class payroll/eu, which is not permitted in",
         ),
     ] {
-        one(&[(FILE, LAST, &with(stated))], fault);
+        one(&[(FILE, LAST, &with(stated))], expected);
     }
     let open = "path: /, header: { name: x-residency-class, value: open }";
-    assert_eq!(faults(&[(FILE, LAST, &with(open))]), Vec::<String>::new(), "the class is permitted anywhere");
+    assert_eq!(diagnostics(&[(FILE, LAST, &with(open))]), Vec::<String>::new(), "the class is permitted anywhere");
 }
 
 #[test]
-fn a_revision_tells_it_apart_and_a_comparison_says_it() {
+fn user_path_affects_revision_and_diff() {
     let plain = load_documents(example_payroll()).unwrap_or_else(|f| panic!("{f}")).fleet;
     let mut revisions = vec![plain.revision];
     for stated in ["path: /a", "path: /b", "path: /a, tls: true", "path: /a, host: a", "path: /a, interval: 3s"] {
@@ -83,5 +80,5 @@ fn a_revision_tells_it_apart_and_a_comparison_says_it() {
     let stated = with("path: /a, header: { name: x-a, value: b c }");
     let change =
         "changes Service payroll healthCheck.userPath: none -> http:///a with x-a: b c (every 2000 ms, within 1000 ms)";
-    assert_eq!(told(&[(FILE, LAST, &stated)]), [change]);
+    assert_eq!(diff_lines(&[(FILE, LAST, &stated)]), [change]);
 }

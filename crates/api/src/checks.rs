@@ -1,63 +1,63 @@
-//! Graded checks for `tidegate check`, each with a hint. Computed only from the status and [`Seen`], without I/O.
+//! Graded checks for `tidegate check`, each with a hint. Computed only from the status and [`CheckInputs`], without I/O.
 
-use crate::present::{Present, clocks_apart, versions, versions_sentence};
-use crate::{CheckLine, Checks, DriverState, ServerLine, Status, Unwell};
+use crate::present::{ComponentInfo, max_clock_skew, versions, versions_summary};
+use crate::{CheckLine, Checks, LeaderStatus, ServerLine, Status, UnhealthySubject};
 
 /// Maximum tolerated clock skew in milliseconds.
-pub const CLOCKS_MAX_MS: u64 = 500;
+pub const MAX_CLOCK_SKEW_MS: u64 = 500;
 
 /// An Alertmanager that the server sends alerts to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pager {
+pub struct AlertmanagerStatus {
     pub address: String,
     /// Delivery error and its duration, or `None` if delivery works.
-    pub fault: Option<String>,
+    pub error: Option<String>,
 }
 
 /// Check inputs that are not part of the status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Seen {
+pub struct CheckInputs {
     /// A plan is committed.
     pub planned: bool,
     /// Number of connected edges that reject a resource.
-    pub edges_refusing: usize,
+    pub edges_rejecting: usize,
     /// Number of regions and providers that are down. Services that are down in a region are listed in the status.
-    pub places_down: usize,
+    pub locations_down: usize,
     /// Difference between the configuration directory and the active configuration.
     pub directory: Option<String>,
     /// Servers sharing the store; empty for a single server.
     pub servers: Vec<ServerLine>,
     /// All live servers and probers.
-    pub present: Vec<Present>,
+    pub components: Vec<ComponentInfo>,
     /// Whole days until the server's certificate expires; `None` without TLS.
     pub certificate_days: Option<i64>,
     /// Alertmanagers that this server sends alerts to.
-    pub pagers: Vec<Pager>,
+    pub alertmanagers: Vec<AlertmanagerStatus>,
     /// Checks of feeds, prices, budgets and eviction notices, if any.
     pub cost: Vec<CheckLine>,
 }
 
 /// Runs all checks.
 #[must_use]
-pub fn checks(status: &Status, seen: &Seen) -> Checks {
-    let mut checks = edges(status, seen);
-    checks.extend(fleet(status, seen));
-    checks.push(certificate(seen.certificate_days));
-    checks.push(paging(&seen.pagers));
-    checks.extend(findings(&status.unwell));
-    checks.push(driver(status.driver.as_ref()));
-    checks.push(servers(&seen.servers));
-    checks.extend(together(&seen.present));
-    checks.extend(seen.cost.iter().cloned());
+pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
+    let mut checks = edges(status, inputs);
+    checks.extend(fleet(status, inputs));
+    checks.push(certificate(inputs.certificate_days));
+    checks.push(paging(&inputs.alertmanagers));
+    checks.extend(findings(&status.unhealthy));
+    checks.push(leader(status.leader.as_ref()));
+    checks.push(servers(&inputs.servers));
+    checks.extend(skew_checks(&inputs.components));
+    checks.extend(inputs.cost.iter().cloned());
     Checks { api_version: crate::VERSION.to_owned(), checks }
 }
 
-fn line(name: &str, grade: &str, found: String, mend: &str) -> CheckLine {
+fn line(name: &str, grade: &str, found: String, hint: &str) -> CheckLine {
     CheckLine {
         name: name.to_owned(),
         grade: grade.to_owned(),
         found,
-        mend: if grade == "ok" { String::new() } else { mend.to_owned() },
+        hint: if grade == "ok" { String::new() } else { hint.to_owned() },
     }
 }
 
@@ -69,7 +69,11 @@ const FINDINGS: [(&str, &str, &str); 4] = [
         "api ",
         "if the API is healthy, override with `tidegate provider api NAME --well --reason \"...\"`",
     ),
-    ("the gossip is whole", "gossip ", "run `tidegate members` to find unreachable members, then open the gossip port between them"),
+    (
+        "the gossip is whole",
+        "gossip ",
+        "run `tidegate members` to find unreachable members, then open the gossip port between them",
+    ),
     (
         "no problem follows the traffic",
         "service ",
@@ -78,54 +82,54 @@ const FINDINGS: [(&str, &str, &str); 4] = [
 ];
 
 /// Checks for degraded locations and for findings other than Down.
-fn findings(unwell: &[Unwell]) -> Vec<CheckLine> {
-    let degraded = unwell.iter().filter(|u| u.health == "degraded").count();
+fn findings(unhealthy: &[UnhealthySubject]) -> Vec<CheckLine> {
+    let degraded = unhealthy.iter().filter(|u| u.health == "degraded").count();
     let gray = line(
         "no place is gray",
         graded(degraded > 0, "warning"),
         format!("{degraded} degraded"),
         "run `tidegate verdicts` to see the votes; traffic moves away in steps",
     );
-    let one = |(name, prefix, mend): (&str, &str, &str)| {
-        let mut found = unwell.iter().filter(|u| u.what.starts_with(prefix));
+    let one = |(name, prefix, hint): (&str, &str, &str)| {
+        let mut found = unhealthy.iter().filter(|u| u.what.starts_with(prefix));
         match found.next() {
-            None => line(name, "ok", "yes".to_owned(), mend),
-            Some(u) => line(name, "warning", format!("{}: {}", u.what, u.evidence), mend),
+            None => line(name, "ok", "yes".to_owned(), hint),
+            Some(u) => line(name, "warning", format!("{}: {}", u.what, u.evidence), hint),
         }
     };
     std::iter::once(gray).chain(FINDINGS.map(one)).collect()
 }
 
 /// Checks that servers sharing a store have a leader.
-fn driver(driver: Option<&DriverState>) -> CheckLine {
-    let found = match driver {
+fn leader(leader: Option<&LeaderStatus>) -> CheckLine {
+    let found = match leader {
         None => "single server".to_owned(),
-        Some(driver) if driver.is_nobody() => "no leader: no decisions are being made".to_owned(),
-        Some(driver) => driver.name.clone(),
+        Some(leader) if leader.is_vacant() => "no leader: no decisions are being made".to_owned(),
+        Some(leader) => leader.name.clone(),
     };
-    let mend = "check the store, then the server logs; a new server on the same --store will take over";
-    line("one server drives", graded(driver.is_some_and(DriverState::is_nobody), "failed"), found, mend)
+    let hint = "check the store, then the server logs; a new server on the same --store will take over";
+    line("one server drives", graded(leader.is_some_and(LeaderStatus::is_vacant), "failed"), found, hint)
 }
 
 /// Checks that the servers can reach each other.
 fn servers(all: &[ServerLine]) -> CheckLine {
-    let unheard: Vec<&str> = all.iter().filter(|s| s.state == "unheard").map(|s| s.name.as_str()).collect();
-    let found = match (all.is_empty(), unheard.is_empty()) {
+    let unreachable: Vec<&str> = all.iter().filter(|s| s.state == "unheard").map(|s| s.name.as_str()).collect();
+    let found = match (all.is_empty(), unreachable.is_empty()) {
         (true, _) => "single server".to_owned(),
         (false, true) => "yes".to_owned(),
-        (false, false) => format!("cannot reach {}", unheard.join(" and ")),
+        (false, false) => format!("cannot reach {}", unreachable.join(" and ")),
     };
-    let mend = "run `tidegate members` for the cause, then open the gRPC port between the servers";
-    line("the servers hear each other", graded(!unheard.is_empty(), "warning"), found, mend)
+    let hint = "run `tidegate members` for the cause, then open the gRPC port between the servers";
+    line("the servers hear each other", graded(!unreachable.is_empty(), "warning"), found, hint)
 }
 
 /// Checks clock skew and version skew across servers and probers.
-fn together(all: &[Present]) -> [CheckLine; 2] {
-    let apart = clocks_apart(all);
-    let far = apart.ms > CLOCKS_MAX_MS;
+fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
+    let skew = max_clock_skew(all);
+    let far = skew.ms > MAX_CLOCK_SKEW_MS;
     let found = match far {
-        true => format!("{} is at least {} ms ahead of {}", apart.fast, apart.ms, apart.slow),
-        false => format!("skew of at least {} ms", apart.ms),
+        true => format!("{} is at least {} ms ahead of {}", skew.fast, skew.ms, skew.slow),
+        false => format!("skew of at least {} ms", skew.ms),
     };
     [
         line(
@@ -137,7 +141,7 @@ fn together(all: &[Present]) -> [CheckLine; 2] {
         line(
             "servers and probers are of one version",
             graded(versions(all).len() > 1, "warning"),
-            versions_sentence(all),
+            versions_summary(all),
             "upgrade the older ones, the leader last; `tidegate version` lists them",
         ),
     ]
@@ -148,13 +152,13 @@ fn graded(bad: bool, worst: &'static str) -> &'static str {
 }
 
 /// Checks the plan, the vantages and the edges.
-fn edges(status: &Status, seen: &Seen) -> Vec<CheckLine> {
-    let nacked = seen.edges_refusing;
+fn edges(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
+    let nacked = inputs.edges_rejecting;
     let few = status.vantages_eligible * 2 < status.vantages_configured;
     vec![
         line(
             "a plan is committed",
-            graded(!seen.planned, "failed"),
+            graded(!inputs.planned, "failed"),
             format!("generation {}", status.generation),
             "check the server log",
         ),
@@ -186,9 +190,9 @@ fn edges(status: &Status, seen: &Seen) -> Vec<CheckLine> {
 }
 
 /// Checks for providers and regions that are down, and for services that are down in an otherwise healthy region.
-fn down(places: usize, unwell: &[Unwell]) -> CheckLine {
-    let is_lost = |u: &&Unwell| u.what.starts_with("place ") && u.health == "down";
-    let down = places + unwell.iter().filter(is_lost).count();
+fn down(locations: usize, unhealthy: &[UnhealthySubject]) -> CheckLine {
+    let is_lost = |u: &&UnhealthySubject| u.what.starts_with("place ") && u.health == "down";
+    let down = locations + unhealthy.iter().filter(is_lost).count();
     line(
         "nothing is down",
         graded(down > 0, "warning"),
@@ -198,10 +202,10 @@ fn down(places: usize, unwell: &[Unwell]) -> CheckLine {
 }
 
 /// Checks the fleet's current state and its risks.
-fn fleet(status: &Status, seen: &Seen) -> Vec<CheckLine> {
-    let differs = &seen.directory;
+fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
+    let differs = &inputs.directory;
     vec![
-        down(seen.places_down, &status.unwell),
+        down(inputs.locations_down, &status.unhealthy),
         line(
             "every single loss has a plan",
             graded(!status.unprotected.is_empty(), "warning"),
@@ -245,22 +249,22 @@ fn certificate(days: Option<i64>) -> CheckLine {
         Some(..0) => ("failed", "expired: new connections fail".to_owned()),
         Some(days) => (graded(days < CERTIFICATE_DAYS, "warning"), format!("{days} days")),
     };
-    let mend = "run `tidegate pki rotate` where the certificate was issued, then replace the old file";
-    line("the server's certificate lasts", grade, found, mend)
+    let hint = "run `tidegate pki rotate` where the certificate was issued, then replace the old file";
+    line("the server's certificate lasts", grade, found, hint)
 }
 
 /// Checks that alerts reach an Alertmanager even if Prometheus is down.
-fn paging(pagers: &[Pager]) -> CheckLine {
+fn paging(pagers: &[AlertmanagerStatus]) -> CheckLine {
     let failing: Vec<String> =
-        pagers.iter().filter_map(|p| Some(format!("cannot deliver to {}: {}", p.address, p.fault.as_ref()?))).collect();
+        pagers.iter().filter_map(|p| Some(format!("cannot deliver to {}: {}", p.address, p.error.as_ref()?))).collect();
     let worst = if failing.len() == pagers.len() { "failed" } else { "warning" };
     let found = match (pagers.len(), failing.first()) {
         (0, _) => "none configured: only Prometheus sends alerts".to_owned(),
         (_, Some(first)) => first.clone(),
         (count, None) => format!("{count} of {count} accept alerts"),
     };
-    let mend = "check that Alertmanager and this server's --alertmanager flag";
-    line("alerts reach the Alertmanagers", graded(!failing.is_empty(), worst), found, mend)
+    let hint = "check that Alertmanager and this server's --alertmanager flag";
+    line("alerts reach the Alertmanagers", graded(!failing.is_empty(), worst), found, hint)
 }
 
 #[cfg(test)]
@@ -272,59 +276,60 @@ mod tests {
             name: name.to_owned(),
             api: String::new(),
             version: "0.1.0".to_owned(),
-            drives: false,
+            is_leader: false,
             state: state.to_owned(),
             why_not: String::new(),
             edges: 0,
             generation: 7,
-            apart_ms: 0,
+            diverged_ms: 0,
             ahead_ms: None,
             ahead_error_ms: 0,
         }
     }
 
     #[test]
-    fn who_is_off_is_named_with_whom_and_by_how_much() {
-        let present = |name: &str, version: &str, ahead| Present {
+    fn skew_checks_name_the_outliers() {
+        let present = |name: &str, version: &str, ahead| ComponentInfo {
             name: name.to_owned(),
             version: version.to_owned(),
             ahead: Some((ahead, if ahead == 0 { 0 } else { 20 })),
         };
-        let grades = |all: &[Present]| together(all).map(|c| c.grade);
+        let grades = |all: &[ComponentInfo]| skew_checks(all).map(|c| c.grade);
         let mut all = vec![present("server-1", "0.1.0", 0), present("aws-1", "0.1.0", 520)];
         assert_eq!(grades(&all), ["ok", "ok"]);
         all[1] = present("aws-1", "0.2.0", 521);
         assert_eq!(grades(&all), ["warning", "warning"]);
-        let found = together(&all).map(|c| c.found);
+        let found = skew_checks(&all).map(|c| c.found);
         assert_eq!(found[0], "aws-1 is at least 501 ms ahead of server-1");
         assert_eq!(found[1], "0.1.0 (server-1), 0.2.0 (aws-1)");
     }
 
     #[test]
-    fn where_none_of_several_servers_drives_the_check_fails() {
-        let of = |here: bool, name: &str| DriverState { here, name: name.to_owned(), api: String::new() };
+    fn leader_check_fails_without_a_leader() {
+        let of = |here: bool, name: &str| LeaderStatus { here, name: name.to_owned(), api: String::new() };
         for (among, grade, found) in [
             (None, "ok", "single server"),
             (Some(of(true, "server-1")), "ok", "server-1"),
             (Some(of(false, "server-2")), "ok", "server-2"),
             (Some(of(false, "")), "failed", "no leader"),
         ] {
-            let line = driver(among.as_ref());
+            let line = leader(among.as_ref());
             assert!(line.grade == grade && line.found.starts_with(found), "{line:?}");
         }
     }
 
     #[test]
-    fn a_service_that_is_lost_in_a_region_is_down() {
-        let unwell = |what: &str, health: &str| Unwell {
+    fn service_down_in_one_region_is_counted() {
+        let unhealthy = |what: &str, health: &str| UnhealthySubject {
             what: what.to_owned(),
             health: health.to_owned(),
             for_ms: 1,
             evidence: String::new(),
         };
-        let of = |health: &str, places_down| {
-            let unwell = [unwell("place payroll in aws/us-east-1", health), unwell("region aws/us-east-1", "down")];
-            let line = down(places_down, &unwell);
+        let of = |health: &str, locations_down| {
+            let unhealthy =
+                [unhealthy("place payroll in aws/us-east-1", health), unhealthy("region aws/us-east-1", "down")];
+            let line = down(locations_down, &unhealthy);
             (line.grade, line.found.split(' ').next().map(str::to_owned))
         };
         assert_eq!(of("down", 1), ("warning".to_owned(), Some("2".to_owned())));
@@ -333,33 +338,35 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_not_heard_is_named() {
+    fn unreachable_server_is_named() {
         assert_eq!(servers(&[]).found, "single server");
-        let unheard = server("server-2", "unheard");
-        let line = servers(&[server("server-1", "alive"), unheard, server("server-3", "silent")]);
+        let unreachable = server("server-2", "unheard");
+        let line = servers(&[server("server-1", "alive"), unreachable, server("server-3", "silent")]);
         assert_eq!((line.grade.as_str(), line.found.as_str()), ("warning", "cannot reach server-2"));
     }
 
     #[test]
-    fn a_certificate_is_told_of_before_it_ends() {
+    fn certificate_check_warns_before_expiry() {
         for (days, grade) in
             [(None, "ok"), (Some(21), "ok"), (Some(20), "warning"), (Some(0), "warning"), (Some(-1), "failed")]
         {
             let line = certificate(days);
             assert_eq!(line.grade, grade, "{days:?}");
-            assert_eq!(line.mend.is_empty(), grade == "ok", "{days:?}");
+            assert_eq!(line.hint.is_empty(), grade == "ok", "{days:?}");
         }
     }
 
     #[test]
-    fn whoever_cannot_page_is_told_of_before_it_is_needed() {
-        let pager =
-            |fault: Option<&str>| Pager { address: "http://a:9093".to_owned(), fault: fault.map(str::to_owned) };
-        let (well, hangs) = (pager(None), pager(Some("no answer, for 3 min")));
+    fn alert_delivery_failures_are_reported() {
+        let pager = |error: Option<&str>| AlertmanagerStatus {
+            address: "http://a:9093".to_owned(),
+            error: error.map(str::to_owned),
+        };
+        let (healthy, hangs) = (pager(None), pager(Some("no answer, for 3 min")));
         for (pagers, grade, found) in [
             (vec![], "ok", "none configured"),
-            (vec![well.clone()], "ok", "1 of 1"),
-            (vec![well, hangs.clone()], "warning", "cannot deliver to http://a:9093: no answer, for 3 min"),
+            (vec![healthy.clone()], "ok", "1 of 1"),
+            (vec![healthy, hangs.clone()], "warning", "cannot deliver to http://a:9093: no answer, for 3 min"),
             (vec![hangs.clone(), hangs], "failed", "cannot deliver to http://a:9093"),
         ] {
             let line = paging(&pagers);
@@ -368,19 +375,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_besides_down_has_its_line_and_its_mend() {
-        assert!(findings(&[]).iter().all(|c| c.grade == "ok" && c.mend.is_empty()));
-        for (name, prefix, mend) in FINDINGS {
-            let unwell = Unwell {
+    fn each_finding_has_a_check_and_a_hint() {
+        assert!(findings(&[]).iter().all(|c| c.grade == "ok" && c.hint.is_empty()));
+        for (name, prefix, hint) in FINDINGS {
+            let unhealthy = UnhealthySubject {
                 what: format!("{prefix}x"),
                 health: "down".to_owned(),
                 for_ms: 1,
                 evidence: "seen so".to_owned(),
             };
-            let lines = findings(&[unwell]);
+            let lines = findings(&[unhealthy]);
             let bad: Vec<&CheckLine> = lines.iter().filter(|c| c.grade != "ok").collect();
             assert_eq!(bad.len(), 1, "{name}");
-            assert_eq!((bad[0].name.as_str(), bad[0].mend.as_str()), (name, mend));
+            assert_eq!((bad[0].name.as_str(), bad[0].hint.as_str()), (name, hint));
             assert_eq!(bad[0].found, format!("{prefix}x: seen so"));
         }
     }

@@ -26,14 +26,17 @@ pub struct CostExplanation {
     /// Accounting settings.
     pub accounting: Accounting,
     /// One cost breakdown per cost-evaluated class and its clients.
-    pub sheets: Vec<CostSheet>,
+    #[serde(rename = "sheets")]
+    pub breakdowns: Vec<CostBreakdown>,
     /// Classes that are not evaluated because they have no workload.
-    pub unweighed: Vec<String>,
+    #[serde(rename = "unweighed")]
+    pub unevaluated: Vec<String>,
 }
 
 /// Cost breakdown of one class for a set of clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CostSheet {
+#[schema(as = CostSheet)]
+pub struct CostBreakdown {
     /// Class name, such as `payroll/eu`.
     pub class: String,
     /// Client group; null if all groups are evaluated as one site.
@@ -45,7 +48,8 @@ pub struct CostSheet {
     /// Every region with an endpoint of the service.
     pub regions: Vec<RegionCost>,
     /// Latest cost decision; null until the first evaluation under this configuration.
-    pub ruling: Option<RulingLine>,
+    #[serde(rename = "ruling")]
+    pub decision: Option<CostDecisionLine>,
 }
 
 /// One region of a cost breakdown.
@@ -56,7 +60,8 @@ pub struct RegionCost {
     /// Current share of traffic, in basis points.
     pub share_bps: u16,
     /// Largest share that a cost move may place here, in basis points.
-    pub room_bps: u16,
+    #[serde(rename = "room_bps")]
+    pub max_share_bps: u16,
     /// Hourly cost if the region served all traffic, using the latest figures even if stale.
     pub hourly: Cost,
     /// Milligrams of CO2e emitted in that hour.
@@ -91,12 +96,14 @@ pub struct CostTerm {
 
 /// The cost decision for a split.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RulingLine {
+#[schema(as = RulingLine)]
+pub struct CostDecisionLine {
     /// `moves`, `best`, or the rule that blocks the move: `evidence`, `regret`, `return-budget`, `residency`, `budget`,
     /// `stale`, `held`.
     pub outcome: String,
     /// Explanation of the outcome, with figures.
-    pub sentence: String,
+    #[serde(rename = "sentence")]
+    pub message: String,
     /// The best alternative split.
     pub goal: Vec<RegionShare>,
     /// Evidence for moving to the alternative.
@@ -174,7 +181,8 @@ pub struct SpentLine {
     /// Monthly budget for moves.
     pub moves_budget_micros: Option<i64>,
     /// Whether either budget is exceeded.
-    pub passed: bool,
+    #[serde(rename = "passed")]
+    pub over_budget: bool,
 }
 
 /// `GET /v1/cost/feeds`.
@@ -189,13 +197,17 @@ pub struct CostFeeds {
     /// Active eviction notices.
     pub notices: Vec<NoticeLine>,
     /// Readings accepted since startup.
-    pub believed: u64,
+    #[serde(rename = "believed")]
+    pub accepted: u64,
     /// Rejected readings by reason: `unknown`, `absurd`, `other_method`, `late`, `future`.
-    pub unbelieved: std::collections::BTreeMap<String, u64>,
+    #[serde(rename = "unbelieved")]
+    pub rejected: std::collections::BTreeMap<String, u64>,
     /// One message per figure whose latest reading was rejected.
-    pub doubted: Vec<String>,
+    #[serde(rename = "doubted")]
+    pub suspect_figures: Vec<String>,
     /// Errors persisting cost state or price history; empty if there are none.
-    pub unkept: Vec<String>,
+    #[serde(rename = "unkept")]
+    pub persistence_errors: Vec<String>,
 }
 
 /// Status of a feed.
@@ -287,21 +299,22 @@ pub struct LaterMove {
     /// The client group.
     pub group: String,
     /// The move's target and evidence.
-    pub ruling: RulingLine,
+    #[serde(rename = "ruling")]
+    pub decision: CostDecisionLine,
 }
 
 /// Parses `azure/westeurope=3x` into a location and a percentage of its current price.
 ///
 /// # Errors
 /// Returns a message that shows the expected format.
-pub fn repriced(text: &str) -> Result<(String, u32), String> {
+pub fn parse_price_change(text: &str) -> Result<(String, u32), String> {
     let read = || {
-        let (place, factor) = text.strip_suffix('x')?.split_once('=')?;
+        let (location, factor) = text.strip_suffix('x')?.split_once('=')?;
         let (whole, part) = factor.split_once('.').unwrap_or((factor, "0"));
         let digits = |t: &str, most| (1..=most).contains(&t.len()) && t.bytes().all(|b| b.is_ascii_digit());
-        let named = place.splitn(2, '/').all(|name| tidegate_domain::Name::new(name).is_ok());
+        let named = location.splitn(2, '/').all(|name| tidegate_domain::Name::new(name).is_ok());
         let per_cent = format!("{whole}{part:0<2}").parse().ok()?;
-        (named && digits(whole, 3) && digits(part, 2)).then(|| (place.to_owned(), per_cent))
+        (named && digits(whole, 3) && digits(part, 2)).then(|| (location.to_owned(), per_cent))
     };
     read().ok_or_else(|| {
         format!("invalid price `{text}`: expected a provider or region and a factor from 0x to 999.99x, such as azure/westeurope=3x or aws=0.5x")
@@ -310,15 +323,15 @@ pub fn repriced(text: &str) -> Result<(String, u32), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::repriced;
+    use super::parse_price_change;
 
     #[test]
-    fn a_price_is_a_place_and_a_factor() {
+    fn price_change_parses_location_and_factor() {
         for (text, per_cent) in [("a/b=3x", 300), ("a=0.5x", 50), ("a=1.05x", 105), ("a=0x", 0)] {
-            assert_eq!(repriced(text).map(|read| read.1), Ok(per_cent));
+            assert_eq!(parse_price_change(text).map(|read| read.1), Ok(per_cent));
         }
         for text in ["a=3", "=3x", "a=x", "a=+3x", "a=1.234x", "a=1000x", "a&b=1x", "a/b/c=1x"] {
-            assert!(repriced(text).is_err(), "{text}");
+            assert!(parse_price_change(text).is_err(), "{text}");
         }
     }
 }

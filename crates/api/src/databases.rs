@@ -29,12 +29,15 @@ pub struct DatabaseLine {
     pub primary: Option<String>,
     /// Error reading the record. If present, the other fields show the last known state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub error: Option<String>,
     /// Everything that blocks a promotion. If the phase is not `blocked`, the primary is down and these prevent a
     /// failover from starting.
-    pub obstacles: Vec<ObstacleLine>,
+    #[serde(rename = "obstacles")]
+    pub blockers: Vec<BlockerLine>,
     /// The smallest set of changes that would unblock promotion.
-    pub lifted_by: Vec<String>,
+    #[serde(rename = "lifted_by")]
+    pub remedies: Vec<String>,
     /// Configured members.
     pub members: Vec<ReplicaLine>,
     /// Whether a primary holds its lease and has enough standbys to acknowledge writes.
@@ -45,7 +48,7 @@ pub struct DatabaseLine {
     pub writes_wait_for: u8,
     /// Blockers each standby would face if the current primary stopped now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub outlook: Vec<ObstacleLine>,
+    pub outlook: Vec<BlockerLine>,
     /// One message per current risk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub risks: Vec<String>,
@@ -85,19 +88,18 @@ pub struct PromotionLine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_until_ms: Option<i64>,
     /// Reasons the other members were not chosen.
-    pub passed_over: Vec<ObstacleLine>,
+    pub passed_over: Vec<BlockerLine>,
 }
 
 impl PromotionLine {
     /// Describes the old and new primary, the fence proof and the possible loss, without a final period.
     #[must_use]
-    pub fn sentence(&self) -> String {
+    pub fn message(&self) -> String {
         let loss = match self.bound_ms.zip(self.bound_bytes) {
             Some((0, _)) => "no acknowledged write is lost".to_owned(),
-            Some((ms, bytes)) => format!(
-                "up to {} of writes may be lost, {bytes} bytes of log at the recent peak rate",
-                Millis(ms)
-            ),
+            Some((ms, bytes)) => {
+                format!("up to {} of writes may be lost, {bytes} bytes of log at the recent peak rate", Millis(ms))
+            }
             None => "the amount of data lost is unknown".to_owned(),
         };
         let from = self.from.as_deref().unwrap_or("an unknown primary");
@@ -110,7 +112,8 @@ impl PromotionLine {
 #[serde(deny_unknown_fields)]
 pub struct DatabaseRequest {
     /// The command to run.
-    pub order: DatabaseOrder,
+    #[serde(rename = "order")]
+    pub command: DatabaseOrder,
     /// Reason, recorded in the audit log.
     pub reason: String,
     /// Preview the result without changing anything.
@@ -135,7 +138,8 @@ pub enum DatabaseOrder {
         break_glass: Option<AcceptedLoss>,
     },
     /// After a store restore, attests that unreachable members are destroyed and will never return with their old data.
-    Vouch {
+    #[serde(rename = "vouch")]
+    Attest {
         /// Names of the destroyed members.
         destroyed: Vec<String>,
     },
@@ -155,19 +159,19 @@ impl DatabaseRequest {
     /// Required role. Commands that can lose data need admin.
     #[must_use]
     pub fn role(&self) -> Role {
-        match self.order {
+        match self.command {
             _ if self.dry_run => Role::Viewer,
             DatabaseOrder::Switchover { .. } | DatabaseOrder::Promote { break_glass: None, .. } => Role::Operator,
-            DatabaseOrder::Promote { break_glass: Some(_), .. } | DatabaseOrder::Vouch { .. } => Role::Admin,
+            DatabaseOrder::Promote { break_glass: Some(_), .. } | DatabaseOrder::Attest { .. } => Role::Admin,
         }
     }
 
     /// Describes the request for the audit log.
     #[must_use]
-    pub fn noun(&self, database: &str) -> String {
-        let noun = match &self.order {
+    pub fn description(&self, database: &str) -> String {
+        let noun = match &self.command {
             DatabaseOrder::Switchover { to } => format!("a switchover of {database} to {to}"),
-            DatabaseOrder::Vouch { destroyed } => {
+            DatabaseOrder::Attest { destroyed } => {
                 format!("a recovery of {database} without {}, attested as destroyed", destroyed.join(", "))
             }
             DatabaseOrder::Promote { to, break_glass } => {
@@ -200,14 +204,16 @@ pub struct DatabaseAnswer {
 
 /// A condition that blocks promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ObstacleLine {
+#[schema(as = ObstacleLine)]
+pub struct BlockerLine {
     /// The blocked member; absent if all members are blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     /// Description of the blocker.
     pub why: String,
     /// How to clear the blocker.
-    pub lift: String,
+    #[serde(rename = "lift")]
+    pub remedy: String,
     /// Runbook name, for `tidegate explain runbook NAME`.
     #[serde(default)]
     pub runbook: String,
@@ -238,5 +244,6 @@ pub struct ReplicaLine {
     pub lag_ms: Option<u64>,
     /// Milliseconds since its agent last responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub heard_ms: Option<u64>,
+    #[serde(rename = "heard_ms")]
+    pub last_seen_ms: Option<u64>,
 }

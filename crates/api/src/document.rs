@@ -12,9 +12,9 @@ const TOKEN: &str = "token";
 
 /// Modifier for a document whose paths are already defined.
 #[derive(Debug, Clone, Copy)]
-pub struct Common;
+pub struct AuthAndErrors;
 
-impl Modify for Common {
+impl Modify for AuthAndErrors {
     fn modify(&self, document: &mut OpenApi) {
         let components = document.components.get_or_insert_default();
         let scheme = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
@@ -22,17 +22,17 @@ impl Modify for Common {
         components.schemas.insert(ApiError::name().into_owned(), ApiError::schema());
         for (path, item) in &mut document.paths.paths {
             if let Some(read) = &mut item.get {
-                say(path, read, false);
+                annotate(path, read, false);
             }
             if let Some(post) = &mut item.post {
                 // Replay uses POST because it is expensive, but it changes nothing.
-                say(path, post, !path.ends_with("/replay"));
+                annotate(path, post, !path.ends_with("/replay"));
             }
         }
     }
 }
 
-fn say(path: &str, operation: &mut Operation, writes: bool) {
+fn annotate(path: &str, operation: &mut Operation, writes: bool) {
     let needs = match path {
         _ if !writes => "Needs the role viewer.",
         "/v1/config/reload" | "/v1/config/rollouts" | "/v1/joins" => "Needs the role admin.",
@@ -45,17 +45,17 @@ fn say(path: &str, operation: &mut Operation, writes: bool) {
         None => needs.to_owned(),
     });
     operation.security = Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>(TOKEN, [])]);
-    for status in refusals(path, operation, writes) {
+    for status in error_statuses(path, operation, writes) {
         let codes = Code::ALL.iter().filter(|c| c.status() == status);
-        let said: Vec<String> = codes.map(|c| format!("{}: {}", c.text(), c.title())).collect();
+        let titles: Vec<String> = codes.map(|c| format!("{}: {}", c.text(), c.title())).collect();
         let content = ContentBuilder::new().schema(Some(Ref::from_schema_name(ApiError::name()))).build();
-        let answer = ResponseBuilder::new().description(said.join("; ")).content("application/json", content).build();
+        let answer = ResponseBuilder::new().description(titles.join("; ")).content("application/json", content).build();
         operation.responses.responses.insert(status.to_string(), answer.into());
     }
 }
 
 /// Error statuses that the operation can return.
-fn refusals(path: &str, operation: &Operation, writes: bool) -> BTreeSet<u16> {
+fn error_statuses(path: &str, operation: &Operation, writes: bool) -> BTreeSet<u16> {
     let mut all = BTreeSet::from([401, 503]);
     if operation.parameters.is_some() || operation.request_body.is_some() {
         all.insert(400);

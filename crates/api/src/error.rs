@@ -105,7 +105,8 @@ pub struct ApiError {
     /// Description of the error.
     pub message: String,
     /// How to resolve the error.
-    pub lift: String,
+    #[serde(rename = "lift")]
+    pub remedy: String,
     /// Whether anything changed before it failed.
     pub state_changed: bool,
     /// Whether the same request may succeed later.
@@ -115,22 +116,23 @@ pub struct ApiError {
     pub details: Vec<String>,
     /// Operator API of the server to retry against.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub elsewhere: Option<String>,
+    #[serde(rename = "elsewhere")]
+    pub redirect: Option<String>,
 }
 
 impl ApiError {
     /// Creates a non-retryable error for a request that changed nothing.
     #[must_use]
-    pub fn new(code: Code, message: impl Into<String>, lift: impl Into<String>) -> Self {
+    pub fn new(code: Code, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
             api_version: crate::VERSION.to_owned(),
             code: code.text().to_owned(),
             message: message.into(),
-            lift: lift.into(),
+            remedy: remedy.into(),
             state_changed: false,
             retry: false,
             details: Vec::new(),
-            elsewhere: None,
+            redirect: None,
         }
     }
     /// Marks the error as retryable.
@@ -147,8 +149,8 @@ impl ApiError {
     }
     /// Attaches the server to retry against.
     #[must_use]
-    pub fn with_elsewhere(mut self, elsewhere: Option<String>) -> Self {
-        self.elsewhere = elsewhere;
+    pub fn with_redirect(mut self, redirect: Option<String>) -> Self {
+        self.redirect = redirect;
         self
     }
     /// Returns the code, or `Internal` for an unknown code from a newer server.

@@ -161,9 +161,9 @@ impl PodStartLine {
                 cluster: fleet.cluster_of(start.pool).name.to_string(),
                 ready: start.ready,
                 pods: start.pods,
-                takes_ms: start.takes.0,
+                takes_ms: start.duration.0,
                 move_within_ms: placement.move_within.map(|limit| limit.0),
-                fits: placement.move_within.is_none_or(|limit| start.takes <= limit),
+                fits: placement.move_within.is_none_or(|limit| start.duration <= limit),
             }
         };
         starts.iter().map(line).collect()

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A server or a prober.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Present {
+pub struct ComponentInfo {
     pub name: String,
     /// Program version; empty if not reported.
     pub version: String,
@@ -14,7 +14,7 @@ pub struct Present {
     pub ahead: Option<(i64, u64)>,
 }
 
-impl From<&ServerLine> for Present {
+impl From<&ServerLine> for ComponentInfo {
     fn from(of: &ServerLine) -> Self {
         let ahead = of.ahead_ms.map(|ahead| (ahead, of.ahead_error_ms));
         Self { name: of.name.clone(), version: of.version.clone(), ahead }
@@ -23,7 +23,7 @@ impl From<&ServerLine> for Present {
 
 /// The two components whose clocks differ most.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Apart {
+pub struct ClockSkewPair {
     /// The component whose clock is ahead.
     pub fast: String,
     /// The component whose clock is behind.
@@ -34,23 +34,23 @@ pub struct Apart {
 
 /// Finds the largest clock skew between any two components.
 #[must_use]
-pub fn clocks_apart(all: &[Present]) -> Apart {
-    let least = |p: &Present, sign: i64| {
+pub fn max_clock_skew(all: &[ComponentInfo]) -> ClockSkewPair {
+    let least = |p: &ComponentInfo, sign: i64| {
         let (ahead, error) = p.ahead?;
         Some(ahead.saturating_sub(sign * i64::try_from(error).unwrap_or(i64::MAX)))
     };
     let fast = all.iter().filter_map(|p| Some((least(p, 1)?, p))).max_by_key(|(ahead, _)| *ahead);
     let slow = all.iter().filter_map(|p| Some((least(p, -1)?, p))).min_by_key(|(ahead, _)| *ahead);
     let Some(((ahead, fast), (behind, slow))) = fast.zip(slow).filter(|(fast, slow)| fast.0 > slow.0) else {
-        return Apart::default();
+        return ClockSkewPair::default();
     };
     let ms = u64::try_from(ahead.saturating_sub(behind)).unwrap_or(0);
-    Apart { fast: fast.name.clone(), slow: slow.name.clone(), ms }
+    ClockSkewPair { fast: fast.name.clone(), slow: slow.name.clone(), ms }
 }
 
 /// Groups component names by version.
 #[must_use]
-pub fn versions(all: &[Present]) -> BTreeMap<&str, BTreeSet<&str>> {
+pub fn versions(all: &[ComponentInfo]) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut found: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for one in all.iter().filter(|p| !p.version.is_empty()) {
         found.entry(one.version.as_str()).or_default().insert(one.name.as_str());
@@ -60,7 +60,7 @@ pub fn versions(all: &[Present]) -> BTreeMap<&str, BTreeSet<&str>> {
 
 /// Summarizes versions, such as `0.1.0 (9 of them), 0.2.0 (server-2, aws-1)`.
 #[must_use]
-pub fn versions_sentence(all: &[Present]) -> String {
+pub fn versions_summary(all: &[ComponentInfo]) -> String {
     let versions = versions(all);
     let one = |(version, names): (&&str, &BTreeSet<&str>)| match names.len() {
         _ if versions.len() == 1 => (*version).to_owned(),
@@ -74,31 +74,31 @@ pub fn versions_sentence(all: &[Present]) -> String {
 mod tests {
     use super::*;
 
-    fn present(name: &str, version: &str, ahead: Option<(i64, u64)>) -> Present {
-        Present { name: name.to_owned(), version: version.to_owned(), ahead }
+    fn component(name: &str, version: &str, ahead: Option<(i64, u64)>) -> ComponentInfo {
+        ComponentInfo { name: name.to_owned(), version: version.to_owned(), ahead }
     }
 
     #[test]
-    fn clocks_are_held_against_each_other_and_not_against_the_one_that_was_asked_alone() {
+    fn clock_skew_is_measured_between_all_pairs() {
         let mut all = vec![
-            present("a", "0.1.0", Some((0, 0))),
-            present("b", "0.1.0", Some((300, 20))),
-            present("c", "0.1.0", Some((-240, 20))),
-            present("d", "0.1.0", None),
+            component("a", "0.1.0", Some((0, 0))),
+            component("b", "0.1.0", Some((300, 20))),
+            component("c", "0.1.0", Some((-240, 20))),
+            component("d", "0.1.0", None),
         ];
-        assert_eq!(clocks_apart(&all), Apart { fast: "b".to_owned(), slow: "c".to_owned(), ms: 500 });
+        assert_eq!(max_clock_skew(&all), ClockSkewPair { fast: "b".to_owned(), slow: "c".to_owned(), ms: 500 });
         all[1].ahead = Some((300, 600));
-        assert_eq!(clocks_apart(&all), Apart { fast: "a".to_owned(), slow: "c".to_owned(), ms: 220 });
-        assert_eq!(clocks_apart(&all[..1]), Apart::default());
-        assert_eq!(clocks_apart(&[]), Apart::default());
+        assert_eq!(max_clock_skew(&all), ClockSkewPair { fast: "a".to_owned(), slow: "c".to_owned(), ms: 220 });
+        assert_eq!(max_clock_skew(&all[..1]), ClockSkewPair::default());
+        assert_eq!(max_clock_skew(&[]), ClockSkewPair::default());
     }
 
     #[test]
-    fn a_few_of_another_version_are_named_and_many_are_counted() {
-        let mut all: Vec<Present> = (0..5).map(|i| present(&format!("p{i}"), "0.1.0", None)).collect();
-        all.push(present("old", "", None));
-        assert_eq!(versions_sentence(&all), "0.1.0");
-        all.push(present("server-2", "0.2.0", None));
-        assert_eq!(versions_sentence(&all), "0.1.0 (5 of them), 0.2.0 (server-2)");
+    fn version_summary_names_small_groups_and_counts_large_ones() {
+        let mut all: Vec<ComponentInfo> = (0..5).map(|i| component(&format!("p{i}"), "0.1.0", None)).collect();
+        all.push(component("old", "", None));
+        assert_eq!(versions_summary(&all), "0.1.0");
+        all.push(component("server-2", "0.2.0", None));
+        assert_eq!(versions_summary(&all), "0.1.0 (5 of them), 0.2.0 (server-2)");
     }
 }

@@ -15,14 +15,16 @@ pub struct Status {
     pub summary: String,
     /// Everything that is down or degraded, providers first: `provider aws`, `region aws/us-east-1`,
     /// `place payroll in aws/us-east-1`.
-    pub unwell: Vec<Unwell>,
+    #[serde(rename = "unwell")]
+    pub unhealthy: Vec<UnhealthySubject>,
     /// The newest committed decision.
     pub decision: Option<DecisionLine>,
     /// Term of this server.
     pub term: u64,
     /// The leader among servers that share a store; absent for a single server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub driver: Option<DriverState>,
+    #[serde(rename = "driver")]
+    pub leader: Option<LeaderStatus>,
     /// Generation of the committed plan.
     pub generation: u64,
     /// Fleet revision, first 12 hex digits.
@@ -75,7 +77,8 @@ pub struct ClassShare {
 
 /// An unhealthy subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Unwell {
+#[schema(as = Unwell)]
+pub struct UnhealthySubject {
     /// The subject, such as `provider aws`.
     pub what: String,
     /// `down`, `degraded` or `unknown`; `in trouble` for a provider's API; `cut` for the gossip.
@@ -104,7 +107,8 @@ pub struct SwitchState {
 
 /// The current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct DriverState {
+#[schema(as = DriverState)]
+pub struct LeaderStatus {
     /// Whether the queried server is the leader.
     pub here: bool,
     /// The leader's name; empty if there is no leader.
@@ -113,10 +117,10 @@ pub struct DriverState {
     pub api: String,
 }
 
-impl DriverState {
+impl LeaderStatus {
     /// Whether the queried server has seen no leader for several seconds.
     #[must_use]
-    pub fn is_nobody(&self) -> bool {
+    pub fn is_vacant(&self) -> bool {
         !self.here && self.name.is_empty()
     }
 }
@@ -174,7 +178,8 @@ pub struct VerdictLine {
     /// Time in this state, in milliseconds.
     pub for_ms: u64,
     /// Number of voters.
-    pub electorate: u16,
+    #[serde(rename = "electorate")]
+    pub voters: u16,
     /// Number of eligible voters.
     pub eligible: u16,
     /// Number of voters that agree.
@@ -192,7 +197,8 @@ pub struct VoteLine {
     /// Vantage.
     pub vantage: String,
     /// The vantage's location.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub location: String,
     /// `up`, `slow`, `user-path`, `down`, `unseen`, `stale`, `cut-off`, `self-doubt`, `other-revision`.
     pub vote: String,
     /// Failure reason reported by the vantage, such as `refused`, `time-out, no answer` or `503`. For a location, the
@@ -225,7 +231,8 @@ pub struct ServerLine {
     /// Program version.
     pub version: String,
     /// Whether it is the leader.
-    pub drives: bool,
+    #[serde(rename = "drives")]
+    pub is_leader: bool,
     /// `alive`; `unheard` if it is running but unreachable from here, so its edges are unknown; `silent` if it is not
     /// running.
     pub state: String,
@@ -236,7 +243,8 @@ pub struct ServerLine {
     /// The generation it last reported serving.
     pub generation: u64,
     /// How long its generation has differed from the queried server's, in milliseconds.
-    pub apart_ms: u64,
+    #[serde(rename = "apart_ms")]
+    pub diverged_ms: u64,
     /// Clock offset from the queried server in milliseconds, positive if ahead; null if unknown.
     pub ahead_ms: Option<i64>,
     /// Margin of error of the offset (half the round trip), in milliseconds.
@@ -249,7 +257,8 @@ pub struct MemberLine {
     /// Member name.
     pub name: String,
     /// Region, or empty for a server.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub location: String,
     /// Gossip state of the member itself, not of its probe targets: `alive`, `suspect`, `down` or `never seen`.
     pub gossip: String,
     /// Whether it is eligible to vote.
@@ -391,9 +400,11 @@ pub struct Explanation {
     /// The subject of the query.
     pub about: String,
     /// The explanation, as a list of messages.
-    pub sentences: Vec<String>,
+    #[serde(rename = "sentences")]
+    pub messages: Vec<String>,
     /// Per class, group and region: share and reasons.
-    pub places: Vec<PlaceLine>,
+    #[serde(rename = "places")]
+    pub locations: Vec<LocationLine>,
     /// Relevant verdicts, with votes.
     pub verdicts: Vec<VerdictLine>,
     /// For a provider, region or endpoint: conditions that would change its verdict.
@@ -401,12 +412,14 @@ pub struct Explanation {
     pub would_change: Vec<String>,
     /// For a provider, region or endpoint: recent events, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lately: Vec<EventLine>,
+    #[serde(rename = "lately")]
+    pub recent_events: Vec<EventLine>,
 }
 
 /// A region's share of traffic and the reasons for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct PlaceLine {
+#[schema(as = PlaceLine)]
+pub struct LocationLine {
     /// Class.
     pub class: String,
     /// Client group.
@@ -439,7 +452,8 @@ pub struct DecisionDetail {
     /// Policy bundle in hex.
     pub policy: String,
     /// Planner version.
-    pub kernel: String,
+    #[serde(rename = "kernel")]
+    pub planner: String,
     /// Hash of the recorded input.
     pub input: String,
     /// Hash of the recorded output.
@@ -447,11 +461,13 @@ pub struct DecisionDetail {
     /// Verdicts at the time, with votes.
     pub verdicts: Vec<VerdictLine>,
     /// Reasons at the time.
-    pub places: Vec<PlaceLine>,
+    #[serde(rename = "places")]
+    pub locations: Vec<LocationLine>,
     /// Whether `verdicts` and `places` match the original decision. False if this server's planner produces different
     /// output from the recorded input.
     #[serde(default = "yes")]
-    pub same_kernel: bool,
+    #[serde(rename = "same_kernel")]
+    pub same_planner: bool,
     /// Time until all edges connected at the decision had acknowledged it; null while some have not.
     pub acked_after_ms: Option<u64>,
 }
@@ -467,7 +483,8 @@ pub struct Replay {
     pub same: bool,
     /// The original planner version, if it differs from this server's. A mismatch then does not indicate tampering.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub other_kernel: Option<String>,
+    #[serde(rename = "other_kernel")]
+    pub other_planner: Option<String>,
     /// Hash on record.
     pub expected: String,
     /// Hash of the replay.
@@ -509,11 +526,13 @@ pub struct Audit {
     /// Whether the hash chain is intact on this page. The journal is intact if every page is.
     pub chain_intact: bool,
     /// Description of where the chain breaks.
-    pub chain_fault: Option<String>,
+    #[serde(rename = "chain_fault")]
+    pub chain_error: Option<String>,
     /// Entries checked.
     pub entries_checked: u64,
     /// Operator actions.
-    pub acts: Vec<EventLine>,
+    #[serde(rename = "acts")]
+    pub actions: Vec<EventLine>,
     /// The `after` value for the next page; absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
@@ -538,7 +557,8 @@ pub struct CheckLine {
     /// The observed result.
     pub found: String,
     /// Suggested fix; empty if the grade is `ok`.
-    pub mend: String,
+    #[serde(rename = "mend")]
+    pub hint: String,
 }
 
 fn yes() -> bool {

@@ -53,7 +53,8 @@ pub struct RolloutBegun {
     /// Whether anything changed.
     pub changed: bool,
     /// Messages describing the result.
-    pub sentences: Vec<String>,
+    #[serde(rename = "sentences")]
+    pub messages: Vec<String>,
 }
 
 /// `POST /v1/config/withdraw`: rolls back the running canary.
@@ -95,7 +96,8 @@ pub struct RolloutLine {
     /// Time it was applied to all edges or rolled back, in Unix milliseconds.
     pub ended_ms: Option<i64>,
     /// Whether this is the active configuration.
-    pub stands: bool,
+    #[serde(rename = "stands")]
+    pub active: bool,
 }
 
 /// `GET /v1/config/rollouts`: rollout history, oldest first.

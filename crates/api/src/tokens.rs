@@ -23,11 +23,11 @@ pub enum Role {
 
 impl Role {
     /// All role names.
-    pub const WORDS: [&str; 4] = ["machine", "viewer", "operator", "admin"];
+    pub const NAMES: [&str; 4] = ["machine", "viewer", "operator", "admin"];
 
     /// The role's name, such as `viewer`.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Machine => "machine",
             Self::Viewer => "viewer",
@@ -40,14 +40,14 @@ impl Role {
 impl FromStr for Role {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = [Self::Machine, Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.word() == text);
+        let known = [Self::Machine, Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.as_str() == text);
         known.ok_or_else(|| format!("`{text}` is not a role; use machine, viewer, operator or admin"))
     }
 }
 
 /// Names that Tidegate's own components use in the journal. Operators cannot use them, because the audit log filters
 /// them out.
-pub const PARTS: [&str; 6] = ["electorate", "kernel", "server", "edges", "edge", "expiry"];
+pub const RESERVED_SUBJECTS: [&str; 6] = ["electorate", "kernel", "server", "edges", "edge", "expiry"];
 
 fn subject(text: &str) -> Result<String, String> {
     let good =
@@ -55,8 +55,10 @@ fn subject(text: &str) -> Result<String, String> {
     if !good {
         return Err(format!("invalid subject `{text}`: use 1 to 63 letters, digits, `-`, `_`, `.` or `@`"));
     }
-    if PARTS.contains(&text) {
-        return Err(format!("`{text}` is reserved for Tidegate itself: use the name of the operator or program that holds the token"));
+    if RESERVED_SUBJECTS.contains(&text) {
+        return Err(format!(
+            "`{text}` is reserved for Tidegate itself: use the name of the operator or program that holds the token"
+        ));
     }
     Ok(text.to_owned())
 }
@@ -76,14 +78,14 @@ pub const CERTIFICATE: &str = "certificate";
 
 /// A token's hash, or the name in a client certificate.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Proof {
+enum Credential {
     Token([u8; 32]),
     Certificate(String),
 }
 
 /// All authorized identities, keyed by credential.
 #[derive(Debug, Default)]
-pub struct Tokens(BTreeMap<Proof, Holder>);
+pub struct Tokens(BTreeMap<Credential, Holder>);
 
 fn hash(token: &str) -> [u8; 32] {
     let mut out = [0; 32];
@@ -108,7 +110,7 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
     Some(out)
 }
 
-fn holder(line: &str) -> Result<(Proof, Holder), String> {
+fn holder(line: &str) -> Result<(Credential, Holder), String> {
     let parts: Vec<&str> = line.split_whitespace().collect();
     let [name, role, end, digest] = parts[..] else {
         return Err("expected `subject role end hash`; `xds-server token` generates such lines".to_owned());
@@ -118,8 +120,8 @@ fn holder(line: &str) -> Result<(Proof, Holder), String> {
     let digits = end.bytes().all(|b| b.is_ascii_digit());
     let until = if end == "-" { None } else { Some(end.parse().ok().filter(|_| digits).map(Wall).ok_or_else(no_end)?) };
     let proof = match digest {
-        CERTIFICATE => Proof::Certificate(name.to_owned()),
-        digest => Proof::Token(unhex(digest).ok_or("the hash must be 64 hex digits or `certificate`")?),
+        CERTIFICATE => Credential::Certificate(name.to_owned()),
+        digest => Credential::Token(unhex(digest).ok_or("the hash must be 64 hex digits or `certificate`")?),
     };
     Ok((proof, Holder { subject: subject(name)?, role, until }))
 }
@@ -136,7 +138,7 @@ impl Tokens {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let (proof, holder) = holder(line).map_err(|fault| format!("line {number}: {fault}"))?;
+            let (proof, holder) = holder(line).map_err(|error| format!("line {number}: {error}"))?;
             if all.insert(proof, holder).is_some() {
                 return Err(format!("line {number}: duplicate token or certificate; remove one of the two lines"));
             }
@@ -161,15 +163,15 @@ impl Tokens {
     /// Returns the holder of an unexpired token. Lookup is by hash, so timing reveals nothing about the token.
     #[must_use]
     pub fn holder(&self, token: &str, now: Wall) -> Option<&Holder> {
-        self.of(&Proof::Token(hash(token)), now)
+        self.of(&Credential::Token(hash(token)), now)
     }
 
     /// Returns the holder of a certificate name that has an unexpired line.
     fn certified(&self, name: &str, now: Wall) -> Option<&Holder> {
-        self.of(&Proof::Certificate(name.to_owned()), now)
+        self.of(&Credential::Certificate(name.to_owned()), now)
     }
 
-    fn of(&self, proof: &Proof, now: Wall) -> Option<&Holder> {
+    fn of(&self, proof: &Credential, now: Wall) -> Option<&Holder> {
         self.0.get(proof).filter(|h| h.until.is_none_or(|u| u > now))
     }
 
@@ -188,14 +190,14 @@ pub fn new_token(name: &str, role: Role, until: Option<Wall>) -> Result<(String,
     let subject = subject(name)?;
     let mut secret = [0_u8; 24];
     SystemRandom::new().fill(&mut secret).map_err(|_| "cannot read the system's random source".to_owned())?;
-    Ok(written(&subject, role, until, secret))
+    Ok(format_token(&subject, role, until, secret))
 }
 
 /// Formats a token and its line.
-fn written(subject: &str, role: Role, until: Option<Wall>, secret: [u8; 24]) -> (String, String) {
+fn format_token(subject: &str, role: Role, until: Option<Wall>, secret: [u8; 24]) -> (String, String) {
     let token = format!("tg_{}", hex(&secret));
     let end = until.map_or("-".to_owned(), |u| u.0.to_string());
-    let line = format!("{subject} {} {end} {}", role.word(), hex(&hash(&token)));
+    let line = format!("{subject} {} {end} {}", role.as_str(), hex(&hash(&token)));
     (token, line)
 }
 
@@ -204,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_comes_in_until_its_end() -> Result<(), String> {
+    fn token_is_valid_until_expiry() -> Result<(), String> {
         let (token, line) = new_token("anna", Role::Operator, Some(Wall(1000)))?;
         let tokens = Tokens::parse(&format!("# people\n{line}\n"))?;
         assert_eq!(tokens.holder(&token, Wall(999)).map(|h| h.subject.as_str()), Some("anna"));
@@ -214,7 +216,7 @@ mod tests {
         Ok(())
     }
     #[test]
-    fn a_certificate_counts_where_a_line_names_it() -> Result<(), String> {
+    fn certificate_is_accepted_only_if_listed() -> Result<(), String> {
         let tokens = Tokens::parse("anna operator 1000 certificate\n")?;
         assert_eq!(tokens.certified("anna", Wall(999)).map(|h| h.role), Some(Role::Operator));
         assert_eq!(tokens.certified("anna", Wall(1000)), None);
@@ -228,19 +230,20 @@ mod tests {
     }
     /// Operators have files like `golden/tokens`, so its lines must stay valid in every release.
     #[test]
-    fn the_file_keeps_its_form() -> Result<(), String> {
-        let people = [
+    fn token_file_format_is_stable() -> Result<(), String> {
+        let operators = [
             ("anna", Role::Operator, Some(Wall(1_790_000_000_000))),
             ("bot-1@ci", Role::Viewer, None),
             ("root.of_all", Role::Admin, None),
         ];
-        let each = (1_u8..).zip(people).map(|(secret, (name, role, until))| written(name, role, until, [secret; 24]));
+        let each =
+            (1_u8..).zip(operators).map(|(secret, (name, role, until))| format_token(name, role, until, [secret; 24]));
         let made: Vec<(String, String)> = each.collect();
-        let kept = include_str!("../golden/tokens");
-        let lines: Vec<&str> = kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
+        let golden = include_str!("../golden/tokens");
+        let lines: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
         assert_eq!(made.iter().map(|(_, line)| line.as_str()).collect::<Vec<_>>(), lines);
-        let tokens = Tokens::parse(kept)?;
-        for ((token, _), (subject, role, until)) in made.iter().zip(people) {
+        let tokens = Tokens::parse(golden)?;
+        for ((token, _), (subject, role, until)) in made.iter().zip(operators) {
             let holder = Holder { subject: subject.to_owned(), role, until };
             assert_eq!(tokens.holder(token, Wall(0)), Some(&holder));
         }
@@ -248,14 +251,14 @@ mod tests {
         Ok(())
     }
     #[test]
-    fn nobody_is_called_like_a_part() {
+    fn reserved_and_malformed_subjects_are_rejected() {
         for bad in ["kernel", "two words", "line\nbreak", ""] {
             assert!(new_token(bad, Role::Viewer, None).is_err(), "{bad:?}");
         }
     }
     #[test]
     fn bad_lines_are_named() {
-        for (text, word) in [
+        for (text, expected) in [
             ("anna operator", "line 1"),
             ("a b - x", "`b` is not a role"),
             ("a admin x y", "invalid expiry"),
@@ -264,7 +267,7 @@ mod tests {
             (&format!("a admin - {}", "+f".repeat(32)), "64 hex"),
         ] {
             let error = Tokens::parse(text).err().unwrap_or_default();
-            assert!(error.contains(word), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Accused, Alarm, Cause, ClassSplit, Disposition, EndpointIx, Finding, Fleet, Health, Mono, Plan, ProviderIx, Reason,
-    RegionIx, Report, ServiceIx, Serving, SplitReport, Switch, TargetState, VantageReport, Verdict, Vote, VoteKind,
-    Wall, Weight,
+    Alarm, AutomationSwitch, ClassSplit, CycleReport, Disposition, EndpointIx, Finding, Fleet, Health, Mono, Plan,
+    ProbeFailure, ProviderIx, Reason, RegionIx, ServiceIx, Serving, SplitReport, Subject, TargetState, VantageReport,
+    Verdict, Vote, VoteKind, Wall, Weight,
 };
 
 /// Renders all verdicts and findings.
@@ -20,7 +20,7 @@ pub fn verdicts(
     let finding = |f: &Finding| crate::FindingLine {
         kind: f.kind.to_owned(),
         name: f.name.clone(),
-        finding: f.word.to_owned(),
+        finding: f.status.to_owned(),
         for_ms: now.since(f.since).0,
         evidence: f.evidence.clone(),
     };
@@ -33,72 +33,72 @@ pub fn verdicts(
 
 /// Renders one message per finding.
 #[must_use]
-pub fn found(findings: &[Finding]) -> Vec<String> {
-    findings.iter().map(|f| format!("{} {} is {}: {}", f.kind, f.name, f.word, f.evidence)).collect()
+pub fn finding_messages(findings: &[Finding]) -> Vec<String> {
+    findings.iter().map(|f| format!("{} {} is {}: {}", f.kind, f.name, f.status, f.evidence)).collect()
 }
 
 /// Renders a verdict as of `now`. `reports` are the reports it was based on.
 #[must_use]
 pub fn verdict(fleet: &Fleet, v: &Verdict, reports: &[Option<VantageReport>], now: Mono) -> crate::VerdictLine {
     crate::VerdictLine {
-        kind: v.accused.kind().to_owned(),
-        name: fleet.accused_name(v.accused),
-        health: v.health.word().to_owned(),
+        kind: v.subject.kind().to_owned(),
+        name: fleet.subject_name(v.subject),
+        health: v.health.as_str().to_owned(),
         for_ms: now.since(v.since).0,
-        electorate: v.electorate,
+        voters: v.voters,
         eligible: v.eligible,
         agreeing: v.agreeing,
         agreeing_providers: v.agreeing_providers,
-        votes: v.votes.iter().map(|vote| vote_line(fleet, v.accused, vote, reports)).collect(),
+        votes: v.votes.iter().map(|vote| vote_line(fleet, v.subject, vote, reports)).collect(),
     }
 }
 
 /// Maximum number of known names listed in an error.
 const NAMED_MAX: usize = 20;
 
-/// Finds a subject by name and by its [`Accused::kind`].
+/// Finds a subject by name and by its [`Subject::kind`].
 ///
 /// # Errors
 /// Returns known names of that kind.
-pub fn place_named(fleet: &Fleet, kind: &str, name: &str) -> Result<Accused, Vec<String>> {
-    let providers = (0..fleet.providers.len()).map(|i| Accused::Provider(i.into()));
-    let regions = (0..fleet.regions.len()).map(|i| Accused::Region(i.into()));
-    let endpoints = (0..fleet.endpoints.len()).map(|i| Accused::Endpoint(i.into()));
+pub fn find_subject(fleet: &Fleet, kind: &str, name: &str) -> Result<Subject, Vec<String>> {
+    let providers = (0..fleet.providers.len()).map(|i| Subject::Provider(i.into()));
+    let regions = (0..fleet.regions.len()).map(|i| Subject::Region(i.into()));
+    let endpoints = (0..fleet.endpoints.len()).map(|i| Subject::Endpoint(i.into()));
     let mut of_kind = providers.chain(regions).chain(endpoints).filter(|a| a.kind() == kind);
     let known = of_kind.clone().take(NAMED_MAX);
-    let found = of_kind.find(|a| fleet.accused_name(*a) == name);
-    found.ok_or_else(|| known.map(|a| fleet.accused_name(a)).collect())
+    let found = of_kind.find(|a| fleet.subject_name(*a) == name);
+    found.ok_or_else(|| known.map(|a| fleet.subject_name(a)).collect())
 }
 
 /// Whether `verdict` is relevant to `about`: it is the same location, contains it, or lies within it.
 #[must_use]
-pub fn concerns(fleet: &Fleet, about: Accused, verdict: Accused) -> bool {
-    let at = |a: Accused| match a {
-        Accused::Provider(p) => (p, None),
-        Accused::Region(r) => (fleet.provider_of(r), Some(r)),
-        Accused::Endpoint(e) => {
+pub fn concerns(fleet: &Fleet, about: Subject, verdict: Subject) -> bool {
+    let at = |a: Subject| match a {
+        Subject::Provider(p) => (p, None),
+        Subject::Region(r) => (fleet.provider_of(r), Some(r)),
+        Subject::Endpoint(e) => {
             let region = fleet.endpoints[e.at()].region;
             (fleet.provider_of(region), Some(region))
         }
     };
-    let siblings = matches!((about, verdict), (Accused::Endpoint(a), Accused::Endpoint(b)) if a != b);
+    let siblings = matches!((about, verdict), (Subject::Endpoint(a), Subject::Endpoint(b)) if a != b);
     let ((provider, region), (its_provider, its_region)) = (at(about), at(verdict));
     provider == its_provider && !siblings && (region.is_none() || its_region.is_none() || region == its_region)
 }
 
 /// Maximum number of recent events shown for a location.
-const LATELY: usize = 10;
+const RECENT_EVENTS_MAX: usize = 10;
 
 /// The latest events about a location: verdicts, findings, drains and operator overrides.
 #[must_use]
-pub fn lately(fleet: &Fleet, about: Accused, events: &[crate::EventLine]) -> Vec<crate::EventLine> {
-    let name = fleet.accused_name(about);
+pub fn recent_events(fleet: &Fleet, about: Subject, events: &[crate::EventLine]) -> Vec<crate::EventLine> {
+    let name = fleet.subject_name(about);
     let inside = |word: &str| {
         let of = word.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with('/'));
-        word == name || (of && matches!(about, Accused::Provider(_)))
+        word == name || (of && matches!(about, Subject::Provider(_)))
     };
     let mut found: Vec<crate::EventLine> =
-        events.iter().rev().filter(|e| e.about.split(' ').any(inside)).take(LATELY).cloned().collect();
+        events.iter().rev().filter(|e| e.about.split(' ').any(inside)).take(RECENT_EVENTS_MAX).cloned().collect();
     found.reverse();
     found
 }
@@ -108,12 +108,12 @@ pub fn lately(fleet: &Fleet, about: Accused, events: &[crate::EventLine]) -> Vec
 #[must_use]
 pub fn members(
     fleet: &Fleet,
-    heard: &[(&str, bool)],
+    gossip_members: &[(&str, bool)],
     reports: &[Option<VantageReport>],
     state: impl Fn(usize) -> Result<(), String>,
     now: Mono,
 ) -> crate::Members {
-    let word = |name: &str, reported: bool| match heard.iter().find(|m| m.0 == name) {
+    let word = |name: &str, reported: bool| match gossip_members.iter().find(|m| m.0 == name) {
         Some((_, true)) => "suspect",
         Some((_, false)) => "alive",
         None if reported => "down",
@@ -126,22 +126,22 @@ pub fn members(
         let failing = endpoints.filter(|t| **t == TargetState::Failing).count();
         crate::MemberLine {
             name: vantage.name.to_string(),
-            place: fleet.regions[vantage.region.at()].name.to_string(),
+            location: fleet.regions[vantage.region.at()].name.to_string(),
             gossip: word(vantage.name.as_str(), report.is_some()).to_owned(),
             eligible: state.is_ok(),
             why_not: state.err().unwrap_or_default(),
             report_age_ms: report.map(|r| now.since(r.arrived).0),
-            references_reached: report.map_or(0, |r| r.own.references_reached),
+            references_reached: report.map_or(0, |r| r.local_health.references_reached),
             failing: u32::try_from(failing).unwrap_or(u32::MAX),
             version: String::new(),
             ahead_ms: None,
             ahead_error_ms: 0,
         }
     });
-    let others = heard.iter().filter(|m| fleet.vantages.iter().all(|v| v.name.as_str() != m.0));
+    let others = gossip_members.iter().filter(|m| fleet.vantages.iter().all(|v| v.name.as_str() != m.0));
     let others = others.map(|(name, _)| crate::MemberLine {
         name: (*name).to_owned(),
-        place: String::new(),
+        location: String::new(),
         gossip: word(name, true).to_owned(),
         eligible: false,
         why_not: "not a configured vantage".to_owned(),
@@ -158,7 +158,7 @@ pub fn members(
 
 /// The API name of a vote kind, such as `cut-off`.
 #[must_use]
-pub fn vote_word(kind: VoteKind) -> &'static str {
+pub fn vote_name(kind: VoteKind) -> &'static str {
     match kind {
         VoteKind::Up => "up",
         VoteKind::Slow => "slow",
@@ -167,33 +167,33 @@ pub fn vote_word(kind: VoteKind) -> &'static str {
         VoteKind::Unseen => "unseen",
         VoteKind::Stale => "stale",
         VoteKind::CutOff => "cut-off",
-        VoteKind::SelfDoubt => "self-doubt",
+        VoteKind::Unreliable => "self-doubt",
         VoteKind::OtherRevision => "other-revision",
     }
 }
 
-fn vote_line(fleet: &Fleet, accused: Accused, vote: &Vote, reports: &[Option<VantageReport>]) -> crate::VoteLine {
+fn vote_line(fleet: &Fleet, subject: Subject, vote: &Vote, reports: &[Option<VantageReport>]) -> crate::VoteLine {
     let vantage = &fleet.vantages[vote.vantage.at()];
     let report = reports.get(vote.vantage.at()).and_then(Option::as_ref);
-    let ill = vote.kind == VoteKind::Down || vote.kind.is_gray();
+    let failing_now = vote.kind == VoteKind::Down || vote.kind.is_gray();
     crate::VoteLine {
         vantage: vantage.name.to_string(),
-        place: fleet.regions[vantage.region.at()].name.to_string(),
-        vote: vote_word(vote.kind).to_owned(),
-        why: report.filter(|_| ill).and_then(|r| cause(fleet, accused, r)).map(|c| c.to_string()),
+        location: fleet.regions[vantage.region.at()].name.to_string(),
+        vote: vote_name(vote.kind).to_owned(),
+        why: report.filter(|_| failing_now).and_then(|r| cause(fleet, subject, r)).map(|c| c.to_string()),
         age_ms: vote.age.map(|a| a.0),
     }
 }
 
 /// The most common failure cause that one vantage reports for the subject's endpoints.
-fn cause(fleet: &Fleet, accused: Accused, report: &VantageReport) -> Option<Cause> {
-    if let Accused::Endpoint(e) = accused {
+fn cause(fleet: &Fleet, subject: Subject, report: &VantageReport) -> Option<ProbeFailure> {
+    if let Subject::Endpoint(e) = subject {
         return report.cause(e.at());
     }
-    let mut all: BTreeMap<Cause, u32> = BTreeMap::new();
+    let mut all: BTreeMap<ProbeFailure, u32> = BTreeMap::new();
     for (at, cause) in &report.causes {
         let here =
-            (*at as usize) < fleet.endpoints.len() && concerns(fleet, accused, Accused::Endpoint(EndpointIx(*at)));
+            (*at as usize) < fleet.endpoints.len() && concerns(fleet, subject, Subject::Endpoint(EndpointIx(*at)));
         *all.entry(*cause).or_default() += u32::from(here);
     }
     all.into_iter().filter(|(_, times)| *times > 0).max_by_key(|(_, times)| *times).map(|(cause, _)| cause)
@@ -216,7 +216,7 @@ pub fn splits(fleet: &Fleet, plan: &Plan) -> Vec<crate::SplitLine> {
         let (serving, shed) = match s.serving {
             Serving::Routed { shed } => ("routed", shed.get()),
             Serving::WrongJurisdiction => ("wrong-jurisdiction", 0),
-            Serving::NoPlace => ("no-place", 0),
+            Serving::NoRegion => ("no-place", 0),
         };
         crate::SplitLine {
             class: fleet.class_name(s.class),
@@ -273,12 +273,12 @@ pub fn what_if(
 }
 
 /// Renders reasons per class, group and region. `keep` selects splits and `sentence` formats each reason.
-pub fn places(
+pub fn locations(
     fleet: &Fleet,
-    report: &Report,
+    report: &CycleReport,
     keep: impl Fn(&SplitReport, &Fleet) -> bool,
-    sentence: impl Fn(&Reason, &Fleet) -> String,
-) -> Vec<crate::PlaceLine> {
+    describe: impl Fn(&Reason, &Fleet) -> String,
+) -> Vec<crate::LocationLine> {
     let mut lines = Vec::new();
     for split in report.splits.iter().filter(|s| keep(s, fleet)) {
         for place in &split.regions {
@@ -288,14 +288,14 @@ pub fn places(
                 Disposition::Excluded => ("excluded", 0),
             };
             let region = &fleet.regions[place.region.at()];
-            lines.push(crate::PlaceLine {
+            lines.push(crate::LocationLine {
                 class: fleet.class_name(split.class),
                 group: fleet.groups[split.group.at()].name.to_string(),
                 region: region.name.to_string(),
                 jurisdiction: region.jurisdiction.to_string(),
                 share_bps: share,
                 disposition: word.to_owned(),
-                reasons: place.reasons.iter().map(|r| sentence(r, fleet)).collect(),
+                reasons: place.reasons.iter().map(|r| describe(r, fleet)).collect(),
             });
         }
     }
@@ -304,15 +304,17 @@ pub fn places(
 
 /// Renders a switch's state at `wall`.
 #[must_use]
-pub fn switch(switch: &Switch, wall: Wall) -> crate::SwitchState {
+pub fn switch(switch: &AutomationSwitch, wall: Wall) -> crate::SwitchState {
     match switch {
-        Switch::Paused { reason, by, until } if !switch.is_on(wall) => crate::SwitchState {
+        AutomationSwitch::Paused { reason, by, until } if !switch.is_on(wall) => crate::SwitchState {
             on: false,
             reason: Some(reason.clone()),
             by: Some(by.0.clone()),
             until_ms: until.map(|u| u.0),
         },
-        Switch::On | Switch::Paused { .. } => crate::SwitchState { on: true, reason: None, by: None, until_ms: None },
+        AutomationSwitch::On | AutomationSwitch::Paused { .. } => {
+            crate::SwitchState { on: true, reason: None, by: None, until_ms: None }
+        }
     }
 }
 
@@ -320,33 +322,33 @@ pub fn switch(switch: &Switch, wall: Wall) -> crate::SwitchState {
 /// its services. Unknown locations share one entry. Failing paths, impaired provider APIs and gossip partitions come
 /// last.
 #[must_use]
-pub fn unwell(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::Unwell> {
+pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::UnhealthySubject> {
     let down: BTreeSet<ProviderIx> = verdicts
         .iter()
         .filter(|v| v.health == Health::Down)
-        .filter_map(|v| if let Accused::Provider(p) = v.accused { Some(p) } else { None })
+        .filter_map(|v| if let Subject::Provider(p) = v.subject { Some(p) } else { None })
         .collect();
-    let hidden = |a: Accused| match a {
-        Accused::Provider(_) => false,
-        Accused::Region(r) => down.contains(&fleet.provider_of(r)),
-        Accused::Endpoint(_) => true,
+    let hidden = |a: Subject| match a {
+        Subject::Provider(_) => false,
+        Subject::Region(r) => down.contains(&fleet.provider_of(r)),
+        Subject::Endpoint(_) => true,
     };
-    let shown = || verdicts.iter().filter(|v| !hidden(v.accused));
+    let shown = || verdicts.iter().filter(|v| !hidden(v.subject));
     let mut bad: Vec<&Verdict> = shown().filter(|v| matches!(v.health, Health::Down | Health::Degraded)).collect();
-    bad.sort_by_key(|v| matches!(v.accused, Accused::Region(_)));
-    let line = |v: &&Verdict| crate::Unwell {
-        what: format!("{} {}", v.accused.kind(), fleet.accused_name(v.accused)),
-        health: v.health.word().to_owned(),
+    bad.sort_by_key(|v| matches!(v.subject, Subject::Region(_)));
+    let line = |v: &&Verdict| crate::UnhealthySubject {
+        what: format!("{} {}", v.subject.kind(), fleet.subject_name(v.subject)),
+        health: v.health.as_str().to_owned(),
         for_ms: now.since(v.since).0,
         evidence: v.evidence(fleet, found),
     };
-    let mut all: Vec<crate::Unwell> = bad.iter().map(line).collect();
+    let mut all: Vec<crate::UnhealthySubject> = bad.iter().map(line).collect();
     all.extend(services(fleet, verdicts, found, now));
     let unknowns: Vec<&Verdict> = shown().filter(|v| v.health == Health::Unknown).collect();
     all.extend(unknown(&unknowns, now));
-    let besides = |f: &Finding| crate::Unwell {
+    let besides = |f: &Finding| crate::UnhealthySubject {
         what: format!("{} {}", f.kind, f.name),
-        health: if f.kind == "path" { Health::Down.word() } else { f.word }.to_owned(),
+        health: if f.kind == "path" { Health::Down.as_str() } else { f.status }.to_owned(),
         for_ms: now.since(f.since).0,
         evidence: f.evidence.clone(),
     };
@@ -356,12 +358,12 @@ pub fn unwell(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono)
 
 /// Unhealthy services not covered by their region's entry: those with all endpoints down there, and those that edges
 /// report as failing or slow.
-fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::Unwell> {
+fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::UnhealthySubject> {
     let is_down = |v: &&Verdict| v.health == Health::Down;
     let regions =
-        || verdicts.iter().filter_map(|v| if let Accused::Region(r) = v.accused { Some((r, v)) } else { None });
+        || verdicts.iter().filter_map(|v| if let Subject::Region(r) = v.subject { Some((r, v)) } else { None });
     let endpoints =
-        || verdicts.iter().filter_map(|v| if let Accused::Endpoint(e) = v.accused { Some((e, v)) } else { None });
+        || verdicts.iter().filter_map(|v| if let Subject::Endpoint(e) = v.subject { Some((e, v)) } else { None });
     let place = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
     let gone: BTreeSet<RegionIx> = regions().filter(|(_, v)| is_down(v)).map(|(r, _)| r).collect();
     // Use the endpoint that failed last: the whole service has been down there since then.
@@ -380,34 +382,34 @@ fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -
     }
     let name =
         |(r, s): &(RegionIx, ServiceIx)| format!("{} in {}", fleet.services[s.at()].name, fleet.regions[r.at()].name);
-    let unwell = |name: &str, health: Health, since: Mono, evidence: String| crate::Unwell {
+    let unhealthy = |name: &str, health: Health, since: Mono, evidence: String| crate::UnhealthySubject {
         what: format!("place {name}"),
-        health: health.word().to_owned(),
+        health: health.as_str().to_owned(),
         for_ms: now.since(since).0,
         evidence,
     };
-    let mut all: Vec<crate::Unwell> =
-        lost.iter().map(|(at, v)| unwell(&name(at), Health::Down, v.since, v.evidence(fleet, found))).collect();
-    let ill = regions().filter(|(_, v)| matches!(v.health, Health::Down | Health::Degraded));
-    let told: BTreeSet<String> = ill.map(|(r, _)| fleet.regions[r.at()].name.to_string()).collect();
+    let mut all: Vec<crate::UnhealthySubject> =
+        lost.iter().map(|(at, v)| unhealthy(&name(at), Health::Down, v.since, v.evidence(fleet, found))).collect();
+    let failing_now = regions().filter(|(_, v)| matches!(v.health, Health::Down | Health::Degraded));
+    let reported: BTreeSet<String> = failing_now.map(|(r, _)| fleet.regions[r.at()].name.to_string()).collect();
     let lost: BTreeSet<String> = lost.keys().map(name).collect();
     let is_new = |f: &&Finding| {
         let region = f.name.split_once(" in ").map_or("", |(_, region)| region);
-        f.kind == "place" && !lost.contains(&f.name) && !told.contains(region)
+        f.kind == "place" && !lost.contains(&f.name) && !reported.contains(region)
     };
-    all.extend(found.iter().filter(is_new).map(|f| unwell(&f.name, Health::Degraded, f.since, f.evidence.clone())));
+    all.extend(found.iter().filter(is_new).map(|f| unhealthy(&f.name, Health::Degraded, f.since, f.evidence.clone())));
     all
 }
 
 /// One entry for all regions of unknown health, or for providers if no region is unknown.
-fn unknown(of: &[&Verdict], now: Mono) -> Option<crate::Unwell> {
-    let regions = of.iter().filter(|v| matches!(v.accused, Accused::Region(_))).count();
+fn unknown(of: &[&Verdict], now: Mono) -> Option<crate::UnhealthySubject> {
+    let regions = of.iter().filter(|v| matches!(v.subject, Subject::Region(_))).count();
     let (count, noun) = if regions > 0 { (regions, "region") } else { (of.len(), "provider") };
     let worst = of.iter().min_by_key(|v| v.eligible)?;
-    let why = format!("{} of {} vantages eligible", worst.eligible, worst.electorate);
-    Some(crate::Unwell {
+    let why = format!("{} of {} vantages eligible", worst.eligible, worst.voters);
+    Some(crate::UnhealthySubject {
         what: counted(count, noun),
-        health: Health::Unknown.word().to_owned(),
+        health: Health::Unknown.as_str().to_owned(),
         for_ms: of.iter().map(|v| now.since(v.since).0).max().unwrap_or(0),
         evidence: format!("no quorum: {why}"),
     })
@@ -424,7 +426,7 @@ pub fn shed(fleet: &Fleet, plan: Option<&Plan>) -> Vec<crate::ClassShare> {
                 group: fleet.groups[s.group.at()].name.to_string(),
                 share_bps: shed.get(),
             }),
-            Serving::Routed { .. } | Serving::WrongJurisdiction | Serving::NoPlace => None,
+            Serving::Routed { .. } | Serving::WrongJurisdiction | Serving::NoRegion => None,
         })
         .collect()
 }
@@ -434,14 +436,14 @@ pub fn shed(fleet: &Fleet, plan: Option<&Plan>) -> Vec<crate::ClassShare> {
 pub fn alarm_kind(alarm: &Alarm) -> &'static str {
     match alarm {
         Alarm::AllDown { .. } => "all_down",
-        Alarm::NoPlace { .. } => "no_place",
-        Alarm::Doubt { .. } => "doubt",
+        Alarm::NoRegion { .. } => "no_place",
+        Alarm::MassFailureHold { .. } => "doubt",
         Alarm::Shedding { .. } => "shedding",
         Alarm::LongUnknown { .. } => "long_unknown",
         Alarm::CutOff { .. } => "cut_off",
-        Alarm::ApiTrouble { .. } => "api_trouble",
+        Alarm::ApiImpaired { .. } => "api_trouble",
         Alarm::Partition => "gossip_cut",
-        Alarm::Followed { .. } => "problem_followed",
+        Alarm::FailureFollowed { .. } => "problem_followed",
         Alarm::ClusterUnreachable { .. } => "cluster_unreachable",
         Alarm::Workload { .. } => "workload",
         Alarm::PlanRefused { .. } => "plan_refused",
@@ -453,7 +455,7 @@ mod tests {
     use super::counted;
 
     #[test]
-    fn one_is_not_many() {
+    fn counted_pluralizes() {
         assert_eq!([0, 1, 2].map(|n| counted(n, "fault")), ["0 faults", "1 fault", "2 faults"]);
     }
 }

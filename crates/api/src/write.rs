@@ -9,7 +9,8 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
     /// Provider or region, such as `aws` or `aws/us-east-1`.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub location: String,
     /// Limit the drain to this service.
     #[serde(default)]
     pub service: Option<String>,
@@ -29,7 +30,8 @@ pub struct DrainRequest {
 /// `POST /v1/joins`: creates a join token for a new prober.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct JoinAsked {
+#[schema(as = JoinAsked)]
+pub struct JoinTokenRequest {
     /// The vantage that the prober joins as.
     pub vantage: String,
     /// Token lifetime in milliseconds, from one second to one day.
@@ -56,7 +58,8 @@ pub struct JoinToken {
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
     /// Provider or region, such as `aws` or `aws/us-east-1`.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub location: String,
     /// Limit the restore to this service.
     #[serde(default)]
     pub service: Option<String>,
@@ -101,7 +104,8 @@ pub struct DrainState {
     /// Drain ID.
     pub id: u64,
     /// Provider or region, such as `aws/us-east-1`.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub location: String,
     /// The service that the drain is limited to, if any.
     pub service: Option<String>,
     /// The operator who requested it.
@@ -156,7 +160,8 @@ pub struct AutomationRequest {
 pub struct ProviderApiRequest {
     /// `trouble` marks the API impaired, so only safety moves change the provider's traffic; `well` marks it healthy;
     /// `forget` clears the override.
-    pub word: String,
+    #[serde(rename = "word")]
+    pub state: String,
     /// Duration of the override in milliseconds, from 1 s to 7 d. Defaults to 4 h.
     #[serde(default)]
     pub for_ms: Option<u64>,
@@ -212,5 +217,6 @@ pub struct Done {
     /// Whether anything changed.
     pub changed: bool,
     /// Messages describing the result.
-    pub sentences: Vec<String>,
+    #[serde(rename = "sentences")]
+    pub messages: Vec<String>,
 }

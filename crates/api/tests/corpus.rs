@@ -6,6 +6,6 @@ mod check;
 mod replay;
 
 #[test]
-fn the_fuzzers_corpus_is_taken_or_refused_as_its_names_say() {
+fn fuzz_corpus_matches_expected_outcomes() {
     replay::replay("tokens", check::check);
 }

@@ -16,16 +16,20 @@ mod storage;
 pub use controller::Controller;
 pub use observe::economy::Economy;
 pub use observe::endpoints::{AddressChange, AddressSet};
-pub use observe::loads::{Connected, DrainPhase, DrainProgress, Loads};
-pub use observe::reports::Unused;
-pub use protocol::effect::{Answer, Claim, Denial, DenialKind, Detected, Effect, Identity, Told, Trial};
+pub use observe::loads::{ConnectedEdges, DrainPhase, DrainProgress, Loads};
+pub use observe::reports::DiscardReason;
+pub use protocol::effect::{
+    CanaryPlan, CommandReply, Denial, DenialKind, DetectionLatency, Effect, EventNotification, LeaderClaim,
+    ServerIdentity,
+};
 pub use protocol::input::{
-    Ask, Candidate, ClassLoad, ClusterUpdate, EdgeHere, EndpointLoad, EndpointLoads, First, Head, Input, Led, LoadIn,
-    Loaded, Now, PlaceLoad, RampAsk, ReportIn, StoreState, Stored, Ticket, Tried,
+    CampaignResult, CanaryEdgeState, Candidate, ClassLoad, ClusterUpdate, ConnectedEdge, EndpointLoad, EndpointLoads,
+    HeadRead, IncomingReport, Input, LoadEvent, LoadedState, Now, OperatorCommand, RampCommand, RegionLoad,
+    RolloutMode, StoreState, Ticket, WriteResult,
 };
 pub use state::decisions::LastDecision;
-pub use state::model::{AlarmLine, AtEdges, Model};
+pub use state::model::{AlarmLine, EdgeMeasurements, Model};
 pub use state::stages;
-pub use state::what_if::{Foreseen, Later, Repriced, WhatIf};
-pub use storage::journal::told_again;
+pub use state::what_if::{ForecastMove, PriceChange, WhatIf, WhatIfForecast};
+pub use storage::journal::notification_from_entry;
 pub use storage::{history, keys, persist};

@@ -9,24 +9,24 @@ use std::collections::VecDeque;
 
 /// The complete cost state. Its indexes belong to one fleet revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Books {
+pub struct CostState {
     /// Total price time accounted for.
     pub clock: Millis,
     /// The calendar month of `spent`: year × 12 + month − 1.
     pub month: u32,
     /// Indexed by service.
-    pub spent: Vec<Spent>,
+    pub spent: Vec<MonthlySpend>,
     /// Indexed by region.
-    pub spells: Vec<Spells>,
-    /// `Spells::changes` summed over all regions.
-    pub pooled: Vec<Tally>,
+    pub spot_history: Vec<SpotHistory>,
+    /// `SpotHistory::changes` summed over all regions.
+    pub pooled: Vec<EventTally>,
     /// Sorted by class and group.
-    pub accounts: Vec<Account>,
+    pub accounts: Vec<CostAccount>,
 }
 
 /// A service's modelled spend in the current month. Actual bills are not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Spent {
+pub struct MonthlySpend {
     /// Cost of moves of any kind.
     pub moves: PicoDollars,
     /// Running cost, counting only the billed terms.
@@ -35,31 +35,31 @@ pub struct Spent {
 
 /// Observed and expected frequency of an event, in 1/65,536 of a sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Tally {
+pub struct EventTally {
     /// Observed occurrences.
-    pub seen: u64,
+    pub observed: u64,
     /// Occurrences expected by chance.
-    pub chance: u64,
+    pub expected: u64,
 }
 
 /// Learned history of the periods in which a region does and does not have spot capacity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Spells {
+pub struct SpotHistory {
     /// Whether spot capacity is available now.
     pub up: bool,
     /// Time since `up` last changed.
     pub age: Millis,
     /// Samples with spot capacity against all samples. Older samples decay.
-    pub usual: Tally,
+    pub baseline: EventTally,
     /// State and age of the latest samples, newest first.
-    pub past: VecDeque<u8>,
+    pub recent: VecDeque<u8>,
     /// State changes, indexed by state, age and forecast horizon.
-    pub changes: Vec<Tally>,
+    pub changes: Vec<EventTally>,
 }
 
 /// A region that lost weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Left {
+pub struct Departure {
     pub region: RegionIx,
     /// Time at which it lost the weight.
     pub at: Millis,
@@ -67,11 +67,11 @@ pub struct Left {
 
 /// The history of a sequence of moves that the flap budget needs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Trail {
+pub struct MoveHistory {
     /// Moves that returned to a region within four hours of leaving it.
     pub flaps: u32,
     /// Regions that recently lost weight.
-    pub left: Vec<Left>,
+    pub departures: Vec<Departure>,
 }
 
 /// One way to distribute a load; a state of the metrical task system.
@@ -84,16 +84,16 @@ pub struct Layout {
     /// Like `work`, but with actual move costs.
     pub best: PicoDollars,
     /// Move history of the sequence that costs `best`.
-    pub trail: Trail,
+    pub history: MoveHistory,
     /// Last time the layout was active or proposed. Zero if a ramp only passed through it.
-    pub wanted: Millis,
+    pub last_used: Millis,
 }
 
 /// An account's cumulative cost, and the cost of the policies it is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Totals {
+pub struct CostTotals {
     /// Total price time accounted for.
-    pub booked: Millis,
+    pub elapsed: Millis,
     /// Running and move costs, including all terms.
     pub paid: PicoDollars,
     /// The part of `paid` spent on moves.
@@ -117,25 +117,25 @@ pub struct Totals {
     /// Number of moves of any kind.
     pub moves: u32,
 }
-impl Totals {
+impl CostTotals {
     /// Guaranteed upper bound on `paid`, regardless of forecasts (`docs/concepts/cost.md`).
     #[must_use]
     pub fn bound(&self) -> PicoDollars {
-        let reserve = self.move_max.part(4, 1) + self.tick_max.part(3, 1);
-        self.floor + (self.shadow - self.floor).part(3, 2) + reserve + self.allowance
+        let reserve = self.move_max.mul_div(4, 1) + self.tick_max.mul_div(3, 1);
+        self.floor + (self.shadow - self.floor).mul_div(3, 2) + reserve + self.allowance
     }
 }
 
 /// Cost state of one class, for one client group or for all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Account {
+pub struct CostAccount {
     pub class: ClassIx,
     /// `None` covers all groups together, for a single-site class.
     pub group: Option<GroupIx>,
     /// Never empty.
     pub layouts: Vec<Layout>,
     /// Index of the active layout.
-    pub at: usize,
+    pub active: usize,
     /// Index of the layout chosen by the plain work function algorithm.
     pub shadow: usize,
     /// The regret limit was reached, so the account follows the plain work function algorithm.
@@ -145,6 +145,6 @@ pub struct Account {
     /// Amount by which the last tick's cost drops if its decision is applied.
     pub rebate: PicoDollars,
     /// History of this account's own moves.
-    pub trail: Trail,
-    pub totals: Totals,
+    pub history: MoveHistory,
+    pub totals: CostTotals,
 }

@@ -1,12 +1,12 @@
 //! The record of a promotion: the chosen member, the proof of fencing, and the possible data loss.
 
 use crate::database::{Epoch, MemberId};
-use crate::obstacle::Refusal;
+use crate::obstacle::CandidateRejection;
 use crate::time::{Millis, Wall};
 
 /// Proof that the old primary can no longer acknowledge writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Proof {
+pub enum FenceProof {
     /// Its agent was sealed and had dropped its lease, and its PostgreSQL had stopped.
     ConfirmedStop,
     /// Its lease had expired on every clock, and the candidate was sealed with no outstanding promise to it.
@@ -14,10 +14,10 @@ pub enum Proof {
     /// Every proxy had closed its sessions.
     RoutesCut,
 }
-impl Proof {
+impl FenceProof {
     /// `confirmed-stop`, `lease-waited-out` or `routes-cut`.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::ConfirmedStop => "confirmed-stop",
             Self::LeaseWaitedOut => "lease-waited-out",
@@ -28,7 +28,7 @@ impl Proof {
 
 /// Acknowledged writes that the new primary may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Loss {
+pub enum DataLoss {
     /// No loss: replication was synchronous, or the old primary switched over cleanly.
     Nothing,
     /// The most recent writes may be missing.
@@ -48,7 +48,7 @@ pub enum Loss {
 
 /// The decision behind one promotion.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Choice {
+pub struct PromotionDecision {
     /// The new primary's epoch.
     pub epoch: Epoch,
     /// The old primary. `None` after the store was restored.
@@ -58,9 +58,9 @@ pub struct Choice {
     /// An operator requested a switchover, and the old primary handed over all of its WAL.
     pub planned: bool,
     /// Proof that the old primary was fenced.
-    pub proof: Proof,
+    pub proof: FenceProof,
     /// Writes that may be missing.
-    pub loss: Loss,
+    pub loss: DataLoss,
     /// Every other member, with the reasons it was rejected. The list is empty for a member that only ranked lower.
-    pub passed_over: Vec<(MemberId, Vec<Refusal>)>,
+    pub passed_over: Vec<(MemberId, Vec<CandidateRejection>)>,
 }

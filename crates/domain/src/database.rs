@@ -3,8 +3,8 @@
 //!
 //! The planner chooses the primary, and the agent enforces that choice (`crates/promotion`).
 
-use crate::choice::Choice;
-use crate::obstacle::Obstacle;
+use crate::choice::PromotionDecision;
+use crate::obstacle::FailoverBlocker;
 use crate::time::Wall;
 use std::fmt;
 
@@ -30,13 +30,13 @@ impl fmt::Display for Epoch {
 
 /// The incarnation and epoch carried by every effect and message about a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Stamp {
+pub struct EpochStamp {
     /// The store's incarnation.
     pub incarnation: Incarnation,
     /// The database's epoch within that incarnation.
     pub epoch: Epoch,
 }
-impl Stamp {
+impl EpochStamp {
     /// Whether neither number is older than in `other`. If neither of two stamps follows the other, some member was
     /// unreachable after a restore, and neither stamp is obeyed.
     #[must_use]
@@ -56,8 +56,8 @@ impl fmt::Display for MemberId {
 
 /// A set of members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Members(u64);
-impl Members {
+pub struct MemberSet(u64);
+impl MemberSet {
     /// The empty set.
     pub const NONE: Self = Self(0);
 
@@ -68,28 +68,28 @@ impl Members {
     }
     /// Whether the set contains `member`.
     #[must_use]
-    pub fn has(self, member: MemberId) -> bool {
+    pub fn contains(self, member: MemberId) -> bool {
         self.0 & Self::only(member).0 != 0
     }
     /// Set union.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
     /// Set intersection.
     #[must_use]
-    pub fn both(self, other: Self) -> Self {
+    pub fn intersection(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
     /// Set difference.
     #[must_use]
-    pub fn but(self, other: Self) -> Self {
+    pub fn difference(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
     /// Whether this is a subset of `other`.
     #[must_use]
-    pub fn within(self, other: Self) -> bool {
-        self.but(other).is_empty()
+    pub fn is_subset(self, other: Self) -> bool {
+        self.difference(other).is_empty()
     }
     /// One bit per member; bit 0 is member 0.
     #[must_use]
@@ -98,7 +98,7 @@ impl Members {
     }
     /// The inverse of [`Self::bits`].
     #[must_use]
-    pub fn of_bits(bits: u64) -> Self {
+    pub fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
     /// Whether the set is empty.
@@ -113,20 +113,20 @@ impl Members {
     }
     /// Iterates in ascending order.
     pub fn iter(self) -> impl Iterator<Item = MemberId> {
-        (0..64).map(MemberId).filter(move |m| self.has(*m))
+        (0..64).map(MemberId).filter(move |m| self.contains(*m))
     }
 }
-impl FromIterator<MemberId> for Members {
+impl FromIterator<MemberId> for MemberSet {
     fn from_iter<I: IntoIterator<Item = MemberId>>(members: I) -> Self {
-        members.into_iter().fold(Self::NONE, |all, m| all.and(Self::only(m)))
+        members.into_iter().fold(Self::NONE, |all, m| all.union(Self::only(m)))
     }
 }
-impl fmt::Debug for Members {
+impl fmt::Debug for MemberSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.iter().map(|m| m.0)).finish()
     }
 }
-impl fmt::Display for Members {
+impl fmt::Display for MemberSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<String> = self.iter().map(|m| m.to_string()).collect();
         f.write_str(&names.join(", "))
@@ -139,7 +139,7 @@ pub struct Lsn(pub u64);
 impl Lsn {
     /// WAL bytes since `earlier`, or zero if `earlier` is ahead.
     #[must_use]
-    pub fn beyond(self, earlier: Self) -> u64 {
+    pub fn bytes_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
@@ -152,13 +152,13 @@ impl fmt::Display for Lsn {
 
 /// A WAL position. Ordered by timeline, then by LSN, as failover compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Position {
+pub struct WalPosition {
     /// PostgreSQL's timeline, which increases with every promotion.
     pub timeline: u32,
     /// Offset within the timeline.
     pub lsn: Lsn,
 }
-impl fmt::Display for Position {
+impl fmt::Display for WalPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} on timeline {}", self.lsn, self.timeline)
     }
@@ -166,13 +166,13 @@ impl fmt::Display for Position {
 
 /// The status that the primary wrote to the store with its latest lease renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Sample {
+pub struct PrimarySample {
     /// Its flushed WAL position.
-    pub position: Position,
+    pub position: WalPosition,
     /// PostgreSQL's system identifier: equal for all copies of one database.
-    pub system: u64,
+    pub system_id: u64,
     /// Sample time by the primary's own clock. It is only ever compared with heartbeat rows, which use the same clock.
-    pub taken: Wall,
+    pub taken_at: Wall,
 }
 
 /// The standbys that the primary waits for before acknowledging a write: `ANY quorum (of)`.
@@ -181,26 +181,26 @@ pub struct SyncMode {
     /// Number of standbys that must have a write before it is acknowledged. 0 means asynchronous replication.
     pub quorum: u8,
     /// The standbys that count towards the quorum.
-    pub of: Members,
+    pub standbys: MemberSet,
 }
 impl SyncMode {
     /// Number of standbys to read so that at least one has every acknowledged write: n − k + 1.
     #[must_use]
-    pub fn enough(self) -> u32 {
-        (self.of.len() + 1).saturating_sub(u32::from(self.quorum))
+    pub fn read_quorum(self) -> u32 {
+        (self.standbys.len() + 1).saturating_sub(u32::from(self.quorum))
     }
 }
 
 /// The membership of a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Roster {
+pub struct DatabaseMembership {
     /// All configured members.
-    pub members: Members,
+    pub members: MemberSet,
     /// Members that the primary has acknowledged, including itself. It polls each of them while the store is
     /// unreachable, and only they may succeed it.
-    pub acknowledged: Members,
+    pub acknowledged: MemberSet,
     /// Members that the primary must stop counting and must not acknowledge again.
-    pub leaving: Members,
+    pub leaving: MemberSet,
 }
 
 /// The mechanism that cuts off the old primary's clients.
@@ -220,12 +220,12 @@ pub enum LossBound {
     /// At most the writes from this much time.
     UpTo(crate::Millis),
     /// Anything that the most advanced candidate is missing, even if the amount is unknown.
-    Whatever,
+    Unbounded,
 }
 
 /// The progress of a failover.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Phase {
+pub enum FailoverPhase {
     /// The primary is serving.
     Steady,
     /// The epoch was incremented. No lease is granted until the old primary is provably fenced and a candidate is
@@ -238,35 +238,35 @@ pub enum Phase {
     /// Routes are in place. Members that do not replicate from the new primary are being rebuilt.
     Rebuilding,
     /// No member can be promoted. The failover resumes automatically once the blocker clears.
-    Blocked(Obstacle),
+    Blocked(FailoverBlocker),
 }
 
 /// The store's record of one database. Every change is a compare-and-set on its revision.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Record {
+pub struct DatabaseRecord {
     /// The current incarnation and epoch.
-    pub stamp: Stamp,
+    pub stamp: EpochStamp,
     /// The progress of the failover, if any.
-    pub phase: Phase,
+    pub phase: FailoverPhase,
     /// The last lease holder. `None` after the store was restored, because the restored record may name the wrong
     /// member.
     pub primary: Option<MemberId>,
     /// Members instructed to become primary since then that never held the lease.
-    pub tried: Members,
-    pub roster: Roster,
+    pub tried: MemberSet,
+    pub membership: DatabaseMembership,
     /// The primary's last reported status.
-    pub sample: Option<Sample>,
+    pub sample: Option<PrimarySample>,
     /// The current synchronous replication mode.
     pub sync: SyncMode,
     /// How the old primary is fenced.
     pub fenced_by: FencedBy,
     /// The data loss that an operator accepted for this epoch's promotion.
-    pub glass: Option<LossBound>,
+    pub accepted_loss: Option<LossBound>,
     /// The member that an operator requested as the next primary; the old primary hands over all of its WAL first.
     /// Cleared with the next lease.
-    pub heir: Option<MemberId>,
+    pub switchover_target: Option<MemberId>,
     /// The latest promotion, and why it was safe.
-    pub choice: Option<Choice>,
+    pub last_promotion: Option<PromotionDecision>,
     /// The primary's recent peak WAL rate, in bytes per second.
     pub peak_rate: u64,
 }
@@ -276,29 +276,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_reads_as_postgres_writes_it() {
+    fn position_uses_postgres_format_and_order() {
         assert_eq!(Lsn(0x1_065B_8A90).to_string(), "1/65B8A90");
-        let (old, new) = (Position { timeline: 1, lsn: Lsn(9) }, Position { timeline: 2, lsn: Lsn(3) });
+        let (old, new) = (WalPosition { timeline: 1, lsn: Lsn(9) }, WalPosition { timeline: 2, lsn: Lsn(3) });
         assert!(new > old, "a later timeline is ahead, regardless of the LSN");
     }
 
     #[test]
-    fn enough_positions_meet_every_quorum() {
-        let of = |n: u8, quorum| SyncMode { quorum, of: (0..n).map(MemberId).collect() }.enough();
+    fn read_quorum_intersects_every_write_quorum() {
+        let of = |n: u8, quorum| SyncMode { quorum, standbys: (0..n).map(MemberId).collect() }.read_quorum();
         assert_eq!([of(1, 1), of(2, 1), of(3, 1), of(3, 2), of(5, 3)], [1, 2, 3, 2, 3]);
     }
 
     #[test]
-    fn a_stamp_follows_in_both_numbers_or_not_at_all() {
-        let stamp = |i, e| Stamp { incarnation: Incarnation(i), epoch: Epoch(e) };
+    fn stamp_follows_only_if_neither_number_is_older() {
+        let stamp = |i, e| EpochStamp { incarnation: Incarnation(i), epoch: Epoch(e) };
         assert!(stamp(2, 5).follows(stamp(1, 5)));
         assert!(!stamp(2, 4).follows(stamp(1, 5)));
         assert!(!stamp(1, 6).follows(stamp(2, 5)));
     }
 
     #[test]
-    fn a_number_beyond_the_last_is_nobody() {
-        assert!(Members::only(MemberId(64)).is_empty());
-        assert_eq!(Members::only(MemberId(63)).iter().collect::<Vec<_>>(), [MemberId(63)]);
+    fn out_of_range_member_id_gives_empty_set() {
+        assert!(MemberSet::only(MemberId(64)).is_empty());
+        assert_eq!(MemberSet::only(MemberId(63)).iter().collect::<Vec<_>>(), [MemberId(63)]);
     }
 }

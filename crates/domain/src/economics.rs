@@ -21,7 +21,7 @@ pub struct Economics {
     /// The carbon accounting method. Readings that use another method are rejected.
     pub carbon_method: CarbonMethod,
     /// Sorted by region, at most one each. A region without a pool costs its `cost_per_million`.
-    pub pools: Vec<Pool>,
+    pub pools: Vec<InstancePool>,
     /// Sorted by provider, at most one each. A provider without a tariff charges only for instances.
     pub tariffs: Vec<Tariff>,
     /// Sorted by class, at most one each. A class without a workload is routed by rings and `cost_per_million`.
@@ -48,7 +48,7 @@ impl Default for Economics {
 impl Economics {
     /// The instance pool of a region.
     #[must_use]
-    pub fn pool(&self, region: RegionIx) -> Option<&Pool> {
+    pub fn pool(&self, region: RegionIx) -> Option<&InstancePool> {
         self.pools.binary_search_by_key(&region, |p| p.region).ok().map(|at| &self.pools[at])
     }
     /// A provider's charges other than for instances.
@@ -72,7 +72,7 @@ impl Economics {
     }
     /// Converts a real duration to price time.
     #[must_use]
-    pub fn priced(&self, span: Millis) -> Millis {
+    pub fn to_price_time(&self, span: Millis) -> Millis {
         Millis(span.0.saturating_mul(Millis::HOUR.0) / self.hour.0.max(1))
     }
 }
@@ -92,7 +92,7 @@ pub enum CarbonMethod {
 impl CarbonMethod {
     /// `average-lifecycle`, `average-direct` or `marginal`.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::AverageLifecycle => "average-lifecycle",
             Self::AverageDirect => "average-direct",
@@ -103,7 +103,7 @@ impl CarbonMethod {
 
 /// The instances of one region: a single type, bought on demand, as spot, or both.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pool {
+pub struct InstancePool {
     pub region: RegionIx,
     /// On-demand price per instance-hour, used until a feed supplies one. Readings are validated against it.
     pub list_price: PicoDollars,
@@ -121,7 +121,7 @@ pub struct Pool {
 
 /// One tier of a price that falls with monthly volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Tier {
+pub struct PriceTier {
     /// Monthly volume in GB at which the tier starts.
     pub from_gb: u64,
     /// Price per GB in this tier.
@@ -133,7 +133,7 @@ pub struct Tier {
 pub struct Tariff {
     pub provider: ProviderIx,
     /// Egress to clients and other providers. Sorted by volume; the first tier starts at 0.
-    pub internet: Vec<Tier>,
+    pub internet: Vec<PriceTier>,
     /// GB per month that the account sends regardless. Tier lookup starts from this volume.
     pub base_gb: u64,
     /// Price per GB to the provider's own regions in the same area.
@@ -157,9 +157,9 @@ pub struct Tariff {
 pub struct Workload {
     pub class: ClassIx,
     /// Load that one instance can serve. Must be positive.
-    pub per_machine: MilliRps,
+    pub per_instance: MilliRps,
     /// The class is stateful: an economic move takes all of it, for all client groups, to one region.
-    pub one_site: bool,
+    pub single_site: bool,
     /// Bytes to the client, per request.
     pub response_bytes: u64,
     /// Bytes through NAT, per request.
@@ -192,11 +192,11 @@ pub struct Workload {
 impl Workload {
     /// A workload that uses only instances.
     #[must_use]
-    pub fn plain(class: ClassIx, per_machine: MilliRps) -> Self {
+    pub fn compute_only(class: ClassIx, per_instance: MilliRps) -> Self {
         Self {
             class,
-            per_machine,
-            one_site: false,
+            per_instance,
+            single_site: false,
             response_bytes: 0,
             nat_bytes: 0,
             behind_nat: false,

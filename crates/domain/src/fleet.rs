@@ -7,7 +7,7 @@ use crate::ids::{
 use crate::kubernetes::Kubernetes;
 use crate::time::{Millis, Wall};
 use crate::units::{Bps, MilliRps, PicoDollars};
-use crate::verdict::Accused;
+use crate::verdict::Subject;
 use std::collections::BTreeSet;
 
 /// The complete configuration at one revision. Indexes from one fleet are never valid in another.
@@ -32,11 +32,11 @@ pub struct Fleet {
     /// All configured probers. Voters are drawn from this list, whether or not they are alive.
     pub vantages: Vec<Vantage>,
     /// External hosts that a vantage probes to check its own connectivity.
-    pub references: Vec<Reference>,
+    pub references: Vec<ReferenceHost>,
     /// Client groups: edges that get the same splits.
     pub groups: Vec<ClientGroup>,
     /// Safety rules.
-    pub rules: Rules,
+    pub rules: SafetyRules,
     /// Cost and carbon settings. If `None`, every class is routed by rings and `cost_per_million`.
     pub economics: Option<Economics>,
     /// Clusters and the workloads placed on them.
@@ -52,13 +52,13 @@ impl Fleet {
     /// Whether the cost model decides where the class runs.
     #[must_use]
     #[inline]
-    pub fn is_weighed(&self, class: ClassIx) -> bool {
+    pub fn is_cost_managed(&self, class: ClassIx) -> bool {
         self.economics.as_ref().is_some_and(|e| e.workload(class).is_some())
     }
     /// Whether the class is stateful and must run in a single region.
     #[must_use]
-    pub fn is_one_site(&self, class: ClassIx) -> bool {
-        self.economics.as_ref().and_then(|e| e.workload(class)).is_some_and(|w| w.one_site)
+    pub fn is_single_site(&self, class: ClassIx) -> bool {
+        self.economics.as_ref().and_then(|e| e.workload(class)).is_some_and(|w| w.single_site)
     }
     /// The provider of `region`.
     #[must_use]
@@ -74,11 +74,11 @@ impl Fleet {
     }
     /// The display name of a verdict's subject.
     #[must_use]
-    pub fn accused_name(&self, of: Accused) -> String {
-        match of {
-            Accused::Provider(p) => self.providers[p.at()].name.to_string(),
-            Accused::Region(r) => self.regions[r.at()].name.to_string(),
-            Accused::Endpoint(e) => self.endpoints[e.at()].name.to_string(),
+    pub fn subject_name(&self, subject: Subject) -> String {
+        match subject {
+            Subject::Provider(p) => self.providers[p.at()].name.to_string(),
+            Subject::Region(r) => self.regions[r.at()].name.to_string(),
+            Subject::Endpoint(e) => self.endpoints[e.at()].name.to_string(),
         }
     }
     /// Looks up a region by name.
@@ -111,19 +111,19 @@ impl Fleet {
     #[must_use]
     pub fn ring(&self, group: GroupIx, region: RegionIx) -> usize {
         let area = &self.areas[self.groups[group.at()].area.at()];
-        let of = self.regions[region.at()].area;
-        area.rings.iter().position(|ring| ring.contains(&of)).unwrap_or(area.rings.len())
+        let subject = self.regions[region.at()].area;
+        area.rings.iter().position(|ring| ring.contains(&subject)).unwrap_or(area.rings.len())
     }
     /// Whether the configuration allows serving `class` from `region`, before policy is applied.
     #[must_use]
     #[inline]
     pub fn permits(&self, class: ClassIx, region: RegionIx) -> bool {
-        self.classes[class.at()].permitted.holds(self.regions[region.at()].jurisdiction)
+        self.classes[class.at()].permitted.contains(self.regions[region.at()].jurisdiction)
     }
     /// Whether `class` may be served in the jurisdiction of `group`.
     #[must_use]
     pub fn permits_group(&self, class: ClassIx, group: GroupIx) -> bool {
-        self.classes[class.at()].permitted.holds(self.groups[group.at()].jurisdiction)
+        self.classes[class.at()].permitted.contains(self.groups[group.at()].jurisdiction)
     }
     /// Declared demand of `class` at `group`.
     #[must_use]
@@ -149,7 +149,7 @@ pub struct ProviderApi {
     /// TCP port.
     pub port: u16,
     /// How it is probed: always HTTP.
-    pub check: Check,
+    pub check: HealthCheck,
 }
 
 /// A geographic area. `rings[0]` is the nearest ring and contains the area itself.
@@ -201,7 +201,7 @@ pub struct Service {
     /// permitted sets.
     pub unmatched: Option<ClassIx>,
     /// How its endpoints are probed.
-    pub check: Check,
+    pub check: HealthCheck,
 }
 
 /// The address on which edges listen for a service.
@@ -254,10 +254,10 @@ impl Permitted {
     /// Whether `place` is in the set.
     #[must_use]
     #[inline]
-    pub fn holds(&self, place: Jurisdiction) -> bool {
+    pub fn contains(&self, jurisdiction: Jurisdiction) -> bool {
         match self {
             Self::Anywhere => true,
-            Self::Only(set) => set.contains(&place),
+            Self::Only(set) => set.contains(&jurisdiction),
         }
     }
 }
@@ -309,7 +309,7 @@ pub struct Endpoint {
 
 /// How an endpoint is probed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Check {
+pub struct HealthCheck {
     /// Protocol.
     pub kind: CheckKind,
     /// Interval between the starts of consecutive probes.
@@ -324,7 +324,7 @@ pub struct Check {
     pub user_path: Option<UserPath>,
 }
 
-impl Check {
+impl HealthCheck {
     /// The shortest interval between two probes of one target.
     pub const INTERVAL_MIN: Millis = Millis(50);
     /// The longest interval between two probes of one target.
@@ -352,7 +352,7 @@ impl Check {
 
     /// Converts the user path to a standalone check with the same thresholds as this one.
     #[must_use]
-    pub fn of_user_path(&self) -> Option<Self> {
+    pub fn user_path_check(&self) -> Option<Self> {
         let UserPath { path, tls, host, header: _, interval, timeout } = self.user_path.as_ref()?;
         Some(Self {
             kind: CheckKind::Http { path: path.clone(), tls: *tls, host: host.clone() },
@@ -377,7 +377,7 @@ pub struct UserPath {
     pub host: Option<String>,
     /// An extra header as (lower-case name, value), for classes that are matched by header.
     pub header: Option<(String, String)>,
-    /// Interval between the starts of consecutive probes, within the bounds of [`Check`].
+    /// Interval between the starts of consecutive probes, within the bounds of [`HealthCheck`].
     pub interval: Millis,
     /// Maximum probe duration. The prober shortens it based on this path's round-trip time.
     pub timeout: Millis,
@@ -385,13 +385,13 @@ pub struct UserPath {
 
 impl UserPath {
     /// Headers that the probe sets itself, or that would change the meaning of the request.
-    const TAKEN: [&str; 8] =
+    const RESERVED_HEADERS: [&str; 8] =
         ["accept", "connection", "content-length", "expect", "host", "transfer-encoding", "upgrade", "user-agent"];
 
-    /// Whether `name` is valid for the extra header: it passes [`Check::is_header`] and is not reserved.
+    /// Whether `name` is valid for the extra header: it passes [`HealthCheck::is_header`] and is not reserved.
     #[must_use]
     pub fn is_header_name(name: &str) -> bool {
-        Check::is_header(name) && !Self::TAKEN.contains(&name)
+        HealthCheck::is_header(name) && !Self::RESERVED_HEADERS.contains(&name)
     }
 
     /// Whether `value` is valid for the extra header: visible characters, with no leading or trailing spaces.
@@ -441,7 +441,7 @@ pub struct Vantage {
 
 /// A host outside the fleet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reference {
+pub struct ReferenceHost {
     /// Unique name.
     pub name: Name,
     /// `host:port`; a TCP connection that opens counts as reached.
@@ -473,19 +473,19 @@ pub struct FreezeWindow {
 
 /// Safety rules. They also apply to operator commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rules {
+pub struct SafetyRules {
     /// Minimum number of serving regions per class, if that many are permitted.
-    pub min_regions_on: u16,
+    pub min_serving_regions: u16,
     /// Maximum share of a class's demand that one voluntary step moves.
     pub share_cap: Bps,
     /// Time between two voluntary steps of one class.
     pub settle: Millis,
     /// Dwell time: how long an economic move must wait after any move of the class.
-    pub min_residency: Millis,
+    pub min_dwell: Millis,
     /// Maximum age of a vantage report. A vantage with an older report is not eligible to vote.
-    pub report_fresh: Millis,
+    pub report_max_age: Millis,
     /// Down verdicts within this window are counted together for the mass-failure hold.
-    pub doubt_window: Millis,
+    pub mass_failure_window: Millis,
     /// An alarm is raised when a subject is unknown or cut off for longer than this.
     pub unknown_alarm: Millis,
     /// An endpoint must pass probes for this long before it is Healthy again.
@@ -496,15 +496,15 @@ pub struct Rules {
     pub freeze: Vec<FreezeWindow>,
 }
 
-impl Default for Rules {
+impl Default for SafetyRules {
     fn default() -> Self {
         Self {
-            min_regions_on: 1,
+            min_serving_regions: 1,
             share_cap: Bps::clamped(3400),
             settle: Millis(10_000),
-            min_residency: Millis(30 * 60_000),
-            report_fresh: Millis(3_000),
-            doubt_window: Millis(60_000),
+            min_dwell: Millis(30 * 60_000),
+            report_max_age: Millis(3_000),
+            mass_failure_window: Millis(60_000),
             unknown_alarm: Millis(60_000),
             up_after: Millis(4_500),
             economic_margin: Bps::clamped(500),

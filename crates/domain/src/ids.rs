@@ -29,10 +29,10 @@ impl Name {
     /// When `text` is empty, is longer than 63 characters or contains an invalid character.
     pub fn new(text: &str) -> Result<Self, NameError> {
         let first = text.as_bytes().first().copied().unwrap_or(b'-');
-        let good = text.len() <= 63
+        let valid = text.len() <= 63
             && (first.is_ascii_lowercase() || first.is_ascii_digit())
             && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.'));
-        if good {
+        if valid {
             Ok(Self(text.to_owned()))
         } else {
             Err(NameError {

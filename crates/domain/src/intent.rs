@@ -2,11 +2,11 @@
 
 use crate::ids::{ProviderIx, RegionIx, ServiceIx};
 use crate::time::{Millis, Wall};
-use crate::verdict::Accused;
+use crate::verdict::Subject;
 
 /// The identity that made a request: the subject of its token.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Subject(pub String);
+pub struct Principal(pub String);
 
 /// The target of a drain or restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -17,7 +17,7 @@ pub enum Scope {
     Region(RegionIx),
 }
 
-impl From<Scope> for Accused {
+impl From<Scope> for Subject {
     fn from(scope: Scope) -> Self {
         match scope {
             Scope::Provider(p) => Self::Provider(p),
@@ -40,7 +40,7 @@ pub struct Drain {
     pub grace: Millis,
     pub reason: String,
     /// The requester.
-    pub by: Subject,
+    pub by: Principal,
     /// Creation time.
     pub at: Wall,
 }
@@ -51,36 +51,36 @@ pub struct Restore {
     pub scope: Scope,
     /// Limits the restore to one service. `None` means all.
     pub service: Option<ServiceIx>,
-    /// Creation time. The restore expires after [`Restore::LASTS`].
+    /// Creation time. The restore expires after [`Restore::DURATION`].
     pub at: Wall,
 }
 impl Restore {
     /// How long a restore stays in effect.
-    pub const LASTS: Millis = Millis(3_600_000);
+    pub const DURATION: Millis = Millis(3_600_000);
 
     /// The expiry time.
     #[must_use]
-    pub fn ends(&self) -> Wall {
-        self.at + Self::LASTS
+    pub fn expires_at(&self) -> Wall {
+        self.at + Self::DURATION
     }
 }
 
 /// An operator's override of the probed status of a provider's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ApiWord {
+pub struct ApiOverride {
     pub provider: ProviderIx,
     /// Marks the API as impaired if true, and as healthy if false.
-    pub trouble: bool,
+    pub impaired: bool,
     pub reason: String,
     /// The requester.
-    pub by: Subject,
+    pub by: Principal,
     /// Expiry time.
     pub until: Wall,
 }
 
 /// The automation state for one kind of move.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Switch {
+pub enum AutomationSwitch {
     /// Moves are applied automatically.
     #[default]
     On,
@@ -88,12 +88,12 @@ pub enum Switch {
     Paused {
         reason: String,
         /// The requester.
-        by: Subject,
+        by: Principal,
         /// Expiry time. `None` means until resumed.
         until: Option<Wall>,
     },
 }
-impl Switch {
+impl AutomationSwitch {
     /// Whether it is on at `wall`.
     #[must_use]
     pub fn is_on(&self, wall: Wall) -> bool {
@@ -108,9 +108,9 @@ impl Switch {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Automation {
     /// Moves away from outages.
-    pub safety: Switch,
+    pub safety: AutomationSwitch,
     /// Cost-driven moves and failback.
-    pub economic: Switch,
+    pub economic: AutomationSwitch,
 }
 
 /// All active intents, sorted by id. The controller removes expired ones and emits an event.
@@ -125,5 +125,5 @@ pub struct Intents {
     /// Set by `ramp abort`: running ramps stop where they are, and their classes keep their weights until this time.
     pub ramps_aborted_until: Option<Wall>,
     /// Provider API overrides, sorted by provider, at most one each.
-    pub api_words: Vec<ApiWord>,
+    pub api_overrides: Vec<ApiOverride>,
 }

@@ -28,44 +28,52 @@ pub mod units;
 pub mod verdict;
 pub mod weighed;
 
-pub use books::{Account, Books, Layout, Left, Spells, Spent, Tally, Totals, Trail};
-pub use choice::{Choice, Loss, Proof};
-pub use database::{
-    Epoch, FencedBy, Incarnation, LossBound, Lsn, MemberId, Members, Phase, Position, Record, Roster, Sample, Stamp,
-    SyncMode,
+pub use books::{
+    CostAccount, CostState, CostTotals, Departure, EventTally, Layout, MonthlySpend, MoveHistory, SpotHistory,
 };
-pub use economics::{Budget, CarbonMethod, Economics, GB, Pool, Tariff, Tier, Workload};
+pub use choice::{DataLoss, FenceProof, PromotionDecision};
+pub use database::{
+    DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverPhase, FencedBy, Incarnation, LossBound, Lsn,
+    MemberId, MemberSet, PrimarySample, SyncMode, WalPosition,
+};
+pub use economics::{Budget, CarbonMethod, Economics, GB, InstancePool, PriceTier, Tariff, Workload};
 pub use fleet::{
-    Area, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, Listener, Permitted,
-    Provider, ProviderApi, Reference, Region, Route, Rules, Service, UserPath, Vantage,
+    Area, CheckKind, Class, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck, Listener,
+    Permitted, Provider, ProviderApi, ReferenceHost, Region, Route, SafetyRules, Service, UserPath, Vantage,
 };
 pub use ids::{
     AreaIx, ClassIx, ClusterIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, PlacementIx, PoolIx, ProviderIx,
     RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
-pub use intent::{ApiWord, Automation, Drain, Intents, Restore, Scope, Subject, Switch};
+pub use intent::{ApiOverride, Automation, AutomationSwitch, Drain, Intents, Principal, Restore, Scope};
 pub use kubernetes::{
     Backends, Cluster, DeploymentName, Kubernetes, Placement, PodPool, PoolKey, Reach, Scaler, ServicePort,
     WorkloadRole,
 };
-pub use market::{Arrived, Fact, Figure, Quote, Reading, Signal, Unbelieved};
-pub use mask::{Mask, MoveKind, PolicyAnswer};
+pub use market::{AcceptedValue, AvailableReading, FeedFact, FeedReading, FeedValue, Quote, ReadingRejection};
+pub use mask::{MoveKind, PolicyAnswer, PolicyMask};
 pub use observation::{
-    Cause, EndpointTraffic, LostMember, RttClass, TargetState, Traffic, VantageReport, VantageSelf, View,
+    EndpointTraffic, LostMember, Observations, ProbeFailure, RttClass, TargetState, TrafficStats, VantageHealth,
+    VantageReport,
 };
-pub use obstacle::{Obstacle, Refusal};
+pub use obstacle::{CandidateRejection, FailoverBlocker};
 pub use plan::{ClassSplit, Plan, Serving, Weight};
 pub use pods::{
     ClusterObservation, Discovered, PodStart, PodView, PoolAddresses, PoolObservation, PoolProblem, PoolReport,
     PoolState, PoolStatus, ProblemKind, Replicas,
 };
-pub use report::{Alarm, Disposition, Move, Reason, Reasons, RegionReport, Report, SplitReport};
+pub use report::{Alarm, CycleReport, Disposition, Move, Reason, Reasons, RegionReport, SplitReport};
 pub use rollout::RolloutStage;
-pub use state::{CycleInput, CycleOutput, Displaced, EndpointHealth, Pid, Ramp, RampPhase, State, WeightSnapshot};
+pub use state::{
+    CycleInput, CycleOutput, DisplacedShare, EndpointHealth, PidState, PlannerState, Ramp, RampPhase, WeightSnapshot,
+};
 pub use time::{Millis, Mono, Wall};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use verdict::{
-    Accused, ApiCause, ApiTrouble, Blame, CutOff, CutOffCause, Finding, Followed, Health, Outlier, Partition,
-    PathFailure, PathFrom, Received, Slowness, SuspectedPath, Unheard, Verdict, Vote, VoteKind, user_path_sentence,
+    ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, Finding, FollowedFailure, Health, LowVisibility,
+    Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath, Verdict, Vote,
+    VoteKind, user_path_message,
 };
-pub use weighed::{Basis, Evidence, Ruling, Sheet, SheetLine, Stay, Term, Terms, Weighed};
+pub use weighed::{
+    CostBreakdown, CostDecision, CostEvaluation, CostLine, CostTerm, CostTerms, MoveBasis, MoveEvidence, StayReason,
+};

@@ -7,7 +7,7 @@ use crate::units::{MilliRps, PicoDollars};
 
 /// One value reported for a region's instances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Signal {
+pub enum FeedValue {
     /// On-demand price per instance-hour.
     OnDemand(PicoDollars),
     /// Spot price per instance-hour.
@@ -20,9 +20,9 @@ pub enum Signal {
 
 /// The content of a reading. It refers to objects by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fact {
+pub enum FeedFact {
     /// A value for a region.
-    Region(RegionName, Signal),
+    Region(RegionName, FeedValue),
     /// An endpoint's instance is being evicted. The endpoint gets no traffic while the reading is fresh.
     Eviction {
         /// The endpoint's name, or a host, which means every endpoint on it.
@@ -40,8 +40,8 @@ pub enum Fact {
 
 /// One observation from a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reading {
-    pub fact: Fact,
+pub struct FeedReading {
+    pub fact: FeedFact,
     /// The time that the reading describes. A later reading for the same time revises it; a reading for an earlier time
     /// is late.
     pub at: Wall,
@@ -51,34 +51,34 @@ pub struct Reading {
     pub fresh_until: Wall,
 }
 
-impl Reading {
-    /// The only constructor of [`Arrived`], which prevents decisions from using data that is not available yet.
+impl FeedReading {
+    /// The only constructor of [`AvailableReading`], which prevents decisions from using data that is not available yet.
     ///
     /// # Errors
     /// Returns the reading itself while `now` is before `available_at`.
-    pub fn arrive(self, now: Wall) -> Result<Arrived, Self> {
-        if self.available_at <= now { Ok(Arrived(self)) } else { Err(self) }
+    pub fn arrive(self, now: Wall) -> Result<AvailableReading, Self> {
+        if self.available_at <= now { Ok(AvailableReading(self)) } else { Err(self) }
     }
 }
 
 /// A reading whose `available_at` has passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Arrived(Reading);
-impl Arrived {
+pub struct AvailableReading(FeedReading);
+impl AvailableReading {
     /// The underlying reading.
     #[must_use]
-    pub fn reading(&self) -> &Reading {
+    pub fn reading(&self) -> &FeedReading {
         &self.0
     }
 }
 
 /// The reason a reading was rejected. The previously accepted value stays in effect until it is stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Unbelieved {
+pub enum ReadingRejection {
     /// The fleet has no such pool, endpoint, class or group.
     Unknown,
     /// The value is implausible.
-    Absurd,
+    Implausible,
     /// The carbon value uses a different accounting method from the fleet's.
     OtherMethod,
     /// A newer reading has already been accepted.
@@ -86,15 +86,15 @@ pub enum Unbelieved {
     /// Its timestamp is in the future.
     Future,
 }
-impl Unbelieved {
+impl ReadingRejection {
     /// All variants.
-    pub const ALL: [Self; 5] = [Self::Unknown, Self::Absurd, Self::OtherMethod, Self::Late, Self::Future];
+    pub const ALL: [Self; 5] = [Self::Unknown, Self::Implausible, Self::OtherMethod, Self::Late, Self::Future];
     /// The label used in metrics and tables.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
-            Self::Absurd => "absurd",
+            Self::Implausible => "absurd",
             Self::OtherMethod => "other_method",
             Self::Late => "late",
             Self::Future => "future",
@@ -104,24 +104,24 @@ impl Unbelieved {
 
 /// An accepted feed value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Figure<T> {
-    /// In the unit of its [`Signal`].
+pub struct AcceptedValue<T> {
+    /// In the unit of its [`FeedValue`].
     pub value: T,
-    /// [`Reading::at`].
+    /// [`FeedReading::at`].
     pub at: Wall,
-    /// [`Reading::fresh_until`].
+    /// [`FeedReading::fresh_until`].
     pub fresh_until: Wall,
 }
 
 /// The latest accepted values for one region. A field is `None` until a feed reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quote {
-    /// [`Signal::OnDemand`].
-    pub on_demand: Option<Figure<PicoDollars>>,
-    /// [`Signal::Spot`].
-    pub spot: Option<Figure<PicoDollars>>,
-    /// [`Signal::Available`].
-    pub available: Option<Figure<bool>>,
-    /// [`Signal::Carbon`].
-    pub carbon: Option<Figure<u64>>,
+    /// [`FeedValue::OnDemand`].
+    pub on_demand: Option<AcceptedValue<PicoDollars>>,
+    /// [`FeedValue::Spot`].
+    pub spot: Option<AcceptedValue<PicoDollars>>,
+    /// [`FeedValue::Available`].
+    pub available: Option<AcceptedValue<bool>>,
+    /// [`FeedValue::Carbon`].
+    pub carbon: Option<AcceptedValue<u64>>,
 }

@@ -18,7 +18,7 @@ impl MoveKind {
     pub const ALL: [Self; 3] = [Self::Safety, Self::Voluntary, Self::Economic];
     /// The label used in policy input, logs and tables.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Safety => "safety",
             Self::Voluntary => "voluntary",
@@ -38,21 +38,21 @@ pub struct PolicyAnswer {
 
 /// All policy answers for one fleet revision and one bundle. A missing key is a denial.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Mask {
+pub struct PolicyMask {
     /// SHA-256 of the policy bundle.
     pub bundle: [u8; 32],
     /// Keyed by class, destination jurisdiction and kind of move.
     pub answers: BTreeMap<(ClassIx, Jurisdiction, MoveKind), PolicyAnswer>,
 }
-impl Mask {
+impl PolicyMask {
     /// Whether policy lets `class` move to `place` for `kind`.
     #[must_use]
-    pub fn allows(&self, class: ClassIx, place: Jurisdiction, kind: MoveKind) -> bool {
-        self.answers.get(&(class, place, kind)).is_some_and(|a| a.allow)
+    pub fn allows(&self, class: ClassIx, jurisdiction: Jurisdiction, kind: MoveKind) -> bool {
+        self.answers.get(&(class, jurisdiction, kind)).is_some_and(|a| a.allow)
     }
     /// The reason that policy gave for a denial.
     #[must_use]
-    pub fn reason(&self, class: ClassIx, place: Jurisdiction, kind: MoveKind) -> &str {
-        self.answers.get(&(class, place, kind)).map_or("policy gave no answer", |a| a.reason.as_str())
+    pub fn reason(&self, class: ClassIx, jurisdiction: Jurisdiction, kind: MoveKind) -> &str {
+        self.answers.get(&(class, jurisdiction, kind)).map_or("policy gave no answer", |a| a.reason.as_str())
     }
 }

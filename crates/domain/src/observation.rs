@@ -23,7 +23,7 @@ pub enum TargetState {
 
 /// The cause of a target's last failed probe. For display only; no rule depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Cause {
+pub enum ProbeFailure {
     /// The connection was refused.
     Refused,
     /// The connection failed for another reason: no route, or a reset.
@@ -41,7 +41,7 @@ pub enum Cause {
     /// A response with this HTTP status.
     Status(u16),
 }
-impl Cause {
+impl ProbeFailure {
     /// The code used on the wire and in records.
     #[must_use]
     pub fn code(self) -> u32 {
@@ -58,7 +58,7 @@ impl Cause {
     }
     /// Returns `None` for an absent code or one from a newer version.
     #[must_use]
-    pub fn of_code(code: u32) -> Option<Self> {
+    pub fn from_code(code: u32) -> Option<Self> {
         match code {
             1 => Some(Self::Refused),
             2 => Some(Self::Unreachable),
@@ -72,7 +72,7 @@ impl Cause {
         }
     }
 }
-impl fmt::Display for Cause {
+impl fmt::Display for ProbeFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Refused => "refused",
@@ -93,20 +93,20 @@ pub struct RttClass(pub u8);
 impl RttClass {
     /// The midpoint of the class, or `None` if not measured.
     #[must_use]
-    pub fn middle(self) -> Option<Millis> {
+    pub fn midpoint(self) -> Option<Millis> {
         (self.0 < 15).then(|| Millis((3 << self.0) / 4))
     }
 }
 
 /// A vantage's report of its own health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct VantageSelf {
+pub struct VantageHealth {
     /// How many configured references it reaches.
     pub references_reached: u8,
     /// Number of distinct networks among those references.
     pub reference_networks: u8,
     /// Its observations are unreliable, because its own loop ran late or it was recently cut off.
-    pub self_doubt: bool,
+    pub unreliable: bool,
 }
 
 /// The latest report of one vantage, as received.
@@ -122,28 +122,28 @@ pub struct VantageReport {
     /// Arrival time at this server, by the server's clock. Set only once.
     pub arrived: Mono,
     /// The vantage's own health.
-    pub own: VantageSelf,
+    pub local_health: VantageHealth,
     /// Indexed by target: the endpoints, then the provider APIs. Targets beyond the end of the list are unseen.
     pub targets: Vec<TargetState>,
     /// Indexed like `targets`.
     pub rtt: Vec<RttClass>,
     /// Failure causes of unhealthy targets, sorted by target index. Unknown causes are omitted.
-    pub causes: Vec<(u32, Cause)>,
+    pub causes: Vec<(u32, ProbeFailure)>,
 }
 impl VantageReport {
     /// The reported failure cause for `target`, if any.
     #[must_use]
-    pub fn cause(&self, target: usize) -> Option<Cause> {
+    pub fn cause(&self, target: usize) -> Option<ProbeFailure> {
         let at = self.causes.binary_search_by_key(&target, |c| c.0 as usize).ok()?;
         Some(self.causes[at].1)
     }
 }
 
-/// Request statistics from the edges of one client group, for one service in one region, over [`Traffic::WINDOW`].
-/// Includes only edges that sent at least [`Traffic::SAMPLES_MIN`] requests there. Excludes endpoints that have their
+/// Request statistics from the edges of one client group, for one service in one region, over [`TrafficStats::WINDOW`].
+/// Includes only edges that sent at least [`TrafficStats::SAMPLES_MIN`] requests there. Excludes endpoints that have their
 /// own rows ([`EndpointTraffic`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Traffic {
+pub struct TrafficStats {
     pub service: ServiceIx,
     /// The destination region.
     pub region: RegionIx,
@@ -151,26 +151,26 @@ pub struct Traffic {
     pub group: GroupIx,
     /// Number of edges included.
     pub edges: u32,
-    /// Edges with an error rate of at least [`Traffic::ERRING`] but below [`Traffic::FAILING`].
-    pub erring: u32,
-    /// Edges with an error rate of at least [`Traffic::FAILING`].
+    /// Edges with an error rate of at least [`TrafficStats::DEGRADED_RATE`] but below [`TrafficStats::FAILING_RATE`].
+    pub degraded: u32,
+    /// Edges with an error rate of at least [`TrafficStats::FAILING_RATE`].
     pub failing: u32,
-    /// Edges whose latest report is at most [`Traffic::FRESH`] old and shows more successes than failures.
-    pub answered: u32,
+    /// Edges whose latest report is at most [`TrafficStats::FRESH`] old and shows more successes than failures.
+    pub succeeding: u32,
     /// Requests sent.
     pub issued: u64,
     /// Requests that failed.
     pub errors: u64,
-    /// Edges with an error rate below [`Traffic::ERRING`] whose successful requests were slow by [`Traffic::is_slow`].
+    /// Edges with an error rate below [`TrafficStats::DEGRADED_RATE`] whose successful requests were slow by [`TrafficStats::is_slow`].
     pub slow: u32,
     /// Successful requests timed by the slow edges.
     pub slow_requests: u64,
     /// Total duration of those requests.
-    pub slow_took: Millis,
+    pub slow_duration: Millis,
     /// Baseline duration for the same number of requests.
-    pub slow_usual: Millis,
+    pub slow_baseline: Millis,
 }
-impl Traffic {
+impl TrafficStats {
     /// The aggregation window.
     pub const WINDOW: Millis = Millis(5_000);
     /// Minimum requests for an edge to be counted.
@@ -178,30 +178,30 @@ impl Traffic {
     /// Maximum age at which an edge's report counts as current.
     pub const FRESH: Millis = Millis(1_500);
     /// Once an edge has reported errors continuously for this long, its earlier successes are ignored.
-    pub const RUN: Millis = Millis(2_000);
+    pub const ERROR_RUN: Millis = Millis(2_000);
     /// Minimum error rate in each report of such a run.
-    pub const RUN_ERRING: Bps = Bps::clamped(1_000);
+    pub const ERROR_RUN_RATE: Bps = Bps::clamped(1_000);
     /// Error rate at which a location counts as degraded.
-    pub const ERRING: Bps = Bps::clamped(500);
+    pub const DEGRADED_RATE: Bps = Bps::clamped(500);
     /// Error rate at which a location counts as failing.
-    pub const FAILING: Bps = Bps::clamped(5_000);
+    pub const FAILING_RATE: Bps = Bps::clamped(5_000);
 
     /// A location is slow above this multiple of its baseline latency, subject to [`Self::SLOW_FLOOR`].
-    pub const SLOW_TIMES: u64 = 3;
+    pub const SLOW_FACTOR: u64 = 3;
     /// Minimum increase over the baseline latency that counts as slow.
     pub const SLOW_FLOOR: Millis = Millis(50);
 
     /// Whether a mean latency is slow compared with the baseline. Both are in microseconds.
     #[must_use]
-    pub fn is_slow(mean_us: u64, usual_us: u64) -> bool {
-        mean_us > usual_us.saturating_mul(Self::SLOW_TIMES)
-            && mean_us > usual_us.saturating_add(Self::SLOW_FLOOR.0.saturating_mul(1_000))
+    pub fn is_slow(mean_us: u64, baseline_us: u64) -> bool {
+        mean_us > baseline_us.saturating_mul(Self::SLOW_FACTOR)
+            && mean_us > baseline_us.saturating_add(Self::SLOW_FLOOR.0.saturating_mul(1_000))
     }
 
     /// Whether an endpoint has significantly more errors than its siblings' error rate predicts: five standard
     /// deviations above the expected count. If the siblings have no errors, this requires at least five.
     #[must_use]
-    pub fn stands_out((issued, errors): (u64, u64), (sibling_issued, sibling_errors): (u64, u64)) -> bool {
+    pub fn is_high_outlier((issued, errors): (u64, u64), (sibling_issued, sibling_errors): (u64, u64)) -> bool {
         // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(sibling_errors) * 1_000 * u128::from(issued) / u128::from(sibling_issued.max(1));
         let over = (u128::from(errors) * 1_000).saturating_sub(expected);
@@ -211,7 +211,7 @@ impl Traffic {
     /// Whether some edges have significantly fewer errors than the other edges' error rate predicts: four standard
     /// deviations below the expected count. This requires at least sixteen expected errors.
     #[must_use]
-    pub fn falls_short((issued, errors): (u64, u64), (others_issued, others_errors): (u64, u64)) -> bool {
+    pub fn is_low_outlier((issued, errors): (u64, u64), (others_issued, others_errors): (u64, u64)) -> bool {
         // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(others_errors) * 1_000 * u128::from(issued) / u128::from(others_issued.max(1));
         let under = expected.saturating_sub(u128::from(errors) * 1_000);
@@ -231,15 +231,15 @@ impl Traffic {
 pub struct EndpointTraffic {
     pub endpoint: EndpointIx,
     /// Counts the edges that sent enough requests to the region and at least one to this endpoint.
-    pub traffic: Traffic,
+    pub traffic: TrafficStats,
 }
 impl EndpointTraffic {
     /// Maximum endpoint rows per service and region. Rows also never cover more than half of the endpoints that
     /// received traffic; beyond that, the problem is attributed to the region.
-    pub const OF_PLACE_MAX: usize = 16;
+    pub const PER_REGION_MAX: usize = 16;
     /// Maximum endpoint rows in total, counting each client group separately. Keeps the view small however many
     /// endpoints exist.
-    pub const ALL_MAX: usize = 256;
+    pub const TOTAL_MAX: usize = 256;
 }
 
 /// A vantage that dropped out of this server's gossip membership.
@@ -252,14 +252,14 @@ pub struct LostMember {
 
 /// All observations available to one planning cycle, already timestamped.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct View {
+pub struct Observations {
     /// The latest report of each configured vantage, by vantage index. `None` if it never reported under a known
     /// revision.
     pub reports: Vec<Option<VantageReport>>,
     /// Demand measured at the edges, where it exceeds the declared one.
     pub measured_demand: Vec<(ClassIx, GroupIx, crate::units::MilliRps)>,
     /// Edge request statistics by service, region and group, excluding the endpoints in `endpoints`.
-    pub traffic: Vec<Traffic>,
+    pub traffic: Vec<TrafficStats>,
     /// Edge request statistics for endpoints that fail or are slow while their siblings are healthy, by endpoint and
     /// group.
     pub endpoints: Vec<EndpointTraffic>,
@@ -268,7 +268,7 @@ pub struct View {
     /// Regions that an operator or the data plane has marked as unfit for more load.
     pub held_receivers: Vec<RegionIx>,
     /// The result of the last cost evaluation, including evicted endpoints.
-    pub weighed: crate::weighed::Weighed,
+    pub cost: crate::weighed::CostEvaluation,
     /// The reports of cluster agents.
     pub pods: crate::pods::PodView,
     /// Operator intents.

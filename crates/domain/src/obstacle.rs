@@ -1,6 +1,6 @@
 //! The reasons a promotion is blocked, with their messages and remedies.
 
-use crate::database::{MemberId, Members};
+use crate::database::{MemberId, MemberSet};
 use crate::ids::Jurisdiction;
 use crate::time::Millis;
 use crate::units::MilliRps;
@@ -9,16 +9,16 @@ use std::fmt;
 
 /// One reason to reject a promotion candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Refusal {
+pub enum CandidateRejection {
     /// The candidate is in a jurisdiction where this data is not permitted. Only changing the permitted set clears
     /// this.
     Forbidden(Jurisdiction),
     /// It is down, or its health is unknown.
-    Unwell(Health),
+    Unhealthy(Health),
     /// The primary never acknowledged it, so it may have made no promises to the primary and may have none of its data.
     Unacknowledged,
     /// Its agent has not responded since the fence was proven.
-    Silent,
+    Unresponsive,
     /// Its agent has promised the old primary to wait, or has just started.
     Promised,
     /// Its PostgreSQL is not running as a standby, or cannot report its received WAL position.
@@ -26,21 +26,21 @@ pub enum Refusal {
     /// It is a copy of another database.
     OtherSystem {
         /// Its system identifier.
-        has: u64,
+        actual: u64,
         /// The primary's system identifier.
-        wants: u64,
+        expected: u64,
     },
     /// Its WAL diverged from the primary's.
     OtherTimeline {
         /// Its timeline.
-        has: u32,
+        actual: u32,
         /// The primary's timeline.
-        wants: u32,
+        expected: u32,
     },
     /// The primary never recorded its WAL position in the store.
     NothingRecorded,
     /// The primary stayed alive too long after it last recorded its WAL position.
-    RecordedTooEarly {
+    RecordTooOld {
         /// Time between the recorded position and when the primary was last seen alive.
         age: Millis,
         /// The maximum accepted age.
@@ -74,18 +74,18 @@ pub enum Refusal {
         needs: MilliRps,
     },
 }
-impl Refusal {
+impl CandidateRejection {
     /// Whether an operator can override this by accepting data loss. Residency and fencing can never be overridden.
     #[must_use]
-    pub fn is_about_loss(&self) -> bool {
+    pub fn is_overridable(&self) -> bool {
         match self {
-            Self::RecordedTooEarly { .. } | Self::LagUnknown | Self::Lagging { .. } | Self::Behind { .. } => true,
+            Self::RecordTooOld { .. } | Self::LagUnknown | Self::Lagging { .. } | Self::Behind { .. } => true,
             // Without a recorded sample, the system identifier cannot be checked either.
             Self::NothingRecorded
             | Self::Forbidden(_)
-            | Self::Unwell(_)
+            | Self::Unhealthy(_)
             | Self::Unacknowledged
-            | Self::Silent
+            | Self::Unresponsive
             | Self::Promised
             | Self::NoPosition
             | Self::OtherSystem { .. }
@@ -97,17 +97,17 @@ impl Refusal {
 
     /// Describes the condition that would clear this rejection.
     #[must_use]
-    pub fn lifted_by(&self) -> String {
+    pub fn remedy(&self) -> String {
         match self {
             Self::Forbidden(place) => format!("this data is permitted in {place}"),
-            Self::Unwell(_) => "the probers report it healthy".to_owned(),
+            Self::Unhealthy(_) => "the probers report it healthy".to_owned(),
             Self::Unacknowledged => "it replicates from a serving primary".to_owned(),
-            Self::Silent => "its agent answers".to_owned(),
+            Self::Unresponsive => "its agent answers".to_owned(),
             Self::Promised => "its promise to the old primary expires, which takes a few seconds".to_owned(),
             Self::NoPosition => "its PostgreSQL runs as a standby".to_owned(),
             Self::OtherSystem { .. } | Self::OtherTimeline { .. } => "it is rebuilt from the old primary".to_owned(),
             Self::NothingRecorded => "the old primary comes back and records its WAL position".to_owned(),
-            Self::RecordedTooEarly { .. } | Self::LagUnknown | Self::Lagging { .. } | Self::Behind { .. } => {
+            Self::RecordTooOld { .. } | Self::LagUnknown | Self::Lagging { .. } | Self::Behind { .. } => {
                 "it catches up, the old primary comes back, or an operator accepts the loss".to_owned()
             }
             Self::CapacityUnknown => "its capacity and the load are known".to_owned(),
@@ -115,23 +115,25 @@ impl Refusal {
         }
     }
 }
-impl fmt::Display for Refusal {
+impl fmt::Display for CandidateRejection {
     /// Formats the reason as a sentence without a subject or full stop.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Forbidden(place) => write!(f, "is in {place}, where this data is not permitted"),
-            Self::Unwell(Health::Unknown) => f.write_str("has unknown health"),
-            Self::Unwell(health) => write!(f, "is {}", health.word()),
+            Self::Unhealthy(Health::Unknown) => f.write_str("has unknown health"),
+            Self::Unhealthy(health) => write!(f, "is {}", health.as_str()),
             Self::Unacknowledged => f.write_str("has not been acknowledged by the primary"),
-            Self::Silent => f.write_str("has an agent that has not answered since the fence was proven"),
+            Self::Unresponsive => f.write_str("has an agent that has not answered since the fence was proven"),
             Self::Promised => f.write_str("has promised the old primary to wait, or has just started"),
             Self::NoPosition => f.write_str("cannot report its WAL position"),
-            Self::OtherSystem { has, wants } => {
-                write!(f, "is a copy of another database: system identifier {has}, not {wants}")
+            Self::OtherSystem { actual, expected } => {
+                write!(f, "is a copy of another database: system identifier {actual}, not {expected}")
             }
-            Self::OtherTimeline { has, wants } => write!(f, "is on timeline {has}, but the primary was on timeline {wants}"),
+            Self::OtherTimeline { actual, expected } => {
+                write!(f, "is on timeline {actual}, but the primary was on timeline {expected}")
+            }
             Self::NothingRecorded => f.write_str("cannot be evaluated: the primary never recorded its WAL position"),
-            Self::RecordedTooEarly { age, limit } => write!(
+            Self::RecordTooOld { age, limit } => write!(
                 f,
                 "cannot be evaluated: the primary ran for {age} after it last recorded its WAL position (limit {limit})"
             ),
@@ -142,63 +144,67 @@ impl fmt::Display for Refusal {
             Self::Behind { of, bytes: 0 } => write!(f, "is a timeline behind {of}, which may hold acknowledged writes"),
             Self::Behind { of, bytes } => write!(f, "is {bytes} bytes behind {of}, which may hold acknowledged writes"),
             Self::CapacityUnknown => f.write_str("cannot be evaluated: its capacity or the load is unknown"),
-            Self::TooSmall { has, needs } => write!(f, "can carry {has}, but {needs} are needed"),
+            Self::TooSmall { has: actual, needs } => write!(f, "can carry {actual}, but {needs} are needed"),
         }
     }
 }
 
 /// The reason a database failover is blocked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Obstacle {
+pub enum FailoverBlocker {
     /// The store was restored, and these members have not reported which epochs they saw.
-    Unheard(Members),
+    MembersUnreachable(MemberSet),
     /// There is no gate, and this many proxies have not confirmed closing the old primary's sessions.
-    Uncut(u32),
+    ProxiesUnconfirmed(u32),
     /// Replication is synchronous, and too few of the standbys that may have acknowledged writes have reported their
     /// position.
-    TooFewRead {
+    TooFewPositions {
         /// Number of standbys that have reported.
         read: u32,
         /// Number required.
         needed: u32,
         /// The standbys that have not reported.
-        silent: Members,
+        silent: MemberSet,
     },
     /// Every candidate was rejected. Lists all reasons for each.
-    NoCandidate(Vec<(MemberId, Vec<Refusal>)>),
+    NoCandidate(Vec<(MemberId, Vec<CandidateRejection>)>),
 }
-impl Obstacle {
+impl FailoverBlocker {
     /// The smallest set of conditions that would unblock the failover, each as a sentence without a full stop.
     #[must_use]
-    pub fn lifted_by(&self) -> Vec<String> {
+    pub fn remedies(&self) -> Vec<String> {
         match self {
-            Self::Unheard(silent) => silent
+            Self::MembersUnreachable(silent) => silent
                 .iter()
                 .map(|m| format!("the agent of {m} answers, or an operator attests that {m} is destroyed"))
                 .collect(),
-            Self::Uncut(proxies) => vec![format!("{proxies} more proxies confirm the cut, or the old primary is confirmed stopped")],
-            Self::TooFewRead { read, needed, silent } => {
+            Self::ProxiesUnconfirmed(proxies) => {
+                vec![format!("{proxies} more proxies confirm the cut, or the old primary is confirmed stopped")]
+            }
+            Self::TooFewPositions { read, needed, silent } => {
                 let more = needed.saturating_sub(*read);
                 vec![format!("{more} more of {silent} report their WAL position, or an operator accepts the loss")]
             }
             Self::NoCandidate(all) => {
-                let nearest = all.iter().min_by_key(|(_, refusals)| refusals.len());
-                let facts = |(m, refusals): &(MemberId, Vec<Refusal>)| {
-                    refusals.iter().map(|r| format!("{m}: {}", r.lifted_by())).collect()
+                let nearest = all.iter().min_by_key(|(_, rejections)| rejections.len());
+                let remedies = |(m, rejections): &(MemberId, Vec<CandidateRejection>)| {
+                    rejections.iter().map(|r| format!("{m}: {}", r.remedy())).collect()
                 };
-                nearest.map_or_else(|| vec!["the database has a second member".to_owned()], facts)
+                nearest.map_or_else(|| vec!["the database has a second member".to_owned()], remedies)
             }
         }
     }
 }
-impl fmt::Display for Obstacle {
+impl fmt::Display for FailoverBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unheard(silent) => write!(f, "the store was restored, and {silent} have not reported which epochs they saw"),
-            Self::Uncut(proxies) => {
+            Self::MembersUnreachable(silent) => {
+                write!(f, "the store was restored, and {silent} have not reported which epochs they saw")
+            }
+            Self::ProxiesUnconfirmed(proxies) => {
                 write!(f, "{proxies} proxies have not confirmed that they cut the old primary's clients")
             }
-            Self::TooFewRead { read, needed, .. } => {
+            Self::TooFewPositions { read, needed, .. } => {
                 write!(
                     f,
                     "{read} standbys have reported their WAL position, but {needed} are needed to find every acknowledged write"
@@ -206,9 +212,9 @@ impl fmt::Display for Obstacle {
             }
             Self::NoCandidate(all) if all.is_empty() => f.write_str("there is no other member"),
             Self::NoCandidate(all) => {
-                let each = all.iter().map(|(m, refusals)| {
-                    let words: Vec<String> = refusals.iter().map(ToString::to_string).collect();
-                    format!("{m} {}", words.join(", and "))
+                let each = all.iter().map(|(m, rejections)| {
+                    let messages: Vec<String> = rejections.iter().map(ToString::to_string).collect();
+                    format!("{m} {}", messages.join(", and "))
                 });
                 f.write_str(&each.collect::<Vec<_>>().join("; "))
             }

@@ -24,7 +24,7 @@ pub enum Serving {
     /// The group's own jurisdiction is outside the permitted set: 451.
     WrongJurisdiction,
     /// No permitted region exists: 503.
-    NoPlace,
+    NoRegion,
 }
 
 /// One split: one class's weights for one client group.
@@ -61,7 +61,7 @@ pub struct Plan {
     pub splits: Vec<ClassSplit>,
     /// Endpoints excluded from their locality because they are Down while siblings of the same service and region are
     /// up.
-    pub endpoints_out: Vec<EndpointIx>,
+    pub excluded_endpoints: Vec<EndpointIx>,
     /// Desired replicas, sorted by pool. A pool without an entry is left alone.
     pub replicas: Vec<Replicas>,
 }

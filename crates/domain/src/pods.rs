@@ -301,5 +301,5 @@ pub struct PodStart {
     /// The pods that must start.
     pub pods: u32,
     /// Time from the loss until the last pod receives traffic, based on the declared start rate and start time.
-    pub takes: Millis,
+    pub duration: Millis,
 }

@@ -6,8 +6,8 @@ use crate::mask::MoveKind;
 use crate::pods::{PoolProblem, PoolReport};
 use crate::time::Millis;
 use crate::units::{Bps, MilliRps};
-use crate::verdict::{Accused, Health, Slowness};
-use crate::weighed::Ruling;
+use crate::verdict::{Health, Slowness, Subject};
+use crate::weighed::CostDecision;
 
 /// The reason for a region's share of traffic, or for a delayed move.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,31 +28,31 @@ pub enum Reason {
     /// A verdict marks it as not healthy.
     Unfit {
         /// The subject of the verdict: the region or its provider.
-        accused: Accused,
+        subject: Subject,
         health: Health,
     },
     /// The failures followed the traffic when it moved away, so the original region may receive traffic again.
-    Followed {
+    FailureFollowed {
         /// The region that the traffic left.
         from: RegionIx,
         /// The region where the failures reappeared.
         to: RegionIx,
     },
     /// The region is up, but unreachable from near these clients.
-    NotReached {
+    Unreachable {
         /// Probers near these clients that see it failing.
         failing: u16,
         /// Total probers near these clients.
         near: u16,
         /// Probers elsewhere that see it healthy.
-        well: u16,
+        healthy: u16,
         /// Total probers elsewhere.
         elsewhere: u16,
     },
     /// Edges see errors on real requests to the region.
-    Erring {
+    RequestErrors {
         /// Edges that see errors.
-        against: u32,
+        affected: u32,
         /// Total edges that sent it enough requests.
         edges: u32,
         /// The error rate of their requests.
@@ -61,7 +61,7 @@ pub enum Reason {
     /// Edges see high latency on real requests to the region.
     Slow {
         /// Edges that see high latency.
-        against: u32,
+        affected: u32,
         /// Total edges that sent it enough requests.
         edges: u32,
         slowness: Slowness,
@@ -69,12 +69,12 @@ pub enum Reason {
     /// The health check passes, but the user path fails or is slow.
     UserPath {
         /// Probers that report this.
-        against: u16,
+        affected: u16,
         /// Total eligible probers.
         eligible: u16,
     },
     /// The region has recovered, but has not been healthy for long enough yet.
-    ComingUp {
+    Recovering {
         /// Time remaining.
         left: Millis,
     },
@@ -96,11 +96,9 @@ pub enum Reason {
         ring: u16,
     },
     /// Cheaper regions in the same ring had enough headroom.
-    Dearer,
+    MoreExpensive,
     /// Its provider already carries the maximum share.
-    ProviderShare {
-        max: Bps,
-    },
+    ProviderShare { max: Bps },
     /// A voluntary step moves at most this much at a time.
     ShareCap {
         cap: Bps,
@@ -108,39 +106,31 @@ pub enum Reason {
         left: Millis,
     },
     /// An economic move is waiting for the dwell time to pass.
-    MinResidency {
+    DwellTime {
         /// Time remaining.
         left: Millis,
     },
     /// A freeze window is open.
-    Frozen {
-        reason: String,
-    },
+    Frozen { reason: String },
     /// The provider's API is impaired, so only safety moves may change anything there.
-    ApiTrouble {
-        provider: ProviderIx,
-    },
+    ApiImpaired { provider: ProviderIx },
     /// Automation is paused for this kind of move.
-    AutomationPaused {
-        kind: MoveKind,
-    },
+    AutomationPaused { kind: MoveKind },
     /// An operator paused or aborted the ramp.
     RampHeld,
     /// Cheaper, but by less than the required margin.
-    NotWorthIt {
-        margin: Bps,
-    },
+    BelowMargin { margin: Bps },
     /// The cost decision: either the move pays off, or by how much it falls short.
-    Weighed(Box<Ruling>),
+    Cost(Box<CostDecision>),
     /// Instances in the region have an eviction notice.
     Evicted {
         /// Affected endpoints of the service.
         endpoints: u32,
         /// Total endpoints of the service in the region.
-        of: u32,
+        total: u32,
     },
     /// A mass-failure hold is active: too much went Down at once, with too little agreement among probers.
-    Doubted,
+    MassFailureHold,
     /// Every permitted region is down, so the earlier weights stay (fail open within residency).
     AllDownHeld,
     /// Economic moves wait for a safety move or ramp to end.
@@ -177,10 +167,10 @@ pub struct RegionReport {
 
 /// A list of reasons that stores a single element without allocating. A large report has a million such lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reasons(Kept);
+pub struct Reasons(ReasonStorage);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Kept {
+enum ReasonStorage {
     One(Reason),
     Other(Vec<Reason>),
 }
@@ -188,20 +178,20 @@ enum Kept {
 impl From<Reason> for Reasons {
     #[inline]
     fn from(reason: Reason) -> Self {
-        Self(Kept::One(reason))
+        Self(ReasonStorage::One(reason))
     }
 }
 impl From<Vec<Reason>> for Reasons {
     fn from(all: Vec<Reason>) -> Self {
-        Self(<[Reason; 1]>::try_from(all).map_or_else(Kept::Other, |[one]| Kept::One(one)))
+        Self(<[Reason; 1]>::try_from(all).map_or_else(ReasonStorage::Other, |[one]| ReasonStorage::One(one)))
     }
 }
 impl std::ops::Deref for Reasons {
     type Target = [Reason];
     fn deref(&self) -> &[Reason] {
         match &self.0 {
-            Kept::One(one) => std::slice::from_ref(one),
-            Kept::Other(all) => all,
+            ReasonStorage::One(one) => std::slice::from_ref(one),
+            ReasonStorage::Other(all) => all,
         }
     }
 }
@@ -244,17 +234,11 @@ pub struct Move {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Alarm {
     /// Every permitted region of the class is Down or Unknown.
-    AllDown {
-        class: ClassIx,
-    },
+    AllDown { class: ClassIx },
     /// There is no region from which the class may be served.
-    NoPlace {
-        class: ClassIx,
-    },
+    NoRegion { class: ClassIx },
     /// Mass-failure hold: more than half of a service's capacity would be removed on weak evidence.
-    Doubt {
-        service: ServiceIx,
-    },
+    MassFailureHold { service: ServiceIx },
     /// The remaining regions cannot carry all the load.
     Shedding {
         class: ClassIx,
@@ -262,24 +246,16 @@ pub enum Alarm {
         /// The share of demand that is shed.
         shed: Bps,
     },
-    /// A region has been Unknown for longer than `Rules::unknown_alarm`.
-    LongUnknown {
-        region: RegionIx,
-    },
-    /// A prober has been cut off for longer than `Rules::unknown_alarm`.
-    CutOff {
-        vantage: VantageIx,
-    },
-    /// A provider's API has been impaired for longer than `Rules::unknown_alarm`.
-    ApiTrouble {
-        provider: ProviderIx,
-    },
-    /// Gossip has been partitioned for longer than `Rules::unknown_alarm`.
+    /// A region has been Unknown for longer than `SafetyRules::unknown_alarm`.
+    LongUnknown { region: RegionIx },
+    /// A prober has been cut off for longer than `SafetyRules::unknown_alarm`.
+    CutOff { vantage: VantageIx },
+    /// A provider's API has been impaired for longer than `SafetyRules::unknown_alarm`.
+    ApiImpaired { provider: ProviderIx },
+    /// Gossip has been partitioned for longer than `SafetyRules::unknown_alarm`.
     Partition,
     /// A service's failures followed its traffic to another region, so the traffic is not moved again.
-    Followed {
-        service: ServiceIx,
-    },
+    FailureFollowed { service: ServiceIx },
     /// A cluster's agent or API has been unreachable for too long.
     ClusterUnreachable {
         cluster: ClusterIx,
@@ -287,20 +263,17 @@ pub enum Alarm {
         api_error: String,
     },
     /// A workload has a problem in a cluster.
-    Workload {
-        pool: PoolIx,
-        problem: PoolProblem,
-    },
+    Workload { pool: PoolIx, problem: PoolProblem },
     /// The plan linter found a violation, so the previous plan stays active.
     PlanRefused {
         /// The linter's message.
-        fault: String,
+        violation: String,
     },
 }
 
 /// The explanation of one cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Report {
+pub struct CycleReport {
     /// One per split, in plan order.
     pub splits: Vec<SplitReport>,
     /// Changes from the previous plan.

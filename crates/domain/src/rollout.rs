@@ -4,30 +4,30 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RolloutStage {
     /// The configuration was sent to the canary edge, which has not acknowledged it yet.
-    Trying,
+    CanarySent,
     /// The canary edge has accepted it, and its requests are being monitored.
-    Watched,
+    CanaryRunning,
     /// It was rolled out to all edges. A later configuration may have replaced it.
-    Taken,
+    Complete,
     /// It was rolled back before any other edge received it.
-    Back,
+    RolledBack,
 }
 impl RolloutStage {
     /// All stages, in order.
-    pub const ALL: [Self; 4] = [Self::Trying, Self::Watched, Self::Taken, Self::Back];
+    pub const ALL: [Self; 4] = [Self::CanarySent, Self::CanaryRunning, Self::Complete, Self::RolledBack];
     /// The name shown to operators and in the API.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
-            Self::Trying => "trying",
-            Self::Watched => "watched",
-            Self::Taken => "taken",
-            Self::Back => "rolled back",
+            Self::CanarySent => "trying",
+            Self::CanaryRunning => "watched",
+            Self::Complete => "taken",
+            Self::RolledBack => "rolled back",
         }
     }
     /// Whether only the canary edge has the configuration.
     #[must_use]
-    pub fn is_trial(self) -> bool {
-        matches!(self, Self::Trying | Self::Watched)
+    pub fn is_canary(self) -> bool {
+        matches!(self, Self::CanarySent | Self::CanaryRunning)
     }
 }

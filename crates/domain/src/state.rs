@@ -2,16 +2,16 @@
 
 use crate::fleet::Fleet;
 use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx};
-use crate::mask::{Mask, MoveKind};
-use crate::observation::View;
+use crate::mask::{MoveKind, PolicyMask};
+use crate::observation::Observations;
 use crate::plan::Plan;
 use crate::pods::PoolState;
-use crate::report::Report;
+use crate::report::CycleReport;
 use crate::time::Mono;
 use crate::units::Bps;
 use crate::verdict::{
-    ApiTrouble, Blame, CutOff, Followed, Health, Outlier, Partition, PathFailure, Received, SuspectedPath, Unheard,
-    Verdict,
+    ApiImpairment, CutOffProber, Diversion, FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure,
+    PathFailure, SuspectedPath, Verdict,
 };
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub struct EndpointHealth {
     /// When the verdict last changed.
     pub since: Mono,
     /// While not yet Healthy: when a quorum began to see it healthy without interruption.
-    pub well_since: Option<Mono>,
+    pub healthy_since: Option<Mono>,
 }
 
 /// The progress of a class's voluntary or economic move at one group.
@@ -33,16 +33,16 @@ pub struct Ramp {
     pub group: GroupIx,
     pub kind: MoveKind,
     pub started: Mono,
-    /// When the last step was taken; the next waits for `Rules::settle` after it.
+    /// When the last step was taken; the next waits for `SafetyRules::settle` after it.
     pub stepped: Mono,
     pub phase: RampPhase,
     /// The controller that sizes the steps of a cost-managed class.
-    pub pid: Pid,
+    pub pid: PidState,
 }
 
 /// State of the PID controller that paces a ramp, in basis points of the split's demand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Pid {
+pub struct PidState {
     /// The receivers' headroom at the last step.
     pub error: u32,
     /// Sum of `error` over the steps that the share cap did not limit.
@@ -61,7 +61,7 @@ pub enum RampPhase {
 /// A share that a split lost to a safety move or drain and has not regained. Failback restores it without requiring a
 /// cost saving.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Displaced {
+pub struct DisplacedShare {
     pub class: ClassIx,
     pub group: GroupIx,
     /// The region that had the share.
@@ -80,7 +80,7 @@ pub struct WeightSnapshot {
 
 /// All state that the planner carries between cycles.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct State {
+pub struct PlannerState {
     /// Indexed by endpoint.
     pub endpoints: Vec<EndpointHealth>,
     /// Indexed by region: the verdict and when it last changed.
@@ -103,29 +103,29 @@ pub struct State {
     pub returning: Vec<RegionIx>,
     /// Shares that safety moves and drains took from splits that have not reached their goal since. Sorted, one per
     /// split and region.
-    pub displaced: Vec<Displaced>,
+    pub displaced: Vec<DisplacedShare>,
     /// Probers whose votes are ignored because they are cut off, sorted by vantage.
-    pub cut_off: Vec<CutOff>,
+    pub cut_off: Vec<CutOffProber>,
     /// Regions that are unreachable from one side, sorted by side and region.
     pub paths: Vec<PathFailure>,
     /// Services that fail passive health checks in a region, sorted by service and region.
-    pub blamed: Vec<Blame>,
+    pub passive_failures: Vec<PassiveFailure>,
     /// Individual endpoints that fail passive health checks while their siblings are healthy, sorted by endpoint.
     pub outliers: Vec<Outlier>,
     /// Providers whose API is impaired, sorted by provider.
-    pub apis: Vec<ApiTrouble>,
+    pub apis: Vec<ApiImpairment>,
     /// The current gossip partition, if any.
     pub partition: Option<Partition>,
     /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,
     /// Regions that took over traffic from a region failing passive health checks, sorted by service, source and
     /// destination.
-    pub received: Vec<Received>,
+    pub diversions: Vec<Diversion>,
     /// Services whose failures followed their traffic to another region, sorted by service and source.
-    pub followed: Vec<Followed>,
+    pub followed_failures: Vec<FollowedFailure>,
     /// In a large fleet: providers for which too few outside vantages are, or recently were, reporting. Sorted by
     /// provider.
-    pub unheard: Vec<Unheard>,
+    pub low_visibility: Vec<LowVisibility>,
     /// Indexed by pool.
     pub pools: Vec<PoolState>,
 }
@@ -136,10 +136,10 @@ pub struct CycleInput {
     /// The configuration. Shared, because a cycle runs per report and must not copy it.
     pub fleet: Arc<Fleet>,
     /// The policy answers. Shared for the same reason.
-    pub mask: Arc<Mask>,
+    pub mask: Arc<PolicyMask>,
     /// State from the previous cycle.
-    pub state: State,
-    pub view: View,
+    pub state: PlannerState,
+    pub view: Observations,
     pub now: Mono,
 }
 
@@ -147,10 +147,10 @@ pub struct CycleInput {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CycleOutput {
     /// State for the next cycle, including the plan.
-    pub state: State,
+    pub state: PlannerState,
     /// Verdicts: providers, regions, endpoints, each in index order.
     pub verdicts: Vec<Verdict>,
-    pub report: Report,
+    pub report: CycleReport,
     /// The earliest time at which a cycle on the same observations could give a different result. `None` if only new
     /// input can.
     pub wake: Option<Mono>,

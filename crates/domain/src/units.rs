@@ -111,7 +111,7 @@ impl PicoDollars {
     /// Computes `self` × `of` ÷ `whole`, rounded towards zero. Saturates, and returns zero if `whole` is zero.
     #[must_use]
     #[inline]
-    pub fn part(self, of: u64, whole: u64) -> Self {
+    pub fn mul_div(self, of: u64, whole: u64) -> Self {
         match (self.0, of, whole) {
             (0, _, _) | (_, 0, _) | (_, _, 0) => Self::ZERO,
             _ if of == whole => self,
@@ -122,13 +122,13 @@ impl PicoDollars {
     #[must_use]
     #[inline]
     pub fn share(self, share: Bps) -> Self {
-        self.part(u64::from(share.0), 10_000)
+        self.mul_div(u64::from(share.0), 10_000)
     }
     /// Treats `self` as an hourly rate and returns the total over `span`.
     #[must_use]
     #[inline]
     pub fn over(self, span: Millis) -> Self {
-        self.part(span.0, Millis::HOUR.0)
+        self.mul_div(span.0, Millis::HOUR.0)
     }
 }
 impl Add for PicoDollars {
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(got, [3334, 3333, 3333]);
     }
     #[test]
-    fn money_prints_to_the_cent_and_small_money_finer() {
+    fn dollars_print_in_cents_and_small_amounts_more_precisely() {
         for (micro, text) in [(184_319_000, "$184.32"), (500_000, "$0.50"), (-42_100, "-$0.0421"), (-1, "$0.00")] {
             assert_eq!(PicoDollars(micro * 1_000_000).to_string(), text);
         }

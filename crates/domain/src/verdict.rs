@@ -21,7 +21,7 @@ pub enum Health {
 impl Health {
     /// The lower-case name, such as `down`.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
             Self::Degraded => "degraded",
@@ -33,7 +33,7 @@ impl Health {
 
 /// The subject of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Accused {
+pub enum Subject {
     /// One endpoint.
     Endpoint(EndpointIx),
     /// One region.
@@ -41,7 +41,7 @@ pub enum Accused {
     /// One provider.
     Provider(ProviderIx),
 }
-impl Accused {
+impl Subject {
     /// `provider`, `region` or `endpoint`.
     #[must_use]
     pub fn kind(self) -> &'static str {
@@ -68,10 +68,10 @@ pub enum VoteKind {
     Unseen,
     /// Not eligible: it has no fresh report.
     Stale,
-    /// Not eligible: it reaches too few references, or reports failures that the others do not see ([`CutOff`]).
+    /// Not eligible: it reaches too few references, or reports failures that the others do not see ([`CutOffProber`]).
     CutOff,
     /// Not eligible: it reports its own observations as unreliable.
-    SelfDoubt,
+    Unreliable,
     /// Not eligible: its report is for another fleet revision.
     OtherRevision,
 }
@@ -116,14 +116,14 @@ pub enum CutOffCause {
 
 /// A prober whose report is fresh but whose votes are ignored, because it is cut off itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CutOff {
+pub struct CutOffProber {
     pub vantage: VantageIx,
     /// Start time, by the server's monotonic clock.
     pub since: Mono,
     /// The latest evidence.
     pub cause: CutOffCause,
     /// During recovery: when the evidence against it ended.
-    pub well_since: Option<Mono>,
+    pub healthy_since: Option<Mono>,
 }
 
 /// The side from which a region is probed.
@@ -143,13 +143,13 @@ pub struct PathFailure {
     /// Start time, by the server's monotonic clock.
     pub since: Mono,
     /// When that side began to see it healthy again without interruption.
-    pub well_since: Option<Mono>,
+    pub healthy_since: Option<Mono>,
     /// Probers on that side that see it failing.
     pub failing: u16,
     /// Eligible probers on that side.
     pub near: u16,
     /// Probers elsewhere that see it healthy.
-    pub well: u16,
+    pub healthy: u16,
     /// Eligible probers elsewhere.
     pub elsewhere: u16,
 }
@@ -167,7 +167,7 @@ pub struct SuspectedPath {
 /// In a large fleet, fewer than half of the vantages outside a provider are, or recently were, reporting. A quorum
 /// among those few is not yet a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Unheard {
+pub struct LowVisibility {
     pub provider: ProviderIx,
     /// Failure votes count from this time on, by the server's monotonic clock. `None` while too few vantages are
     /// reporting.
@@ -178,15 +178,15 @@ pub struct Unheard {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slowness {
     /// Mean latency of successful requests.
-    pub took: Millis,
+    pub mean: Millis,
     /// The region's baseline latency.
-    pub usual: Millis,
+    pub baseline: Millis,
 }
 
 /// A passive health check failure: edges see a service in one region as slow, degraded or failing on real requests,
 /// regardless of what probers see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Blame {
+pub struct PassiveFailure {
     pub service: ServiceIx,
     pub region: RegionIx,
     /// Degraded or Down. Healthy means that it has ended and is kept only to detect a relapse.
@@ -194,11 +194,11 @@ pub struct Blame {
     /// Start time, by the server's monotonic clock.
     pub since: Mono,
     /// When edges last observed the failure.
-    pub seen: Mono,
+    pub last_seen: Mono,
     /// How many times it recurred soon after ending.
     pub relapses: u8,
     /// Edges that reported it most recently.
-    pub against: u32,
+    pub affected: u32,
     /// Total edges that sent enough requests.
     pub edges: u32,
     /// The error rate of their requests.
@@ -212,19 +212,19 @@ pub struct Blame {
 pub struct Outlier {
     pub endpoint: EndpointIx,
     /// The failure details. The service and region are the endpoint's.
-    pub blame: Blame,
+    pub failure: PassiveFailure,
 }
 impl Outlier {
     /// Whether the endpoint is currently ejected. If not, the entry is kept only to detect a relapse.
     #[must_use]
-    pub fn stands(&self) -> bool {
-        matches!(self.blame.health, Health::Degraded | Health::Down)
+    pub fn is_ejected(&self) -> bool {
+        matches!(self.failure.health, Health::Degraded | Health::Down)
     }
 }
 
 /// A region that took over a service's traffic from a region failing passive health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Received {
+pub struct Diversion {
     pub service: ServiceIx,
     /// The region that the traffic left.
     pub from: RegionIx,
@@ -235,12 +235,12 @@ pub struct Received {
     /// When it last received more.
     pub at: Mono,
     /// Its error rate when the first traffic arrived. Zero if edges had no measurements.
-    pub usual: Bps,
+    pub baseline: Bps,
 }
 
 /// A failure that followed the traffic to another region, which means that the requests or the load cause it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Followed {
+pub struct FollowedFailure {
     pub service: ServiceIx,
     /// The region that the traffic left.
     pub from: RegionIx,
@@ -251,7 +251,7 @@ pub struct Followed {
     /// No new passive health check failure is recorded for the service until this time.
     pub until: Mono,
     /// The error rate in the original region.
-    pub origin: Bps,
+    pub origin_rate: Bps,
     /// The error rate in the new region.
     pub rate: Bps,
     /// The problem that followed is latency rather than errors.
@@ -264,16 +264,16 @@ pub enum ApiCause {
     /// A quorum of the probers outside the provider sees it failing.
     Probed {
         /// When they began to see it healthy again without interruption.
-        well_since: Option<Mono>,
+        healthy_since: Option<Mono>,
         /// Probers that see it failing.
         failing: u16,
         /// Eligible probers.
         eligible: u16,
         /// Probers outside the provider that probe it.
-        electorate: u16,
+        voters: u16,
     },
-    /// An operator declared it impaired ([`crate::ApiWord`]).
-    Told {
+    /// An operator declared it impaired ([`crate::ApiOverride`]).
+    Override {
         /// The operator.
         by: String,
         reason: String,
@@ -293,7 +293,7 @@ pub struct Partition {
 /// A provider whose API is impaired, regardless of the health of its traffic. Only safety moves may change anything
 /// there.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ApiTrouble {
+pub struct ApiImpairment {
     pub provider: ProviderIx,
     /// Start time, by the server's monotonic clock.
     pub since: Mono,
@@ -304,12 +304,12 @@ pub struct ApiTrouble {
 /// those agree, and that the agreeing voters span two providers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    pub accused: Accused,
+    pub subject: Subject,
     pub health: Health,
     /// When the verdict last changed, by the server's monotonic clock.
     pub since: Mono,
     /// Number of voters: the configured vantages outside the subject.
-    pub electorate: u16,
+    pub voters: u16,
     /// Number of eligible voters.
     pub eligible: u16,
     /// Number of eligible voters that agree with `health`.
@@ -329,7 +329,7 @@ pub struct Finding {
     /// `aws-1`.
     pub name: String,
     /// `cut off`.
-    pub word: &'static str,
+    pub status: &'static str,
     /// Start time.
     pub since: Mono,
     /// A human-readable description.
@@ -338,8 +338,8 @@ pub struct Finding {
 
 /// Describes a user path failure seen by `against` of `eligible` vantages.
 #[must_use]
-pub fn user_path_sentence(against: usize, eligible: usize) -> String {
-    format!("the health check passes but the user path fails or is slow at {against} of {eligible} vantages")
+pub fn user_path_message(affected: usize, eligible: usize) -> String {
+    format!("the health check passes but the user path fails or is slow at {affected} of {eligible} vantages")
 }
 
 impl Verdict {
@@ -356,37 +356,37 @@ impl Verdict {
     pub fn evidence(&self, fleet: &Fleet, found: &[Finding]) -> String {
         let (eligible, agreeing, from) = (self.eligible, self.agreeing, self.agreeing_providers);
         let mut votes =
-            format!("{eligible} of {} vantages eligible, {agreeing} agree, from {from} providers", self.electorate);
+            format!("{eligible} of {} vantages eligible, {agreeing} agree, from {from} providers", self.voters);
         let by_user_path = self.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();
         if self.health == Health::Degraded && by_user_path > 0 {
-            votes += &format!("; {}", user_path_sentence(by_user_path, usize::from(eligible)));
+            votes += &format!("; {}", user_path_message(by_user_path, usize::from(eligible)));
         }
-        let of = match self.accused {
-            Accused::Endpoint(e) => Accused::Region(fleet.endpoints[e.at()].region),
-            place => place,
+        let of = match self.subject {
+            Subject::Endpoint(e) => Subject::Region(fleet.endpoints[e.at()].region),
+            location => location,
         };
-        let name = fleet.accused_name(of);
-        let here = |place: &str| match of {
-            Accused::Provider(_) => place.split_once('/').is_some_and(|(provider, _)| provider == name),
-            Accused::Region(_) | Accused::Endpoint(_) => place == name,
+        let name = fleet.subject_name(of);
+        let here = |location: &str| match of {
+            Subject::Provider(_) => location.split_once('/').is_some_and(|(provider, _)| provider == name),
+            Subject::Region(_) | Subject::Endpoint(_) => location == name,
         };
         // Failures of another service in the same region are not evidence about this endpoint.
-        let own = |service: &str| match self.accused {
-            Accused::Endpoint(e) => fleet.services[fleet.endpoints[e.at()].service.at()].name.as_str() == service,
-            Accused::Region(_) | Accused::Provider(_) => true,
+        let own = |service: &str| match self.subject {
+            Subject::Endpoint(e) => fleet.services[fleet.endpoints[e.at()].service.at()].name.as_str() == service,
+            Subject::Region(_) | Subject::Provider(_) => true,
         };
         let edges = found.iter().filter(|f| f.kind == "place").filter_map(|f| {
-            let (service, place) = f.name.split_once(" in ")?;
-            (here(place) && own(service)).then(|| format!("{service} is {}: {}", f.word, f.evidence))
+            let (service, location) = f.name.split_once(" in ")?;
+            (here(location) && own(service)).then(|| format!("{service} is {}: {}", f.status, f.evidence))
         });
-        let alone = |f: &&Finding| match self.accused {
-            Accused::Endpoint(e) => f.kind == "endpoint" && f.name == fleet.endpoints[e.at()].name.as_str(),
-            Accused::Region(_) | Accused::Provider(_) => false,
+        let alone = |f: &&Finding| match self.subject {
+            Subject::Endpoint(e) => f.kind == "endpoint" && f.name == fleet.endpoints[e.at()].name.as_str(),
+            Subject::Region(_) | Subject::Provider(_) => false,
         };
-        let edges = edges.chain(found.iter().filter(alone).map(|f| format!("it is {}: {}", f.word, f.evidence)));
+        let edges = edges.chain(found.iter().filter(alone).map(|f| format!("it is {}: {}", f.status, f.evidence)));
         let probers = self.is_by_probers().then_some(votes.clone());
-        let ill = !matches!(self.health, Health::Healthy | Health::Unknown);
-        let words: Vec<String> = probers.into_iter().chain(edges.filter(|_| ill)).collect();
-        if words.is_empty() { votes } else { words.join("; ") }
+        let unhealthy = !matches!(self.health, Health::Healthy | Health::Unknown);
+        let parts: Vec<String> = probers.into_iter().chain(edges.filter(|_| unhealthy)).collect();
+        if parts.is_empty() { votes } else { parts.join("; ") }
     }
 }

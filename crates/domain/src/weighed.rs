@@ -1,6 +1,6 @@
 //! The results of cost evaluation: the cost broken down by term, and for each split whether a move pays off.
 
-use crate::books::Totals;
+use crate::books::CostTotals;
 use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx};
 use crate::plan::Weight;
 use crate::time::{Millis, Wall};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// One component of a cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Term {
+pub enum CostTerm {
     /// Instances, including spares.
     Compute,
     /// Bytes sent to clients or, for a move, the copied state.
@@ -32,7 +32,7 @@ pub enum Term {
     /// Round-trip time at the configured price.
     Latency,
 }
-impl Term {
+impl CostTerm {
     /// All terms, in order.
     pub const ALL: [Self; 10] = [
         Self::Compute,
@@ -48,7 +48,7 @@ impl Term {
     ];
     /// The label used in tables and metrics.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Compute => "compute",
             Self::Egress => "egress",
@@ -69,10 +69,10 @@ impl Term {
     }
 }
 
-/// The cost of one hour or one move, by [`Term`].
+/// The cost of one hour or one move, by [`CostTerm`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Terms([PicoDollars; Term::ALL.len()]);
-impl Terms {
+pub struct CostTerms([PicoDollars; CostTerm::ALL.len()]);
+impl CostTerms {
     /// The sum of all terms.
     #[must_use]
     #[inline]
@@ -82,30 +82,30 @@ impl Terms {
     /// The sum of the billed terms.
     #[must_use]
     pub fn billed(&self) -> PicoDollars {
-        Term::ALL.into_iter().filter(|t| t.is_billed()).map(|t| self[t]).sum()
+        CostTerm::ALL.into_iter().filter(|t| t.is_billed()).map(|t| self[t]).sum()
     }
 }
-impl Index<Term> for Terms {
+impl Index<CostTerm> for CostTerms {
     type Output = PicoDollars;
-    fn index(&self, term: Term) -> &PicoDollars {
+    fn index(&self, term: CostTerm) -> &PicoDollars {
         &self.0[term as usize]
     }
 }
-impl IndexMut<Term> for Terms {
-    fn index_mut(&mut self, term: Term) -> &mut PicoDollars {
+impl IndexMut<CostTerm> for CostTerms {
+    fn index_mut(&mut self, term: CostTerm) -> &mut PicoDollars {
         &mut self.0[term as usize]
     }
 }
 
 /// The justification for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Basis {
+pub enum MoveBasis {
     /// Past regret and the forecast together.
-    Advice,
+    Forecast,
     /// The cost of staying, beyond the regret that the work function records.
     Overflow,
     /// The excess cost of following forecasts over the plain work function algorithm, which is now followed instead.
-    Guard,
+    RegretLimit,
     /// The move is free, and the hourly cost is lower by at least the margin.
     Free,
     /// The current layout violates a limit of the class that can now be met again.
@@ -114,13 +114,13 @@ pub enum Basis {
 
 /// The figures behind a move, whether or not it is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Evidence {
+pub struct MoveEvidence {
     /// The quantity that `has` measures.
-    pub basis: Basis,
+    pub basis: MoveBasis,
     /// The evidence accumulated so far.
-    pub has: PicoDollars,
+    pub accumulated: PicoDollars,
     /// The evidence required to move.
-    pub needs: PicoDollars,
+    pub required: PicoDollars,
     /// How much cheaper the best history ending in the goal layout is than the best one ending in the current layout.
     pub regret: PicoDollars,
     /// The cost of the move, M.
@@ -133,7 +133,7 @@ pub struct Evidence {
 
 /// The reason a split makes no economic move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stay {
+pub enum StayReason {
     /// No feasible layout is better.
     Best,
     /// The evidence is below the threshold.
@@ -144,7 +144,7 @@ pub enum Stay {
     /// It is allowed after this time.
     ReturnBudget(Millis),
     /// The current layout has been active for only this long.
-    Residency(Millis),
+    DwellTime(Millis),
     /// Only this much of the month's move budget remains.
     Budget(PicoDollars),
     /// A feed value for this region, which carries traffic, is stale or missing.
@@ -155,34 +155,34 @@ pub enum Stay {
 
 /// The cost decision for one split.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ruling {
+pub struct CostDecision {
     pub class: ClassIx,
     pub group: GroupIx,
     /// The best alternative weights. Empty if there are none.
     pub goal: Vec<Weight>,
     /// The evidence for moving to `goal`.
-    pub evidence: Option<Evidence>,
+    pub evidence: Option<MoveEvidence>,
     /// The reason to stay. `None` means move.
-    pub stay: Option<Stay>,
+    pub stay: Option<StayReason>,
     /// The time at which the decision, or a value behind it, becomes stale.
     pub until: Wall,
 }
 
 /// The cost evaluation results that a planning cycle uses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Weighed {
+pub struct CostEvaluation {
     /// Sorted by class and group.
-    pub rulings: Arc<Vec<Ruling>>,
+    pub decisions: Arc<Vec<CostDecision>>,
     /// Regions, cheapest first. Cost-managed classes that are forced to move use this order.
     pub cheapest: Vec<RegionIx>,
     /// Endpoints with an eviction notice, sorted.
     pub evicted: Vec<EndpointIx>,
 }
-impl Weighed {
+impl CostEvaluation {
     /// The decision for one split.
     #[must_use]
-    pub fn ruling(&self, class: ClassIx, group: GroupIx) -> Option<&Ruling> {
-        self.rulings.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &self.rulings[at])
+    pub fn decision(&self, class: ClassIx, group: GroupIx) -> Option<&CostDecision> {
+        self.decisions.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &self.decisions[at])
     }
     /// Whether the endpoint has an eviction notice.
     #[must_use]
@@ -192,40 +192,40 @@ impl Weighed {
     }
 }
 
-/// One region of a [`Sheet`].
+/// One region of a [`CostBreakdown`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SheetLine {
+pub struct CostLine {
     pub region: RegionIx,
     /// Its current share.
     pub share: Bps,
     /// Hourly cost if it carried all the load, using the latest values even if they are stale.
-    pub hourly: Terms,
+    pub hourly: CostTerms,
     /// Milligrams of CO₂e per hour if it carried all the load.
     pub carbon: u64,
     /// Cost of moving all remaining load to it.
-    pub moving: Terms,
+    pub moving: CostTerms,
     /// Round-trip time measured from near the clients.
     pub rtt: Option<Millis>,
     /// The maximum share that an economic move may give it.
-    pub room: Bps,
+    pub max_share: Bps,
     /// The reason an economic move may not add load here, if any.
     pub barred: Option<String>,
     /// The term that differs most from the current layout, in the same direction as the total difference.
-    pub decides: Option<Term>,
+    pub deciding_term: Option<CostTerm>,
 }
 
 /// The cost of one class for a client group, broken down by region.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sheet {
+pub struct CostBreakdown {
     pub class: ClassIx,
     /// `None` covers all groups together, for a single-site class.
     pub group: Option<GroupIx>,
     /// The demand that is priced.
     pub demand: MilliRps,
     /// Every region with an endpoint of the service.
-    pub lines: Vec<SheetLine>,
+    pub lines: Vec<CostLine>,
     /// The latest cost decision.
-    pub ruling: Option<Ruling>,
+    pub decision: Option<CostDecision>,
     /// Totals since the cost state was created.
-    pub totals: Totals,
+    pub totals: CostTotals,
 }

@@ -1,59 +1,63 @@
 //! Schedules calls to agents: one at a time per agent, a new command immediately, and a repeated one after a pause.
 
-use crate::wire::Order;
+use crate::wire::AgentCommand;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_domain::{MemberId, Phase, Record};
+use tidegate_domain::{DatabaseRecord, FailoverPhase, MemberId};
 use tokio::time::Instant;
 
 /// Retry delay after a failed call.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Polling interval for `member`. The more depends on its answer, the shorter it is.
-pub(crate) fn pause(record: &Record, member: MemberId) -> Duration {
+pub(crate) fn poll_interval(record: &DatabaseRecord, member: MemberId) -> Duration {
     Duration::from_millis(match record.phase {
-        Phase::Fencing if record.heir.is_some() => 20,
-        Phase::Fencing => 50,
-        Phase::Promoting(_) | Phase::Blocked(_) => 250,
-        Phase::Steady | Phase::Routing | Phase::Rebuilding if record.primary == Some(member) => 500,
-        Phase::Steady | Phase::Routing | Phase::Rebuilding => 1000,
+        FailoverPhase::Fencing if record.switchover_target.is_some() => 20,
+        FailoverPhase::Fencing => 50,
+        FailoverPhase::Promoting(_) | FailoverPhase::Blocked(_) => 250,
+        FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding
+            if record.primary == Some(member) =>
+        {
+            500
+        }
+        FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => 1000,
     })
 }
 
-struct Last {
-    order: Order,
+struct LastCall {
+    command: AgentCommand,
     at: Instant,
     pause: Duration,
-    under_way: bool,
+    in_flight: bool,
 }
 
 /// The last call to each member.
 #[derive(Default)]
-pub(crate) struct Turns(BTreeMap<MemberId, Last>);
+pub(crate) struct PollSchedule(BTreeMap<MemberId, LastCall>);
 
-impl Turns {
+impl PollSchedule {
     /// Returns whether to send `order` to `member` now, and if so marks it as in flight.
-    pub(crate) fn take(&mut self, member: MemberId, order: Order, pause: Duration, now: Instant) -> bool {
-        let is_due = |last: &Last| !last.under_way && (last.order != order || last.at + last.pause <= now);
+    pub(crate) fn take(&mut self, member: MemberId, command: AgentCommand, pause: Duration, now: Instant) -> bool {
+        let is_due = |last: &LastCall| !last.in_flight && (last.command != command || last.at + last.pause <= now);
         let due = self.0.get(&member).is_none_or(is_due);
         if due {
-            self.0.insert(member, Last { order, at: now, pause, under_way: true });
+            self.0.insert(member, LastCall { command, at: now, pause, in_flight: true });
         }
         due
     }
 
     pub(crate) fn ended<T, E>(&mut self, member: MemberId, answer: &Result<T, E>) {
         if let Some(last) = self.0.get_mut(&member) {
-            last.under_way = false;
+            last.in_flight = false;
             if answer.is_err() {
-                last.pause = AGAIN;
+                last.pause = RETRY_DELAY;
             }
         }
     }
 
     /// Time until the next scheduled call.
     pub(crate) fn next(&self, now: Instant) -> Option<Duration> {
-        let waiting = self.0.values().filter(|last| !last.under_way);
+        let waiting = self.0.values().filter(|last| !last.in_flight);
         waiting.filter_map(|last| (last.at + last.pause).checked_duration_since(now)).min()
     }
 }
@@ -61,19 +65,19 @@ impl Turns {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_domain::Stamp;
+    use tidegate_domain::EpochStamp;
 
     #[test]
-    fn a_new_order_waits_for_no_pause() {
-        let (mut turns, now, calm) = (Turns::default(), Instant::now(), Duration::from_secs(1));
-        let (member, seal) = (MemberId(1), Order::Seal(Stamp::default()));
-        assert!(turns.take(member, Order::Hear, calm, now));
-        assert!(!turns.take(member, seal, calm, now), "one at a time");
-        turns.ended(member, &Ok::<(), ()>(()));
-        assert!(!turns.take(member, Order::Hear, calm, now));
-        assert_eq!(turns.next(now), Some(calm));
-        assert!(turns.take(member, seal, calm, now));
-        turns.ended(member, &Err::<(), ()>(()));
-        assert_eq!(turns.next(now), Some(AGAIN));
+    fn new_command_is_sent_without_pause() {
+        let (mut schedule, now, calm) = (PollSchedule::default(), Instant::now(), Duration::from_secs(1));
+        let (member, seal) = (MemberId(1), AgentCommand::Seal(EpochStamp::default()));
+        assert!(schedule.take(member, AgentCommand::Status, calm, now));
+        assert!(!schedule.take(member, seal, calm, now), "one at a time");
+        schedule.ended(member, &Ok::<(), ()>(()));
+        assert!(!schedule.take(member, AgentCommand::Status, calm, now));
+        assert_eq!(schedule.next(now), Some(calm));
+        assert!(schedule.take(member, seal, calm, now));
+        schedule.ended(member, &Err::<(), ()>(()));
+        assert_eq!(schedule.next(now), Some(RETRY_DELAY));
     }
 }

@@ -3,31 +3,31 @@
 //! INVARIANT: a change is written only if neither the record nor the store's incarnation has changed since the read:
 //! rules 1 and 23 of `docs/concepts/database-failover.md`.
 
-use crate::core::{Claim, Denied, Standing, renew};
+use crate::core::{LeaseClaim, LeaseDeniedError, RecordSummary, renew};
 use std::sync::Arc;
-use tidegate_domain::{Incarnation, Record};
+use tidegate_domain::{DatabaseRecord, Incarnation};
 use tidegate_store::record::{INCARNATION, RecordError, database_key, decode_database, encode_database};
 use tidegate_store::{Condition, Op, Store, StoreError, Txn, off_runtime};
 
 /// A record as read at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
-    pub record: Record,
+pub struct StoredDatabaseRecord {
+    pub record: DatabaseRecord,
     /// The store's incarnation at that time.
     pub store: Incarnation,
     modified: u64,
 }
-impl Kept {
+impl StoredDatabaseRecord {
     /// Returns the part of the record that agents need.
     #[must_use]
-    pub fn standing(&self) -> Option<Standing> {
-        Standing::of(&self.record, self.store)
+    pub fn standing(&self) -> Option<RecordSummary> {
+        RecordSummary::of(&self.record, self.store)
     }
 }
 
 /// Why a record could not be read or written.
 #[derive(Debug, thiserror::Error)]
-pub enum KeptError {
+pub enum DatabaseRecordError {
     /// A store error, which says whether anything changed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -43,20 +43,20 @@ pub enum KeptError {
     Unknown(String),
     /// Another writer changed the record since it was read. Nothing was changed here; read it again.
     #[error("the record has changed meanwhile")]
-    Overtaken,
+    Conflict,
     /// The record grants no lease. Nothing was changed.
     #[error("no lease: {0}")]
-    Denied(#[from] Denied),
+    Denied(#[from] LeaseDeniedError),
 }
 
 /// Access to one database's record. Every call blocks for a bounded time.
 #[derive(Debug, Clone)]
-pub struct Ledger {
+pub struct DatabaseRecordStore {
     store: Arc<dyn Store>,
     database: String,
 }
 
-impl Ledger {
+impl DatabaseRecordStore {
     /// The record of `database` in `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, database: &str) -> Self {
@@ -67,10 +67,10 @@ impl Ledger {
     ///
     /// # Errors
     /// Those of `work`.
-    pub async fn with<T, F>(&self, work: F) -> Result<T, KeptError>
+    pub async fn with<T, F>(&self, work: F) -> Result<T, DatabaseRecordError>
     where
         T: Send + 'static,
-        F: FnOnce(&Self) -> Result<T, KeptError> + Send + 'static,
+        F: FnOnce(&Self) -> Result<T, DatabaseRecordError> + Send + 'static,
     {
         let ledger = self.clone();
         let done = off_runtime(Arc::clone(&self.store), move |_| Ok(work(&ledger))).await;
@@ -81,17 +81,17 @@ impl Ledger {
     ///
     /// # Errors
     /// When there is none, it cannot be decoded, or the store is unavailable.
-    pub fn read(&self) -> Result<Kept, KeptError> {
+    pub fn read(&self) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         // Read the incarnation first, so that a write based on this read fails if the store is restored in between.
         let store = self.incarnation()?;
         let row = self.store.get(&database_key(&self.database))?;
-        let row = row.ok_or_else(|| KeptError::Unknown(self.database.clone()))?;
-        let record =
-            decode_database(&row.value).map_err(|why| KeptError::Record { database: self.database.clone(), why })?;
-        Ok(Kept { record, store, modified: row.modified })
+        let row = row.ok_or_else(|| DatabaseRecordError::Unknown(self.database.clone()))?;
+        let record = decode_database(&row.value)
+            .map_err(|why| DatabaseRecordError::Record { database: self.database.clone(), why })?;
+        Ok(StoredDatabaseRecord { record, store, modified: row.modified })
     }
 
-    fn incarnation(&self) -> Result<Incarnation, KeptError> {
+    fn incarnation(&self) -> Result<Incarnation, DatabaseRecordError> {
         let row = self.store.get(INCARNATION)?;
         let bytes = row.and_then(|row| <[u8; 8]>::try_from(row.value.as_slice()).ok());
         Ok(Incarnation(bytes.map_or(0, u64::from_be_bytes)))
@@ -100,57 +100,68 @@ impl Ledger {
     /// Replaces the record that was read as `before` with `next`.
     ///
     /// # Errors
-    /// [`KeptError::Overtaken`] when the record has changed. If the store is unavailable, the write may have succeeded
+    /// [`DatabaseRecordError::Conflict`] when the record has changed. If the store is unavailable, the write may have succeeded
     /// anyway.
-    pub fn keep(&self, before: &Kept, next: Record) -> Result<Kept, KeptError> {
+    pub fn update(
+        &self,
+        before: &StoredDatabaseRecord,
+        next: DatabaseRecord,
+    ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         let key = database_key(&self.database);
         let txn = Txn::of(vec![Op::put(key.clone(), encode_database(&next))]);
         let txn = txn.when(key, Condition::Modified(before.modified)).urgent();
-        let outcome = self.store.txn(self.in_this_life(txn, before.store))?;
+        let outcome = self.store.txn(self.in_incarnation(txn, before.store))?;
         if !outcome.succeeded {
-            return Err(KeptError::Overtaken);
+            return Err(DatabaseRecordError::Conflict);
         }
-        Ok(Kept { record: next, store: before.store, modified: outcome.revision })
+        Ok(StoredDatabaseRecord { record: next, store: before.store, modified: outcome.revision })
     }
 
     /// Writes the first record of a database.
     ///
     /// # Errors
-    /// [`KeptError::Overtaken`] when it has one.
-    pub fn found(&self, first: impl FnOnce(Incarnation) -> Record) -> Result<Kept, KeptError> {
+    /// [`DatabaseRecordError::Conflict`] when it has one.
+    pub fn create(
+        &self,
+        first: impl FnOnce(Incarnation) -> DatabaseRecord,
+    ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         let (key, store) = (database_key(&self.database), self.incarnation()?);
         let record = first(store);
         let txn = Txn::of(vec![Op::put(key.clone(), encode_database(&record))]).when(key, Condition::Absent);
-        let outcome = self.store.txn(self.in_this_life(txn, store))?;
+        let outcome = self.store.txn(self.in_incarnation(txn, store))?;
         if !outcome.succeeded {
-            return Err(KeptError::Overtaken);
+            return Err(DatabaseRecordError::Conflict);
         }
-        Ok(Kept { record, store, modified: outcome.revision })
+        Ok(StoredDatabaseRecord { record, store, modified: outcome.revision })
     }
 
     /// Renews a primary's lease. `known` is the last record read or written. If it is still current, one store request
     /// is enough.
     ///
     /// # Errors
-    /// [`KeptError::Denied`] when the record grants no lease.
-    pub fn renew(&self, known: Option<Kept>, claim: &Claim) -> Result<Kept, KeptError> {
+    /// [`DatabaseRecordError::LeaseDeniedError`] when the record grants no lease.
+    pub fn renew(
+        &self,
+        known: Option<StoredDatabaseRecord>,
+        claim: &LeaseClaim,
+    ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         if let Some(known) = known
             && let Ok(next) = renew(&known.record, known.store, claim)
         {
-            match self.keep(&known, next) {
-                Err(KeptError::Overtaken) => {}
-                kept => return kept,
+            match self.update(&known, next) {
+                Err(DatabaseRecordError::Conflict) => {}
+                result => return result,
             }
         }
-        let stands = self.read()?;
-        let next = renew(&stands.record, stands.store, claim)?;
-        self.keep(&stands, next)
+        let current = self.read()?;
+        let next = renew(&current.record, current.store, claim)?;
+        self.update(&current, next)
     }
 
-    fn in_this_life(&self, txn: Txn, store: Incarnation) -> Txn {
+    fn in_incarnation(&self, txn: Txn, store: Incarnation) -> Txn {
         let condition = match store {
             Incarnation(0) => Condition::Absent,
-            Incarnation(life) => Condition::Value(life.to_be_bytes().to_vec()),
+            Incarnation(incarnation) => Condition::Value(incarnation.to_be_bytes().to_vec()),
         };
         txn.when(INCARNATION, condition)
     }

@@ -10,6 +10,6 @@ mod drive;
 mod kept;
 pub mod wire;
 
-pub use calls::{Agents, Member};
-pub use drive::{Drive, Moved, Picture, Request, Unmet};
-pub use kept::{Kept, KeptError, Ledger};
+pub use calls::{AgentAddress, Agents};
+pub use drive::{CoordinatorTask, DatabaseSnapshot, FailoverRequest, FailoverRequestError, TransitionEvent};
+pub use kept::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};

@@ -1,54 +1,54 @@
 //! Wire conversions for messages between agents and coordinators. An incomplete message is rejected.
 
-use crate::core::Replica;
-use crate::core::agent::{Call, Word};
-use tidegate_domain::{Epoch, Incarnation, Lsn, MemberId, Mono, Stamp, Wall};
+use crate::core::ReplicaStatus;
+use crate::core::agent::{AgentReport, ConfirmationRequest};
+use tidegate_domain::{Epoch, EpochStamp, Incarnation, Lsn, MemberId, Mono, Wall};
 use tidegate_proto::v1::agent_asked::Order as WireOrder;
-use tidegate_proto::v1::{AgentAsked, AgentTold, EpochStamp, HoldAsked, StandbyTold};
+use tidegate_proto::v1::{AgentAsked, AgentTold, EpochStamp as WireStamp, HoldAsked, StandbyTold};
 
 /// The protocol version.
 pub const FORMAT: u32 = 1;
 
 /// A coordinator's command to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum AgentCommand {
     /// Report status.
-    Hear,
+    Status,
     /// Accept that this stamp is in force.
-    Seal(Stamp),
+    Seal(EpochStamp),
     /// Like `Seal`, during a switchover.
-    HandOver(Stamp),
+    HandOver(EpochStamp),
     /// Write a checkpoint before answering. Implies no promise.
     Checkpoint,
     /// Become primary.
-    Promote(Stamp),
+    Promote(EpochStamp),
 }
 
 /// An agent's response: its status and its standby's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Told {
+pub struct AgentResponse {
     /// The agent's own status.
-    pub word: Word,
+    pub status: AgentReport,
     /// Read after the status.
-    pub replica: Option<Replica>,
+    pub replica: Option<ReplicaStatus>,
 }
 
-fn stamp_out(stamp: Stamp) -> EpochStamp {
-    EpochStamp { incarnation: stamp.incarnation.0, epoch: stamp.epoch.0 }
+fn stamp_out(stamp: EpochStamp) -> WireStamp {
+    WireStamp { incarnation: stamp.incarnation.0, epoch: stamp.epoch.0 }
 }
-fn stamp(wire: EpochStamp) -> Stamp {
-    Stamp { incarnation: Incarnation(wire.incarnation), epoch: Epoch(wire.epoch) }
+fn stamp(wire: WireStamp) -> EpochStamp {
+    EpochStamp { incarnation: Incarnation(wire.incarnation), epoch: Epoch(wire.epoch) }
 }
 
 /// Encodes a command to `member`.
 #[must_use]
-pub fn asked_out(database: &str, member: MemberId, order: Order) -> AgentAsked {
-    let hand_over = matches!(order, Order::HandOver(_));
+pub fn encode_command(database: &str, member: MemberId, order: AgentCommand) -> AgentAsked {
+    let hand_over = matches!(order, AgentCommand::HandOver(_));
     let order = match order {
-        Order::Checkpoint => Some(WireOrder::Checkpoint(true)),
-        Order::Hear => None,
-        Order::Seal(stamp) | Order::HandOver(stamp) => Some(WireOrder::Seal(stamp_out(stamp))),
-        Order::Promote(stamp) => Some(WireOrder::Promote(stamp_out(stamp))),
+        AgentCommand::Checkpoint => Some(WireOrder::Checkpoint(true)),
+        AgentCommand::Status => None,
+        AgentCommand::Seal(stamp) | AgentCommand::HandOver(stamp) => Some(WireOrder::Seal(stamp_out(stamp))),
+        AgentCommand::Promote(stamp) => Some(WireOrder::Promote(stamp_out(stamp))),
     };
     AgentAsked { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), order, hand_over }
 }
@@ -68,24 +68,24 @@ fn addressed(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> 
 ///
 /// # Errors
 /// A message for the caller.
-pub fn asked(wire: AgentAsked, me: (&str, MemberId)) -> Result<Order, String> {
+pub fn decode_command(wire: AgentAsked, me: (&str, MemberId)) -> Result<AgentCommand, String> {
     let AgentAsked { format, database, member, order, hand_over } = wire;
     addressed(format, &database, member, me)?;
     Ok(match order {
-        None => Order::Hear,
-        Some(WireOrder::Checkpoint(_)) => Order::Checkpoint,
-        Some(WireOrder::Seal(wire)) if hand_over => Order::HandOver(stamp(wire)),
-        Some(WireOrder::Seal(wire)) => Order::Seal(stamp(wire)),
-        Some(WireOrder::Promote(wire)) => Order::Promote(stamp(wire)),
+        None => AgentCommand::Status,
+        Some(WireOrder::Checkpoint(_)) => AgentCommand::Checkpoint,
+        Some(WireOrder::Seal(wire)) if hand_over => AgentCommand::HandOver(stamp(wire)),
+        Some(WireOrder::Seal(wire)) => AgentCommand::Seal(stamp(wire)),
+        Some(WireOrder::Promote(wire)) => AgentCommand::Promote(stamp(wire)),
     })
 }
 
 /// Encodes a response.
 #[must_use]
-pub fn told_out(told: &Told) -> AgentTold {
-    let Told { word: Word { seen, promised, leased, primary, alive }, replica } = *told;
-    let standby = replica.map(|Replica { system, timeline, received, replayed, heartbeat }| StandbyTold {
-        system,
+pub fn encode_response(response: &AgentResponse) -> AgentTold {
+    let AgentResponse { status: AgentReport { seen, promised, leased, primary, alive }, replica } = *response;
+    let standby = replica.map(|ReplicaStatus { system_id, timeline, received, replayed, heartbeat }| StandbyTold {
+        system: system_id,
         timeline,
         received: received.map(|lsn| lsn.0),
         replayed: replayed.map(|lsn| lsn.0),
@@ -98,24 +98,25 @@ pub fn told_out(told: &Told) -> AgentTold {
 ///
 /// # Errors
 /// When it lacks the stamp that the agent has seen.
-pub fn told(wire: AgentTold) -> Result<Told, String> {
+pub fn decode_response(wire: AgentTold) -> Result<AgentResponse, String> {
     let AgentTold { seen, promised, leased, primary, alive_ms, standby } = wire;
     let seen = stamp(seen.ok_or("an agent's answer without a stamp")?);
-    let word = Word { seen, promised, leased, primary, alive: alive_ms.map(Wall) };
-    let replica = standby.map(|StandbyTold { system, timeline, received, replayed, heartbeat_ms }| Replica {
-        system,
-        timeline,
-        received: received.map(Lsn),
-        replayed: replayed.map(Lsn),
-        heartbeat: heartbeat_ms.map(Wall),
-    });
-    Ok(Told { word, replica })
+    let status = AgentReport { seen, promised, leased, primary, alive: alive_ms.map(Wall) };
+    let replica =
+        standby.map(|StandbyTold { system: system_id, timeline, received, replayed, heartbeat_ms }| ReplicaStatus {
+            system_id,
+            timeline,
+            received: received.map(Lsn),
+            replayed: replayed.map(Lsn),
+            heartbeat: heartbeat_ms.map(Wall),
+        });
+    Ok(AgentResponse { status, replica })
 }
 
 /// Encodes a primary's hold request to `member`.
 #[must_use]
-pub fn call_out(database: &str, member: MemberId, call: Call) -> HoldAsked {
-    let Call { from, stamp, sent, alive } = call;
+pub fn encode_hold(database: &str, member: MemberId, call: ConfirmationRequest) -> HoldAsked {
+    let ConfirmationRequest { from, stamp, sent, alive } = call;
     HoldAsked {
         format: FORMAT,
         database: database.to_owned(),
@@ -131,12 +132,12 @@ pub fn call_out(database: &str, member: MemberId, call: Call) -> HoldAsked {
 ///
 /// # Errors
 /// A message for the caller.
-pub fn call(wire: HoldAsked, me: (&str, MemberId)) -> Result<Call, String> {
-    let HoldAsked { format, database, member, from, stamp: asked, sent, alive_ms } = wire;
+pub fn decode_hold(wire: HoldAsked, me: (&str, MemberId)) -> Result<ConfirmationRequest, String> {
+    let HoldAsked { format, database, member, from, stamp: wire_stamp, sent, alive_ms } = wire;
     addressed(format, &database, member, me)?;
     let from = u8::try_from(from).ok().filter(|from| *from < 64).ok_or("no member has this number")?;
-    let stamp = stamp(asked.ok_or("a request without a stamp")?);
-    Ok(Call { from: MemberId(from), stamp, sent: Mono(sent), alive: alive_ms.map(Wall) })
+    let stamp = stamp(wire_stamp.ok_or("a request without a stamp")?);
+    Ok(ConfirmationRequest { from: MemberId(from), stamp, sent: Mono(sent), alive: alive_ms.map(Wall) })
 }
 
 #[cfg(test)]
@@ -146,39 +147,41 @@ mod tests {
 
     const ME: (&str, MemberId) = ("payroll", MemberId(3));
 
-    fn stamps() -> impl Strategy<Value = Stamp> {
-        (any::<u64>(), any::<u64>()).prop_map(|(i, e)| Stamp { incarnation: Incarnation(i), epoch: Epoch(e) })
+    fn stamps() -> impl Strategy<Value = EpochStamp> {
+        (any::<u64>(), any::<u64>()).prop_map(|(i, e)| EpochStamp { incarnation: Incarnation(i), epoch: Epoch(e) })
     }
 
     proptest! {
         #[test]
         fn what_is_sent_is_heard(s in stamps(), bits in any::<[bool; 5]>(), n in any::<u64>(), at in any::<i64>()) {
-            for order in [Order::Hear, Order::Checkpoint, Order::Seal(s), Order::HandOver(s), Order::Promote(s)] {
-                prop_assert_eq!(asked(asked_out(ME.0, ME.1, order), ME), Ok(order));
+            for order in [AgentCommand::Status, AgentCommand::Checkpoint, AgentCommand::Seal(s), AgentCommand::HandOver(s), AgentCommand::Promote(s)] {
+                prop_assert_eq!(decode_command(encode_command(ME.0, ME.1, order), ME), Ok(order));
             }
             let [promised, leased, primary, some, whole] = bits;
-            let word = Word { seen: s, promised, leased, primary, alive: some.then_some(Wall(at)) };
-            let replica = Replica {
-                system: n,
+            let word = AgentReport { seen: s, promised, leased, primary, alive: some.then_some(Wall(at)) };
+            let replica = ReplicaStatus {
+                system_id: n,
                 timeline: 7,
                 received: some.then_some(Lsn(n)),
                 replayed: Some(Lsn(0)),
                 heartbeat: whole.then_some(Wall(at)),
             };
-            let both = Told { word, replica: whole.then_some(replica) };
-            prop_assert_eq!(told(told_out(&both)), Ok(both));
-            let question = Call { from: MemberId(63), stamp: s, sent: Mono(n), alive: some.then_some(Wall(at)) };
-            prop_assert_eq!(call(call_out(ME.0, ME.1, question), ME), Ok(question));
+            let both = AgentResponse { status: word, replica: whole.then_some(replica) };
+            prop_assert_eq!(decode_response(encode_response(&both)), Ok(both));
+            let question = ConfirmationRequest { from: MemberId(63), stamp: s, sent: Mono(n), alive: some.then_some(Wall(at)) };
+            prop_assert_eq!(decode_hold(encode_hold(ME.0, ME.1, question), ME), Ok(question));
         }
     }
 
     #[test]
-    fn what_is_for_another_is_refused() {
-        let order = |database: &str, member| asked(asked_out(database, MemberId(member), Order::Hear), ME);
+    fn message_for_another_member_or_version_is_rejected() {
+        let order = |database: &str, member| {
+            decode_command(encode_command(database, MemberId(member), AgentCommand::Status), ME)
+        };
         assert!(order("payroll", 3).is_ok());
         assert!(order("payroll", 2).unwrap_err().contains("this is the agent of `payroll`, member 3"));
         assert!(order("ledger", 3).is_err());
-        let newer = AgentAsked { format: 2, ..asked_out(ME.0, ME.1, Order::Hear) };
-        assert!(asked(newer, ME).unwrap_err().contains("version 2"));
+        let newer = AgentAsked { format: 2, ..encode_command(ME.0, ME.1, AgentCommand::Status) };
+        assert!(decode_command(newer, ME).unwrap_err().contains("version 2"));
     }
 }

@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// Tolerance in milliseconds: `Date` has whole seconds, and servers update it once a second.
-const GRAIN: i64 = 2000;
+const DATE_TOLERANCE_MS: i64 = 2000;
 
 fn wall(time: SystemTime) -> Wall {
     Wall(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64))
@@ -36,30 +36,31 @@ pub(crate) fn iso(at: Wall) -> String {
 
 /// Distinguishes a provider clock that is behind from a stale cache: only the clock keeps advancing.
 #[derive(Debug, Default)]
-pub(crate) struct TheirClock {
+pub(crate) struct ProviderClock {
     ahead: i64,
     /// The last `Date`, and by how much it was ahead.
     last: Option<(Wall, i64)>,
 }
 
-impl TheirClock {
+impl ProviderClock {
     /// When the provider generated a response with this `Date` and `Age`, by our clock (RFC 9111, 4.2.3).
-    pub(crate) fn made(&mut self, date: Option<Wall>, age: Millis, now: Wall) -> Wall {
+    pub(crate) fn generated_at(&mut self, date: Option<Wall>, age: Millis, now: Wall) -> Wall {
         let by_age = Wall(now.0.saturating_sub_unsigned(age.0));
         let Some(date) = date else { return by_age };
         let ahead = date.0 - now.0;
-        let runs = age.0 == 0 && self.last.is_some_and(|(was, then)| date > was && (ahead - then).abs() <= GRAIN);
+        let runs =
+            age.0 == 0 && self.last.is_some_and(|(was, then)| date > was && (ahead - then).abs() <= DATE_TOLERANCE_MS);
         // A cache cannot make a date later, so a larger offset is real skew.
         if runs || ahead > self.ahead {
             self.ahead = ahead;
         }
         self.last = Some((date, ahead));
-        by_age.min(Wall(date.0 - self.ahead + GRAIN))
+        by_age.min(Wall(date.0 - self.ahead + DATE_TOLERANCE_MS))
     }
 
     /// Milliseconds by which the provider's clock is ahead of ours. 0 if that is within the resolution of `Date`.
     pub(crate) fn skew(&self) -> i64 {
-        if self.ahead.abs() <= GRAIN { 0 } else { self.ahead }
+        if self.ahead.abs() <= DATE_TOLERANCE_MS { 0 } else { self.ahead }
     }
 }
 
@@ -68,20 +69,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_date_that_stands_still_confirms_nothing_whatever_the_skew() {
+    fn frozen_date_header_never_counts_as_fresh() {
         for skew in [-3_600_000, 0, 3_600_000] {
-            let mut clock = TheirClock::default();
-            clock.made(Some(Wall(skew - 60_000)), Millis(0), Wall(-60_000));
-            assert_eq!(clock.made(Some(Wall(skew)), Millis(0), Wall(0)), Wall(0));
+            let mut clock = ProviderClock::default();
+            clock.generated_at(Some(Wall(skew - 60_000)), Millis(0), Wall(-60_000));
+            assert_eq!(clock.generated_at(Some(Wall(skew)), Millis(0), Wall(0)), Wall(0));
             for second in 2..3 * 3600 {
-                assert_eq!(clock.made(Some(Wall(skew)), Millis(0), Wall(second * 1000)), Wall(GRAIN));
+                assert_eq!(
+                    clock.generated_at(Some(Wall(skew)), Millis(0), Wall(second * 1000)),
+                    Wall(DATE_TOLERANCE_MS)
+                );
             }
             assert_eq!(clock.skew(), skew);
         }
     }
 
     #[test]
-    fn a_cache_that_writes_its_own_date_is_known_by_its_age() {
-        assert_eq!(TheirClock::default().made(Some(Wall(0)), Millis::HOUR, Wall(0)), Wall(-3_600_000));
+    fn age_header_reveals_a_cache_that_rewrites_date() {
+        assert_eq!(ProviderClock::default().generated_at(Some(Wall(0)), Millis::HOUR, Wall(0)), Wall(-3_600_000));
     }
 }

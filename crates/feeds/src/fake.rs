@@ -7,10 +7,10 @@ mod answers;
 
 use crate::clock;
 use crate::decimal::MILLI;
-use crate::kind::Kind;
+use crate::kind::FeedKind;
 use crate::trace::Measure;
 use crate::trouble::lock;
-use answers::Asked;
+use answers::FakeRequest;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -21,7 +21,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
-use tidegate_domain::{MilliRps, Millis, Signal, Wall};
+use tidegate_domain::{FeedValue, MilliRps, Millis, Wall};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -62,14 +62,14 @@ pub enum Failure {
 type Figures = BTreeMap<(Measure, String), i128>;
 
 #[derive(Debug, Default)]
-struct World {
+struct FakeState {
     figures: Figures,
     /// Deadlines, by endpoint.
     notices: BTreeMap<String, Wall>,
     /// Each failure, when it began, and the values at that time.
-    failures: BTreeMap<Kind, (Failure, Wall, Figures)>,
-    last_good: BTreeMap<Kind, Wall>,
-    requests: BTreeMap<Kind, u64>,
+    failures: BTreeMap<FeedKind, (Failure, Wall, Figures)>,
+    last_good: BTreeMap<FeedKind, Wall>,
+    requests: BTreeMap<FeedKind, u64>,
     rotations: u32,
 }
 
@@ -77,12 +77,12 @@ struct World {
 #[derive(Debug)]
 pub struct FakeFeeds {
     origin: String,
-    world: Arc<Mutex<World>>,
+    state: Arc<Mutex<FakeState>>,
     _task: JoinSet<()>,
 }
 
 /// The fake's name for a region or grid: the region name without its provider.
-fn theirs(region: &str) -> &str {
+fn provider_name(region: &str) -> &str {
     region.rsplit('/').next().unwrap_or(region)
 }
 
@@ -94,75 +94,75 @@ impl FakeFeeds {
     pub async fn start() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let origin = format!("http://{}", listener.local_addr()?);
-        let (world, mut task) = (Arc::<Mutex<World>>::default(), JoinSet::new());
-        let shared = world.clone();
+        let (state, mut task) = (Arc::<Mutex<FakeState>>::default(), JoinSet::new());
+        let shared = state.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let world = shared.clone();
-                let service = hyper::service::service_fn(move |request| serve(world.clone(), request));
+                let state = shared.clone();
+                let service = hyper::service::service_fn(move |request| serve(state.clone(), request));
                 let stream = hyper_util::rt::TokioIo::new(stream);
                 connections.spawn(hyper::server::conn::http1::Builder::new().serve_connection(stream, service));
                 while connections.try_join_next().is_some() {}
             }
         });
-        Ok(Self { origin, world, _task: task })
+        Ok(Self { origin, state, _task: task })
     }
 
     /// The `url` of a feed of this kind.
     #[must_use]
-    pub fn url(&self, kind: Kind) -> String {
+    pub fn url(&self, kind: FeedKind) -> String {
         format!("{}/{}", self.origin, kind.word())
     }
 
     /// The `url` of one endpoint's metadata service.
     #[must_use]
-    pub fn notices_url(&self, kind: Kind, endpoint: &str) -> String {
+    pub fn notices_url(&self, kind: FeedKind, endpoint: &str) -> String {
         format!("{}/{endpoint}/~", self.url(kind))
     }
 
     /// Sets a value for a region such as `azure/westeurope`.
-    pub fn set(&self, region: &str, signal: Signal) {
+    pub fn set(&self, region: &str, signal: FeedValue) {
         let (measure, value) = Measure::of(signal);
-        lock(&self.world).figures.insert((measure, theirs(region).into()), value);
+        lock(&self.state).figures.insert((measure, provider_name(region).into()), value);
     }
 
     /// Sets the demand of `service/class@group`.
     pub fn set_demand(&self, subject: &str, load: MilliRps) {
-        lock(&self.world).figures.insert((Measure::Demand, subject.into()), i128::from(load.0) * MILLI);
+        lock(&self.state).figures.insert((Measure::Demand, subject.into()), i128::from(load.0) * MILLI);
     }
 
     /// Issues an eviction notice for an endpoint's instance, with the deadline `notice` from now. It stays until
-    /// [`spare`](Self::spare).
+    /// [`cancel_eviction`](Self::cancel_eviction).
     pub fn evict(&self, endpoint: &str, notice: Millis) {
-        lock(&self.world).notices.insert(endpoint.into(), clock::now() + notice);
+        lock(&self.state).notices.insert(endpoint.into(), clock::now() + notice);
     }
 
     /// Withdraws an eviction notice, as when a new instance takes over the address.
-    pub fn spare(&self, endpoint: &str) {
-        lock(&self.world).notices.remove(endpoint);
+    pub fn cancel_eviction(&self, endpoint: &str) {
+        lock(&self.state).notices.remove(endpoint);
     }
 
-    /// Makes every response of a kind fail until [`mend`](Self::mend).
-    pub fn fail(&self, kind: Kind, failure: Failure) {
-        let world = &mut *lock(&self.world);
-        world.failures.insert(kind, (failure, clock::now(), world.figures.clone()));
+    /// Makes every response of a kind fail until [`clear_failure`](Self::clear_failure).
+    pub fn fail(&self, kind: FeedKind, failure: Failure) {
+        let state = &mut *lock(&self.state);
+        state.failures.insert(kind, (failure, clock::now(), state.figures.clone()));
     }
 
     /// Ends the failure of a kind.
-    pub fn mend(&self, kind: Kind) {
-        lock(&self.world).failures.remove(&kind);
+    pub fn clear_failure(&self, kind: FeedKind) {
+        lock(&self.state).failures.remove(&kind);
     }
 
     /// How many requests a kind has had.
     #[must_use]
-    pub fn requests(&self, kind: Kind) -> u64 {
-        lock(&self.world).requests.get(&kind).copied().unwrap_or(0)
+    pub fn requests(&self, kind: FeedKind) -> u64 {
+        lock(&self.state).requests.get(&kind).copied().unwrap_or(0)
     }
 
     /// Revokes every key and token; [`write_keys`](Self::write_keys) hands out the new ones.
     pub fn rotate_keys(&self) {
-        lock(&self.world).rotations += 1;
+        lock(&self.state).rotations += 1;
     }
 
     /// Writes `KIND.key` for each kind that needs one. Every key contains the text `fake-secret`.
@@ -170,15 +170,15 @@ impl FakeFeeds {
     /// # Errors
     /// I/O errors from writing to the directory.
     pub fn write_keys(&self, directory: &Path) -> io::Result<()> {
-        let key = lock(&self.world).key();
-        for kind in Kind::ALL.into_iter().filter(|kind| kind.takes_key()) {
+        let key = lock(&self.state).key();
+        for kind in FeedKind::ALL.into_iter().filter(|kind| kind.takes_key()) {
             let text = match kind {
-                Kind::AwsSpot | Kind::AwsOnDemand => {
+                FeedKind::AwsSpot | FeedKind::AwsOnDemand => {
                     format!(
                         "[default]\naws_access_key_id = FAKE\naws_secret_access_key = {key}\naws_session_token = {key}="
                     )
                 }
-                Kind::WattTime => format!("fake:{key}"),
+                FeedKind::WattTime => format!("fake:{key}"),
                 _ => key.clone(),
             };
             let path = directory.join(format!("{}.key", kind.word()));
@@ -198,7 +198,7 @@ impl FakeFeeds {
     pub fn write_settings(
         &self,
         directory: &Path,
-        feeds: &[(Kind, &[&str])],
+        feeds: &[(FeedKind, &[&str])],
         every: Millis,
         fresh_for: Millis,
     ) -> io::Result<PathBuf> {
@@ -220,17 +220,19 @@ impl FakeFeeds {
         Ok(path)
     }
 
-    fn subject(&self, kind: Kind, name: &str) -> String {
+    fn subject(&self, kind: FeedKind, name: &str) -> String {
         match kind {
-            Kind::AwsSpot | Kind::AwsOnDemand => format!("region: {name}, machine: m5.large"),
-            Kind::AzurePrices => format!("region: {name}, machine: Standard_D2s_v5"),
-            Kind::GcpPrices => format!("region: {name}, sku: N2 Instance, cores: 2, gib: 8"),
-            Kind::ElectricityMaps | Kind::WattTime => format!("region: {name}, grid: {}", theirs(name)),
-            Kind::AwsNotices | Kind::AzureNotices | Kind::GcpNotices => {
+            FeedKind::AwsSpot | FeedKind::AwsOnDemand => format!("region: {name}, machine: m5.large"),
+            FeedKind::AzurePrices => format!("region: {name}, machine: Standard_D2s_v5"),
+            FeedKind::GcpPrices => format!("region: {name}, sku: N2 Instance, cores: 2, gib: 8"),
+            FeedKind::ElectricityMaps | FeedKind::WattTime => format!("region: {name}, grid: {}", provider_name(name)),
+            FeedKind::AwsNotices | FeedKind::AzureNotices | FeedKind::GcpNotices => {
                 format!("endpoint: '{name}', url: '{}'", self.notices_url(kind, name))
             }
-            Kind::PrometheusAvailability => format!("region: {name}, query: 'spot{{of=\"{}\"}}'", theirs(name)),
-            Kind::PrometheusDemand => {
+            FeedKind::PrometheusAvailability => {
+                format!("region: {name}, query: 'spot{{of=\"{}\"}}'", provider_name(name))
+            }
+            FeedKind::PrometheusDemand => {
                 let (class, group) = name.split_once('@').unwrap_or((name, ""));
                 format!("class: {class}, group: {group}, query: 'demand{{of=\"{name}\"}}'")
             }
@@ -243,7 +245,7 @@ fn http_date(at: Wall) -> String {
 }
 
 /// Snapshot of the fake's state for one request.
-struct Scene {
+struct RequestSnapshot {
     failure: Option<Failure>,
     figures: Figures,
     /// Deadlines by the clock of `date`.
@@ -257,12 +259,12 @@ struct Scene {
     dated: Wall,
 }
 
-impl World {
+impl FakeState {
     fn key(&self) -> String {
         format!("fake-secret-{}", self.rotations)
     }
 
-    fn scene(&mut self, kind: Kind) -> Scene {
+    fn snapshot(&mut self, kind: FeedKind) -> RequestSnapshot {
         *self.requests.entry(kind).or_default() += 1;
         let now = clock::now();
         let (mut figures, mut notices) = (self.figures.clone(), self.notices.clone());
@@ -284,24 +286,24 @@ impl World {
         }
         notices.values_mut().for_each(|deadline| deadline.0 += date.0 - now.0);
         let failure = self.failures.get(&kind).map(|(failure, ..)| failure.clone());
-        Scene { failure, figures, notices, key: self.key(), clock, date, dated }
+        RequestSnapshot { failure, figures, notices, key: self.key(), clock, date, dated }
     }
 }
 
 type Served = Response<http_body_util::combinators::BoxBody<Bytes, std::convert::Infallible>>;
 
-async fn serve(world: Arc<Mutex<World>>, request: Request<Incoming>) -> io::Result<Served> {
+async fn serve(state: Arc<Mutex<FakeState>>, request: Request<Incoming>) -> io::Result<Served> {
     let (head, body) = request.into_parts();
-    let asked = Asked::new(head, body.collect().await.map_err(io::Error::other)?.to_bytes());
-    let asked = asked.ok_or_else(|| io::Error::other("no such kind"))?;
-    let scene = lock(&world).scene(asked.kind);
-    let (mut status, mut body) = answers::answer(&asked, &scene);
-    let mut response = Response::builder().header("date", http_date(scene.date));
-    match &scene.failure {
+    let fake_request = FakeRequest::new(head, body.collect().await.map_err(io::Error::other)?.to_bytes());
+    let fake_request = fake_request.ok_or_else(|| io::Error::other("no such kind"))?;
+    let snapshot = lock(&state).snapshot(fake_request.kind);
+    let (mut status, mut body) = answers::answer(&fake_request, &snapshot);
+    let mut response = Response::builder().header("date", http_date(snapshot.date));
+    match &snapshot.failure {
         Some(Failure::Throttled(seconds)) => {
             (status, body, response) = (429, "Too Many Requests".into(), response.header("retry-after", *seconds));
         }
-        Some(Failure::ServerError) => (status, body) = (500, format!("{:?}", asked.head.headers)),
+        Some(Failure::ServerError) => (status, body) = (500, format!("{:?}", fake_request.head.headers)),
         Some(Failure::Slow) => std::future::pending().await,
         Some(Failure::Html) => (status, body) = (200, "<!DOCTYPE html><html><body>Please sign in</body></html>".into()),
         Some(Failure::Huge) => body += &" ".repeat(33 << 20),
@@ -311,7 +313,7 @@ async fn serve(world: Arc<Mutex<World>>, request: Request<Incoming>) -> io::Resu
     }
     response = response.status(status).header("content-length", body.len());
     let mut body = Bytes::from(body);
-    if scene.failure == Some(Failure::Truncated) {
+    if snapshot.failure == Some(Failure::Truncated) {
         body.truncate(body.len() / 2);
         response = response.header("connection", "close");
     }

@@ -2,25 +2,25 @@
 
 use crate::clock;
 use crate::http::back_off;
-use crate::judge::{Judge, Times};
-use crate::kind::Kind;
-use crate::settings::{Feed, Subject};
-use crate::shapes::{Caller, Found, Provider};
-use crate::trouble::{Cause, Trouble, lock};
+use crate::judge::{PollTimes, ReadingValidator};
+use crate::kind::FeedKind;
+use crate::settings::{Feed, FeedSubject};
+use crate::shapes::{PollResult, Provider, ProviderClient};
+use crate::trouble::{FeedError, FeedErrorKind, lock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_domain::{Millis, Reading, Wall};
+use tidegate_domain::{FeedReading, Millis, Wall};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 /// Readings from one poll of one subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Batch {
+pub struct ReadingBatch {
     /// The feed's name.
     pub feed: String,
     /// Never empty. Unchanged values are repeated on every poll.
-    pub readings: Vec<Reading>,
+    pub readings: Vec<FeedReading>,
 }
 
 /// Health and counters of a feed. Counts are since startup, and one poll covers one subject.
@@ -29,17 +29,17 @@ pub struct FeedStatus {
     /// The feed's name.
     pub name: String,
     /// The feed's kind.
-    pub kind: Kind,
+    pub kind: FeedKind,
     /// Time of the last successful poll.
     pub last_success: Option<Wall>,
     /// The last error, even if since resolved. Its message starts with the subject.
-    pub last_error: Option<(Wall, Trouble)>,
+    pub last_error: Option<(Wall, FeedError)>,
     /// Subjects whose last poll failed.
-    pub failing: BTreeMap<String, Trouble>,
+    pub failing: BTreeMap<String, FeedError>,
     /// Total polls, successful or not.
     pub polls: u64,
     /// Failed polls, by cause.
-    pub failures: BTreeMap<Cause, u64>,
+    pub failures: BTreeMap<FeedErrorKind, u64>,
     /// Readings delivered.
     pub readings: u64,
     /// Readings that replaced an earlier value for the same time.
@@ -61,7 +61,7 @@ impl Feeds {
     ///
     /// # Errors
     /// TLS cannot be set up. Provider failures are reported by [`status`](Self::status) instead.
-    pub fn start(feeds: &[Feed]) -> Result<(Self, mpsc::Receiver<Batch>), Trouble> {
+    pub fn start(feeds: &[Feed]) -> Result<(Self, mpsc::Receiver<ReadingBatch>), FeedError> {
         let (out, batches) = mpsc::channel(256);
         let (mut all, mut tasks) = (Vec::new(), JoinSet::new());
         for feed in feeds.iter().cloned().map(Arc::new) {
@@ -79,7 +79,7 @@ impl Feeds {
             }));
             let mut shared = None;
             // Google's catalog has no filter: it is read once for all regions.
-            for subjects in feed.subjects.chunks(if feed.kind == Kind::GcpPrices { usize::MAX } else { 1 }) {
+            for subjects in feed.subjects.chunks(if feed.kind == FeedKind::GcpPrices { usize::MAX } else { 1 }) {
                 // Each instance has its own metadata service, with its own rate limits.
                 let provider = match shared.take().filter(|_| !feed.kind.is_notices()) {
                     Some(provider) => provider,
@@ -87,7 +87,7 @@ impl Feeds {
                 };
                 shared = Some(provider.clone());
                 let poller = Poller { feed: feed.clone(), status: status.clone(), out: out.clone() };
-                tasks.spawn(poller.run(Caller::new(provider), subjects.to_vec()));
+                tasks.spawn(poller.run(ProviderClient::new(provider), subjects.to_vec()));
             }
             all.push(status);
         }
@@ -104,22 +104,22 @@ impl Feeds {
 struct Poller {
     feed: Arc<Feed>,
     status: Arc<Mutex<FeedStatus>>,
-    out: mpsc::Sender<Batch>,
+    out: mpsc::Sender<ReadingBatch>,
 }
 
 impl Poller {
-    async fn run(self, mut caller: Caller, subjects: Vec<Subject>) {
-        let mut judges: Vec<Judge> = subjects.iter().map(|_| Judge::default()).collect();
+    async fn run(self, mut caller: ProviderClient, subjects: Vec<FeedSubject>) {
+        let mut validators: Vec<ReadingValidator> = subjects.iter().map(|_| ReadingValidator::default()).collect();
         let mut failures = 0u32;
         while !self.out.is_closed() {
-            let found = caller.ask(&self.feed, &subjects).await;
+            let found = caller.poll(&self.feed, &subjects).await;
             let times = caller.times(clock::now(), Millis(self.feed.fresh_for.as_millis() as u64));
             failures = failures.saturating_add(1);
-            for ((subject, judge), found) in subjects.iter().zip(&mut judges).zip(found) {
-                let readings = self.take(&subject.name, judge, found, &times);
+            for ((subject, validator), found) in subjects.iter().zip(&mut validators).zip(found) {
+                let readings = self.record_poll(&subject.name, validator, found, &times);
                 if !readings.is_empty() {
                     failures = 0;
-                    let _ = self.out.send(Batch { feed: self.feed.name.clone(), readings }).await;
+                    let _ = self.out.send(ReadingBatch { feed: self.feed.name.clone(), readings }).await;
                 }
             }
             let every = self.feed.every;
@@ -138,31 +138,36 @@ impl Poller {
     }
 
     /// Validates the values and updates the counters. One bad value does not discard the others.
-    fn take(&self, subject: &str, judge: &mut Judge, found: Found, times: &Times) -> Vec<Reading> {
+    fn record_poll(
+        &self,
+        subject: &str,
+        validator: &mut ReadingValidator,
+        found: PollResult,
+        times: &PollTimes,
+    ) -> Vec<FeedReading> {
         let mut status = lock(&self.status);
-        let mut trouble = found.as_ref().err().cloned().or_else(|| times.fresh(times.made).err());
+        let mut error = found.as_ref().err().cloned().or_else(|| times.fresh(times.made).err());
         let mut readings = Vec::new();
-        for said in found.unwrap_or_default() {
-            match judge.reading(subject, said, times) {
+        for value in found.unwrap_or_default() {
+            match validator.reading(subject, value, times) {
                 Ok((reading, revised)) => {
                     readings.push(reading);
                     status.revised += u64::from(revised);
                 }
-                Err(refused) => trouble = Some(refused),
+                Err(refused) => error = Some(refused),
             }
         }
         status.polls += 1;
         status.readings += readings.len() as u64;
         status.skew_ms = times.skew;
         let (feed, before) = (self.feed.name.as_str(), status.failing.remove(subject));
-        if let Some(trouble) = trouble {
-            if before.is_none_or(|before| before.cause != trouble.cause) {
-                tracing::warn!(feed, subject, %trouble, "feed poll failed");
+        if let Some(error) = error {
+            if before.is_none_or(|before| before.cause != error.cause) {
+                tracing::warn!(feed, subject, %error, "feed poll failed");
             }
-            *status.failures.entry(trouble.cause).or_default() += 1;
-            status.last_error =
-                Some((times.now, trouble.cause.says(format!("{subject}: {}", trouble.what), &trouble.fix)));
-            status.failing.insert(subject.into(), trouble);
+            *status.failures.entry(error.cause).or_default() += 1;
+            status.last_error = Some((times.now, error.cause.error(format!("{subject}: {}", error.what), &error.fix)));
+            status.failing.insert(subject.into(), error);
         } else {
             if before.is_some() {
                 tracing::info!(feed, subject, "feed recovered");

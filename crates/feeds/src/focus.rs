@@ -3,7 +3,7 @@
 use crate::trace::cell;
 use crate::{clock, decimal};
 use std::io::{self, Write};
-use tidegate_domain::{PicoDollars, RegionName, Term, Wall};
+use tidegate_domain::{CostTerm, PicoDollars, RegionName, Wall};
 
 /// Modelled cost of one term for one class in one region over one period. It does not come from a bill.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +19,7 @@ pub struct CostRecord {
     /// Region in which the cost arose.
     pub region: RegionName,
     /// Cost term, such as compute or egress.
-    pub term: Term,
+    pub term: CostTerm,
     /// Total for the period.
     pub cost: PicoDollars,
 }
@@ -39,7 +39,7 @@ impl CostRecord {
             end.0,
             cell(service),
             cell(class),
-            term.word(),
+            term.as_str(),
             decimal::show(cost.0)
         )
     }
@@ -54,7 +54,7 @@ impl CostRecord {
             service: service.into(),
             class: class.into(),
             region: RegionName::new(region).ok()?,
-            term: Term::ALL.into_iter().find(|one| one.word() == term)?,
+            term: CostTerm::ALL.into_iter().find(|one| one.as_str() == term)?,
             cost: PicoDollars(decimal::parse(cost)?),
         })
     }
@@ -68,14 +68,14 @@ impl CostRecord {
         let weighed = decimal::show(self.cost.0);
         let billed = if self.term.is_billed() { weighed.as_str() } else { "0" };
         let category = match self.term {
-            Term::Compute | Term::DoubleRunning => "Compute",
-            Term::Egress | Term::Nat | Term::Dns => "Networking",
-            Term::Replication => "Databases",
-            Term::Snapshots => "Storage",
-            Term::Migration => "Migration",
-            Term::Carbon | Term::Latency => "Other",
+            CostTerm::Compute | CostTerm::DoubleRunning => "Compute",
+            CostTerm::Egress | CostTerm::Nat | CostTerm::Dns => "Networking",
+            CostTerm::Replication => "Databases",
+            CostTerm::Snapshots => "Storage",
+            CostTerm::Migration => "Migration",
+            CostTerm::Carbon | CostTerm::Latency => "Other",
         };
-        let (service, class, term) = (cell(&self.service), cell(&self.class), self.term.word());
+        let (service, class, term) = (cell(&self.service), cell(&self.class), self.term.as_str());
         let RegionName { provider, region } = &self.region;
         format!(
             "tidegate,Tidegate,USD,{first},{next},{start},{end},Usage,,Usage-Based,Modelled {term} of {service}/{class},\

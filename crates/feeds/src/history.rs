@@ -8,15 +8,15 @@ pub use ring::RingReader;
 use crate::clock;
 use crate::focus::CostRecord;
 use crate::http::back_off;
-use crate::settings::{HistorySettings, Place};
-use crate::trouble::{Cause, Trouble, lock};
-use remote::Remote;
+use crate::settings::{HistoryLocation, HistorySettings};
+use crate::trouble::{FeedError, FeedErrorKind, lock};
+use remote::PrometheusHistory;
 use ring::Ring;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_domain::{PicoDollars, Reading, Wall};
+use tidegate_domain::{FeedReading, PicoDollars, Wall};
 use tokio::sync::{mpsc, watch};
 
 /// Queue capacity. Records beyond it are dropped and counted.
@@ -26,7 +26,7 @@ const BATCH: usize = 1000;
 
 #[derive(Debug)]
 enum Entry {
-    Reading(Reading),
+    Reading(FeedReading),
     Cost(CostRecord),
 }
 
@@ -42,19 +42,19 @@ pub struct HistoryStatus {
     /// The last write failed.
     pub failing: bool,
     /// The last error, even if since resolved.
-    pub last_error: Option<(Wall, Trouble)>,
+    pub last_error: Option<(Wall, FeedError)>,
 }
 
 #[derive(Debug, Clone)]
-enum Keeper {
+enum HistoryBackend {
     Disk(Arc<Mutex<Ring>>, RingReader),
-    Remote(Arc<Remote>),
+    Remote(Arc<PrometheusHistory>),
 }
 
 /// A handle on the history; clones share it.
 #[derive(Debug, Clone)]
 pub struct History {
-    keeper: Keeper,
+    backend: HistoryBackend,
     queue: mpsc::Sender<Entry>,
     status: watch::Sender<HistoryStatus>,
 }
@@ -65,22 +65,24 @@ impl History {
     ///
     /// # Errors
     /// The directory cannot be created or has another writer, or TLS cannot be set up.
-    pub fn open(settings: &HistorySettings, directory: &Path, server: &str) -> Result<Self, Trouble> {
-        let keeper = match &settings.0 {
-            Place::Disk { directory: named, bytes } => {
+    pub fn open(settings: &HistorySettings, directory: &Path, server: &str) -> Result<Self, FeedError> {
+        let backend = match &settings.0 {
+            HistoryLocation::Disk { directory: named, bytes } => {
                 let directory = named.as_deref().unwrap_or(directory);
-                Keeper::Disk(Arc::new(Mutex::new(Ring::open(directory, *bytes)?)), RingReader::new(directory))
+                HistoryBackend::Disk(Arc::new(Mutex::new(Ring::open(directory, *bytes)?)), RingReader::new(directory))
             }
-            Place::Prometheus(place) => Keeper::Remote(Arc::new(Remote::new(place, server)?)),
+            HistoryLocation::Prometheus(place) => {
+                HistoryBackend::Remote(Arc::new(PrometheusHistory::new(place, server)?))
+            }
         };
         let (queue, entries) = mpsc::channel(QUEUE);
         let status = watch::Sender::new(HistoryStatus::default());
-        tokio::spawn(write(keeper.clone(), entries, status.clone()));
-        Ok(Self { keeper, queue, status })
+        tokio::spawn(write(backend.clone(), entries, status.clone()));
+        Ok(Self { backend, queue, status })
     }
 
     /// Queues readings and returns at once.
-    pub fn record_readings(&self, readings: &[Reading]) {
+    pub fn record_readings(&self, readings: &[FeedReading]) {
         self.record(readings.iter().cloned().map(Entry::Reading));
     }
 
@@ -110,11 +112,11 @@ impl History {
     ///
     /// # Errors
     /// Returns immediately while writes are failing. They are still retried.
-    pub async fn flush(&self) -> Result<(), Trouble> {
+    pub async fn flush(&self) -> Result<(), FeedError> {
         let mut changes = self.status.subscribe();
         let status = changes.wait_for(|status| status.waiting == 0 || status.failing).await;
         let error = status.ok().filter(|status| status.failing).and_then(|status| status.last_error.clone());
-        error.map_or(Ok(()), |(_, trouble)| Err(trouble))
+        error.map_or(Ok(()), |(_, failure)| Err(failure))
     }
 
     /// For the API and metrics.
@@ -127,10 +129,10 @@ impl History {
     ///
     /// # Errors
     /// The disk or the query API fails, or more than 400 days are requested from Prometheus.
-    pub async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
-        match self.keeper.clone() {
-            Keeper::Disk(_, reader) => aside(move || reader.readings(from, to)).await,
-            Keeper::Remote(remote) => remote.readings(from, to).await,
+    pub async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
+        match self.backend.clone() {
+            HistoryBackend::Disk(_, reader) => run_blocking(move || reader.readings(from, to)).await,
+            HistoryBackend::Remote(remote) => remote.readings(from, to).await,
         }
     }
 
@@ -138,29 +140,34 @@ impl History {
     ///
     /// # Errors
     /// As [`readings`](Self::readings).
-    pub async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, Trouble> {
-        match self.keeper.clone() {
-            Keeper::Disk(_, reader) => aside(move || reader.costs(from, to)).await,
-            Keeper::Remote(remote) => remote.costs(from, to).await,
+    pub async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, FeedError> {
+        match self.backend.clone() {
+            HistoryBackend::Disk(_, reader) => run_blocking(move || reader.costs(from, to)).await,
+            HistoryBackend::Remote(remote) => remote.costs(from, to).await,
         }
     }
 }
 
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, Trouble> + Send + 'static) -> Result<T, Trouble> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| Cause::Disk.says(format!("history: {e}"), "try again"))?
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, FeedError> + Send + 'static,
+) -> Result<T, FeedError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|e| FeedErrorKind::Disk.error(format!("history: {e}"), "try again"))?
 }
 
-async fn write(keeper: Keeper, mut queue: mpsc::Receiver<Entry>, status: watch::Sender<HistoryStatus>) {
+async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status: watch::Sender<HistoryStatus>) {
     let mut taken = Vec::new();
     while queue.recv_many(&mut taken, BATCH).await > 0 {
         let entries = Arc::new(std::mem::take(&mut taken));
         for failures in 1.. {
             let (count, entries) = (entries.len() as u64, entries.clone());
-            let result = match keeper.clone() {
-                Keeper::Disk(ring, _) => aside(move || lock(&ring).append(&entries)).await,
-                Keeper::Remote(remote) => remote.append(&entries).await,
+            let result = match backend.clone() {
+                HistoryBackend::Disk(ring, _) => run_blocking(move || lock(&ring).append(&entries)).await,
+                HistoryBackend::Remote(remote) => remote.append(&entries).await,
             };
-            let again = result.as_ref().is_err_and(|trouble| trouble.cause != Cause::Refused) && !queue.is_closed();
+            let again =
+                result.as_ref().is_err_and(|failure| failure.cause != FeedErrorKind::Refused) && !queue.is_closed();
             status.send_modify(|status| status.note(result, if again { 0 } else { count }));
             if !again {
                 break;
@@ -172,17 +179,17 @@ async fn write(keeper: Keeper, mut queue: mpsc::Receiver<Entry>, status: watch::
 
 impl HistoryStatus {
     /// Records a write result. `settled` is the number of records that left the queue.
-    fn note(&mut self, result: Result<(), Trouble>, settled: u64) {
+    fn note(&mut self, result: Result<(), FeedError>, settled: u64) {
         let was_failing = std::mem::replace(&mut self.failing, result.is_err());
         self.waiting -= settled;
         match result {
             Ok(()) => self.written += settled,
-            Err(trouble) => {
+            Err(failure) => {
                 if !was_failing {
-                    tracing::warn!(%trouble, "failed to write history");
+                    tracing::warn!(%failure, "failed to write history");
                 }
                 self.dropped += settled;
-                self.last_error = Some((clock::now(), trouble));
+                self.last_error = Some((clock::now(), failure));
             }
         }
     }

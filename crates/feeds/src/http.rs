@@ -1,7 +1,7 @@
 //! The HTTP client for all feeds: rate limited, with bounded time and response size. It never follows redirects, which
 //! would leak the key.
 
-use crate::trouble::{Cause, Trouble, lock, malformed};
+use crate::trouble::{FeedError, FeedErrorKind, lock, malformed};
 use crate::{clock, secret};
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Credentials and limits for calling a provider.
 #[derive(Debug, Clone)]
-pub(crate) struct Access {
+pub(crate) struct ProviderAccess {
     pub(crate) key_file: Option<PathBuf>,
     pub(crate) tenant: Option<String>,
     pub(crate) timeout: Duration,
@@ -24,9 +24,9 @@ pub(crate) struct Access {
 
 /// Shared by all pollers that count against one rate limit.
 #[derive(Debug)]
-pub(crate) struct Http {
+pub(crate) struct RateLimitedClient {
     client: Client,
-    access: Access,
+    access: ProviderAccess,
     body_max: usize,
     pause_max: Duration,
     /// Earliest time for the next request.
@@ -34,12 +34,12 @@ pub(crate) struct Http {
     queue: tokio::sync::Mutex<()>,
 }
 
-pub(crate) struct Answer {
+pub(crate) struct ProviderResponse {
     pub(crate) status: StatusCode,
     pub(crate) date: Option<Wall>,
     pub(crate) age: Millis,
     /// When the response headers arrived.
-    pub(crate) came: Wall,
+    pub(crate) received_at: Wall,
     pub(crate) body: Vec<u8>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
 }
 
 /// Appends `path` to `base`, with the query pairs that have a value.
-pub(crate) fn below(base: &Url, path: &str, query: &[(&str, &str)]) -> Url {
+pub(crate) fn join_url(base: &Url, path: &str, query: &[(&str, &str)]) -> Url {
     let mut url = base.clone();
     url.set_path(&format!("{}/{path}", base.path().trim_end_matches('/')));
     for (key, value) in query.iter().filter(|(_, value)| !value.is_empty()) {
@@ -63,10 +63,12 @@ pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Durati
     first.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(most) * fastrand::u32(500..=1000) / 1000
 }
 
-fn failed(error: reqwest::Error) -> Trouble {
+fn failed(error: reqwest::Error) -> FeedError {
     if error.is_timeout() {
-        return Cause::Slow
-            .says("no complete response arrived in time", "if it persists, check the network path, or raise `timeout`");
+        return FeedErrorKind::Slow.error(
+            "no complete response arrived in time",
+            "if it persists, check the network path, or raise `timeout`",
+        );
     }
     if error.is_body() || error.is_decode() {
         return malformed("the answer was cut off");
@@ -77,12 +79,18 @@ fn failed(error: reqwest::Error) -> Trouble {
     while let Some(source) = root.source() {
         root = source;
     }
-    Cause::Unreachable.says(format!("{host} is unreachable ({root})"), "check the URL, DNS and outbound connectivity")
+    FeedErrorKind::Unreachable
+        .error(format!("{host} is unreachable ({root})"), "check the URL, DNS and outbound connectivity")
 }
 
-impl Http {
+impl RateLimitedClient {
     /// Creates a client for the origin of `url`. `pause_max` caps the delay that `Retry-After` can impose.
-    pub(crate) fn new(url: &Url, access: &Access, body_max: usize, pause_max: Duration) -> Result<Self, Trouble> {
+    pub(crate) fn new(
+        url: &Url,
+        access: &ProviderAccess,
+        body_max: usize,
+        pause_max: Duration,
+    ) -> Result<Self, FeedError> {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .redirect(reqwest::redirect::Policy::none())
@@ -93,14 +101,15 @@ impl Http {
             builder = builder.no_proxy().tls_certs_only([]);
         }
         let fix = "install the system's root certificates, or set SSL_CERT_FILE";
-        let client =
-            builder.build().map_err(|e| Cause::Unreachable.says(format!("TLS cannot be set up ({e})"), fix))?;
+        let client = builder
+            .build()
+            .map_err(|e| FeedErrorKind::Unreachable.error(format!("TLS cannot be set up ({e})"), fix))?;
         let next = Mutex::new(Instant::now());
         Ok(Self { client, access: access.clone(), body_max, pause_max, next, queue: tokio::sync::Mutex::new(()) })
     }
 
     /// Reads the key. Empty if no key file is configured.
-    pub(crate) fn key(&self) -> Result<String, Trouble> {
+    pub(crate) fn key(&self) -> Result<String, FeedError> {
         self.access.key_file.as_deref().map_or(Ok(String::new()), secret::read)
     }
 
@@ -121,7 +130,7 @@ impl Http {
     }
 
     /// Builds a request with the Cortex and Thanos tenant headers, and `user:password` or bearer authentication.
-    pub(crate) async fn prometheus(&self, method: Method, url: Url) -> Result<RequestBuilder, Trouble> {
+    pub(crate) async fn prometheus(&self, method: Method, url: Url) -> Result<RequestBuilder, FeedError> {
         let mut request = self.request(method, url).await;
         if let Some(tenant) = &self.access.tenant {
             request = request.header("x-scope-orgid", tenant).header("thanos-tenant", tenant);
@@ -135,15 +144,15 @@ impl Http {
     }
 
     /// Sends the request and returns the response, whatever its status.
-    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Answer, Trouble> {
+    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<ProviderResponse, FeedError> {
         let mut response = request.send().await.map_err(failed)?;
-        let (status, came) = (response.status(), clock::now());
+        let (status, received_at) = (response.status(), clock::now());
         let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
         let seconds = |text: &str| text.parse::<u64>().ok().map(|s| Millis(s.saturating_mul(1000)));
         let date = header("date").and_then(clock::from_http);
         let age = header("age").and_then(seconds).unwrap_or_default();
         let pause = header("retry-after")
-            .and_then(|t| seconds(t).or_else(|| Some(clock::from_http(t)? - date.unwrap_or(came))));
+            .and_then(|t| seconds(t).or_else(|| Some(clock::from_http(t)? - date.unwrap_or(received_at))));
         if let Some(pause) = pause.filter(|_| !status.is_success()) {
             let mut next = lock(&self.next);
             *next = (*next).max(Instant::now() + Duration::from_millis(pause.0).min(self.pause_max));
@@ -155,17 +164,17 @@ impl Http {
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(Answer { status, date, age, came, body })
+        Ok(ProviderResponse { status, date, age, received_at, body })
     }
 }
 
-impl Answer {
+impl ProviderResponse {
     pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap_or_default().trim()
     }
 
     /// Returns the response if its status is a success and it is not an HTML page.
-    pub(crate) fn good(self) -> Result<Self, Trouble> {
+    pub(crate) fn ensure_success(self) -> Result<Self, FeedError> {
         if self.status.is_success() {
             let start = format!("{:.14}", self.text()).to_ascii_lowercase();
             let page = start.starts_with("<!doctype html") || start.starts_with("<html");
@@ -177,19 +186,19 @@ impl Answer {
             ["UnrecognizedClient", "InvalidSignature", "AccessDenied", "ExpiredToken", "RequestExpired", "API_KEY_"];
         let (cause, fix) = match self.status.as_u16() {
             code if code == 429 || names(&["RequestLimitExceeded", "ThrottlingException"]) => {
-                (Cause::Throttled, "if it persists, lower `requestsPerMinute` or raise `every`")
+                (FeedErrorKind::Throttled, "if it persists, lower `requestsPerMinute` or raise `every`")
             }
             code if code == 401 || code == 403 || names(&keys) => {
-                (Cause::Key, "check the key in `keyFile` and its permissions")
+                (FeedErrorKind::Key, "check the key in `keyFile` and its permissions")
             }
-            300..400 => (Cause::Refused, "no redirect is followed; write the final URL"),
-            500.. => (Cause::Server, "it will be retried; if it persists, see the provider's status"),
-            _ => (Cause::Refused, "check the URL, and the names or the query that are sent"),
+            300..400 => (FeedErrorKind::Refused, "no redirect is followed; write the final URL"),
+            500.. => (FeedErrorKind::Server, "it will be retried; if it persists, see the provider's status"),
+            _ => (FeedErrorKind::Refused, "check the URL, and the names or the query that are sent"),
         };
-        Err(cause.says(format!("the answer is {}", self.status), fix))
+        Err(cause.error(format!("the answer is {}", self.status), fix))
     }
 
-    pub(crate) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Trouble> {
+    pub(crate) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, FeedError> {
         serde_json::from_slice(&self.body).map_err(|error| match error.to_string() {
             // The only serde message that quotes nothing from the response.
             text if text.starts_with("missing field") => malformed(format!("the answer has a {text}")),
@@ -203,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_a_bound_and_differ() {
+    fn backoff_doubles_up_to_the_cap_with_jitter() {
         for (failures, most) in [(1, 1000), (2, 2000), (5, 16_000), (u32::MAX, 60_000)] {
             let wait = |_| back_off(failures, Duration::from_secs(1), Duration::from_secs(60)).as_millis();
             let waits: std::collections::BTreeSet<_> = (0..100).map(wait).collect();

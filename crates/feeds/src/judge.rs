@@ -2,37 +2,37 @@
 
 use crate::decimal::{self, ONE};
 use crate::trace::Measure;
-use crate::trouble::{Cause, Trouble};
+use crate::trouble::{FeedError, FeedErrorKind};
 use std::ops::RangeInclusive;
-use tidegate_domain::{CarbonMethod, Millis, Reading, Wall};
+use tidegate_domain::{CarbonMethod, FeedReading, Millis, Wall};
 
 /// How far ahead a value may be dated. WattTime's current point may be the five minutes about to begin.
-const EARLY: Millis = Millis(360_000);
+const FUTURE_TOLERANCE: Millis = Millis(360_000);
 /// The longest notice that a provider gives: Azure's, of a termination.
 pub(crate) const NOTICE_MAX: Millis = Millis(900_000);
 
 /// One value from a provider's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct ProviderValue {
     pub(crate) measure: Measure,
     /// In the trace's unit, with twelve decimal places.
     pub(crate) value: i128,
-    pub(crate) when: When,
+    pub(crate) when: ValueTime,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum When {
+pub(crate) enum ValueTime {
     /// Valid until changed, so each response confirms it.
-    Standing,
+    UntilChanged,
     /// Measured at this time by the provider's clock. Repeating it does not make it fresher.
-    Of(Wall),
+    MeasuredAt(Wall),
     /// An event due this long after the response.
-    In(Millis),
+    DueIn(Millis),
 }
 
 /// The times of one poll.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Times {
+pub(crate) struct PollTimes {
     pub(crate) now: Wall,
     /// When its oldest page was made, by our clock.
     pub(crate) made: Wall,
@@ -41,12 +41,12 @@ pub(crate) struct Times {
     pub(crate) fresh_for: Millis,
 }
 
-impl Times {
-    pub(crate) fn fresh(&self, at: Wall) -> Result<Wall, Trouble> {
+impl PollTimes {
+    pub(crate) fn fresh(&self, at: Wall) -> Result<Wall, FeedError> {
         let fix = "look for a cache on the way and at the provider's status; if it is always so late, raise `freshFor`";
         Some(at + self.fresh_for)
             .filter(|until| *until > self.now)
-            .ok_or_else(|| Cause::Frozen.says(format!("the newest value is {} old", self.now - at), fix))
+            .ok_or_else(|| FeedErrorKind::Frozen.error(format!("the newest value is {} old", self.now - at), fix))
     }
 }
 
@@ -64,38 +64,43 @@ fn plausible(measure: Measure) -> (RangeInclusive<i128>, &'static str) {
 
 /// Validation state for one subject.
 #[derive(Debug, Default)]
-pub(crate) struct Judge {
+pub(crate) struct ReadingValidator {
     /// The last dated value and its time by our clock. A revision keeps that time even if the measured skew drifts.
-    last: Option<(Said, Wall)>,
+    last: Option<(ProviderValue, Wall)>,
 }
 
-impl Judge {
+impl ReadingValidator {
     /// Returns the reading, and whether it revises an earlier one.
-    pub(crate) fn reading(&mut self, subject: &str, said: Said, times: &Times) -> Result<(Reading, bool), Trouble> {
-        let (range, unit) = plausible(said.measure);
+    pub(crate) fn reading(
+        &mut self,
+        subject: &str,
+        reported: ProviderValue,
+        times: &PollTimes,
+    ) -> Result<(FeedReading, bool), FeedError> {
+        let (range, unit) = plausible(reported.measure);
         let refuse = |why: &str| {
-            let what = format!("{} of {}{unit} {why}", said.measure.word(), decimal::show(said.value));
-            Cause::Implausible
-                .says(what, "the last good value is used while it is fresh; if this persists, contact the provider")
+            let what = format!("{} of {}{unit} {why}", reported.measure.word(), decimal::show(reported.value));
+            FeedErrorKind::Implausible
+                .error(what, "the last good value is used while it is fresh; if this persists, contact the provider")
         };
-        let fact = said.measure.fact(subject, said.value).filter(|_| range.contains(&said.value));
+        let fact = reported.measure.fact(subject, reported.value).filter(|_| range.contains(&reported.value));
         let fact = fact.ok_or_else(|| refuse("cannot be true"))?;
-        let same = self.last.filter(|(last, _)| last.when == said.when);
-        let (at, fresh_until) = match said.when {
-            When::Standing => (times.made, times.fresh(times.made)?),
-            When::In(left) => (times.now, times.now + left.min(NOTICE_MAX) + times.fresh_for),
-            When::Of(theirs) => {
-                let ours = Wall(theirs.0.saturating_sub(times.skew));
-                if ours - times.now > EARLY {
+        let same = self.last.filter(|(last, _)| last.when == reported.when);
+        let (at, fresh_until) = match reported.when {
+            ValueTime::UntilChanged => (times.made, times.fresh(times.made)?),
+            ValueTime::DueIn(left) => (times.now, times.now + left.min(NOTICE_MAX) + times.fresh_for),
+            ValueTime::MeasuredAt(provider_time) => {
+                let ours = Wall(provider_time.0.saturating_sub(times.skew));
+                if ours - times.now > FUTURE_TOLERANCE {
                     return Err(refuse(&format!("is dated {} ahead", ours - times.now)));
                 }
                 let at = same.map_or(ours, |(_, at)| at).min(times.now);
                 let until = times.fresh(at)?;
-                self.last = Some((said, at));
+                self.last = Some((reported, at));
                 (at, until)
             }
         };
-        let revised = same.is_some_and(|(last, _)| last.value != said.value);
-        Ok((Reading { fact, at, available_at: times.now, fresh_until }, revised))
+        let revised = same.is_some_and(|(last, _)| last.value != reported.value);
+        Ok((FeedReading { fact, at, available_at: times.now, fresh_until }, revised))
     }
 }

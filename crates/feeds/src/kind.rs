@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The provider API that a feed polls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum FeedKind {
     /// EC2 `DescribeSpotPriceHistory`: spot prices.
     AwsSpot,
     /// AWS Price List `GetProducts`: prices on demand.
@@ -30,7 +30,7 @@ pub enum Kind {
 }
 
 /// Default settings of a feed kind.
-pub(crate) struct Usual {
+pub(crate) struct FeedDefaults {
     pub(crate) url: Option<&'static str>,
     pub(crate) every: Duration,
     pub(crate) fresh_for: Duration,
@@ -38,7 +38,7 @@ pub(crate) struct Usual {
     pub(crate) per_minute: u32,
 }
 
-impl Kind {
+impl FeedKind {
     /// All kinds.
     pub const ALL: [Self; 11] = [
         Self::AwsSpot,
@@ -92,7 +92,7 @@ impl Kind {
         !self.is_notices() && self != Self::AzurePrices
     }
 
-    pub(crate) fn usual(self) -> Usual {
+    pub(crate) fn defaults(self) -> FeedDefaults {
         let (url, seconds, per_minute) = match self {
             Self::AwsSpot => (Some("https://ec2.{region}.amazonaws.com"), [300, 1800, 20], 120),
             Self::AwsOnDemand => (Some("https://api.pricing.us-east-1.amazonaws.com"), [3600, 86_400, 20], 60),
@@ -106,7 +106,7 @@ impl Kind {
             Self::PrometheusDemand | Self::PrometheusAvailability => (None, [60, 300, 10], 1200),
         };
         let [every, fresh_for, timeout] = seconds.map(Duration::from_secs);
-        Usual { url, every, fresh_for, timeout, per_minute }
+        FeedDefaults { url, every, fresh_for, timeout, per_minute }
     }
 
     /// The keys that a subject must have, and those that it may.
@@ -123,7 +123,7 @@ impl Kind {
     }
 
     /// What the kind reports about a subject. Two feeds reporting the same thing would overwrite each other.
-    pub(crate) fn tells(self) -> &'static [&'static str] {
+    pub(crate) fn provides(self) -> &'static [&'static str] {
         match self {
             Self::AwsSpot => &["the spot price"],
             Self::AwsOnDemand => &["the price on demand"],

@@ -21,10 +21,10 @@ mod sigv4;
 mod trace;
 mod trouble;
 
-pub use feeds::{Batch, FeedStatus, Feeds};
+pub use feeds::{FeedStatus, Feeds, ReadingBatch};
 pub use focus::{CostRecord, write_focus};
 pub use history::{History, HistoryStatus, RingReader};
-pub use kind::Kind;
+pub use kind::FeedKind;
 pub use settings::{Feed, HistorySettings, Settings, SettingsError};
 pub use trace::write_trace;
-pub use trouble::{Cause, Trouble};
+pub use trouble::{FeedError, FeedErrorKind};

@@ -1,7 +1,7 @@
 //! The file that declares a server's feeds and history.
 
-use crate::http::{Access, is_loopback};
-use crate::kind::Kind;
+use crate::http::{ProviderAccess, is_loopback};
+use crate::kind::FeedKind;
 use crate::{decimal, secret};
 use reqwest::Url;
 use serde::Deserialize;
@@ -25,22 +25,22 @@ pub struct Settings {
 #[derive(Debug, Clone)]
 pub struct Feed {
     pub(crate) name: String,
-    pub(crate) kind: Kind,
-    pub(crate) access: Access,
+    pub(crate) kind: FeedKind,
+    pub(crate) access: ProviderAccess,
     pub(crate) every: Duration,
     pub(crate) fresh_for: Duration,
     pub(crate) direct: bool,
-    pub(crate) subjects: Vec<Subject>,
+    pub(crate) subjects: Vec<FeedSubject>,
 }
 
 /// One thing that a feed polls for. Fields that its kind does not use are empty.
 #[derive(Debug, Clone)]
-pub(crate) struct Subject {
+pub(crate) struct FeedSubject {
     /// As a trace writes it: a region, an endpoint, or `service/class@group`.
     pub(crate) name: String,
     pub(crate) url: Url,
     /// The provider's identifier for it: a region, a grid or a query.
-    pub(crate) theirs: String,
+    pub(crate) provider_key: String,
     /// An instance type, or the prefix of its SKU descriptions.
     pub(crate) machine: String,
     pub(crate) zones: Vec<String>,
@@ -50,27 +50,27 @@ pub(crate) struct Subject {
 
 /// Where history goes; by default into 4 GiB of disk.
 #[derive(Debug, Clone)]
-pub struct HistorySettings(pub(crate) Place);
+pub struct HistorySettings(pub(crate) HistoryLocation);
 
 #[derive(Debug, Clone)]
-pub(crate) enum Place {
+pub(crate) enum HistoryLocation {
     Disk { directory: Option<PathBuf>, bytes: u64 },
-    Prometheus(Box<RemotePlace>),
+    Prometheus(Box<PrometheusSettings>),
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct RemotePlace {
+pub(crate) struct PrometheusSettings {
     pub(crate) name: String,
     pub(crate) write: Url,
     pub(crate) query: Url,
-    pub(crate) access: Access,
+    pub(crate) access: ProviderAccess,
 }
 
 const HISTORY_BYTES: u64 = 4 << 30;
 
 impl Default for HistorySettings {
     fn default() -> Self {
-        Self(Place::Disk { directory: None, bytes: HISTORY_BYTES })
+        Self(HistoryLocation::Disk { directory: None, bytes: HISTORY_BYTES })
     }
 }
 
@@ -96,11 +96,15 @@ impl Settings {
         // Omit the snippet, because the offending line may contain a key.
         let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();
-            refuse(format!("{}: {error}: docs/reference/feeds.md lists every key", error.location().map_or(1, |l| l.line())))
+            refuse(format!(
+                "{}: {error}: docs/reference/feeds.md lists every key",
+                error.location().map_or(1, |l| l.line())
+            ))
         })?;
-        let mut check = Check { file, within: String::new(), faults: Vec::new(), told: BTreeMap::new() };
+        let mut check =
+            SettingsValidator { file, within: String::new(), errors: Vec::new(), declared: BTreeMap::new() };
         let settings = check.all(&raw);
-        if check.faults.is_empty() { Ok(settings) } else { Err(SettingsError(check.faults)) }
+        if check.errors.is_empty() { Ok(settings) } else { Err(SettingsError(check.errors)) }
     }
 }
 
@@ -110,16 +114,16 @@ impl Feed {
     ///
     /// # Errors
     /// `kind` does not report evictions, or `endpoint` or `url` is invalid.
-    pub fn notices(kind: Kind, endpoint: &str, url: Option<&str>) -> Result<Self, SettingsError> {
+    pub fn notices(kind: FeedKind, endpoint: &str, url: Option<&str>) -> Result<Self, SettingsError> {
         let refuse = |field: &str, what: String| SettingsError(vec![format!("{field}: {what}")]);
         if !kind.is_notices() {
             return Err(refuse(kind.word(), "no evictions: take aws-notices, azure-notices or gcp-notices".into()));
         }
-        let usual = kind.usual();
-        let subject = Subject {
+        let defaults = kind.defaults();
+        let subject = FeedSubject {
             name: word(endpoint).map_err(|e| refuse("endpoint", e))?,
-            url: address(url.or(usual.url).unwrap_or_default(), false).map_err(|e| refuse("url", e))?,
-            theirs: String::new(),
+            url: address(url.or(defaults.url).unwrap_or_default(), false).map_err(|e| refuse("url", e))?,
+            provider_key: String::new(),
             machine: String::new(),
             zones: Vec::new(),
             size: [0; 2],
@@ -127,9 +131,14 @@ impl Feed {
         Ok(Self {
             name: kind.word().into(),
             kind,
-            access: Access { key_file: None, tenant: None, timeout: usual.timeout, per_minute: usual.per_minute },
-            every: usual.every,
-            fresh_for: usual.fresh_for,
+            access: ProviderAccess {
+                key_file: None,
+                tenant: None,
+                timeout: defaults.timeout,
+                per_minute: defaults.per_minute,
+            },
+            every: defaults.every,
+            fresh_for: defaults.fresh_for,
             direct: false,
             subjects: vec![subject],
         })
@@ -139,9 +148,9 @@ impl Feed {
     #[must_use]
     pub fn carbon_method(&self) -> Option<CarbonMethod> {
         match self.kind {
-            Kind::ElectricityMaps if self.direct => Some(CarbonMethod::AverageDirect),
-            Kind::ElectricityMaps => Some(CarbonMethod::AverageLifecycle),
-            Kind::WattTime => Some(CarbonMethod::Marginal),
+            FeedKind::ElectricityMaps if self.direct => Some(CarbonMethod::AverageDirect),
+            FeedKind::ElectricityMaps => Some(CarbonMethod::AverageLifecycle),
+            FeedKind::WattTime => Some(CarbonMethod::Marginal),
             _ => None,
         }
     }
@@ -237,18 +246,18 @@ struct RawRemote {
     tenant: Option<Text>,
 }
 
-struct Check<'a> {
+struct SettingsValidator<'a> {
     file: &'a Path,
     /// The path of keys to what is being checked.
     within: String,
-    faults: Vec<String>,
+    errors: Vec<String>,
     /// The line that declares each (subject, measure), for detecting duplicates.
-    told: BTreeMap<(String, &'static str), u64>,
+    declared: BTreeMap<(String, &'static str), u64>,
 }
 
-impl Check<'_> {
-    fn fault<T>(&mut self, at: &Spanned<T>, field: &str, what: &str) {
-        self.faults.push(format!("{}:{}: {}{field}: {what}", self.file.display(), at.referenced.line(), self.within));
+impl SettingsValidator<'_> {
+    fn report<T>(&mut self, at: &Spanned<T>, field: &str, what: &str) {
+        self.errors.push(format!("{}:{}: {}{field}: {what}", self.file.display(), at.referenced.line(), self.within));
     }
 
     fn take<'t, T>(
@@ -258,7 +267,7 @@ impl Check<'_> {
         read: impl Fn(&str) -> Result<T, String>,
     ) -> Option<T> {
         let text = text.into()?;
-        read(&text.value).map_err(|what| self.fault(text, field, &what)).ok()
+        read(&text.value).map_err(|what| self.report(text, field, &what)).ok()
     }
 
     fn key_file(&mut self, text: Option<&Text>) -> Option<PathBuf> {
@@ -270,7 +279,7 @@ impl Check<'_> {
     fn all(&mut self, raw: &RawFile) -> Settings {
         for (text, field, wanted) in [(&raw.api_version, "apiVersion", "tidegate/v1"), (&raw.kind, "kind", "Signals")] {
             if text.value != wanted {
-                self.fault(text, field, &format!("`{}` is not known here: write {wanted}", text.value));
+                self.report(text, field, &format!("`{}` is not known here: write {wanted}", text.value));
             }
         }
         self.take(&raw.name, "name", name);
@@ -279,15 +288,15 @@ impl Check<'_> {
             self.within = format!("spec.feeds[{at}].");
             let Some(mut feed) = self.feed(raw) else { continue };
             if !names.insert(feed.name.clone()) {
-                self.fault(&raw.kind, "name", &format!("two feeds are called `{}`: give each a name", feed.name));
+                self.report(&raw.kind, "name", &format!("two feeds are called `{}`: give each a name", feed.name));
             }
             if let Some(method) = feed.carbon_method()
                 && let first = *counted.get_or_insert(method)
                 && first != method
             {
                 let what =
-                    format!("{} carbon cannot be compared with {}: keep one method", method.word(), first.word());
-                self.fault(&raw.kind, "kind", &what);
+                    format!("{} carbon cannot be compared with {}: keep one method", method.as_str(), first.as_str());
+                self.report(&raw.kind, "kind", &what);
             }
             let url = self.take(&raw.url, "url", |text| {
                 address(&text.replace("{region}", "region"), raw.key_file.is_some()).map(|_| text.to_owned())
@@ -296,7 +305,7 @@ impl Check<'_> {
                 self.within = format!("spec.feeds[{at}].subjects[{nth}].");
                 let Some(made) = self.subject(feed.kind, url.as_deref(), subject) else { continue };
                 if feed.kind.is_notices() && feed.subjects.iter().any(|other| other.url == made.url) {
-                    self.fault(
+                    self.report(
                         subject,
                         "url",
                         "one machine's notice would evict two: give each its own, or name the host",
@@ -305,12 +314,13 @@ impl Check<'_> {
                 feed.subjects.push(made);
             }
             // Each instance has its own rate limit, and Google's catalog is a single list.
-            let asks = if feed.kind.is_notices() || feed.kind == Kind::GcpPrices { 1 } else { feed.subjects.len() };
-            let round = Duration::from_secs(60 * asks as u64) / feed.access.per_minute;
+            let requests =
+                if feed.kind.is_notices() || feed.kind == FeedKind::GcpPrices { 1 } else { feed.subjects.len() };
+            let round = Duration::from_secs(60 * requests as u64) / feed.access.per_minute;
             if round > feed.fresh_for {
                 self.within = format!("spec.feeds[{at}].");
                 let what = format!("a round takes {round:?} at this rate, so figures go stale: raise it, or freshFor");
-                self.fault(raw.requests_per_minute.as_ref().unwrap_or(&raw.kind), "requestsPerMinute", &what);
+                self.report(raw.requests_per_minute.as_ref().unwrap_or(&raw.kind), "requestsPerMinute", &what);
             }
             feeds.push(feed);
         }
@@ -320,37 +330,38 @@ impl Check<'_> {
     }
 
     fn feed(&mut self, raw: &RawFeed) -> Option<Feed> {
-        let kinds = Kind::ALL.map(Kind::word).join(", ");
-        let kind =
-            self.take(&raw.kind, "kind", |t| Kind::named(t).ok_or(format!("`{t}` is not a feed kind: use one of {kinds}")))?;
-        let usual = kind.usual();
+        let kinds = FeedKind::ALL.map(FeedKind::word).join(", ");
+        let kind = self.take(&raw.kind, "kind", |t| {
+            FeedKind::named(t).ok_or(format!("`{t}` is not a feed kind: use one of {kinds}"))
+        })?;
+        let defaults = kind.defaults();
         for (text, field, may, must) in [
             (&raw.key_file, "keyFile", kind.takes_key(), kind.takes_key() && !kind.is_prometheus()),
-            (&raw.url, "url", true, usual.url.is_none()),
+            (&raw.url, "url", true, defaults.url.is_none()),
             (&raw.tenant, "tenant", kind.is_prometheus(), false),
-            (&raw.method, "method", kind == Kind::ElectricityMaps, false),
+            (&raw.method, "method", kind == FeedKind::ElectricityMaps, false),
         ] {
             match text {
-                Some(text) if !may => self.fault(text, field, &format!("{} takes none: remove it", kind.word())),
-                None if must => self.fault(&raw.kind, field, &format!("{} needs it: add it", kind.word())),
+                Some(text) if !may => self.report(text, field, &format!("{} takes none: remove it", kind.word())),
+                None if must => self.report(&raw.kind, field, &format!("{} needs it: add it", kind.word())),
                 _ => {}
             }
         }
         if raw.subjects.is_empty() {
-            self.fault(&raw.kind, "subjects", "the list is empty: add one, or remove the feed");
+            self.report(&raw.kind, "subjects", "the list is empty: add one, or remove the feed");
         }
-        let every = self.take(&raw.every, "every", span).unwrap_or(usual.every);
-        let fresh_for = self.take(&raw.fresh_for, "freshFor", span).unwrap_or(usual.fresh_for);
+        let every = self.take(&raw.every, "every", span).unwrap_or(defaults.every);
+        let fresh_for = self.take(&raw.fresh_for, "freshFor", span).unwrap_or(defaults.fresh_for);
         if fresh_for < every {
             let what = format!("a figure would be stale before the next poll: make it more than {every:?}");
-            self.fault(raw.fresh_for.as_ref().unwrap_or(&raw.kind), "freshFor", &what);
+            self.report(raw.fresh_for.as_ref().unwrap_or(&raw.kind), "freshFor", &what);
         }
         let count = |t: &str| t.parse().ok().filter(|n| *n > 0).ok_or(format!("`{t}` is no count: write 1 or more"));
-        let access = Access {
+        let access = ProviderAccess {
             key_file: self.key_file(raw.key_file.as_ref()),
             tenant: self.take(&raw.tenant, "tenant", word),
-            timeout: self.take(&raw.timeout, "timeout", span).unwrap_or(usual.timeout),
-            per_minute: self.take(&raw.requests_per_minute, "requestsPerMinute", count).unwrap_or(usual.per_minute),
+            timeout: self.take(&raw.timeout, "timeout", span).unwrap_or(defaults.timeout),
+            per_minute: self.take(&raw.requests_per_minute, "requestsPerMinute", count).unwrap_or(defaults.per_minute),
         };
         let direct = self.take(&raw.method, "method", |text| match text {
             "average-lifecycle" => Ok(false),
@@ -361,12 +372,12 @@ impl Check<'_> {
         Some(Feed { name, kind, access, every, fresh_for, direct: direct == Some(true), subjects: Vec::new() })
     }
 
-    fn subject(&mut self, kind: Kind, url: Option<&str>, at: &Spanned<RawSubject>) -> Option<Subject> {
+    fn subject(&mut self, kind: FeedKind, url: Option<&str>, at: &Spanned<RawSubject>) -> Option<FeedSubject> {
         let (raw, (must, may)) = (&at.value, kind.keys());
         for (key, given) in raw.keys() {
             if given != must.contains(&key) && !may.contains(&key) {
                 let fix = if given { "remove" } else { "add" };
-                self.fault(at, key, &format!("a subject of {} has {}: {fix} it", kind.word(), must.join(", ")));
+                self.report(at, key, &format!("a subject of {} has {}: {fix} it", kind.word(), must.join(", ")));
             }
         }
         let region = self.take(&raw.region, "region", |text| RegionName::new(text).map_err(|e| e.to_string()));
@@ -375,7 +386,7 @@ impl Check<'_> {
             None => Err(format!("`{text}` names no service: write it as payroll/eu")),
         });
         let demand = class.zip(self.take(&raw.group, "group", name)).map(|(class, group)| format!("{class}@{group}"));
-        let theirs = (self.take(&raw.provider_region, "providerRegion", name))
+        let provider_key = (self.take(&raw.provider_region, "providerRegion", name))
             .or(self.take(&raw.grid, "grid", word))
             .or(raw.query.as_ref().map(|query| query.value.clone()))
             .or(region.as_ref().map(|name| name.region.to_string()))
@@ -384,34 +395,34 @@ impl Check<'_> {
         let size = [(&raw.cores, "cores"), (&raw.gib, "gib")].map(|(t, key)| self.take(t, key, amount).unwrap_or(0));
         let own = self.take(&raw.url, "url", |text| address(text, false));
         let name = self.take(&raw.endpoint, "endpoint", word).or(demand).or(region.map(|name| name.to_string()))?;
-        for what in kind.tells() {
-            if let Some(line) = self.told.insert((name.clone(), what), at.referenced.line()) {
-                self.fault(at, must[0], &format!("line {line} already provides {what} of {name}: keep one"));
+        for what in kind.provides() {
+            if let Some(line) = self.declared.insert((name.clone(), what), at.referenced.line()) {
+                self.report(at, must[0], &format!("line {line} already provides {what} of {name}: keep one"));
             }
         }
         let url = match own {
             Some(url) => url,
-            None => address(&url.or(kind.usual().url)?.replace("{region}", &theirs), false)
-                .map_err(|what| self.fault(at, "url", &what))
+            None => address(&url.or(kind.defaults().url)?.replace("{region}", &provider_key), false)
+                .map_err(|what| self.report(at, "url", &what))
                 .ok()?,
         };
         let zones = raw.zones.clone().unwrap_or_default();
-        Some(Subject { name, url, theirs, machine: machine.unwrap_or_default(), zones, size })
+        Some(FeedSubject { name, url, provider_key, machine: machine.unwrap_or_default(), zones, size })
     }
 
-    fn history(&mut self, name: &str, raw: &RawHistory) -> Option<Place> {
+    fn history(&mut self, name: &str, raw: &RawHistory) -> Option<HistoryLocation> {
         let Some(remote) = &raw.prometheus else {
             let directory = raw.directory.as_ref().map(|text| self.file.with_file_name(&text.value));
-            return Some(Place::Disk {
+            return Some(HistoryLocation::Disk {
                 directory,
                 bytes: self.take(&raw.max_size, "maxSize", size).unwrap_or(HISTORY_BYTES),
             });
         };
         if let Some(text) = raw.directory.as_ref().or(raw.max_size.as_ref()) {
-            self.fault(text, "prometheus", "history goes to one place: remove this, or directory and maxSize");
+            self.report(text, "prometheus", "history goes to one place: remove this, or directory and maxSize");
         }
         self.within.push_str("prometheus.");
-        let access = Access {
+        let access = ProviderAccess {
             key_file: self.key_file(remote.key_file.as_ref()),
             tenant: self.take(&remote.tenant, "tenant", word),
             timeout: Duration::from_secs(30),
@@ -419,7 +430,12 @@ impl Check<'_> {
         };
         let [write, query] = [(&remote.write_url, "writeUrl"), (&remote.query_url, "queryUrl")]
             .map(|(text, key)| self.take(text, key, |text| address(text, access.key_file.is_some())));
-        Some(Place::Prometheus(Box::new(RemotePlace { name: name.into(), write: write?, query: query?, access })))
+        Some(HistoryLocation::Prometheus(Box::new(PrometheusSettings {
+            name: name.into(),
+            write: write?,
+            query: query?,
+            access,
+        })))
     }
 }
 

@@ -2,9 +2,9 @@
 
 use crate::decimal::{self, MILLI, ONE};
 use std::io::{self, Write};
-use tidegate_domain::{CarbonMethod, Fact, MilliRps, Name, PicoDollars, Reading, RegionName, Signal, Wall};
+use tidegate_domain::{CarbonMethod, FeedFact, FeedReading, FeedValue, MilliRps, Name, PicoDollars, RegionName, Wall};
 
-/// A [`Fact`] without its subject and value.
+/// A [`FeedFact`] without its subject and value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Measure {
     OnDemand,
@@ -36,28 +36,28 @@ impl Measure {
     }
 
     /// `value` is in the trace's unit, with twelve decimal places.
-    pub(crate) fn fact(self, subject: &str, value: i128) -> Option<Fact> {
+    pub(crate) fn fact(self, subject: &str, value: i128) -> Option<FeedFact> {
         let signal = match self {
-            Self::OnDemand => Signal::OnDemand(PicoDollars(value)),
-            Self::Spot => Signal::Spot(PicoDollars(value)),
-            Self::Available => Signal::Available(value > 0),
-            Self::Carbon(method) => Signal::Carbon(decimal::thousandths(value)?, method),
-            Self::Eviction => return Some(Fact::Eviction { endpoint: subject.into() }),
+            Self::OnDemand => FeedValue::OnDemand(PicoDollars(value)),
+            Self::Spot => FeedValue::Spot(PicoDollars(value)),
+            Self::Available => FeedValue::Available(value > 0),
+            Self::Carbon(method) => FeedValue::Carbon(decimal::thousandths(value)?, method),
+            Self::Eviction => return Some(FeedFact::Eviction { endpoint: subject.into() }),
             Self::Demand => {
                 let (class, group) = subject.rsplit_once('@')?;
                 let load = MilliRps(decimal::thousandths(value)?);
-                return Some(Fact::Demand { class: class.into(), group: Name::new(group).ok()?, load });
+                return Some(FeedFact::Demand { class: class.into(), group: Name::new(group).ok()?, load });
             }
         };
-        Some(Fact::Region(RegionName::new(subject).ok()?, signal))
+        Some(FeedFact::Region(RegionName::new(subject).ok()?, signal))
     }
 
-    pub(crate) fn of(signal: Signal) -> (Self, i128) {
+    pub(crate) fn of(signal: FeedValue) -> (Self, i128) {
         match signal {
-            Signal::OnDemand(price) => (Self::OnDemand, price.0),
-            Signal::Spot(price) => (Self::Spot, price.0),
-            Signal::Available(is) => (Self::Available, i128::from(is) * ONE),
-            Signal::Carbon(milligrams, method) => (Self::Carbon(method), i128::from(milligrams) * MILLI),
+            FeedValue::OnDemand(price) => (Self::OnDemand, price.0),
+            FeedValue::Spot(price) => (Self::Spot, price.0),
+            FeedValue::Available(is) => (Self::Available, i128::from(is) * ONE),
+            FeedValue::Carbon(milligrams, method) => (Self::Carbon(method), i128::from(milligrams) * MILLI),
         }
     }
 }
@@ -67,29 +67,29 @@ pub(crate) fn cell(text: &str) -> String {
     text.replace([',', '"', '\n', '\r'], "_")
 }
 
-pub(crate) fn parts(fact: &Fact) -> (String, (Measure, i128)) {
+pub(crate) fn parts(fact: &FeedFact) -> (String, (Measure, i128)) {
     match fact {
-        Fact::Region(region, signal) => (region.to_string(), Measure::of(*signal)),
-        Fact::Eviction { endpoint } => (cell(endpoint), (Measure::Eviction, ONE)),
-        Fact::Demand { class, group, load } => {
+        FeedFact::Region(region, signal) => (region.to_string(), Measure::of(*signal)),
+        FeedFact::Eviction { endpoint } => (cell(endpoint), (Measure::Eviction, ONE)),
+        FeedFact::Demand { class, group, load } => {
             (format!("{}@{group}", cell(class)), (Measure::Demand, i128::from(load.0) * MILLI))
         }
     }
 }
 
-pub(crate) fn row(reading: &Reading) -> String {
-    let Reading { fact, at, available_at, fresh_until } = reading;
+pub(crate) fn row(reading: &FeedReading) -> String {
+    let FeedReading { fact, at, available_at, fresh_until } = reading;
     let (subject, (measure, value)) = parts(fact);
     format!("{},{},{},{subject},{},{}", at.0, available_at.0, fresh_until.0, measure.word(), decimal::show(value))
 }
 
-pub(crate) fn from_row(row: &str) -> Option<Reading> {
+pub(crate) fn from_row(row: &str) -> Option<FeedReading> {
     let [at, available_at, fresh_until, subject, signal, value] = row.split(',').collect::<Vec<_>>()[..] else {
         return None;
     };
     let time = |text: &str| text.parse().ok().map(Wall);
     let fact = Measure::named(signal)?.fact(subject, decimal::parse(value)?)?;
-    Some(Reading { fact, at: time(at)?, available_at: time(available_at)?, fresh_until: time(fresh_until)? })
+    Some(FeedReading { fact, at: time(at)?, available_at: time(available_at)?, fresh_until: time(fresh_until)? })
 }
 
 /// Writes a backtest's `readings.csv` in the given order, with exact values in dollars per hour, g/kWh and requests per
@@ -97,7 +97,7 @@ pub(crate) fn from_row(row: &str) -> Option<Reading> {
 ///
 /// # Errors
 /// I/O errors from `out`.
-pub fn write_trace(mut out: impl Write, readings: &[Reading]) -> io::Result<()> {
+pub fn write_trace(mut out: impl Write, readings: &[FeedReading]) -> io::Result<()> {
     writeln!(out, "at_ms,available_at_ms,fresh_until_ms,subject,signal,value")?;
     readings.iter().try_for_each(|reading| writeln!(out, "{}", row(reading)))?;
     out.flush()

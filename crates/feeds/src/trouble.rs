@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-/// The category of a [`Trouble`].
+/// The category of a [`FeedError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Cause {
+pub enum FeedErrorKind {
     /// The key's file cannot be used, or the provider refuses the key.
     Key,
     /// No connection.
@@ -29,7 +29,7 @@ pub enum Cause {
     Disk,
 }
 
-impl Cause {
+impl FeedErrorKind {
     /// For metrics and tables.
     #[must_use]
     pub fn word(self) -> &'static str {
@@ -48,31 +48,31 @@ impl Cause {
         }
     }
 
-    pub(crate) fn says(self, what: impl Into<String>, fix: impl Into<String>) -> Trouble {
-        Trouble { cause: self, what: what.into(), fix: fix.into() }
+    pub(crate) fn error(self, what: impl Into<String>, fix: impl Into<String>) -> FeedError {
+        FeedError { cause: self, what: what.into(), fix: fix.into() }
     }
 }
 
 /// A feed or history error. It never quotes a key, or a response, which might echo one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trouble {
+pub struct FeedError {
     /// The category.
-    pub cause: Cause,
+    pub cause: FeedErrorKind,
     /// What happened.
     pub what: String,
     /// How to fix it.
     pub fix: String,
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for FeedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.what, self.fix)
     }
 }
-impl std::error::Error for Trouble {}
+impl std::error::Error for FeedError {}
 
-pub(crate) fn malformed(what: impl Into<String>) -> Trouble {
-    Cause::Malformed.says(what, "if it persists, check the URL and any proxy on the way")
+pub(crate) fn malformed(what: impl Into<String>) -> FeedError {
+    FeedErrorKind::Malformed.error(what, "if it persists, check the URL and any proxy on the way")
 }
 
 /// Ignores poisoning: these locks guard counters and caches, which stay usable after a panic.

@@ -1,7 +1,7 @@
 //! The TLS flags, and reading of the files that they name. A key that others can read is rejected.
 
-use crate::Fault;
-use crate::who::{Mapped, Part};
+use crate::IdentityError;
+use crate::who::{ComponentRole, RoleMapping};
 use std::path::{Path, PathBuf};
 use tidegate_process::secret;
 
@@ -9,7 +9,7 @@ use tidegate_process::secret;
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 // Needs its own group id, because a program may flatten another struct of the same name.
 #[group(id = "tls")]
-pub struct Access {
+pub struct TlsArgs {
     /// This program's certificate for mutual TLS with other components, including its key unless --tls-key is given.
     /// Mode 0600. Reloaded when it changes.
     #[arg(long, value_name = "FILE", env = "TIDEGATE_TLS_CERT")]
@@ -23,18 +23,18 @@ pub struct Access {
     /// Maps a SPIFFE id from another PKI to a role. A trailing `*` matches any text. Repeat the flag, or separate with
     /// commas.
     #[arg(long, value_name = "PART[/NAME]=ID", env = "TIDEGATE_TLS_ROLE", value_delimiter = ',')]
-    pub tls_role: Vec<Mapped>,
+    pub tls_role: Vec<RoleMapping>,
 }
 
 /// The files' contents at one moment.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Files {
+pub(crate) struct TlsFiles {
     /// Certificates and key, as text.
     pub(crate) own: Option<(String, String)>,
     pub(crate) ca: String,
 }
 
-impl Access {
+impl TlsArgs {
     /// Whether any TLS file is configured.
     #[must_use]
     pub fn is_given(&self) -> bool {
@@ -52,20 +52,22 @@ impl Access {
     }
 
     /// Rejects inconsistent flags. A program with a role (`part`) must have a certificate. Others may omit it.
-    pub(crate) fn check(&self, part: Option<Part>) -> Result<(), Fault> {
+    pub(crate) fn check(&self, part: Option<ComponentRole>) -> Result<(), IdentityError> {
         if self.tls_cert.is_none() && (self.tls_key.is_some() || part.is_some()) {
-            let makes = |part: Part| format!("{} makes one", part.issued_by());
-            let mend = part.map_or_else(|| "--tls-key belongs to one".to_owned(), makes);
-            return Err(Fault(format!("--tls-cert is missing: {mend}")));
+            let makes = |part: ComponentRole| format!("{} makes one", part.issued_by());
+            let hint = part.map_or_else(|| "--tls-key belongs to one".to_owned(), makes);
+            return Err(IdentityError(format!("--tls-cert is missing: {hint}")));
         }
         if self.tls_ca.is_none() {
-            return Err(Fault::new("--tls-ca is missing: it names the CAs to trust; `tidegate pki init` writes such a `ca.pem`"));
+            return Err(IdentityError::new(
+                "--tls-ca is missing: it names the CAs to trust; `tidegate pki init` writes such a `ca.pem`",
+            ));
         }
         Ok(())
     }
 
     /// Reads the files as they are now.
-    pub(crate) fn read(&self) -> Result<Files, Fault> {
+    pub(crate) fn read(&self) -> Result<TlsFiles, IdentityError> {
         let ca = self.tls_ca.as_deref().unwrap_or(Path::new(""));
         let own = match (&self.tls_cert, self.key()) {
             (Some(cert), Some(key)) => {
@@ -74,10 +76,10 @@ impl Access {
             }
             _ => None,
         };
-        Ok(Files { own, ca: open(ca)? })
+        Ok(TlsFiles { own, ca: open(ca)? })
     }
 }
 
-fn open(path: &Path) -> Result<String, Fault> {
-    std::fs::read_to_string(path).map_err(|e| Fault(format!("{} cannot be read: {e}", path.display())))
+fn open(path: &Path) -> Result<String, IdentityError> {
+    std::fs::read_to_string(path).map_err(|e| IdentityError(format!("{} cannot be read: {e}", path.display())))
 }

@@ -1,12 +1,12 @@
 //! A built-in CA for operators without a PKI: a directory with its certificate, its key, and the certificates that it
 //! issued.
 //!
-//! Only [`Authority::renew`] and the steps of [`Change`] replace files, and they do so atomically. The caller supplies
+//! Only [`CertificateAuthority::renew`] and the steps of [`CaRotationStep`] replace files, and they do so atomically. The caller supplies
 //! the time.
 
 use crate::certificate::day;
 use crate::who::{Roles, domain_of};
-use crate::{Certificate, Fault, Who, is_domain};
+use crate::{Certificate, ComponentId, IdentityError, is_domain};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -29,7 +29,7 @@ pub const CA_KEY: &str = "ca.key";
 /// The key of a new CA that is already trusted but does not sign yet.
 const NEXT_KEY: &str = "ca-next.key";
 /// A CA's validity in days.
-pub const AUTHORITY_DAYS: u32 = 3_650;
+pub const CA_DAYS: u32 = 3_650;
 /// A component certificate's validity in days.
 pub const DAYS: u32 = 365;
 const DAY: i64 = 86_400;
@@ -38,7 +38,7 @@ const SKEW: i64 = 3_600;
 
 /// The three steps of a CA rotation. Every component must have each step's `ca.pem` before the next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum CaRotationStep {
     /// Trust a new CA alongside the old one, which still signs.
     Add,
     /// Sign with the new CA. Both are trusted.
@@ -49,7 +49,7 @@ pub enum Change {
 
 /// A CA loaded from its directory.
 #[derive(Debug)]
-pub struct Authority {
+pub struct CertificateAuthority {
     dir: PathBuf,
     domain: String,
     issuer: Issuer<'static, KeyPair>,
@@ -57,12 +57,12 @@ pub struct Authority {
     trusted: Vec<(String, Certificate)>,
 }
 
-fn fault(what: &str) -> impl Fn(rcgen::Error) -> Fault + '_ {
-    move |error| Fault(format!("{what}: {error}"))
+fn fault(what: &str) -> impl Fn(rcgen::Error) -> IdentityError + '_ {
+    move |error| IdentityError(format!("{what}: {error}"))
 }
 
 /// Writes a file atomically.
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), Fault> {
+fn write(path: &Path, text: &str, mode: u32) -> Result<(), IdentityError> {
     let draft = path.with_extension("part");
     let written = || -> std::io::Result<()> {
         // Remove a leftover draft, which could have any mode.
@@ -75,15 +75,15 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Fault> {
         file.sync_all()?;
         fs::rename(&draft, path)
     };
-    written().map_err(|e| Fault(format!("{} cannot be written: {e}", path.display())))
+    written().map_err(|e| IdentityError(format!("{} cannot be written: {e}", path.display())))
 }
 
-fn at(seconds: i64) -> Result<OffsetDateTime, Fault> {
-    OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| Fault::new("the number of days is out of range"))
+fn at(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
+    OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| IdentityError::new("the number of days is out of range"))
 }
 
 /// Generates a new CA's key and certificate.
-fn new_authority(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), Fault> {
+fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), IdentityError> {
     let failed = fault("no authority could be made");
     let key = KeyPair::generate().map_err(&failed)?;
     let mut params = CertificateParams::default();
@@ -99,39 +99,42 @@ fn new_authority(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String),
     Ok((key, certificate.pem()))
 }
 
-fn text(text: &str) -> Result<Ia5String, Fault> {
-    Ia5String::try_from(text).map_err(|_| Fault(format!("`{text}` has a letter that a certificate cannot hold")))
+fn text(text: &str) -> Result<Ia5String, IdentityError> {
+    Ia5String::try_from(text)
+        .map_err(|_| IdentityError(format!("`{text}` has a letter that a certificate cannot hold")))
 }
 
 /// Splits a PEM text into certificates, each with its own text.
-fn each(text: &str) -> Result<Vec<(String, CertificateDer<'static>)>, rustls::pki_types::pem::Error> {
+fn split_pem(text: &str) -> Result<Vec<(String, CertificateDer<'static>)>, rustls::pki_types::pem::Error> {
     let whole = text.split_inclusive("-----END CERTIFICATE-----").filter(|part| !part.trim().is_empty());
     whole.map(|part| Ok((format!("{}\n", part.trim()), CertificateDer::from_pem_slice(part.as_bytes())?))).collect()
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a CA in `dir` for the trust domain `domain`. `now` is in seconds since 1970.
     ///
     /// # Errors
-    /// [`Fault`] when one already exists, or the files cannot be written.
-    pub fn init(dir: &Path, domain: &str, now: i64, days: u32) -> Result<Self, Fault> {
+    /// [`IdentityError`] when one already exists, or the files cannot be written.
+    pub fn init(dir: &Path, domain: &str, now: i64, days: u32) -> Result<Self, IdentityError> {
         if !is_domain(domain) {
-            return Err(Fault(format!("`{domain}` is no trust domain: lower-case letters, digits, `-`, `_`, `.`")));
+            return Err(IdentityError(format!(
+                "`{domain}` is no trust domain: lower-case letters, digits, `-`, `_`, `.`"
+            )));
         }
         for name in [CA, CA_KEY, NEXT_KEY] {
             let path = dir.join(name);
             if path.exists() {
-                let mend =
+                let hint =
                     "`tidegate pki rotate --authority add` begins a new one; or name another directory with --dir";
-                return Err(Fault(format!("{} is there already, and stays as it is: {mend}", path.display())));
+                return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", path.display())));
             }
         }
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(dir)
-            .map_err(|e| Fault(format!("{} cannot be made: {e}", dir.display())))?;
-        let (key, certificate) = new_authority(domain, now, days)?;
+            .map_err(|e| IdentityError(format!("{} cannot be made: {e}", dir.display())))?;
+        let (key, certificate) = new_ca(domain, now, days)?;
         write(&dir.join(CA_KEY), &key.serialize_pem(), 0o600)?;
         write(&dir.join(CA), &certificate, 0o644)?;
         Self::open(dir)
@@ -140,17 +143,20 @@ impl Authority {
     /// Opens the CA in `dir`.
     ///
     /// # Errors
-    /// [`Fault`] when there is none, or its files do not match.
-    pub fn open(dir: &Path) -> Result<Self, Fault> {
+    /// [`IdentityError`] when there is none, or its files do not match.
+    pub fn open(dir: &Path) -> Result<Self, IdentityError> {
         let (ca, key_file) = (dir.join(CA), dir.join(CA_KEY));
         if !ca.exists() {
-            return Err(Fault(format!("{} is not there: `tidegate pki init` makes an authority", ca.display())));
+            return Err(IdentityError(format!(
+                "{} is not there: `tidegate pki init` makes an authority",
+                ca.display()
+            )));
         }
         let key = KeyPair::from_pem(&secret::read(&key_file)?)
-            .map_err(|e| Fault(format!("{} holds no key that can be used: {e}", key_file.display())))?;
-        let broken = |why: &str| Fault(format!("{} {why}: put a copy of both files in place", ca.display()));
+            .map_err(|e| IdentityError(format!("{} holds no key that can be used: {e}", key_file.display())))?;
+        let broken = |why: &str| IdentityError(format!("{} {why}: put a copy of both files in place", ca.display()));
         let text = fs::read_to_string(&ca).map_err(|e| broken(&format!("cannot be read ({e})")))?;
-        let mut trusted = each(&text).map_err(|e| broken(&format!("cannot be read ({e})")))?;
+        let mut trusted = split_pem(&text).map_err(|e| broken(&format!("cannot be read ({e})")))?;
         let own = trusted.iter().position(|(_, der)| is_of(der, &key));
         let own = own.ok_or_else(|| broken(&format!("has no certificate for the key in {}", key_file.display())))?;
         trusted.swap(0, own);
@@ -170,27 +176,34 @@ impl Authority {
 
     /// The signing CA's certificate.
     #[must_use]
-    pub fn signs(&self) -> &Certificate {
+    pub fn signing_certificate(&self) -> &Certificate {
         &self.trusted[0].1
     }
 
     /// Whether a certificate's validity was capped by its CA's expiry.
     #[must_use]
     pub fn is_cut_short(&self, seen: &Certificate) -> bool {
-        self.trusted.iter().any(|(_, authority)| authority.ends == seen.ends)
+        self.trusted.iter().any(|(_, authority)| authority.not_after == seen.not_after)
     }
 
     /// Writes a new certificate and its key into the new file `out`, mode 0600.
     ///
     /// # Errors
-    /// [`Fault`] when the file already exists, a host is invalid, or the CA has expired.
-    pub fn issue(&self, who: &Who, hosts: &[String], now: i64, days: u32, out: &Path) -> Result<Certificate, Fault> {
+    /// [`IdentityError`] when the file already exists, a host is invalid, or the CA has expired.
+    pub fn issue(
+        &self,
+        who: &ComponentId,
+        hosts: &[String],
+        now: i64,
+        days: u32,
+        out: &Path,
+    ) -> Result<Certificate, IdentityError> {
         if out.exists() {
-            let mend = format!(
+            let hint = format!(
                 "`tidegate pki rotate {}` renews it as it is; one for other names goes into a new file, by --out",
                 out.display()
             );
-            return Err(Fault(format!("{} is there already, and stays as it is: {mend}", out.display())));
+            return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", out.display())));
         }
         self.sign(&who.id(&self.domain), hosts, now, i64::from(days) * DAY, out)
     }
@@ -199,32 +212,39 @@ impl Authority {
     /// is given or it was capped by the CA's expiry.
     ///
     /// # Errors
-    /// [`Fault`] when `file` holds no certificate of this trust domain, or the CA has expired. Nothing is changed then.
-    pub fn renew(&self, file: &Path, now: i64, days: Option<u32>) -> Result<Certificate, Fault> {
+    /// [`IdentityError`] when `file` holds no certificate of this trust domain, or the CA has expired. Nothing is changed then.
+    pub fn renew(&self, file: &Path, now: i64, days: Option<u32>) -> Result<Certificate, IdentityError> {
         let old = issued(file)?;
         let id = old.id().filter(|id| domain_of(id) == Some(&self.domain));
         let id = id.ok_or_else(|| {
-            Fault(format!(
+            IdentityError(format!(
                 "{}: `{}` is not of {}: renew it where it was made",
                 file.display(),
-                old.called(),
+                old.display_name(),
                 self.domain
             ))
         })?;
-        let lasts = match days {
+        let validity = match days {
             Some(days) => i64::from(days) * DAY,
             // A validity capped by the old CA's expiry must not carry over.
             None if self.is_cut_short(&old) => i64::from(DAYS) * DAY,
-            None => old.ends - old.begins - SKEW,
+            None => old.not_after - old.not_before - SKEW,
         };
-        self.sign(id, &old.hosts, now, lasts, file)
+        self.sign(id, &old.hosts, now, validity, file)
     }
 
-    fn sign(&self, id: &str, hosts: &[String], now: i64, lasts: i64, out: &Path) -> Result<Certificate, Fault> {
-        let last = self.signs().ends;
+    fn sign(
+        &self,
+        id: &str,
+        hosts: &[String],
+        now: i64,
+        validity: i64,
+        out: &Path,
+    ) -> Result<Certificate, IdentityError> {
+        let last = self.signing_certificate().not_after;
         if last <= now {
-            let mend = "`tidegate pki rotate --authority add` begins a new one";
-            return Err(Fault(format!("the authority ended on {}: {mend}", day(last))));
+            let hint = "`tidegate pki rotate --authority add` begins a new one";
+            return Err(IdentityError(format!("the authority ended on {}: {hint}", day(last))));
         }
         let failed = fault("no certificate could be made");
         let key = KeyPair::generate().map_err(&failed)?;
@@ -243,15 +263,15 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // Only servers and agents accept connections.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if Roles::default().of(id).is_some_and(|who| who.part.is_called()) {
+        if Roles::default().of(id).is_some_and(|who| who.role.accepts_connections()) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         // A certificate never outlives its CA.
-        let ends = (now + lasts).min(last);
+        let ends = (now + validity).min(last);
         (params.not_before, params.not_after) = (at(now - SKEW)?, at(ends)?);
         let certificate = params.signed_by(&key, &self.issuer).map_err(&failed)?;
         write(out, &format!("{}{}", certificate.pem(), key.serialize_pem()), 0o600)?;
-        Certificate::read(certificate.der()).ok_or_else(|| Fault::new("the new certificate cannot be read"))
+        Certificate::read(certificate.der()).ok_or_else(|| IdentityError::new("the new certificate cannot be read"))
     }
 
     /// Returns the certificates issued into the CA's directory, sorted by file name.
@@ -271,38 +291,44 @@ impl Authority {
     /// Performs one step of a CA rotation and returns the updated CA.
     ///
     /// # Errors
-    /// [`Fault`] when another step is due, which the message names. Nothing is changed then.
-    pub fn change(&self, step: Change, now: i64) -> Result<Self, Fault> {
+    /// [`IdentityError`] when another step is due, which the message names. Nothing is changed then.
+    pub fn rotate(&self, step: CaRotationStep, now: i64) -> Result<Self, IdentityError> {
         let next = self.dir.join(NEXT_KEY);
         let due = match (next.exists(), self.trusted.len()) {
-            (true, _) => Change::Use,
-            (false, 2..) => Change::Drop,
-            (false, _) => Change::Add,
+            (true, _) => CaRotationStep::Use,
+            (false, 2..) => CaRotationStep::Drop,
+            (false, _) => CaRotationStep::Add,
         };
         if step != due {
-            return Err(Fault::new(match due {
-                Change::Add => "there is one authority alone: next is `tidegate pki rotate --authority add`",
-                Change::Use => "the new authority does not sign yet: next is `tidegate pki rotate --authority use`",
-                Change::Drop => "the old authority is trusted still: next is `tidegate pki rotate --authority drop`",
+            return Err(IdentityError::new(match due {
+                CaRotationStep::Add => "there is one authority alone: next is `tidegate pki rotate --authority add`",
+                CaRotationStep::Use => {
+                    "the new authority does not sign yet: next is `tidegate pki rotate --authority use`"
+                }
+                CaRotationStep::Drop => {
+                    "the old authority is trusted still: next is `tidegate pki rotate --authority drop`"
+                }
             }));
         }
-        let stays_old = |(_, seen): &(PathBuf, Certificate)| seen.issuer != self.signs().subject && seen.ends > now;
-        if step == Change::Drop
+        let stays_old = |(_, seen): &(PathBuf, Certificate)| {
+            seen.issuer != self.signing_certificate().subject && seen.not_after > now
+        };
+        if step == CaRotationStep::Drop
             && let Some((file, _)) = self.issued().into_iter().find(stays_old)
         {
-            let mend = "`tidegate pki rotate --all` renews it; delete it if it is to open nothing any more";
-            return Err(Fault(format!("{} is still of the old authority: {mend}", file.display())));
+            let hint = "`tidegate pki rotate --all` renews it; delete it if it is to open nothing any more";
+            return Err(IdentityError(format!("{} is still of the old authority: {hint}", file.display())));
         }
         match step {
-            Change::Add => {
-                let (key, certificate) = new_authority(&self.domain, now, AUTHORITY_DAYS)?;
+            CaRotationStep::Add => {
+                let (key, certificate) = new_ca(&self.domain, now, CA_DAYS)?;
                 // Write the key first, because trusting a CA whose key is lost would leave the rotation stuck.
                 write(&next, &key.serialize_pem(), 0o600)?;
                 write(&self.dir.join(CA), &format!("{}{certificate}", self.lines()), 0o644)?;
             }
-            Change::Use => fs::rename(&next, self.dir.join(CA_KEY))
-                .map_err(|e| Fault(format!("{} cannot be put to use: {e}", next.display())))?,
-            Change::Drop => write(&self.dir.join(CA), &self.trusted[0].0, 0o644)?,
+            CaRotationStep::Use => fs::rename(&next, self.dir.join(CA_KEY))
+                .map_err(|e| IdentityError(format!("{} cannot be put to use: {e}", next.display())))?,
+            CaRotationStep::Drop => write(&self.dir.join(CA), &self.trusted[0].0, 0o644)?,
         }
         Self::open(&self.dir)
     }
@@ -311,12 +337,13 @@ impl Authority {
 /// The first certificate in a file.
 ///
 /// # Errors
-/// [`Fault`] when there is none.
-pub fn issued(file: &Path) -> Result<Certificate, Fault> {
+/// [`IdentityError`] when there is none.
+pub fn issued(file: &Path) -> Result<Certificate, IdentityError> {
     let shown = file.display();
-    let text = fs::read(file).map_err(|e| Fault(format!("{shown} cannot be read: {e}")))?;
-    let der = CertificateDer::from_pem_slice(&text).map_err(|e| Fault(format!("{shown} holds no certificate: {e}")))?;
-    Certificate::read(&der).ok_or_else(|| Fault(format!("the certificate in {shown} cannot be read")))
+    let text = fs::read(file).map_err(|e| IdentityError(format!("{shown} cannot be read: {e}")))?;
+    let der = CertificateDer::from_pem_slice(&text)
+        .map_err(|e| IdentityError(format!("{shown} holds no certificate: {e}")))?;
+    Certificate::read(&der).ok_or_else(|| IdentityError(format!("the certificate in {shown} cannot be read")))
 }
 
 /// Whether the certificate is for this key.

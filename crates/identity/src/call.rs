@@ -1,7 +1,7 @@
 //! gRPC client connections, the rule for when plaintext is allowed, and explanations of TLS errors.
 
-use crate::verify::told;
-use crate::{Fault, Identity, Part};
+use crate::verify::with_rejection_reason;
+use crate::{ComponentRole, Identity, IdentityError};
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub(crate) const TLS_HERE: &str =
 
 /// Fragments of TLS library errors, and what they mean between Tidegate components. Alert names are from RFC 8446,
 /// section 6.
-const MEANINGS: [(&str, &str); 9] = [
+const TLS_EXPLANATIONS: [(&str, &str); 9] = [
     ("InvalidContentType", "there plain text is spoken: start the server with --tls-cert and --tls-ca, or say http://"),
     (
         "alert: UnknownCA",
@@ -36,14 +36,14 @@ const MEANINGS: [(&str, &str); 9] = [
 
 /// Prefixes `text` with an explanation if it contains a known TLS error.
 #[must_use]
-pub fn explained(text: &str) -> String {
-    let meaning = MEANINGS.iter().find(|(code, _)| text.contains(code));
+pub fn explain_tls_error(text: &str) -> String {
+    let meaning = TLS_EXPLANATIONS.iter().find(|(code, _)| text.contains(code));
     meaning.map_or_else(|| text.to_owned(), |(_, meaning)| format!("{meaning} ({text})"))
 }
 
 /// Formats an error with all its causes.
 #[must_use]
-pub fn whole(error: &dyn Error) -> String {
+pub fn error_chain(error: &dyn Error) -> String {
     let (mut text, mut source) = (error.to_string(), error.source());
     while let Some(cause) = source {
         text = format!("{text}: {cause}");
@@ -57,45 +57,49 @@ pub fn whole(error: &dyn Error) -> String {
 /// # Errors
 /// A message for the operator. The next attempt may succeed.
 pub async fn connect(endpoint: Endpoint, identity: Option<&Identity>) -> Result<Channel, String> {
-    connect_to(Part::Server, endpoint, identity).await
+    connect_to(ComponentRole::Server, endpoint, identity).await
 }
 
 /// Like [`connect`], for a peer with the role `part`: a server or an agent.
 ///
 /// # Errors
 /// As [`connect`].
-pub async fn connect_to(part: Part, endpoint: Endpoint, identity: Option<&Identity>) -> Result<Channel, String> {
+pub async fn connect_to(
+    part: ComponentRole,
+    endpoint: Endpoint,
+    identity: Option<&Identity>,
+) -> Result<Channel, String> {
     if endpoint.uri().scheme_str() != Some("https") {
-        return endpoint.connect().await.map_err(|error| whole(&error));
+        return endpoint.connect().await.map_err(|error| error_chain(&error));
     }
     let identity = identity.ok_or("https:// needs certificates: name them with --tls-cert and --tls-ca")?;
-    let held = identity.held().map_err(|fault| fault.to_string())?;
+    let held = identity.loaded().map_err(|fault| fault.to_string())?;
     let mut tls = ClientTlsConfig::new();
     if let Some((certificate, key)) = &held.files.own {
         tls = tls.identity(tonic::transport::Identity::from_pem(certificate, key));
     }
-    let wanted = if part == Part::Agent { &held.agents } else { &held.servers };
-    let endpoint = endpoint.tls_config_with_verifier(tls, Arc::clone(wanted) as _).map_err(|e| whole(&e))?;
-    let (connected, why) = told(endpoint.connect()).await;
-    connected.map_err(|error| why.unwrap_or_else(|| explained(&whole(&error))))
+    let wanted = if part == ComponentRole::Agent { &held.agents } else { &held.servers };
+    let endpoint = endpoint.tls_config_with_verifier(tls, Arc::clone(wanted) as _).map_err(|e| error_chain(&e))?;
+    let (connected, why) = with_rejection_reason(endpoint.connect()).await;
+    connected.map_err(|error| why.unwrap_or_else(|| explain_tls_error(&error_chain(&error))))
 }
 
 /// Parses and checks a server address. TLS needs certificates, and plaintext is permitted only to this host or if
 /// `allowed`. `shown` names the address in errors, as in `--server http://10.0.0.1:8401`.
 ///
 /// # Errors
-/// [`Fault`] with a hint.
-pub fn may_call(shown: &str, url: &str, certified: bool, allowed: bool) -> Result<Uri, Fault> {
+/// [`IdentityError`] with a hint.
+pub fn check_url(shown: &str, url: &str, certified: bool, allowed: bool) -> Result<Uri, IdentityError> {
     let form = "write https://HOST:PORT, or http://HOST:PORT for plain text";
-    let uri: Uri = url.parse().map_err(|e| Fault(format!("{shown}: {e}: {form}")))?;
+    let uri: Uri = url.parse().map_err(|e| IdentityError(format!("{shown}: {e}: {form}")))?;
     match uri.scheme_str() {
         Some("https") if certified => {}
         Some("https") => {
-            return Err(Fault(format!("{shown} needs certificates: name them with --tls-cert and --tls-ca")));
+            return Err(IdentityError(format!("{shown} needs certificates: name them with --tls-cert and --tls-ca")));
         }
-        Some("http") if is_near(url) => {}
+        Some("http") if is_local_address(url) => {}
         Some("http") => refuse_plain_text(&[shown.to_owned()], allowed)?,
-        _ => return Err(Fault(format!("{shown} has no supported scheme: {form}"))),
+        _ => return Err(IdentityError(format!("{shown} has no supported scheme: {form}"))),
     }
     Ok(uri)
 }
@@ -103,7 +107,7 @@ pub fn may_call(shown: &str, url: &str, certified: bool, allowed: bool) -> Resul
 /// Whether an address (`host:port`, or a URL) is literally local. Host names other than `localhost` do not count,
 /// because they can resolve to anything.
 #[must_use]
-pub fn is_near(address: &str) -> bool {
+pub fn is_local_address(address: &str) -> bool {
     let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
     let authority = authority.split('/').next().unwrap_or_default();
     // Connecting to the unspecified address reaches this host.
@@ -118,8 +122,8 @@ pub fn is_near(address: &str) -> bool {
 /// Rejects plaintext on these non-local addresses, unless `allowed`.
 ///
 /// # Errors
-/// [`Fault`] with the addresses and both remedies.
-pub fn refuse_plain_text(exposed: &[String], allowed: bool) -> Result<(), Fault> {
+/// [`IdentityError`] with the addresses and both remedies.
+pub fn refuse_plain_text(exposed: &[String], allowed: bool) -> Result<(), IdentityError> {
     if exposed.is_empty() {
         return Ok(());
     }
@@ -128,7 +132,7 @@ pub fn refuse_plain_text(exposed: &[String], allowed: bool) -> Result<(), Fault>
         tracing::warn!(addresses = list, "INSECURE: plain text beyond loopback, as --insecure-plaintext says");
         return Ok(());
     }
-    Err(Fault(format!(
+    Err(IdentityError(format!(
         "{list}: plain text would leave this machine. Name certificates with --tls-cert and --tls-ca (`tidegate pki --help` \
          makes them; servers are then https://), or say --insecure-plaintext where the network itself is trusted"
     )))
@@ -139,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_is_told_by_the_literal() {
+    fn only_literal_local_addresses_are_local() {
         for near in [
             "127.0.0.1:1",
             "http://127.9.9.9:1/x",
@@ -149,32 +153,34 @@ mod tests {
             "http://localhost",
             "0.0.0.0:1",
         ] {
-            assert!(is_near(near), "{near}");
+            assert!(is_local_address(near), "{near}");
         }
         for far in
             ["10.0.0.1:1", "http://server.example:1", "127.0.0.1.example:1", "http://127.0.0.1:1@far.example", ""]
         {
-            assert!(!is_near(far), "{far}");
+            assert!(!is_local_address(far), "{far}");
         }
     }
 
     #[test]
-    fn a_server_is_called_by_tls_or_in_plain_text_where_that_is_meant() {
+    fn url_needs_tls_unless_local_or_allowed() {
         let may = |url: &str, certified, allowed| {
-            may_call(&format!("--server {url}"), url, certified, allowed).map(|_| ()).map_err(|fault| fault.to_string())
+            check_url(&format!("--server {url}"), url, certified, allowed)
+                .map(|_| ())
+                .map_err(|fault| fault.to_string())
         };
         assert_eq!(may("http://127.0.0.1:1", false, false), Ok(()));
         assert_eq!(may("http://10.0.0.1:1", false, true), Ok(()));
         assert_eq!(may("https://10.0.0.1:1", true, false), Ok(()));
-        for (url, word) in [
+        for (url, fragment) in [
             ("http://10.0.0.1:1", "--insecure-plaintext"),
             ("https://127.0.0.1:1", "--tls-cert"),
             ("10.0.0.1:1", "https://HOST:PORT"),
             ("a b", "https://HOST:PORT"),
             ("ftp://10.0.0.1:1", "https://HOST:PORT"),
         ] {
-            let words = may(url, false, false).unwrap_err();
-            assert!(words.starts_with(&format!("--server {url}")) && words.contains(word), "{words}");
+            let message = may(url, false, false).unwrap_err();
+            assert!(message.starts_with(&format!("--server {url}")) && message.contains(fragment), "{message}");
         }
     }
 
@@ -182,9 +188,9 @@ mod tests {
     fn plain_text_beyond_loopback_is_refused_with_both_ways_out() {
         assert_eq!(refuse_plain_text(&[], false), Ok(()));
         let far = ["10.0.0.1:8401".to_owned(), "10.0.0.1:8400".to_owned()];
-        let words = refuse_plain_text(&far, false).unwrap_err().to_string();
-        for word in ["10.0.0.1:8401 and 10.0.0.1:8400", "--tls-cert", "--tls-ca", "--insecure-plaintext"] {
-            assert!(words.contains(word), "{words}");
+        let message = refuse_plain_text(&far, false).unwrap_err().to_string();
+        for fragment in ["10.0.0.1:8401 and 10.0.0.1:8400", "--tls-cert", "--tls-ca", "--insecure-plaintext"] {
+            assert!(message.contains(fragment), "{message}");
         }
         assert_eq!(refuse_plain_text(&far, true), Ok(()));
     }

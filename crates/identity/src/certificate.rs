@@ -13,9 +13,9 @@ pub struct Certificate {
     /// Host names and IP addresses that it is valid for.
     pub hosts: Vec<String>,
     /// Start of validity, in seconds since 1970.
-    pub begins: i64,
+    pub not_before: i64,
     /// End of validity, in seconds since 1970.
-    pub ends: i64,
+    pub not_after: i64,
     /// The subject's distinguished name.
     pub subject: String,
     /// The issuer's distinguished name, unverified.
@@ -40,8 +40,8 @@ impl Certificate {
         Some(Self {
             ids,
             hosts,
-            begins: found.validity().not_before.timestamp(),
-            ends: found.validity().not_after.timestamp(),
+            not_before: found.validity().not_before.timestamp(),
+            not_after: found.validity().not_after.timestamp(),
             subject: found.subject().to_string(),
             issuer: found.issuer().to_string(),
         })
@@ -58,7 +58,7 @@ impl Certificate {
 
     /// The name to use in messages.
     #[must_use]
-    pub fn called(&self) -> &str {
+    pub fn display_name(&self) -> &str {
         self.id().unwrap_or(&self.subject)
     }
 
@@ -67,10 +67,10 @@ impl Certificate {
         let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
         let why = match error {
             E::Expired | E::ExpiredContext { .. } => {
-                format!("it ended on {}: `tidegate pki rotate` renews it where it was made", day(self.ends))
+                format!("it ended on {}: `tidegate pki rotate` renews it where it was made", day(self.not_after))
             }
             E::NotValidYet | E::NotValidYetContext { .. } => {
-                format!("it is not valid until {}: check the clocks of both hosts", day(self.begins))
+                format!("it is not valid until {}: check the clocks of both hosts", day(self.not_before))
             }
             E::UnknownIssuer => format!("`{}` signed it, which is no authority in {ca}", self.issuer),
             E::BadSignature => format!("`{}` in {ca} did not sign it: another authority has that name", self.issuer),
@@ -79,7 +79,7 @@ impl Certificate {
             }
             other => other.to_string(),
         };
-        format!("the certificate of `{}` is refused: {why}", self.called())
+        format!("the certificate of `{}` is refused: {why}", self.display_name())
     }
 }
 

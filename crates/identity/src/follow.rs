@@ -2,7 +2,7 @@
 //!
 //! An unusable file changes nothing: the previous contents stay in effect, and the error is logged once.
 
-use crate::Fault;
+use crate::IdentityError;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,12 +10,12 @@ use tidegate_process::secret;
 use tokio::time::MissedTickBehavior;
 
 /// Polling interval.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs `look` periodically on a blocking thread, forever. `at` names the files in the log.
-pub(crate) async fn again(at: &str, look: impl Fn() + Send + Sync + 'static) {
+pub(crate) async fn poll_forever(at: &str, look: impl Fn() + Send + Sync + 'static) {
     let look = Arc::new(look);
-    let mut looks = tokio::time::interval(LOOK);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
@@ -28,59 +28,59 @@ pub(crate) async fn again(at: &str, look: impl Fn() + Send + Sync + 'static) {
 
 /// The error from the last poll.
 #[derive(Debug, Default)]
-pub(crate) struct Looked {
-    pub(crate) fault: Option<Fault>,
+pub(crate) struct ReloadStatus {
+    pub(crate) error: Option<IdentityError>,
     /// Whether the error was seen twice and logged. A single failure may be a file in mid-replacement.
-    pub(crate) told: bool,
+    pub(crate) logged: bool,
 }
 
-impl Looked {
+impl ReloadStatus {
     /// Records a poll's result. Returns the error if it should be logged now.
-    pub(crate) fn keep(&mut self, found: Result<(), Fault>) -> Option<Fault> {
+    pub(crate) fn record(&mut self, found: Result<(), IdentityError>) -> Option<IdentityError> {
         let Err(fault) = found else {
             *self = Self::default();
             return None;
         };
-        let again = self.fault.as_ref() == Some(&fault);
-        let tell = again && !self.told;
-        *self = Self { fault: Some(fault.clone()), told: again };
-        tell.then_some(fault)
+        let again = self.error.as_ref() == Some(&fault);
+        let should_log = again && !self.logged;
+        *self = Self { error: Some(fault.clone()), logged: again };
+        should_log.then_some(fault)
     }
 }
 
 /// A watched file.
 #[derive(Debug, Default)]
-struct Followed {
+struct WatchedFile {
     /// The contents last accepted.
     taken: Option<String>,
-    looked: Looked,
+    status: ReloadStatus,
 }
 
-impl Followed {
+impl WatchedFile {
     /// Polls once and passes changed contents to `take`. Returns an error if it should be logged now.
-    fn look(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), String>) -> Option<Fault> {
-        let found = secret::read(path).map_err(Fault::from).and_then(|text| {
+    fn poll(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), String>) -> Option<IdentityError> {
+        let found = secret::read(path).map_err(IdentityError::from).and_then(|text| {
             if self.taken.as_ref() != Some(&text) {
-                take(&text).map_err(|why| Fault(format!("{}, {why}", path.display())))?;
+                take(&text).map_err(|why| IdentityError(format!("{}, {why}", path.display())))?;
                 self.taken = Some(text);
             }
             Ok(())
         });
-        self.looked.keep(found)
+        self.status.record(found)
     }
 }
 
 /// Passes the contents of the secret file `path` to `take`, immediately and on every change, forever. If `take` rejects
 /// them (with the line and a hint) or the file is unreadable, the previous contents stay and the error is logged.
 pub async fn follow(path: PathBuf, take: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
-    let (at, file) = (path.display().to_string(), Mutex::new(Followed::default()));
+    let (at, file) = (path.display().to_string(), Mutex::new(WatchedFile::default()));
     let look = move || {
-        let fault = file.lock().unwrap_or_else(PoisonError::into_inner).look(&path, &take);
+        let fault = file.lock().unwrap_or_else(PoisonError::into_inner).poll(&path, &take);
         if let Some(fault) = fault {
             tracing::error!("a changed file is refused; its previous contents stay in effect: {fault}");
         }
     };
-    again(&at, look).await;
+    poll_forever(&at, look).await;
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_file_is_taken_when_it_holds_something_else_and_a_fault_told_once() {
+    fn changed_file_is_reloaded_and_an_error_is_reported_once() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("tokens");
         let write = |text: &str, mode: u32| {
@@ -106,16 +106,16 @@ mod tests {
             taken.borrow_mut().push(text.to_owned());
             Ok(())
         };
-        let mut file = Followed::default();
-        let mut look = || file.look(&path, &take).map(|fault| fault.to_string());
+        let mut file = WatchedFile::default();
+        let mut look = || file.poll(&path, &take).map(|fault| fault.to_string());
         write("anna bert", 0o600);
         assert_eq!([look(), look()], [None, None]);
         write("anna", 0o600);
         assert_eq!(look(), None);
         assert_eq!(*taken.borrow(), ["anna bert", "anna"], "each once");
         write("bad", 0o600);
-        let told = format!("{}, line 1: fix it", path.display());
-        assert_eq!([look(), look(), look()], [None, Some(told), None], "it might have been half written at first");
+        let expected = format!("{}, line 1: fix it", path.display());
+        assert_eq!([look(), look(), look()], [None, Some(expected), None], "it might have been half written at first");
         write("bert", 0o644);
         assert_eq!(look(), None);
         assert!(look().is_some_and(|fault| fault.contains("chmod 600")), "a different error is reported too");

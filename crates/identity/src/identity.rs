@@ -3,10 +3,10 @@
 //! If new files are unusable, the last good certificates stay. Existing connections are not affected.
 
 use crate::certificate::day;
-use crate::follow::{Looked, again};
-use crate::held::{Held, Spoken};
-use crate::who::{Part, Who};
-use crate::{Access, Fault, expect};
+use crate::follow::{ReloadStatus, poll_forever};
+use crate::held::{LoadedTls, PortProtocol};
+use crate::who::{ComponentId, ComponentRole};
+use crate::{IdentityError, TlsArgs, expect};
 use arc_swap::ArcSwapOption;
 use prometheus::{Encoder, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use rustls::{ClientConfig, ServerConfig};
@@ -18,11 +18,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Certificates in use.
 #[derive(Debug)]
 pub struct Identity {
-    access: Access,
+    access: TlsArgs,
     /// The role and name that the certificate must have. `None` accepts any certificate, or none.
-    wanted: Option<(Part, Option<String>)>,
-    held: ArcSwapOption<Held>,
-    looked: Mutex<Looked>,
+    wanted: Option<(ComponentRole, Option<String>)>,
+    loaded: ArcSwapOption<LoadedTls>,
+    reload_status: Mutex<ReloadStatus>,
     /// Connections that were refused, by reason.
     refused: Mutex<BTreeMap<&'static str, u64>>,
     /// Other certificates that the program presents, by label. Their expiry is reported too.
@@ -39,8 +39,8 @@ impl Identity {
     /// `part`, and for `name` if given.
     ///
     /// # Errors
-    /// [`Fault`] when a file cannot be used.
-    pub fn open(access: &Access, part: Part, name: Option<&str>) -> Result<Option<Arc<Self>>, Fault> {
+    /// [`IdentityError`] when a file cannot be used.
+    pub fn open(access: &TlsArgs, part: ComponentRole, name: Option<&str>) -> Result<Option<Arc<Self>>, IdentityError> {
         let Some(identity) = Self::of(access, Some((part, name.map(str::to_owned))))? else { return Ok(None) };
         identity.take(access.read()?)?;
         Ok(Some(Arc::new(identity)))
@@ -50,12 +50,16 @@ impl Identity {
     /// replaced. File errors are logged, and the files are polled again.
     ///
     /// # Errors
-    /// [`Fault`] when the flags are inconsistent.
-    pub fn open_or_wait(access: &Access, part: Part, name: Option<&str>) -> Result<Option<Arc<Self>>, Fault> {
+    /// [`IdentityError`] when the flags are inconsistent.
+    pub fn open_or_wait(
+        access: &TlsArgs,
+        part: ComponentRole,
+        name: Option<&str>,
+    ) -> Result<Option<Arc<Self>>, IdentityError> {
         let Some(identity) = Self::of(access, Some((part, name.map(str::to_owned))))? else { return Ok(None) };
         if let Err(fault) = access.read().and_then(|files| identity.take(files)) {
             tracing::error!("no server can be reached until this is fixed: {fault}");
-            *identity.looked() = Looked { fault: Some(fault), told: true };
+            *identity.reload_status() = ReloadStatus { error: Some(fault), logged: true };
         }
         Ok(Some(Arc::new(identity)))
     }
@@ -63,74 +67,77 @@ impl Identity {
     /// Loads a certificate of any role, or only the trusted CAs, for a program that anybody may run.
     ///
     /// # Errors
-    /// [`Fault`] when a file cannot be used.
-    pub fn of_anybody(access: &Access) -> Result<Option<Self>, Fault> {
+    /// [`IdentityError`] when a file cannot be used.
+    pub fn of_anybody(access: &TlsArgs) -> Result<Option<Self>, IdentityError> {
         let Some(identity) = Self::of(access, None)? else { return Ok(None) };
         identity.take(access.read()?)?;
         Ok(Some(identity))
     }
 
-    fn of(access: &Access, wanted: Option<(Part, Option<String>)>) -> Result<Option<Self>, Fault> {
+    fn of(access: &TlsArgs, wanted: Option<(ComponentRole, Option<String>)>) -> Result<Option<Self>, IdentityError> {
         if !access.is_given() {
             return Ok(None);
         }
         access.check(wanted.as_ref().map(|wanted| wanted.0))?;
-        let (held, looked, refused) = (ArcSwapOption::empty(), Mutex::default(), Mutex::default());
-        Ok(Some(Self { access: access.clone(), wanted, held, looked, refused, others: Mutex::default() }))
+        let (loaded, reload_status, refused) = (ArcSwapOption::empty(), Mutex::default(), Mutex::default());
+        Ok(Some(Self { access: access.clone(), wanted, loaded, reload_status, refused, others: Mutex::default() }))
     }
 
-    fn looked(&self) -> MutexGuard<'_, Looked> {
-        self.looked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reload_status(&self) -> MutexGuard<'_, ReloadStatus> {
+        self.reload_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Rejects a certificate for another role or name, and an expired one while the current one is still valid.
-    fn judge(&self, held: &Held) -> Result<(), Fault> {
-        let Some(own) = &held.own else { return Ok(()) };
+    fn validate(&self, loaded: &LoadedTls) -> Result<(), IdentityError> {
+        let Some(own) = &loaded.own else { return Ok(()) };
         let file = self.access.shown();
         if let Some((part, name)) = &self.wanted {
             let who = own.who.as_ref().ok_or_else(|| {
-                let (called, mend) = (own.seen.called(), part.issued_by());
-                Fault(format!(
-                    "{file}: the certificate of `{called}` names no part of Tidegate: {mend} makes one that does, and \
+                let (called, hint) = (own.seen.display_name(), part.issued_by());
+                IdentityError(format!(
+                    "{file}: the certificate of `{called}` names no part of Tidegate: {hint} makes one that does, and \
                      --tls-role says whose the ids of another PKI are"
                 ))
             })?;
-            expect(Some(&who.to_string()), *part, name.as_deref()).map_err(|why| Fault(format!("{file}: {why}")))?;
+            expect(Some(&who.to_string()), *part, name.as_deref())
+                .map_err(|why| IdentityError(format!("{file}: {why}")))?;
         }
-        if own.seen.ends > now() {
+        if own.seen.not_after > now() {
             return Ok(());
         }
-        let words = format!("the certificate in {file} ended on {}: put a new one in place", day(own.seen.ends));
+        let message = format!("the certificate in {file} ended on {}: put a new one in place", day(own.seen.not_after));
         if self.ends().is_some_and(|ends| ends > now()) {
-            return Err(Fault(words));
+            return Err(IdentityError(message));
         }
-        tracing::error!("{words}; until then no peer accepts this program");
+        tracing::error!("{message}; until then no peer accepts this program");
         Ok(())
     }
 
-    fn take(&self, files: crate::access::Files) -> Result<(), Fault> {
-        let held = Held::of(&self.access, files)?;
-        self.judge(&held)?;
-        if let Some(own) = &held.own {
-            tracing::info!(id = own.seen.called(), until = day(own.seen.ends), "certificate read");
+    fn take(&self, files: crate::access::TlsFiles) -> Result<(), IdentityError> {
+        let loaded = LoadedTls::of(&self.access, files)?;
+        self.validate(&loaded)?;
+        if let Some(own) = &loaded.own {
+            tracing::info!(id = own.seen.display_name(), until = day(own.seen.not_after), "certificate read");
         }
-        self.held.store(Some(Arc::new(held)));
+        self.loaded.store(Some(Arc::new(loaded)));
         Ok(())
     }
 
     /// Returns the certificates in use, or the reason that there are none.
-    pub(crate) fn held(&self) -> Result<Arc<Held>, Fault> {
-        let none = || self.looked().fault.clone().unwrap_or_else(|| Fault::new("no certificate has been read yet"));
-        self.held.load_full().ok_or_else(none)
+    pub(crate) fn loaded(&self) -> Result<Arc<LoadedTls>, IdentityError> {
+        let none = || {
+            self.reload_status().error.clone().unwrap_or_else(|| IdentityError::new("no certificate has been read yet"))
+        };
+        self.loaded.load_full().ok_or_else(none)
     }
 
     /// Reloads the files once if they changed and are valid. Blocks on the disk.
-    pub fn look(&self) {
+    pub fn reload(&self) {
         let found = self.access.read().and_then(|files| {
-            let known = self.held.load().as_ref().is_some_and(|held| held.files == files);
+            let known = self.loaded.load().as_ref().is_some_and(|loaded| loaded.files == files);
             if known { Ok(()) } else { self.take(files) }
         });
-        let fault = self.looked().keep(found);
+        let fault = self.reload_status().record(found);
         if let Some(fault) = fault {
             tracing::error!("changed certificates are refused; the previous ones stay in use: {fault}");
         }
@@ -139,13 +146,13 @@ impl Identity {
     /// Polls the files forever, if there are any.
     pub async fn watch(identity: Option<Arc<Self>>) {
         let Some(identity) = identity else { return std::future::pending().await };
-        again("the certificates", move || identity.look()).await;
+        poll_forever("the certificates", move || identity.reload()).await;
     }
 
     /// The certificate's expiry in seconds since 1970, or `None` without one.
     #[must_use]
     pub fn ends(&self) -> Option<i64> {
-        self.held.load().as_ref()?.own.as_ref().map(|own| own.seen.ends)
+        self.loaded.load().as_ref()?.own.as_ref().map(|own| own.seen.not_after)
     }
 
     /// Whole days until the first certificate expires, negative if it has. `None` without one.
@@ -160,43 +167,46 @@ impl Identity {
 
     /// Includes the certificate in `file` in [`Self::days_left`] and the metrics, labelled `of`: the store or a
     /// listener.
-    pub fn tell_of(&self, of: &'static str, file: &Path) {
+    pub fn track_expiry(&self, of: &'static str, file: &Path) {
         self.others.lock().unwrap_or_else(PoisonError::into_inner).insert(of, file.to_owned());
     }
 
     fn other_ends(&self) -> BTreeMap<&'static str, i64> {
         let others = self.others.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        others.into_iter().filter_map(|(of, file)| Some((of, crate::authority::issued(&file).ok()?.ends))).collect()
+        others
+            .into_iter()
+            .filter_map(|(of, file)| Some((of, crate::authority::issued(&file).ok()?.not_after)))
+            .collect()
     }
 
     /// The certificate's role and name.
     #[must_use]
-    pub fn who(&self) -> Option<Who> {
-        self.held.load().as_ref()?.own.as_ref()?.who.clone()
+    pub fn who(&self) -> Option<ComponentId> {
+        self.loaded.load().as_ref()?.own.as_ref()?.who.clone()
     }
 
     /// Server id patterns for Envoy: (text, whether it is a prefix).
     #[must_use]
     pub fn servers(&self) -> Vec<(String, bool)> {
-        self.held.load().as_ref().map_or_else(Vec::new, |held| held.roles.servers())
+        self.loaded.load().as_ref().map_or_else(Vec::new, |loaded| loaded.roles.servers())
     }
 
     /// Returns the current server configuration for this protocol.
-    pub(crate) fn serving(&self, spoken: Spoken) -> Result<Arc<ServerConfig>, Fault> {
-        let held = self.held()?;
-        let config = match spoken {
-            Spoken::Grpc => held.grpc.clone(),
-            Spoken::Http => held.http.clone(),
+    pub(crate) fn server_config(&self, protocol: PortProtocol) -> Result<Arc<ServerConfig>, IdentityError> {
+        let loaded = self.loaded()?;
+        let config = match protocol {
+            PortProtocol::Grpc => loaded.grpc.clone(),
+            PortProtocol::Http => loaded.http.clone(),
         };
-        config.ok_or_else(|| Fault::new("--tls-cert is missing: a server needs a certificate"))
+        config.ok_or_else(|| IdentityError::new("--tls-cert is missing: a server needs a certificate"))
     }
 
     /// Returns the current configuration for an HTTP/1.1 client.
     ///
     /// # Errors
-    /// [`Fault`] when there is no usable certificate.
-    pub fn http_client(&self) -> Result<ClientConfig, Fault> {
-        self.held()?.calling()
+    /// [`IdentityError`] when there is no usable certificate.
+    pub fn http_client(&self) -> Result<ClientConfig, IdentityError> {
+        self.loaded()?.client_config()
     }
 
     /// Counts a connection that was refused.
@@ -214,15 +224,15 @@ impl Identity {
         let registry = Registry::new();
         let help = "Expiry time of a certificate in use: the program's own, its CA's, its store's or its listeners'.";
         let ends = IntGaugeVec::new(Opts::new("tidegate_certificate_ends_timestamp_seconds", help), &["of"])?;
-        if let Some(held) = self.held.load().as_ref() {
-            let own = held.own.as_ref().map(|own| ("own", own.seen.ends));
-            let authority = held.authority.as_ref().map(|seen| ("authority", seen.ends));
+        if let Some(loaded) = self.loaded.load().as_ref() {
+            let own = loaded.own.as_ref().map(|own| ("own", own.seen.not_after));
+            let authority = loaded.authority.as_ref().map(|seen| ("authority", seen.not_after));
             own.into_iter().chain(authority).for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
         }
         self.other_ends().into_iter().for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
         let help = "1 while the certificate files cannot be used and the previous certificates stay in use.";
         let unusable = IntGauge::new("tidegate_certificate_files_refused", help)?;
-        unusable.set(i64::from(self.looked().told));
+        unusable.set(i64::from(self.reload_status().logged));
         let help = "Connections that were refused before their first request.";
         let refused = IntCounterVec::new(Opts::new("tidegate_tls_refused_total", help), &["reason"])?;
         for (reason, count) in self.refused.lock().unwrap_or_else(PoisonError::into_inner).iter() {

@@ -19,29 +19,29 @@ mod tests;
 mod verify;
 mod who;
 
-pub use access::Access;
-pub use call::{connect, connect_to, explained, is_near, may_call, refuse_plain_text, whole};
+pub use access::TlsArgs;
+pub use call::{check_url, connect, connect_to, error_chain, explain_tls_error, is_local_address, refuse_plain_text};
 pub use certificate::{Certificate, day};
 pub use follow::follow;
-pub use held::Spoken;
+pub use held::PortProtocol;
 pub use identity::Identity;
 pub use listen::{Listener, Peer, Stream};
-pub use verify::told;
-pub use who::{Mapped, Part, Who, expect, is_domain};
+pub use verify::with_rejection_reason;
+pub use who::{ComponentId, ComponentRole, RoleMapping, expect, is_domain};
 
 /// Why certificates cannot be used. The message names the file or flag and gives a hint. Nothing was changed, and the
 /// same files will fail again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Fault(String);
+pub struct IdentityError(String);
 
-impl Fault {
-    pub(crate) fn new(words: &str) -> Self {
-        Self(words.to_owned())
+impl IdentityError {
+    pub(crate) fn new(message: &str) -> Self {
+        Self(message.to_owned())
     }
 }
 
-impl From<tidegate_process::secret::SecretError> for Fault {
+impl From<tidegate_process::secret::SecretError> for IdentityError {
     fn from(error: tidegate_process::secret::SecretError) -> Self {
         Self(error.to_string())
     }

@@ -3,9 +3,9 @@
 //! Bounds concurrent handshakes and rate-limits the logging of rejections. Plaintext on a TLS port gets an explanation
 //! in the client's own protocol.
 
-use crate::call::{TLS_HERE, explained};
-use crate::verify::told;
-use crate::{Fault, Identity, Part, Spoken, Who};
+use crate::call::{TLS_HERE, explain_tls_error};
+use crate::verify::with_rejection_reason;
+use crate::{ComponentId, ComponentRole, Identity, IdentityError, PortProtocol};
 use rustls::server::ServerConnection;
 use std::collections::BTreeMap;
 use std::io;
@@ -28,13 +28,13 @@ use tokio_util::either::Either;
 /// Maximum concurrent handshakes. Further connections wait in the kernel's backlog.
 const HANDSHAKES_MAX: usize = 1_024;
 /// Handshake timeout.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections that are ready and wait to be served.
 const READY_MAX: usize = 64;
 /// Minimum interval between log lines for the same address and reason.
-const QUIET: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum entries tracked for that rate limit.
-const TOLD_MAX: usize = 1_024;
+const LOGGED_MAX: usize = 1_024;
 /// First byte of a TLS handshake: RFC 8446, section 5.1.
 const TLS: u8 = 22;
 
@@ -43,14 +43,14 @@ const TLS: u8 = 22;
 pub struct Peer {
     pub address: SocketAddr,
     /// The identity in its certificate. `None` if it presented none, or one without a known role.
-    pub who: Option<Who>,
+    pub who: Option<ComponentId>,
 }
 
 impl Peer {
     /// Its name, if it is an operator.
     #[must_use]
     pub fn operator(&self) -> Option<&str> {
-        self.who.as_ref().filter(|who| who.part == Part::Operator).map(|who| who.name.as_str())
+        self.who.as_ref().filter(|who| who.role == ComponentRole::Operator).map(|who| who.name.as_str())
     }
 }
 
@@ -111,20 +111,20 @@ impl Listener {
     /// migrates to TLS.
     ///
     /// # Errors
-    /// [`Fault`] when the address cannot be bound.
+    /// [`IdentityError`] when the address cannot be bound.
     pub async fn bind(
         address: SocketAddr,
-        spoken: Spoken,
+        protocol: PortProtocol,
         identity: Option<&Arc<Identity>>,
         plain_too: bool,
-    ) -> Result<Self, Fault> {
-        let failed = |error: io::Error| Fault(format!("port {address} cannot be had: {error}"));
+    ) -> Result<Self, IdentityError> {
+        let failed = |error: io::Error| IdentityError(format!("port {address} cannot be had: {error}"));
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
         let (out, ready) = mpsc::channel(READY_MAX);
-        let door = Door { spoken, identity: identity.cloned(), plain_too, told: Mutex::default() };
+        let acceptor = PortAcceptor { protocol, identity: identity.cloned(), plain_too, logged: Mutex::default() };
         let mut accepting = JoinSet::new();
-        accepting.spawn(accept(listener, Arc::new(door), out));
+        accepting.spawn(accept(listener, Arc::new(acceptor), out));
         Ok(Self { ready, local, _accepting: accepting })
     }
 
@@ -168,15 +168,15 @@ impl axum::extract::connect_info::Connected<axum::serve::IncomingStream<'_, List
     }
 }
 
-async fn accept(listener: TcpListener, door: Arc<Door>, out: mpsc::Sender<Stream>) {
+async fn accept(listener: TcpListener, acceptor: Arc<PortAcceptor>, out: mpsc::Sender<Stream>) {
     let mut handshakes = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if handshakes.len() < HANDSHAKES_MAX => match accepted {
                 Ok((tcp, address)) => {
-                    let (door, out) = (Arc::clone(&door), out.clone());
+                    let (acceptor, out) = (Arc::clone(&acceptor), out.clone());
                     handshakes.spawn(async move {
-                        if let Some(stream) = door.open(tcp, address).await {
+                        if let Some(stream) = acceptor.open(tcp, address).await {
                             // The receiver may have gone meanwhile.
                             let _ = out.send(stream).await;
                         }
@@ -194,22 +194,22 @@ async fn accept(listener: TcpListener, door: Arc<Door>, out: mpsc::Sender<Stream
 }
 
 /// Handshake settings and state of one port.
-struct Door {
-    spoken: Spoken,
+struct PortAcceptor {
+    protocol: PortProtocol,
     identity: Option<Arc<Identity>>,
     plain_too: bool,
     /// When each (address, reason) was last logged.
-    told: Mutex<BTreeMap<(IpAddr, String), Instant>>,
+    logged: Mutex<BTreeMap<(IpAddr, String), Instant>>,
 }
 
-impl Door {
+impl PortAcceptor {
     async fn open(&self, tcp: TcpStream, address: SocketAddr) -> Option<Stream> {
         // Disable Nagle's algorithm for small responses. An error on a closed socket surfaces later.
         let _ = tcp.set_nodelay(true);
         let plain = |tcp| Stream { io: Either::Left(tcp), info: Peer { address, who: None } };
         let Some(identity) = &self.identity else { return Some(plain(tcp)) };
         let mut first = [0; 3];
-        let seen = timeout(HANDSHAKE, tcp.peek(&mut first)).await.ok()?.ok()?;
+        let seen = timeout(HANDSHAKE_TIMEOUT, tcp.peek(&mut first)).await.ok()?.ok()?;
         if seen == 0 {
             // A port check that sent no data.
             return None;
@@ -222,31 +222,37 @@ impl Door {
             answer_in_plain(tcp, first == *b"PRI").await;
             return None;
         }
-        let config = match identity.serving(self.spoken) {
+        let config = match identity.server_config(self.protocol) {
             Ok(config) => config,
             Err(fault) => {
                 self.refuse(identity, address, "no_identity", &fault.to_string());
                 return None;
             }
         };
-        let (shaken, why) = told(timeout(HANDSHAKE, TlsAcceptor::from(config).accept(tcp))).await;
-        match shaken {
+        let (handshake, why) =
+            with_rejection_reason(timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(tcp))).await;
+        match handshake {
             Ok(Ok(tls)) => {
                 let who = who(identity, tls.get_ref().1);
-                if who.is_none() && self.spoken == Spoken::Grpc {
+                if who.is_none() && self.protocol == PortProtocol::Grpc {
                     // The files changed during the handshake. A peer without a role must not be mistaken for a
                     // plaintext one.
-                    self.refuse(identity, address, "certificate", "it has no role under the certificates that were just reloaded");
+                    self.refuse(
+                        identity,
+                        address,
+                        "certificate",
+                        "it has no role under the certificates that were just reloaded",
+                    );
                     return None;
                 }
                 Some(Stream { io: Either::Right(Box::new(tls)), info: Peer { address, who } })
             }
             Ok(Err(error)) => {
-                let (reason, words) = match why {
+                let (reason, message) = match why {
                     Some(why) => ("certificate", why),
                     None => reason(&error),
                 };
-                self.refuse(identity, address, reason, &words);
+                self.refuse(identity, address, reason, &message);
                 None
             }
             Err(_) => {
@@ -258,21 +264,21 @@ impl Door {
 
     fn refuse(&self, identity: &Identity, address: SocketAddr, reason: &'static str, why: &str) {
         identity.count(reason);
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        told.retain(|_, at| now.duration_since(*at) < QUIET);
+        logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
         // Rejected clients retry, so rate-limit the log.
         let complaint = (address.ip(), why.to_owned());
-        if told.len() < TOLD_MAX && !told.contains_key(&complaint) {
-            told.insert(complaint, now);
+        if logged.len() < LOGGED_MAX && !logged.contains_key(&complaint) {
+            logged.insert(complaint, now);
             tracing::warn!(%address, reason, "connection refused: {why}");
         }
     }
 }
 
-fn who(identity: &Identity, connection: &ServerConnection) -> Option<Who> {
+fn who(identity: &Identity, connection: &ServerConnection) -> Option<ComponentId> {
     let certificate = crate::Certificate::read(connection.peer_certificates()?.first()?)?;
-    identity.held().ok()?.roles.of(certificate.id()?)
+    identity.loaded().ok()?.roles.of(certificate.id()?)
 }
 
 /// Classifies a handshake failure that is not a certificate rejection.
@@ -284,28 +290,28 @@ fn reason(error: &io::Error) -> (&'static str, String) {
     if text.contains("received fatal alert") {
         return ("by_peer", format!("it does not accept this server's certificate, and its own log says why ({text})"));
     }
-    ("broken", explained(&text))
+    ("broken", explain_tls_error(&text))
 }
 
 /// Sends [`TLS_HERE`] to an HTTP/1 client, or to an HTTP/2 client as an empty SETTINGS and a GOAWAY with
 /// INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).
 async fn answer_in_plain(mut tcp: TcpStream, http2: bool) {
-    let words = TLS_HERE.as_bytes();
+    let message = TLS_HERE.as_bytes();
     let answer = if http2 {
-        let length = u8::try_from(8 + words.len()).unwrap_or(u8::MAX);
+        let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
         let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
         let away = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 12];
-        [&settings[..], &away, words].concat()
+        [&settings[..], &away, message].concat()
     } else {
         let head =
-            format!("HTTP/1.1 400 Bad Request\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", words.len() + 1);
-        [head.as_bytes(), words, b"\n"].concat()
+            format!("HTTP/1.1 400 Bad Request\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", message.len() + 1);
+        [head.as_bytes(), message, b"\n"].concat()
     };
     // Drain the input, because closing with unread data resets the connection and discards the reply.
-    let said = async {
+    let reply = async {
         tcp.write_all(&answer).await?;
         tcp.shutdown().await?;
         tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await
     };
-    let _ = timeout(Duration::from_secs(1), said).await;
+    let _ = timeout(Duration::from_secs(1), reply).await;
 }

@@ -4,7 +4,7 @@
 //! the fleet.
 
 use crate::certificate::Certificate;
-use crate::who::{Part, Roles};
+use crate::who::{ComponentRole, Roles};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -23,7 +23,7 @@ tokio::task_local! {
 
 /// Runs a handshake and returns its result with the reason for any certificate rejection. For clients that make their
 /// own connections with [`crate::Identity::http_client`].
-pub async fn told<F: Future>(handshake: F) -> (F::Output, Option<String>) {
+pub async fn with_rejection_reason<F: Future>(handshake: F) -> (F::Output, Option<String>) {
     let whole = async {
         let done = handshake.await;
         (done, WHY.with(RefCell::take))
@@ -31,7 +31,7 @@ pub async fn told<F: Future>(handshake: F) -> (F::Output, Option<String>) {
     WHY.scope(RefCell::new(None), whole).await
 }
 
-fn tell(why: String) {
+fn set_rejection_reason(why: String) {
     // There may be no receiver, because an HTTP client can open connections on other tasks.
     let _ = WHY.try_with(|slot| slot.replace(Some(why)));
 }
@@ -42,9 +42,9 @@ fn read(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
 
 /// Verifies servers for a client.
 #[derive(Debug, Clone)]
-pub(crate) struct OfServers {
+pub(crate) struct ServerRoleVerifier {
     /// The expected role. A server's certificate is not accepted for an agent, or the reverse.
-    pub(crate) part: Part,
+    pub(crate) part: ComponentRole,
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) roles: Arc<Roles>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
@@ -52,10 +52,10 @@ pub(crate) struct OfServers {
     pub(crate) ca: String,
 }
 
-impl OfServers {
+impl ServerRoleVerifier {
     /// Checks the role, since servers are interchangeable. A certificate without host names is accepted, as is common
     /// in SPIFFE. One with host names must include the address.
-    fn judge(
+    fn verify(
         &self,
         (der, seen): (&CertificateDer<'_>, &Certificate),
         between: &[CertificateDer<'_>],
@@ -68,10 +68,10 @@ impl OfServers {
         let parsed = ParsedCertificate::try_from(der).map_err(refused)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, self.algorithms.all)
             .map_err(refused)?;
-        let called = seen.called();
+        let called = seen.display_name();
         let who = seen.id().and_then(|id| self.roles.of(id));
-        if who.is_none_or(|who| who.part != self.part) {
-            let program = if self.part == Part::Agent { "a replica-agent" } else { "an xds-server" };
+        if who.is_none_or(|who| who.role != self.part) {
+            let program = if self.part == ComponentRole::Agent { "a replica-agent" } else { "an xds-server" };
             let why = format!("the certificate of `{called}` is no {}'s: is this the address of {program}?", self.part);
             return Err((CertificateError::ApplicationVerificationFailure.into(), why));
         }
@@ -80,13 +80,13 @@ impl OfServers {
         }
         verify_server_name(&parsed, name).map_err(|error| {
             let (host, hosts) = (name.to_str(), seen.hosts.join(", "));
-            let mend = format!("use one of these names, or issue the certificate again with `--san {host}`");
-            (error, format!("the certificate of `{called}` is valid for {hosts} and not for {host}: {mend}"))
+            let hint = format!("use one of these names, or issue the certificate again with `--san {host}`");
+            (error, format!("the certificate of `{called}` is valid for {hosts} and not for {host}: {hint}"))
         })
     }
 }
 
-impl ServerCertVerifier for OfServers {
+impl ServerCertVerifier for ServerRoleVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -96,10 +96,10 @@ impl ServerCertVerifier for OfServers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let seen = read(end_entity)?;
-        match self.judge((end_entity, &seen), intermediates, (server_name, now)) {
+        match self.verify((end_entity, &seen), intermediates, (server_name, now)) {
             Ok(()) => Ok(ServerCertVerified::assertion()),
             Err((error, why)) => {
-                tell(why);
+                set_rejection_reason(why);
                 Err(error)
             }
         }
@@ -130,14 +130,14 @@ impl ServerCertVerifier for OfServers {
 
 /// Verifies clients for a server.
 #[derive(Debug)]
-pub(crate) struct OfClients {
+pub(crate) struct ClientRoleVerifier {
     pub(crate) inner: Arc<dyn ClientCertVerifier>,
     /// `None` accepts any certificate or none, because tokens authenticate the client.
     pub(crate) roles: Option<Arc<Roles>>,
     pub(crate) ca: String,
 }
 
-impl ClientCertVerifier for OfClients {
+impl ClientCertVerifier for ClientRoleVerifier {
     fn offer_client_auth(&self) -> bool {
         self.inner.offer_client_auth()
     }
@@ -158,14 +158,17 @@ impl ClientCertVerifier for OfClients {
     ) -> Result<ClientCertVerified, Error> {
         let seen = read(end_entity)?;
         let good = self.inner.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
-            tell(seen.refused(error, &self.ca));
+            set_rejection_reason(seen.refused(error, &self.ca));
         })?;
         let known = |roles: &Arc<Roles>| seen.id().is_some_and(|id| roles.of(id).is_some());
         if self.roles.as_ref().is_none_or(known) {
             return Ok(good);
         }
-        let mend = "--tls-role maps the ids of another PKI to roles";
-        tell(format!("the certificate of `{}` is refused: that is no part of this Tidegate; {mend}", seen.called()));
+        let hint = "--tls-role maps the ids of another PKI to roles";
+        set_rejection_reason(format!(
+            "the certificate of `{}` is refused: that is no part of this Tidegate; {hint}",
+            seen.display_name()
+        ));
         Err(CertificateError::ApplicationVerificationFailure.into())
     }
 

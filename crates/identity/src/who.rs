@@ -13,7 +13,7 @@ const SCHEME: &str = "spiffe://";
 
 /// The role of a Tidegate component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum ComponentRole {
     /// `xds-server`.
     Server,
     /// `health-prober`.
@@ -28,7 +28,7 @@ pub enum Part {
     Cluster,
 }
 
-impl Part {
+impl ComponentRole {
     /// All roles.
     pub const ALL: [Self; 6] = [Self::Server, Self::Prober, Self::Edge, Self::Operator, Self::Agent, Self::Cluster];
 
@@ -47,7 +47,7 @@ impl Part {
 
     /// Whether this role accepts connections, so that its certificate needs host names.
     #[must_use]
-    pub fn is_called(self) -> bool {
+    pub fn accepts_connections(self) -> bool {
         matches!(self, Self::Server | Self::Agent)
     }
 
@@ -64,43 +64,43 @@ impl Part {
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for ComponentRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.word())
     }
 }
 
-impl FromStr for Part {
+impl FromStr for ComponentRole {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = Self::ALL.into_iter().find(|part| part.word() == text);
+        let known = Self::ALL.into_iter().find(|role| role.word() == text);
         known.ok_or_else(|| format!("`{text}` is no part: write server, prober, edge, operator, agent or cluster"))
     }
 }
 
 /// A component's role and name, written `edge/edge-de`. An edge's name is that of its client group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Who {
-    pub part: Part,
+pub struct ComponentId {
+    pub role: ComponentRole,
     pub name: String,
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for ComponentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.part, self.name)
+        write!(f, "{}/{}", self.role, self.name)
     }
 }
 
-impl Who {
+impl ComponentId {
     /// Validates that `name` can appear in an id.
     ///
     /// # Errors
     /// A message, when `name` is not 1 to 63 letters, digits, `-`, `_`, `.`.
-    pub fn new(part: Part, name: &str) -> Result<Self, String> {
-        if !is_step(name) || name.len() > 63 {
+    pub fn new(role: ComponentRole, name: &str) -> Result<Self, String> {
+        if !is_path_segment(name) || name.len() > 63 {
             return Err(format!("`{name}` is no name in a certificate: 1 to 63 letters, digits, `-`, `_`, `.`"));
         }
-        Ok(Self { part, name: name.to_owned() })
+        Ok(Self { role, name: name.to_owned() })
     }
 
     /// `spiffe://DOMAIN/tidegate/edge/edge-de`.
@@ -111,7 +111,7 @@ impl Who {
 }
 
 /// Whether `text` is a valid path segment of an id.
-fn is_step(text: &str) -> bool {
+fn is_path_segment(text: &str) -> bool {
     let dots = text.bytes().all(|b| b == b'.');
     !dots && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
 }
@@ -130,46 +130,46 @@ pub(crate) fn domain_of(id: &str) -> Option<&str> {
 
 /// Maps ids of another PKI to a role: `PART[/NAME]=ID`. A trailing `*` in the id matches any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mapped {
-    part: Part,
+pub struct RoleMapping {
+    role: ComponentRole,
     name: Option<String>,
     id: String,
-    open: bool,
+    is_prefix: bool,
 }
 
-impl FromStr for Mapped {
+impl FromStr for RoleMapping {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let form = "write PART[/NAME]=ID, as in prober=spiffe://corp.example/ns/probers/sa/*";
         let (who, id) = text.split_once('=').ok_or_else(|| format!("`{text}` has no `=`: {form}"))?;
-        let (part, name) = who.split_once('/').map_or((who, None), |(part, name)| (part, Some(name)));
-        let part = part.parse()?;
-        let name = name.map(|name| Who::new(part, name)).transpose()?.map(|who| who.name);
-        let (id, open) = id.strip_suffix('*').map_or((id, false), |id| (id, true));
+        let (role, name) = who.split_once('/').map_or((who, None), |(role, name)| (role, Some(name)));
+        let role = role.parse()?;
+        let name = name.map(|name| ComponentId::new(role, name)).transpose()?.map(|who| who.name);
+        let (id, is_prefix) = id.strip_suffix('*').map_or((id, false), |id| (id, true));
         // Without a complete trust domain, a pattern would match everybody.
         if domain_of(id).is_none() || !id[SCHEME.len()..].contains('/') {
             return Err(format!("`{id}` is no SPIFFE id with a trust domain and a path: {form}"));
         }
-        Ok(Self { part, name, id: id.to_owned(), open })
+        Ok(Self { role, name, id: id.to_owned(), is_prefix })
     }
 }
 
-impl fmt::Display for Mapped {
+impl fmt::Display for RoleMapping {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name.as_ref().map_or_else(String::new, |name| format!("/{name}"));
-        write!(f, "{}{name}={}{}", self.part, self.id, if self.open { "*" } else { "" })
+        write!(f, "{}{name}={}{}", self.role, self.id, if self.is_prefix { "*" } else { "" })
     }
 }
 
-impl Mapped {
+impl RoleMapping {
     /// Returns the identity for `id` if this mapping matches. Without an explicit name, the name is the text matched by
     /// `*`, or else the last path segment.
-    fn of(&self, id: &str) -> Option<Who> {
-        let rest = id.strip_prefix(self.id.as_str()).filter(|rest| rest.is_empty() != self.open)?;
+    fn of(&self, id: &str) -> Option<ComponentId> {
+        let rest = id.strip_prefix(self.id.as_str()).filter(|rest| rest.is_empty() != self.is_prefix)?;
         let last = id.rsplit('/').next().unwrap_or_default();
-        let found = if self.open { rest } else { last };
+        let found = if self.is_prefix { rest } else { last };
         let name = self.name.clone().unwrap_or_else(|| found.to_owned());
-        Some(Who { part: self.part, name })
+        Some(ComponentId { role: self.role, name })
     }
 }
 
@@ -178,44 +178,47 @@ impl Mapped {
 pub(crate) struct Roles {
     /// Our trust domain. `None` accepts any, for a client without its own certificate.
     pub(crate) domain: Option<String>,
-    pub(crate) mapped: Vec<Mapped>,
+    pub(crate) mapped: Vec<RoleMapping>,
 }
 
 impl Roles {
     /// Returns the role and name for this id.
-    pub(crate) fn of(&self, id: &str) -> Option<Who> {
+    pub(crate) fn of(&self, id: &str) -> Option<ComponentId> {
         if let Some(who) = self.mapped.iter().find_map(|mapped| mapped.of(id)) {
             return Some(who);
         }
         let domain = domain_of(id).filter(|found| self.domain.as_deref().is_none_or(|ours| ours == *found))?;
         let path = id[SCHEME.len() + domain.len()..].strip_prefix('/')?.strip_prefix(OURS)?.strip_prefix('/')?;
-        let (part, name) = path.split_once('/')?;
-        Who::new(part.parse().ok()?, name).ok()
+        let (role, name) = path.split_once('/')?;
+        ComponentId::new(role.parse().ok()?, name).ok()
     }
 
     /// Server id patterns for Envoy: (text, whether it is a prefix).
     pub(crate) fn servers(&self) -> Vec<(String, bool)> {
-        let mapped = self.mapped.iter().filter(|m| m.part == Part::Server).map(|m| (m.id.clone(), m.open));
-        let ours = self.domain.iter().map(|domain| (format!("{SCHEME}{domain}/{OURS}/{}/", Part::Server), true));
+        let mapped =
+            self.mapped.iter().filter(|m| m.role == ComponentRole::Server).map(|m| (m.id.clone(), m.is_prefix));
+        let ours =
+            self.domain.iter().map(|domain| (format!("{SCHEME}{domain}/{OURS}/{}/", ComponentRole::Server), true));
         ours.chain(mapped).collect()
     }
 }
 
 /// Checks that a peer has the role `part`, and `name` if given. `proven` is its certificate's identity, formatted as a
-/// [`Who`]. `None` means an allowed plaintext peer, whose own claim is trusted.
+/// [`ComponentId`]. `None` means an allowed plaintext peer, whose own claim is trusted.
 ///
 /// # Errors
 /// A message for the peer.
-pub fn expect(proven: Option<&str>, part: Part, name: Option<&str>) -> Result<(), String> {
+pub fn expect(proven: Option<&str>, role: ComponentRole, name: Option<&str>) -> Result<(), String> {
     let Some(who) = proven else { return Ok(()) };
     let (is, called) = who.split_once('/').unwrap_or((who, ""));
-    if is == part.word() && name.is_none_or(|name| name == called) {
+    if is == role.word() && name.is_none_or(|name| name == called) {
         return Ok(());
     }
-    let article = if matches!(part, Part::Edge | Part::Operator | Part::Agent) { "an" } else { "a" };
-    let wanted = name.map_or_else(|| format!("{article} {part}"), |name| format!("`{part}/{name}`"));
-    let mend = part.issued_by();
-    Err(format!("the certificate is of `{who}`, and this is for {wanted} alone: {mend} makes such a one"))
+    let article =
+        if matches!(role, ComponentRole::Edge | ComponentRole::Operator | ComponentRole::Agent) { "an" } else { "a" };
+    let wanted = name.map_or_else(|| format!("{article} {role}"), |name| format!("`{role}/{name}`"));
+    let hint = role.issued_by();
+    Err(format!("the certificate is of `{who}`, and this is for {wanted} alone: {hint} makes such a one"))
 }
 
 #[cfg(test)]
@@ -228,14 +231,14 @@ mod tests {
     }
 
     #[test]
-    fn our_ids_name_a_part() {
-        for part in Part::ALL {
-            let who = Who::new(part, "a-1").unwrap();
+    fn our_ids_map_to_a_role() {
+        for role in ComponentRole::ALL {
+            let who = ComponentId::new(role, "a-1").unwrap();
             assert_eq!(roles(&[]).of(&who.id("tidegate.internal")), Some(who.clone()));
             assert_eq!(roles(&[]).of(&who.id("elsewhere.example")), None, "another trust domain");
             assert_eq!(Roles::default().of(&who.id("elsewhere.example")), Some(who));
         }
-        for stranger in [
+        for foreign_id in [
             "spiffe://tidegate.internal/tidegate/edge",
             "spiffe://tidegate.internal/tidegate/edge/",
             "spiffe://tidegate.internal/tidegate/edge/a/b",
@@ -247,12 +250,12 @@ mod tests {
             "https://tidegate.internal/tidegate/edge/a",
             "",
         ] {
-            assert_eq!(roles(&[]).of(stranger), None, "{stranger}");
+            assert_eq!(roles(&[]).of(foreign_id), None, "{foreign_id}");
         }
     }
 
     #[test]
-    fn ids_of_another_pki_are_read_as_they_are_told() {
+    fn foreign_ids_follow_the_role_mappings() {
         let roles = roles(&[
             "server=spiffe://corp.example/ns/tidegate/sa/control",
             "prober=spiffe://corp.example/ns/probers/sa/*",
@@ -273,8 +276,8 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_cannot_be_meant_is_refused_with_its_form() {
-        for (text, word) in [
+    fn invalid_mapping_is_rejected_with_its_syntax() {
+        for (text, fragment) in [
             ("server", "has no `=`"),
             ("king=spiffe://a/b", "`king` is no part"),
             ("edge/a b=spiffe://a/b", "no name"),
@@ -283,26 +286,26 @@ mod tests {
             ("edge=*", "no SPIFFE id"),
             ("edge=https://corp.example/a", "no SPIFFE id"),
         ] {
-            let error = text.parse::<Mapped>().unwrap_err();
-            assert!(error.contains(word), "{text}: {error}");
+            let error = text.parse::<RoleMapping>().unwrap_err();
+            assert!(error.contains(fragment), "{text}: {error}");
         }
         let text = "prober=spiffe://corp.example/ns/probers/sa/*";
-        assert_eq!(text.parse::<Mapped>().unwrap().to_string(), text);
+        assert_eq!(text.parse::<RoleMapping>().unwrap().to_string(), text);
     }
 
     #[test]
-    fn who_is_proven_to_be_another_is_refused() {
-        assert_eq!(expect(None, Part::Edge, Some("edge-de")), Ok(()), "plain text: nobody is proven");
-        assert_eq!(expect(Some("edge/edge-de"), Part::Edge, Some("edge-de")), Ok(()));
-        assert_eq!(expect(Some("server/s-1"), Part::Server, None), Ok(()));
-        for (proven, part, name) in [
-            ("prober/edge-de", Part::Edge, Some("edge-de")),
-            ("edge/edge-fr", Part::Edge, Some("edge-de")),
-            ("edge/edge-de", Part::Server, None),
-            ("", Part::Server, None),
+    fn peer_with_another_identity_is_rejected() {
+        assert_eq!(expect(None, ComponentRole::Edge, Some("edge-de")), Ok(()), "plain text: nobody is proven");
+        assert_eq!(expect(Some("edge/edge-de"), ComponentRole::Edge, Some("edge-de")), Ok(()));
+        assert_eq!(expect(Some("server/s-1"), ComponentRole::Server, None), Ok(()));
+        for (proven, role, name) in [
+            ("prober/edge-de", ComponentRole::Edge, Some("edge-de")),
+            ("edge/edge-fr", ComponentRole::Edge, Some("edge-de")),
+            ("edge/edge-de", ComponentRole::Server, None),
+            ("", ComponentRole::Server, None),
         ] {
-            let words = expect(Some(proven), part, name).unwrap_err();
-            assert!(words.contains(&format!("of `{proven}`")) && words.contains(part.issued_by()), "{words}");
+            let message = expect(Some(proven), role, name).unwrap_err();
+            assert!(message.contains(&format!("of `{proven}`")) && message.contains(role.issued_by()), "{message}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The check that every plan must pass before it is acted on: an output becomes `Authorized` only if the linter finds
 //! no violation.
 
-use crate::lint::{self, Fault};
+use crate::lint::{self, Violation};
 use std::fmt;
 use tidegate_domain::{CycleInput, CycleOutput};
 
@@ -24,24 +24,24 @@ impl<T> Authorized<T> {
 
 /// A plan was rejected, and the previous plan stays active. Retrying with the same input fails again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct PlanRejectedError {
     /// All violations, sorted. Never empty.
-    pub faults: Vec<Fault>,
+    pub violations: Vec<Violation>,
 }
-impl fmt::Display for Refusal {
+impl fmt::Display for PlanRejectedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the plan is refused ({} violations)", self.faults.len())?;
-        self.faults.iter().take(3).try_for_each(|fault| write!(f, "; {fault}"))
+        write!(f, "the plan is refused ({} violations)", self.violations.len())?;
+        self.violations.iter().take(3).try_for_each(|violation| write!(f, "; {violation}"))
     }
 }
-impl std::error::Error for Refusal {}
+impl std::error::Error for PlanRejectedError {}
 
 /// Checks `output` against `input`, independently of the planner: permitted set, policy mask, limits and every safety
 /// rule.
 ///
 /// # Errors
 /// Returns every violation found. The active plan stays, and the caller raises `Alarm::PlanRefused`.
-pub fn authorize(input: &CycleInput, output: CycleOutput) -> Result<Authorized<CycleOutput>, Refusal> {
-    let faults = lint::check(input, &output);
-    if faults.is_empty() { Ok(Authorized(output)) } else { Err(Refusal { faults }) }
+pub fn authorize(input: &CycleInput, output: CycleOutput) -> Result<Authorized<CycleOutput>, PlanRejectedError> {
+    let violations = lint::check(input, &output);
+    if violations.is_empty() { Ok(Authorized(output)) } else { Err(PlanRejectedError { violations }) }
 }

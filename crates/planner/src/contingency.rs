@@ -2,27 +2,27 @@
 
 use crate::capacity;
 use crate::cycle::{decide, plan_weights};
-use crate::health::{self, Judgement};
+use crate::health::{self, HealthAssessment};
 use crate::lint;
-use crate::place::Question;
+use crate::place::PlanQuery;
 use crate::pods::Assume;
 use crate::why;
 use std::borrow::Cow;
 use std::sync::Arc;
 use tidegate_domain::{
-    Accused, Alarm, Backends, ClassIx, CycleInput, CycleOutput, EndpointHealth, Fleet, Health, Mask, Mono, Plan,
-    PodStart, PoolIx, RegionIx, Report, State,
+    Alarm, Backends, ClassIx, CycleInput, CycleOutput, CycleReport, EndpointHealth, Fleet, Health, Mono, Plan,
+    PlannerState, PodStart, PolicyMask, PoolIx, RegionIx, Subject,
 };
 
 /// One outage and its plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contingency {
     /// The subjects that fail, all at the same time.
-    pub lost: Vec<Accused>,
+    pub lost: Vec<Subject>,
     /// The resulting plan, or `None` if the linter rejected it.
     pub plan: Option<Plan>,
     /// The plan's explanation.
-    pub report: Report,
+    pub report: CycleReport,
     /// Describes what would not be served, or why there is no plan. Empty if the outage is covered.
     pub gaps: Vec<String>,
     /// The pods that would have to start. `plan` is the one that follows once they are ready.
@@ -31,36 +31,36 @@ pub struct Contingency {
 
 /// The loss of each provider and of each region that has endpoints.
 #[must_use]
-pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Accused>> {
+pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Subject>> {
     let holds = |r: usize| fleet.endpoints.iter().any(|e| e.region.at() == r);
     let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| holds(*r)).collect();
     let providers = (0..fleet.providers.len()).filter(|p| used.iter().any(|r| fleet.regions[*r].provider.at() == *p));
-    let providers = providers.map(|p| vec![Accused::Provider(p.into())]);
-    providers.chain(used.iter().map(|r| vec![Accused::Region((*r).into())])).collect()
+    let providers = providers.map(|p| vec![Subject::Provider(p.into())]);
+    providers.chain(used.iter().map(|r| vec![Subject::Region((*r).into())])).collect()
 }
 
 /// Plans each outage as the safety tier would, starting from the layout of a healthy fleet, and checks the plan.
 #[must_use]
-pub fn contingencies(fleet: &Fleet, mask: &Mask, losses: &[Vec<Accused>]) -> Vec<Contingency> {
+pub fn contingencies(fleet: &Fleet, mask: &PolicyMask, losses: &[Vec<Subject>]) -> Vec<Contingency> {
     let now = Mono(1 << 50);
     let (fleet, mask) = (Arc::new(fleet.clone()), Arc::new(mask.clone()));
     let view = capacity::assumed_view(&fleet, None);
-    let mut input = CycleInput { fleet, mask, state: State::default(), view, now };
+    let mut input = CycleInput { fleet, mask, state: PlannerState::default(), view, now };
     // The first plan starts the pods, the second gives them traffic, and the third adds the standby that waited for them.
     for _ in 0..if input.fleet.kubernetes.pools.is_empty() { 1 } else { 3 } {
-        input.state = plan(&input, &given(&input, &[])).state;
+        input.state = plan(&input, &assumed_verdicts(&input, &[])).state;
         input.view = capacity::assumed_view(&input.fleet, input.state.plan.as_ref());
     }
-    losses.iter().map(|lost| contingency(&input, given(&input, lost), lost)).collect()
+    losses.iter().map(|lost| contingency(&input, assumed_verdicts(&input, lost), lost)).collect()
 }
 
 /// Describes each single provider or region outage for which no plan serves all traffic. Each entry is a sentence
 /// without a full stop that starts like `losing aws: payroll/eu: `.
 #[must_use]
-pub fn gaps(fleet: &Fleet, mask: &Mask) -> Vec<String> {
+pub fn gaps(fleet: &Fleet, mask: &PolicyMask) -> Vec<String> {
     let found = contingencies(fleet, mask, &single_losses(fleet));
     let one = |c: &Contingency| {
-        let lost: Vec<String> = c.lost.iter().map(|a| fleet.accused_name(*a)).collect();
+        let lost: Vec<String> = c.lost.iter().map(|a| fleet.subject_name(*a)).collect();
         format!("losing {}: {}", lost.join(" and "), c.gaps.join("; "))
     };
     found.iter().filter(|c| !c.gaps.is_empty()).map(one).collect()
@@ -69,40 +69,40 @@ pub fn gaps(fleet: &Fleet, mask: &Mask) -> Vec<String> {
 /// The plan that would follow immediately if all of `lost` failed now with certainty. It starts from the current
 /// drains, shares, verdicts and measured demand, and is linted like any other plan.
 #[must_use]
-pub fn what_if(input: &CycleInput, lost: &[Accused]) -> Contingency {
+pub fn what_if(input: &CycleInput, lost: &[Subject]) -> Contingency {
     let CycleInput { fleet, mask, state, view, now } = input;
-    let judged = health::judge(fleet, mask, view, state, *now).without(fleet, lost, *now);
-    contingency(input, judged, lost)
+    let assessment = health::evaluate(fleet, mask, view, state, *now).with_down(fleet, lost, *now);
+    contingency(input, assessment, lost)
 }
 
 /// Runs a hypothetical cycle in which `lost` are down and all other verdicts stay as in `input.state`. The result must
 /// never be acted on.
 #[must_use]
-pub fn suppose(input: &CycleInput, lost: &[Accused]) -> CycleOutput {
+pub fn simulate_cycle(input: &CycleInput, lost: &[Subject]) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
-    let mut judged = Judgement::remembered(state);
-    judged.endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
-    judged.regions.resize(fleet.regions.len(), Default::default());
-    let judged = judged.without(fleet, lost, *now);
-    plan_weights(Question { fleet, mask, state, view, judged: &judged, now: *now, assume: Assume::PodsStarted })
+    let mut assessment = HealthAssessment::from_state(state);
+    assessment.endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
+    assessment.regions.resize(fleet.regions.len(), Default::default());
+    let assessment = assessment.with_down(fleet, lost, *now);
+    plan_weights(PlanQuery { fleet, mask, state, view, health: &assessment, now: *now, assume: Assume::PodsStarted })
 }
 
-fn plan(CycleInput { fleet, mask, state, view, now }: &CycleInput, judged: &Judgement) -> CycleOutput {
-    decide(Question { fleet, mask, state, view, judged, now: *now, assume: Assume::ReadyPods })
+fn plan(CycleInput { fleet, mask, state, view, now }: &CycleInput, assessment: &HealthAssessment) -> CycleOutput {
+    decide(PlanQuery { fleet, mask, state, view, health: assessment, now: *now, assume: Assume::ReadyPods })
 }
 
 /// Plans the loss. Where pods must start, plans it again with those pods ready.
-fn contingency(input: &CycleInput, mut judged: Judgement, lost: &[Accused]) -> Contingency {
+fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Subject]) -> Contingency {
     let fleet = &input.fleet;
     let mut input = Cow::Borrowed(input);
     let is_lost = |pool: PoolIx| {
         let region = fleet.cluster_of(pool).region;
-        lost.contains(&Accused::Region(region)) || lost.contains(&Accused::Provider(fleet.provider_of(region)))
+        lost.contains(&Subject::Region(region)) || lost.contains(&Subject::Provider(fleet.provider_of(region)))
     };
     for (pool, _) in fleet.pools().filter(|(pool, _)| is_lost(*pool)) {
         input.to_mut().view.pods.pools.get_mut(pool.at()).into_iter().for_each(|observed| observed.fresh = false);
     }
-    let mut output = plan(&input, &judged);
+    let mut output = plan(&input, &assessment);
     let starts = capacity::pod_starts(fleet, &input.view, &output);
     if !starts.is_empty() {
         if let (Some(before), Some(after)) = (&mut input.to_mut().state.plan, output.state.plan) {
@@ -112,39 +112,41 @@ fn contingency(input: &CycleInput, mut judged: Judgement, lost: &[Accused]) -> C
             let observed = &mut input.to_mut().view.pods.pools[start.pool.at()];
             (observed.ready, observed.has_address) = (start.ready + start.pods, true);
             let Some(endpoint) = fleet.kubernetes.pools[start.pool.at()].endpoint else { continue };
-            judged.endpoints[endpoint.at()].health = Health::Healthy;
-            judged.idle.get_mut(start.pool.at()).into_iter().for_each(|idle| *idle = false);
+            assessment.endpoints[endpoint.at()].health = Health::Healthy;
+            assessment.idle.get_mut(start.pool.at()).into_iter().for_each(|idle| *idle = false);
         }
-        (judged.all_down, judged.out_of_sight) = health::lost(fleet, &judged);
-        output = plan(&input, &judged);
+        (assessment.all_down, assessment.all_unknown) = health::unservable_classes(fleet, &assessment);
+        output = plan(&input, &assessment);
     }
-    let faults = lint::check(&input, &output);
-    let mut gaps: Vec<String> = faults.iter().map(ToString::to_string).collect();
+    let violations = lint::check(&input, &output);
+    let mut gaps: Vec<String> = violations.iter().map(ToString::to_string).collect();
     // Cluster and workload problems are reported separately. Here they show up as shedding.
-    let told = |a: &&Alarm| {
+    let relevant = |a: &&Alarm| {
         !matches!(a, Alarm::LongUnknown { .. } | Alarm::ClusterUnreachable { .. } | Alarm::Workload { .. })
     };
-    gaps.extend(output.report.alarms.iter().filter(told).map(|a| why::alarm_sentence(a, fleet)));
+    gaps.extend(output.report.alarms.iter().filter(relevant).map(|a| why::alarm_message(a, fleet)));
     gaps.extend(capacity::late(fleet, &starts));
-    let plan = output.state.plan.filter(|_| faults.is_empty());
+    let plan = output.state.plan.filter(|_| violations.is_empty());
     Contingency { lost: lost.to_vec(), plan, report: output.report, gaps, starts }
 }
 
 /// The verdicts of a fleet in which `lost` are down and all else is healthy.
-fn given(input: &CycleInput, lost: &[Accused]) -> Judgement {
+fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
     let CycleInput { fleet, mask, now, .. } = input;
-    judgement(
-        fleet,
-        mask,
-        *now,
-        |e| if health::lies_in(fleet, e.into(), lost) { Health::Down } else { Health::Healthy },
-    )
+    verdicts_from(fleet, mask, *now, |e| {
+        if health::is_within(fleet, e.into(), lost) { Health::Down } else { Health::Healthy }
+    })
 }
 
 /// Builds verdicts from the given endpoint health instead of from probe reports.
-pub(crate) fn judgement(fleet: &Fleet, mask: &Mask, now: Mono, health: impl Fn(usize) -> Health) -> Judgement {
+pub(crate) fn verdicts_from(
+    fleet: &Fleet,
+    mask: &PolicyMask,
+    now: Mono,
+    health: impl Fn(usize) -> Health,
+) -> HealthAssessment {
     let each: Vec<Health> = (0..fleet.endpoints.len()).map(health).collect();
-    let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, well_since: None };
+    let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, healthy_since: None };
     let backends = Backends::of(fleet);
     let alive = |c: ClassIx, r: RegionIx| {
         let known = |h: Health| matches!(h, Health::Healthy | Health::Degraded);
@@ -153,8 +155,8 @@ pub(crate) fn judgement(fleet: &Fleet, mask: &Mask, now: Mono, health: impl Fn(u
             .any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && known(each[i]))
     };
     let allowed = |c: ClassIx, r: RegionIx| {
-        let law = fleet.regions[r.at()].jurisdiction;
-        fleet.permits(c, r) && tidegate_domain::MoveKind::ALL.iter().any(|k| mask.allows(c, law, *k))
+        let jurisdiction = fleet.regions[r.at()].jurisdiction;
+        fleet.permits(c, r) && tidegate_domain::MoveKind::ALL.iter().any(|k| mask.allows(c, jurisdiction, *k))
     };
     let lost = |c: ClassIx| (0..fleet.regions.len()).map(RegionIx::from).all(|r| !allowed(c, r) || !alive(c, r));
     let worst = |of: &dyn Fn(RegionIx) -> bool| {
@@ -168,23 +170,23 @@ pub(crate) fn judgement(fleet: &Fleet, mask: &Mask, now: Mono, health: impl Fn(u
         };
         (health, now)
     };
-    Judgement {
+    HealthAssessment {
         endpoints: each.iter().map(endpoint).collect(),
         regions: (0..fleet.regions.len()).map(|i| worst(&|r| r.at() == i)).collect(),
         providers: (0..fleet.providers.len()).map(|i| worst(&|r| fleet.provider_of(r).at() == i)).collect(),
         recent_downs: Vec::new(),
         cut_off: Vec::new(),
         paths: Vec::new(),
-        blamed: Vec::new(),
+        passive_failures: Vec::new(),
         outliers: Vec::new(),
         apis: Vec::new(),
         partition: None,
         suspected_paths: Vec::new(),
-        unheard: Vec::new(),
-        followed: Vec::new(),
+        low_visibility: Vec::new(),
+        followed_failures: Vec::new(),
         verdicts: Vec::new(),
-        doubted: Vec::new(),
-        out_of_sight: Vec::new(),
+        held_services: Vec::new(),
+        all_unknown: Vec::new(),
         idle: Vec::new(),
         all_down: (0..fleet.classes.len()).map(ClassIx::from).filter(|c| lost(*c)).collect(),
         wake: None,

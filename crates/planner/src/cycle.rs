@@ -10,28 +10,31 @@ use crate::follow;
 use crate::health;
 use crate::ledger;
 use crate::pace;
-use crate::place::{Case, Ground, Question};
+use crate::place::{PlanQuery, PlanningContext, SplitMode};
 use crate::pods::Assume;
 use crate::safety;
-use crate::work::Work;
-use tidegate_domain::{Accused, CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, State, WeightSnapshot};
+use crate::work::Draft;
+use tidegate_domain::{
+    CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
+};
 
 /// Evaluates health, plans and explains the result. Depends only on `input`.
 #[must_use]
 pub fn cycle(input: &CycleInput) -> CycleOutput {
     let CycleInput { fleet, mask, state, view, now } = input;
-    let judged = health::judge(fleet, mask, view, state, *now);
-    let output = decide(Question { fleet, mask, state, view, judged: &judged, now: *now, assume: Assume::ReadyPods });
-    let idle = judged.idle_endpoints(fleet);
-    let mut verdicts = judged.verdicts;
+    let assessment = health::evaluate(fleet, mask, view, state, *now);
+    let output =
+        decide(PlanQuery { fleet, mask, state, view, health: &assessment, now: *now, assume: Assume::ReadyPods });
+    let idle = assessment.idle_endpoints(fleet);
+    let mut verdicts = assessment.verdicts;
     if !idle.is_empty() {
-        verdicts.retain(|verdict| !matches!(verdict.accused, Accused::Endpoint(e) if idle.contains(&e.at())));
+        verdicts.retain(|verdict| !matches!(verdict.subject, Subject::Endpoint(e) if idle.contains(&e.at())));
     }
     CycleOutput { verdicts, ..output }
 }
 
 /// The part of the cycle after health evaluation. Its output does not include the verdicts.
-pub(crate) fn decide(q: Question) -> CycleOutput {
+pub(crate) fn decide(q: PlanQuery) -> CycleOutput {
     let mut output = plan_weights(q);
     if !q.fleet.kubernetes.clusters.is_empty() {
         capacity::size(q, &mut output, plan_weights);
@@ -40,7 +43,7 @@ pub(crate) fn decide(q: Question) -> CycleOutput {
 }
 
 /// The weights alone, without replicas.
-pub(crate) fn plan_weights(q: Question) -> CycleOutput {
+pub(crate) fn plan_weights(q: PlanQuery) -> CycleOutput {
     let output = plan_once(q);
     let over = q.state.returning.iter().any(|r| output.state.returning.binary_search(r).is_err());
     if !over || !output.report.moves.is_empty() {
@@ -48,76 +51,76 @@ pub(crate) fn plan_weights(q: Question) -> CycleOutput {
     }
     // Some regions that no longer need a ramp were still treated as returning. Plan again now, or the next cycle would
     // give a different plan for the same observations.
-    let state = State { returning: output.state.returning, ..q.state.clone() };
-    plan_once(Question { state: &state, ..q })
+    let state = PlannerState { returning: output.state.returning, ..q.state.clone() };
+    plan_once(PlanQuery { state: &state, ..q })
 }
 
-fn plan_once(q: Question) -> CycleOutput {
-    let mut ground = Ground::lay(q);
+fn plan_once(q: PlanQuery) -> CycleOutput {
+    let mut context = PlanningContext::build(q);
     let before_downs = before_downs(&q);
     let before_down = before_downs.first().map(|s| &s.plan);
-    safety::wake_up(&mut ground, before_down);
-    let mut work = Work::new(&ground);
-    safety::run(&ground, &mut work, before_down);
-    pace_all(&mut ground, &mut work);
-    work.round_down(&ground);
-    let plan = ledger::write(&ground, &work.before, &work.now, &work.vacated);
-    let report = explain::report(&ground, &work, &plan);
-    for (_, alarm) in explain::unknown_since(&ground) {
-        work.wake_at(Some(alarm));
+    safety::resume_after_all_down(&mut context, before_down);
+    let mut draft = Draft::new(&context);
+    safety::run(&context, &mut draft, before_down);
+    pace_all(&mut context, &mut draft);
+    draft.round_down(&context);
+    let plan = ledger::write(&context, &draft.before, &draft.now, &draft.vacated);
+    let report = explain::report(&context, &draft, &plan);
+    for (_, alarm) in explain::unknown_alarm_times(&context) {
+        draft.wake_at(Some(alarm));
     }
-    let began = q.judged.cut_off.iter().map(|c| c.since).chain(q.judged.apis.iter().map(|a| a.since));
-    let began = began.chain(q.judged.partition.iter().map(|p| p.since));
+    let began = q.health.cut_off.iter().map(|c| c.since).chain(q.health.apis.iter().map(|a| a.since));
+    let began = began.chain(q.health.partition.iter().map(|p| p.since));
     for since in began {
-        work.wake_at(Some(since + q.fleet.rules.unknown_alarm));
+        draft.wake_at(Some(since + q.fleet.rules.unknown_alarm));
     }
-    for (split, until) in &ground.waking {
-        work.wake_at(Some(*until).filter(|_| ground.case[*split] == Case::AllDown));
+    for (split, until) in &context.resuming {
+        draft.wake_at(Some(*until).filter(|_| context.mode[*split] == SplitMode::AllDown));
     }
-    work.wake_at(ground.next_entry());
-    work.wake_at(q.judged.wake);
+    draft.wake_at(context.next_spill_join());
+    draft.wake_at(q.health.wake);
     let (moved, forced) = last_moves(&q, &report.moves);
-    let (returning, displaced) = (failback::returning(&ground, &work), failback::displaced(&ground, &work));
-    let state = State {
-        endpoints: q.judged.endpoints.clone(),
-        regions: q.judged.regions.clone(),
-        providers: q.judged.providers.clone(),
-        recent_downs: q.judged.recent_downs.clone(),
+    let (returning, displaced) = (failback::returning(&context, &draft), failback::displaced(&context, &draft));
+    let state = PlannerState {
+        endpoints: q.health.endpoints.clone(),
+        regions: q.health.regions.clone(),
+        providers: q.health.providers.clone(),
+        recent_downs: q.health.recent_downs.clone(),
         plan: Some(plan),
         before_downs,
-        ramps: work.ramps.values().copied().collect(),
+        ramps: draft.ramps.values().copied().collect(),
         moved,
         forced,
         returning,
         displaced,
-        cut_off: q.judged.cut_off.clone(),
-        paths: q.judged.paths.clone(),
-        blamed: q.judged.blamed.clone(),
-        outliers: q.judged.outliers.clone(),
-        apis: q.judged.apis.clone(),
-        partition: q.judged.partition.clone(),
-        suspected_paths: q.judged.suspected_paths.clone(),
-        unheard: q.judged.unheard.clone(),
-        received: follow::received(&ground, &work),
-        followed: q.judged.followed.clone(),
+        cut_off: q.health.cut_off.clone(),
+        paths: q.health.paths.clone(),
+        passive_failures: q.health.passive_failures.clone(),
+        outliers: q.health.outliers.clone(),
+        apis: q.health.apis.clone(),
+        partition: q.health.partition.clone(),
+        suspected_paths: q.health.suspected_paths.clone(),
+        low_visibility: q.health.low_visibility.clone(),
+        diversions: follow::diversions(&context, &draft),
+        followed_failures: q.health.followed_failures.clone(),
         pools: q.state.pools.clone(),
     };
-    CycleOutput { state, verdicts: Vec::new(), report, wake: work.wake }
+    CycleOutput { state, verdicts: Vec::new(), report, wake: draft.wake }
 }
 
 /// Runs the paced tiers, and repeats them when a region no longer needs a ramp. A split that had no usable destination
 /// can then move there now, as it would in the next cycle.
-fn pace_all(ground: &mut Ground, work: &mut Work) {
-    pace::run(ground, work);
-    while ground.returning.contains(&true)
-        && ground.have_returned(&failback::returning(ground, work), |split| work.now.row(split))
+fn pace_all(context: &mut PlanningContext, draft: &mut Draft) {
+    pace::run(context, draft);
+    while context.returning.contains(&true)
+        && context.update_returning(&failback::returning(context, draft), |split| draft.now.row(split))
     {
-        pace::run(ground, work);
+        pace::run(context, draft);
     }
 }
 
 /// By class: the time of the last move, and of the last non-economic move.
-fn last_moves(q: &Question, moves: &[Move]) -> (Vec<Option<Mono>>, Vec<Option<Mono>>) {
+fn last_moves(q: &PlanQuery, moves: &[Move]) -> (Vec<Option<Mono>>, Vec<Option<Mono>>) {
     let (mut moved, mut forced) = (q.state.moved.clone(), q.state.forced.clone());
     moved.resize(q.fleet.classes.len(), None);
     forced.resize(q.fleet.classes.len(), None);
@@ -135,8 +138,8 @@ const SNAPSHOTS_MAX: usize = 8;
 
 /// Snapshots of the plan from before each Down in the mass-failure window. One is taken at each Down if the weights
 /// changed since the previous one, and is dropped when that Down leaves the window. The first is the fallback.
-fn before_downs(q: &Question) -> Vec<WeightSnapshot> {
-    let downs = &q.judged.recent_downs;
+fn before_downs(q: &PlanQuery) -> Vec<WeightSnapshot> {
+    let downs = &q.health.recent_downs;
     let Some(first) = downs.iter().map(|d| d.1).min() else { return Vec::new() };
     let mut kept = q.state.before_downs.clone();
     let is_new = |d: &(EndpointIx, Mono)| q.state.recent_downs.binary_search_by_key(&d.0, |k| k.0).is_err();

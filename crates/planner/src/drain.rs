@@ -3,13 +3,13 @@
 //! Every refusal names the rule behind it and the remedy.
 
 use crate::cycle::plan_weights;
-use crate::health::Judgement;
-use crate::place::{Case, Ground, Question, Stand};
+use crate::health::HealthAssessment;
+use crate::place::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
 use crate::pods::Assume;
 use std::fmt;
 use tidegate_domain::{
-    ClassIx, ClassSplit, Drain, Fleet, GroupIx, Mask, Millis, Mono, Move, MoveKind, Plan, Reason, RegionIx, Report,
-    Scope, State, View,
+    ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Millis, Mono, Move, MoveKind, Observations, Plan,
+    PlannerState, PolicyMask, Reason, RegionIx, Scope,
 };
 
 /// One step of a drain.
@@ -28,23 +28,23 @@ pub struct DrainPreview {
     /// The plan after the last step.
     pub plan: Plan,
     /// The explanation of that plan.
-    pub report: Report,
+    pub report: CycleReport,
 }
 
 /// The reason a drain is refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DrainRefusal {
+pub enum DrainError {
     /// There is no plan yet. Retry later.
     NoPlan,
     /// A class would have no region left.
-    NoPlaceLeft {
+    NoRegionLeft {
         /// `service/class`.
         class: String,
         /// The client group.
         group: String,
     },
     /// No other region of a class is known to be healthy, because there are no verdicts. Retry once there are.
-    NothingKnown {
+    HealthUnknown {
         /// `service/class`.
         class: String,
         /// The client group.
@@ -71,20 +71,20 @@ pub enum DrainRefusal {
     /// A rule or an operator is blocking all paced moves.
     Held {
         /// A message that describes the blocker.
-        why: String,
+        reason: String,
     },
 }
-impl fmt::Display for DrainRefusal {
+impl fmt::Display for DrainError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoPlan => f.write_str("there is no plan yet; retry after the first health verdicts"),
-            Self::NoPlaceLeft { class, group } => {
+            Self::NoRegionLeft { class, group } => {
                 write!(
                     f,
                     "{class} for {group} would have no healthy, permitted region left; restore a drained region, or wait until another one is healthy"
                 )
             }
-            Self::NothingKnown { class, group } => write!(
+            Self::HealthUnknown { class, group } => write!(
                 f,
                 "no other region of {class} for {group} is known to be healthy: too few vantages are reporting; retry when probers report from two providers"
             ),
@@ -99,11 +99,11 @@ impl fmt::Display for DrainRefusal {
                 left_bps / 100,
                 left_bps % 100
             ),
-            Self::Held { why } => write!(f, "voluntary moves are blocked: {why}; retry when that has ended"),
+            Self::Held { reason } => write!(f, "voluntary moves are blocked: {reason}; retry when that has ended"),
         }
     }
 }
-impl std::error::Error for DrainRefusal {}
+impl std::error::Error for DrainError {}
 
 /// More steps than any drain needs at the smallest sensible cap.
 const STEPS_MAX: usize = 128;
@@ -115,47 +115,62 @@ const STEPS_MAX: usize = 128;
 /// operator currently blocks it.
 pub fn drain_check(
     fleet: &Fleet,
-    mask: &Mask,
-    state: &State,
-    view: &View,
+    mask: &PolicyMask,
+    state: &PlannerState,
+    view: &Observations,
     drain: &Drain,
     now: Mono,
-) -> Result<DrainPreview, DrainRefusal> {
+) -> Result<DrainPreview, DrainError> {
     let mut view = view.clone();
     view.intents.drains.retain(|d| d.id != drain.id);
-    let mut lasting = drain.clone();
-    lasting.until = None;
-    view.intents.drains.push(lasting);
+    let mut indefinite = drain.clone();
+    indefinite.until = None;
+    view.intents.drains.push(indefinite);
     let mut state = state.clone();
-    let Some(first) = state.plan.clone() else { return Err(DrainRefusal::NoPlan) };
+    let Some(first) = state.plan.clone() else { return Err(DrainError::NoPlan) };
     // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.
-    let (judged, assume) = (Judgement::remembered(&state), Assume::PodsStarted);
-    leaves_enough(&Ground::lay(Question { fleet, mask, state: &state, view: &view, judged: &judged, now, assume }))?;
+    let (assessment, assume) = (HealthAssessment::from_state(&state), Assume::PodsStarted);
+    check_remaining_regions(&PlanningContext::build(PlanQuery {
+        fleet,
+        mask,
+        state: &state,
+        view: &view,
+        health: &assessment,
+        now,
+        assume,
+    }))?;
     let inside = |s: &ClassSplit, r: RegionIx| covers(fleet, drain, s.class, r);
     let mut steps: Vec<DrainStep> = Vec::new();
-    let mut last = (first, Report::default());
+    let mut last = (first, CycleReport::default());
     let mut clock = now;
     for _ in 0..STEPS_MAX {
-        let out =
-            plan_weights(Question { fleet, mask, state: &state, view: &view, judged: &judged, now: clock, assume });
-        let moves: Vec<Move> = out.report.moves.iter().filter(|m| is_ours(m, drain)).cloned().collect();
+        let out = plan_weights(PlanQuery {
+            fleet,
+            mask,
+            state: &state,
+            view: &view,
+            health: &assessment,
+            now: clock,
+            assume,
+        });
+        let moves: Vec<Move> = out.report.moves.iter().filter(|m| is_caused_by(m, drain)).cloned().collect();
         if !moves.is_empty() {
             steps.push(DrainStep { after: clock.since(now), moves });
         }
         state = out.state;
         last = (state.plan.clone().unwrap_or_default(), out.report);
-        let Some((class, group, left_bps)) = rest(&last.0, inside) else {
+        let Some((class, group, left_bps)) = largest_remainder(&last.0, inside) else {
             return Ok(DrainPreview { steps, plan: last.0, report: last.1 });
         };
-        if let Some(why) = held(fleet, &last.1, class, group) {
-            return Err(DrainRefusal::Held { why });
+        if let Some(reason) = blocker(fleet, &last.1, class, group) {
+            return Err(DrainError::Held { reason });
         }
         let stuck = |w: &Reason| matches!(w, Reason::Assertion { .. });
         let split = last.1.splits.iter().find(|s| (s.class, s.group) == (class, group));
         let next = out.wake.filter(|w| *w > clock && split.is_some_and(|s| !s.waits.iter().any(stuck)));
         let Some(next) = next else {
             let group = fleet.groups[group.at()].name.to_string();
-            return Err(DrainRefusal::DoesNotFit { class: fleet.class_name(class), group, left_bps });
+            return Err(DrainError::DoesNotFit { class: fleet.class_name(class), group, left_bps });
         };
         let passed = next.since(clock).max(Millis(1));
         clock = clock + passed;
@@ -164,7 +179,7 @@ pub fn drain_check(
     Ok(DrainPreview { steps, plan: last.0, report: last.1 })
 }
 
-fn is_ours(m: &Move, drain: &Drain) -> bool {
+fn is_caused_by(m: &Move, drain: &Drain) -> bool {
     m.kind == MoveKind::Voluntary && m.cause == Reason::Drained { id: drain.id }
 }
 
@@ -177,7 +192,7 @@ fn covers(fleet: &Fleet, drain: &Drain, class: ClassIx, region: RegionIx) -> boo
 }
 
 /// The split with the largest share still in the drained location, and that share.
-fn rest(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool) -> Option<(ClassIx, GroupIx, u32)> {
+fn largest_remainder(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool) -> Option<(ClassIx, GroupIx, u32)> {
     let left = |s: &ClassSplit| -> u32 {
         s.weights.iter().filter(|w| inside(s, w.region)).map(|w| u32::from(w.share.get())).sum()
     };
@@ -186,36 +201,36 @@ fn rest(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool) -> Option<(
 }
 
 /// Describes a rule or operator action that blocks the split. Normal pacing does not count.
-fn held(fleet: &Fleet, report: &Report, class: ClassIx, group: GroupIx) -> Option<String> {
+fn blocker(fleet: &Fleet, report: &CycleReport, class: ClassIx, group: GroupIx) -> Option<String> {
     let split = report.splits.iter().find(|s| (s.class, s.group) == (class, group))?;
-    let holds = |w: &&Reason| matches!(w, Reason::Frozen { .. } | Reason::RampHeld | Reason::ApiTrouble { .. });
-    split.waits.iter().find(holds).map(|w| crate::why::sentence(w, fleet))
+    let holds = |w: &&Reason| matches!(w, Reason::Frozen { .. } | Reason::RampHeld | Reason::ApiImpaired { .. });
+    split.waits.iter().find(holds).map(|w| crate::why::reason_message(w, fleet))
 }
 
 /// Checks that every class keeps at least one region, and as many as `minRegionsOn` requires.
-fn leaves_enough(g: &Ground) -> Result<(), DrainRefusal> {
+fn check_remaining_regions(g: &PlanningContext) -> Result<(), DrainError> {
     for split in &g.sequence {
-        let lawful = || (0..g.regions).map(RegionIx::from).filter(|r| g.may(*split, *r, MoveKind::Voluntary));
+        let permitted = || (0..g.regions).map(RegionIx::from).filter(|r| g.may(*split, *r, MoveKind::Voluntary));
         let stays = |r: &RegionIx| {
-            let place = g.place(*split, *r);
-            place.drain.is_none() && matches!(place.stand, Stand::Fit)
+            let location = g.location(*split, *r);
+            location.drain.is_none() && matches!(location.status, LocationStatus::Healthy)
         };
         let drained = (0..g.regions).map(RegionIx::from).any(|r| {
-            let place = g.place(*split, r);
-            place.drain.is_some() && place.stand != Stand::Empty && g.lawful(*split, r)
+            let location = g.location(*split, r);
+            location.drain.is_some() && location.status != LocationStatus::Empty && g.is_candidate(*split, r)
         });
-        let left = lawful().filter(stays).count();
+        let left = permitted().filter(stays).count();
         let class = || g.q.fleet.class_name(g.class_of(*split));
-        if drained && (left == 0 || g.case[*split] == Case::AllDown) {
+        if drained && (left == 0 || g.mode[*split] == SplitMode::AllDown) {
             let group = g.q.fleet.groups[g.group_of(*split).at()].name.to_string();
-            let mut others = lawful().map(|r| g.place(*split, r)).filter(|p| p.drain.is_none());
-            return Err(match others.any(|p| p.stand == Stand::Unsure) {
-                true => DrainRefusal::NothingKnown { class: class(), group },
-                false => DrainRefusal::NoPlaceLeft { class: class(), group },
+            let mut others = permitted().map(|r| g.location(*split, r)).filter(|p| p.drain.is_none());
+            return Err(match others.any(|p| p.status == LocationStatus::Unknown) {
+                true => DrainError::HealthUnknown { class: class(), group },
+                false => DrainError::NoRegionLeft { class: class(), group },
             });
         }
-        if drained && left < g.keep_on(*split) {
-            return Err(DrainRefusal::TooFewRegions { class: class(), keep: g.keep_on(*split), left });
+        if drained && left < g.min_regions(*split) {
+            return Err(DrainError::TooFewRegions { class: class(), keep: g.min_regions(*split), left });
         }
     }
     Ok(())

@@ -1,68 +1,73 @@
 //! Builds a cycle's report from the results of the tiers. Makes no decisions.
 
 use crate::ledger::quantum;
-use crate::place::{Case, Ground, Stand};
+use crate::place::{LocationStatus, PlanningContext, SplitMode};
 use crate::previous::is_displaced;
-use crate::work::Work;
+use crate::work::Draft;
 use tidegate_domain::{
-    Accused, Alarm, Blame, Bps, ClassSplit, Disposition, Health, MilliRps, Mono, Move, MoveKind, PathFailure, PathFrom,
-    Plan, Reason, RegionIx, RegionReport, Report, ServiceIx, Serving, SplitReport, Verdict, VoteKind,
+    Alarm, Bps, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure,
+    PathFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict,
+    VoteKind,
 };
 
 /// Explains a plan.
-pub(crate) fn report(g: &Ground, work: &Work, plan: &Plan) -> Report {
-    let coming_up = if g.all_up { Vec::new() } else { coming_up(g) };
+pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleReport {
+    let recovery = if cx.all_up { Vec::new() } else { recovery_times(cx) };
     let mut splits = Vec::with_capacity(plan.splits.len());
     let mut moves = Vec::new();
     for (split, after) in plan.splits.iter().enumerate() {
-        let carrying = (0..g.regions).map(RegionIx::from).filter(|r| work.now.get(split, *r) > 0);
-        let near = carrying.map(|r| g.ring(after.group, r)).min().unwrap_or(u16::MAX);
-        let far = after.weights.iter().map(|w| g.ring(after.group, w.region)).max().unwrap_or(0);
-        let mut regions = entries(g, split, after);
+        let carrying = (0..cx.regions).map(RegionIx::from).filter(|r| draft.now.get(split, *r) > 0);
+        let near = carrying.map(|r| cx.ring(after.group, r)).min().unwrap_or(u16::MAX);
+        let far = after.weights.iter().map(|w| cx.ring(after.group, w.region)).max().unwrap_or(0);
+        let mut regions = entries(cx, split, after);
         for entry in &mut regions {
-            give_reasons(g, work, split, (near, far), entry);
+            fill_reasons(cx, draft, split, (near, far), entry);
         }
-        for entry in regions.iter_mut().filter(|entry| !g.all_up && g.place(split, entry.region).stand == Stand::Out) {
-            let up = coming_up[g.service_of(split).at() * g.regions + entry.region.at()];
-            if let Some(up) = up.filter(|up| *up > g.q.now) {
-                entry.reasons = [&*entry.reasons, &[Reason::ComingUp { left: up.since(g.q.now) }]].concat().into();
+        for entry in regions
+            .iter_mut()
+            .filter(|entry| !cx.all_up && cx.location(split, entry.region).status == LocationStatus::Down)
+        {
+            let up = recovery[cx.service_of(split).at() * cx.regions + entry.region.at()];
+            if let Some(up) = up.filter(|up| *up > cx.q.now) {
+                entry.reasons = [&*entry.reasons, &[Reason::Recovering { left: up.since(cx.q.now) }]].concat().into();
             }
         }
-        splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(g, work, split) });
-        moves.extend(moved(g, work, split, after));
+        splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(cx, draft, split) });
+        moves.extend(moved(cx, draft, split, after));
     }
-    Report { splits, moves, alarms: alarms(g, plan), pools: Vec::new() }
+    CycleReport { splits, moves, alarms: alarms(cx, plan), pools: Vec::new() }
 }
 
-fn waits(g: &Ground, work: &Work, split: usize) -> Vec<Reason> {
-    let mut waits = work.waits[split].clone();
-    let out = |r: usize| g.place(split, RegionIx::from(r)).stand == Stand::Held && work.now.row(split)[r] > 0;
-    if !g.all_up && (0..g.regions).any(out) {
-        waits.insert(0, held_by(g, split));
+fn waits(cx: &PlanningContext, draft: &Draft, split: usize) -> Vec<Reason> {
+    let mut waits = draft.waits[split].clone();
+    let out =
+        |r: usize| cx.location(split, RegionIx::from(r)).status == LocationStatus::Held && draft.now.row(split)[r] > 0;
+    if !cx.all_up && (0..cx.regions).any(out) {
+        waits.insert(0, held_by(cx, split));
     }
-    if g.case[split] == Case::WrongJurisdiction {
-        let jurisdiction = g.q.fleet.groups[g.group_of(split).at()].jurisdiction;
+    if cx.mode[split] == SplitMode::WrongJurisdiction {
+        let jurisdiction = cx.q.fleet.groups[cx.group_of(split).at()].jurisdiction;
         waits.push(Reason::NotPermitted { jurisdiction });
     }
     waits
 }
 
-fn held_by(g: &Ground, split: usize) -> Reason {
-    if g.doubted.contains(&g.service_of(split)) {
-        Reason::Doubted
+fn held_by(cx: &PlanningContext, split: usize) -> Reason {
+    if cx.held_services.contains(&cx.service_of(split)) {
+        Reason::MassFailureHold
     } else {
         Reason::AutomationPaused { kind: MoveKind::Safety }
     }
 }
 
 /// Per service × region: when recovery will complete, if it has begun.
-fn coming_up(g: &Ground) -> Vec<Option<Mono>> {
-    let f = g.q.fleet;
-    let mut up = vec![None; f.services.len() * g.regions];
+fn recovery_times(cx: &PlanningContext) -> Vec<Option<Mono>> {
+    let f = cx.q.fleet;
+    let mut up = vec![None; f.services.len() * cx.regions];
     for (i, e) in f.endpoints.iter().enumerate() {
-        let well = g.q.judged.endpoints.get(i).and_then(|h| h.well_since);
-        if let Some(since) = well {
-            let at = &mut up[e.service.at() * g.regions + e.region.at()];
+        let healthy_since = cx.q.health.endpoints.get(i).and_then(|h| h.healthy_since);
+        if let Some(since) = healthy_since {
+            let at = &mut up[e.service.at() * cx.regions + e.region.at()];
             *at = Some(at.map_or(since + f.rules.up_after, |a: Mono| a.min(since + f.rules.up_after)));
         }
     }
@@ -71,33 +76,36 @@ fn coming_up(g: &Ground) -> Vec<Option<Mono>> {
 
 /// One entry per region of the split, initialised with the most common reason. A large report has a million entries, so
 /// they are updated in place.
-fn entries(g: &Ground, split: usize, after: &ClassSplit) -> Vec<RegionReport> {
-    let idle =
-        |r: usize| RegionReport { region: r.into(), disposition: Disposition::Idle, reasons: Reason::Dearer.into() };
-    let mut entries: Vec<RegionReport> = (0..g.regions).map(idle).collect();
+fn entries(cx: &PlanningContext, split: usize, after: &ClassSplit) -> Vec<RegionReport> {
+    let idle = |r: usize| RegionReport {
+        region: r.into(),
+        disposition: Disposition::Idle,
+        reasons: Reason::MoreExpensive.into(),
+    };
+    let mut entries: Vec<RegionReport> = (0..cx.regions).map(idle).collect();
     for w in &after.weights {
         if let Some(entry) = entries.get_mut(w.region.at()) {
             entry.disposition = Disposition::Carries(w.share);
         }
     }
-    entries.retain(|entry| g.place(split, entry.region).stand != Stand::Empty);
+    entries.retain(|entry| cx.location(split, entry.region).status != LocationStatus::Empty);
     entries.shrink_to_fit();
     entries
 }
 
 #[inline]
-fn give_reasons(g: &Ground, work: &Work, split: usize, rings: (u16, u16), entry: &mut RegionReport) {
+fn fill_reasons(cx: &PlanningContext, draft: &Draft, split: usize, rings: (u16, u16), entry: &mut RegionReport) {
     let (region, is_idle) = (entry.region, entry.disposition == Disposition::Idle);
-    if let Some(reason) = closed(g, split, region) {
+    if let Some(reason) = excluded_reason(cx, split, region) {
         entry.reasons = reason.into();
         if is_idle {
             entry.disposition = Disposition::Excluded;
         }
     } else if !is_idle {
-        entry.reasons = carries(g, split, region).into();
+        entry.reasons = carrying_reasons(cx, split, region).into();
     } else {
-        match idle(g, work, split, region, rings) {
-            Reason::Dearer => {}
+        match idle(cx, draft, split, region, rings) {
+            Reason::MoreExpensive => {}
             reason => entry.reasons = reason.into(),
         }
     }
@@ -105,83 +113,87 @@ fn give_reasons(g: &Ground, work: &Work, split: usize, rings: (u16, u16), entry:
 
 /// The reason that configuration or policy excludes the class from the region, if any.
 #[inline]
-fn closed(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
-    let f = g.q.fleet;
-    if g.case[split] == Case::WrongJurisdiction {
-        return Some(Reason::NotPermitted { jurisdiction: f.groups[g.group_of(split).at()].jurisdiction });
+fn excluded_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
+    let f = cx.q.fleet;
+    if cx.mode[split] == SplitMode::WrongJurisdiction {
+        return Some(Reason::NotPermitted { jurisdiction: f.groups[cx.group_of(split).at()].jurisdiction });
     }
     let jurisdiction = f.regions[region.at()].jurisdiction;
-    if !g.configured(split, region) {
+    if !cx.configured(split, region) {
         return Some(Reason::NotPermitted { jurisdiction });
     }
-    (!g.lawful(split, region)).then(|| denied(g, split, region, MoveKind::Safety))
+    (!cx.is_candidate(split, region)).then(|| denied(cx, split, region, MoveKind::Safety))
 }
 
-fn denied(g: &Ground, split: usize, region: RegionIx, kind: MoveKind) -> Reason {
-    let jurisdiction = g.q.fleet.regions[region.at()].jurisdiction;
-    let reason = g.q.mask.reason(g.class_of(split), jurisdiction, kind).to_owned();
+fn denied(cx: &PlanningContext, split: usize, region: RegionIx, kind: MoveKind) -> Reason {
+    let jurisdiction = cx.q.fleet.regions[region.at()].jurisdiction;
+    let reason = cx.q.mask.reason(cx.class_of(split), jurisdiction, kind).to_owned();
     Reason::DeniedByPolicy { kind, reason }
 }
 
 /// The reasons for a region's current share.
-fn carries(g: &Ground, split: usize, region: RegionIx) -> Vec<Reason> {
-    let place = g.place(split, region);
+fn carrying_reasons(cx: &PlanningContext, split: usize, region: RegionIx) -> Vec<Reason> {
+    let location = cx.location(split, region);
     let mut reasons = Vec::with_capacity(1);
-    if g.case[split] == Case::AllDown {
+    if cx.mode[split] == SplitMode::AllDown {
         reasons.push(Reason::AllDownHeld);
     }
-    match place.stand {
-        Stand::Held => reasons.extend([held_by(g, split), unfit(g, split, region, Health::Down)]),
-        Stand::Out => reasons.push(unfit(g, split, region, Health::Down)),
-        Stand::Unsure => reasons.push(unfit(g, split, region, Health::Unknown)),
-        Stand::Slow => reasons.push(unfit(g, split, region, Health::Degraded)),
-        Stand::Cut => reasons.push(not_reached(g, split, region)),
-        Stand::Fit | Stand::Empty => {}
+    match location.status {
+        LocationStatus::Held => reasons.extend([held_by(cx, split), unfit(cx, split, region, Health::Down)]),
+        LocationStatus::Down => reasons.push(unfit(cx, split, region, Health::Down)),
+        LocationStatus::Unknown => reasons.push(unfit(cx, split, region, Health::Unknown)),
+        LocationStatus::Degraded => reasons.push(unfit(cx, split, region, Health::Degraded)),
+        LocationStatus::Unreachable => reasons.push(unreachable_reason(cx, split, region)),
+        LocationStatus::Healthy | LocationStatus::Empty => {}
     }
-    reasons.extend(place.drain.map(|id| Reason::Drained { id }));
+    reasons.extend(location.drain.map(|id| Reason::Drained { id }));
     if reasons.is_empty() {
         reasons.push(Reason::Chosen);
     }
-    if place.frozen {
-        reasons.push(Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) });
+    if location.frozen {
+        reasons.push(Reason::ApiImpaired { provider: cx.q.fleet.provider_of(region) });
     }
     reasons
 }
 
 /// The reason that no move may go to a permitted region, if any.
 #[inline]
-fn shut(g: &Ground, split: usize, region: RegionIx) -> Option<Reason> {
-    let place = g.place(split, region);
-    match place.stand {
-        Stand::Out | Stand::Held => return Some(unfit(g, split, region, Health::Down)),
-        Stand::Unsure => return Some(unfit(g, split, region, Health::Unknown)),
-        Stand::Slow => return Some(unfit(g, split, region, Health::Degraded)),
-        Stand::Cut => return Some(not_reached(g, split, region)),
-        Stand::Fit | Stand::Empty => {}
+fn unavailable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
+    let location = cx.location(split, region);
+    match location.status {
+        LocationStatus::Down | LocationStatus::Held => return Some(unfit(cx, split, region, Health::Down)),
+        LocationStatus::Unknown => return Some(unfit(cx, split, region, Health::Unknown)),
+        LocationStatus::Degraded => return Some(unfit(cx, split, region, Health::Degraded)),
+        LocationStatus::Unreachable => return Some(unreachable_reason(cx, split, region)),
+        LocationStatus::Healthy | LocationStatus::Empty => {}
     }
-    let kind = [MoveKind::Economic, MoveKind::Safety].into_iter().find(|kind| !g.may(split, region, *kind));
-    place.drain.map(|id| Reason::Drained { id }).or_else(|| kind.map(|kind| denied(g, split, region, kind)))
+    let kind = [MoveKind::Economic, MoveKind::Safety].into_iter().find(|kind| !cx.may(split, region, *kind));
+    location.drain.map(|id| Reason::Drained { id }).or_else(|| kind.map(|kind| denied(cx, split, region, kind)))
 }
 
 /// The reason a region accepts no economic move.
-pub(crate) fn unwelcome(g: &Ground, split: usize, region: RegionIx) -> Reason {
-    let frozen = g.place(split, region).frozen.then(|| Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) });
-    closed(g, split, region)
-        .or_else(|| shut(g, split, region))
+pub(crate) fn economic_block_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
+    let frozen =
+        cx.location(split, region).frozen.then(|| Reason::ApiImpaired { provider: cx.q.fleet.provider_of(region) });
+    excluded_reason(cx, split, region)
+        .or_else(|| unavailable_reason(cx, split, region))
         .or(frozen)
-        .or(g.place(split, region).pods_held.then_some(Reason::PodsHeld))
+        .or(cx.location(split, region).pods_held.then_some(Reason::PodsHeld))
         .unwrap_or(Reason::SafetyFirst)
 }
 
 /// The reason no more load fits in a region.
-pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
-    match g.place(split, region) {
-        place if place.evicted > 0 => Reason::Evicted { endpoints: place.evicted, of: place.total },
+pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
+    match cx.location(split, region) {
+        location if location.evicted > 0 => Reason::Evicted { endpoints: location.evicted, total: location.total },
         _ => {
-            let (backend, limit) = (g.backend_of(split), limit(g, split, region));
-            let by_pods = g.pod_limit(backend, region, false) == g.backend_limit(split, region, false);
-            let ready =
-                g.backends.placement(backend).filter(|_| by_pods).and_then(|p| g.pods.ready_in(g.q.fleet, p, region));
+            let (backend, limit) = (cx.backend_of(split), limit(cx, split, region));
+            let by_pods = cx.pod_limit(backend, region, false) == cx.backend_limit(split, region, false);
+            let ready = cx
+                .backends
+                .placement(backend)
+                .filter(|_| by_pods)
+                .and_then(|p| cx.pods.ready_in(cx.q.fleet, p, region));
             ready.map_or(Reason::Full { limit: MilliRps(limit) }, |ready| Reason::ReadyPods { region, ready })
         }
     }
@@ -189,221 +201,222 @@ pub(crate) fn full(g: &Ground, split: usize, region: RegionIx) -> Reason {
 
 /// The reason a usable region carries nothing. `near` and `far` are the nearest and farthest rings that the split uses.
 #[inline]
-fn idle(g: &Ground, work: &Work, split: usize, region: RegionIx, (near, far): (u16, u16)) -> Reason {
-    let place = g.place(split, region);
-    let class = &g.q.fleet.classes[g.class_of(split).at()];
-    if let Some(reason) = shut(g, split, region) {
+fn idle(cx: &PlanningContext, draft: &Draft, split: usize, region: RegionIx, (near, far): (u16, u16)) -> Reason {
+    let location = cx.location(split, region);
+    let class = &cx.q.fleet.classes[cx.class_of(split).at()];
+    if let Some(reason) = unavailable_reason(cx, split, region) {
         return reason;
     }
-    if quantum(g, split) > 0 && work.now.room(g, split, region, 1) == 0 {
-        return full(g, split, region);
+    if quantum(cx, split) > 0 && draft.now.headroom(cx, split, region, 1) == 0 {
+        return full(cx, split, region);
     }
-    if place.frozen {
-        return Reason::ApiTrouble { provider: g.q.fleet.provider_of(region) };
+    if location.frozen {
+        return Reason::ApiImpaired { provider: cx.q.fleet.provider_of(region) };
     }
-    if place.pods_held {
+    if location.pods_held {
         return Reason::PodsHeld;
     }
-    let meant = |reason: &&Reason| match reason {
-        Reason::Weighed(ruling) => ruling.goal.is_empty() || ruling.goal.iter().any(|w| w.region == region),
-        _ => work.pending[region.at()],
+    let applies = |reason: &&Reason| match reason {
+        Reason::Cost(decision) => decision.goal.is_empty() || decision.goal.iter().any(|w| w.region == region),
+        _ => draft.pending[region.at()],
     };
-    if let Some(reason) = work.waits[split].first().filter(meant) {
+    if let Some(reason) = draft.waits[split].first().filter(applies) {
         return reason.clone();
     }
-    let ring = g.ring(g.group_of(split), region);
+    let ring = cx.ring(cx.group_of(split), region);
     if ring > far {
         return Reason::FartherRing { ring };
     }
     let max = class.provider_share_max;
-    if max < Bps::FULL && work.now.provider_share(g, split, region) >= max.get() {
+    if max < Bps::FULL && draft.now.provider_share(cx, split, region) >= max.get() {
         return Reason::ProviderShare { max };
     }
     if ring > near {
         return Reason::FartherRing { ring };
     }
-    Reason::Dearer
+    Reason::MoreExpensive
 }
 
 /// Usable capacity of the split's service there, in milli-rps.
-fn limit(g: &Ground, split: usize, region: RegionIx) -> u64 {
-    u64::try_from(g.backend_limit(split, region, false) / 100_000_000).unwrap_or(u64::MAX)
+fn limit(cx: &PlanningContext, split: usize, region: RegionIx) -> u64 {
+    u64::try_from(cx.backend_limit(split, region, false) / 100_000_000).unwrap_or(u64::MAX)
 }
 
 /// Names the broadest verdict against the region.
-fn unfit(g: &Ground, split: usize, region: RegionIx, health: Health) -> Reason {
-    let f = g.q.fleet;
-    let service = g.service_of(split);
-    if health == Health::Down && g.place(split, region).evicted > 0 && !g.region_is_down(region) {
-        return full(g, split, region);
+fn unfit(cx: &PlanningContext, split: usize, region: RegionIx, health: Health) -> Reason {
+    let f = cx.q.fleet;
+    let service = cx.service_of(split);
+    if health == Health::Down && cx.location(split, region).evicted > 0 && !cx.region_is_down(region) {
+        return full(cx, split, region);
     }
-    let blame = g.q.judged.blamed.iter().find(|b| (b.service, b.region) == (service, region));
+    let failure = cx.q.health.passive_failures.iter().find(|b| (b.service, b.region) == (service, region));
     // A region that fails passive checks but is too large to evacuate at once is Degraded on the same evidence.
-    let says = |b: &Blame| b.health == health || (b.health == Health::Down && health == Health::Degraded);
-    if let Some(b) = blame.filter(|b| says(b) && !g.region_is_down(region)) {
-        let (against, edges) = (b.against, b.edges);
+    let explains = |b: &PassiveFailure| b.health == health || (b.health == Health::Down && health == Health::Degraded);
+    if let Some(b) = failure.filter(|b| explains(b) && !cx.region_is_down(region)) {
+        let (affected, edges) = (b.affected, b.edges);
         return match b.slowness {
-            Some(slowness) => Reason::Slow { against, edges, slowness },
-            None => Reason::Erring { against, edges, rate: b.rate },
+            Some(slowness) => Reason::Slow { affected, edges, slowness },
+            None => Reason::RequestErrors { affected, edges, rate: b.rate },
         };
     }
-    if let Some(reason) = by_user_path(g, service, region).filter(|_| health == Health::Degraded) {
+    if let Some(reason) = by_user_path(cx, service, region).filter(|_| health == Health::Degraded) {
         return reason;
     }
     let provider = f.provider_of(region);
-    let provider_down = g.q.judged.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
-    let accused = if health == Health::Down && provider_down {
-        Accused::Provider(provider)
-    } else if health == Health::Down && !g.region_is_down(region) {
+    let provider_down = cx.q.health.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
+    let subject = if health == Health::Down && provider_down {
+        Subject::Provider(provider)
+    } else if health == Health::Down && !cx.region_is_down(region) {
         // Only this service's endpoints are down, so name the first one.
-        Accused::Endpoint(g.place(split, region).first)
+        Subject::Endpoint(cx.location(split, region).first)
     } else {
-        Accused::Region(region)
+        Subject::Region(region)
     };
-    Reason::Unfit { accused, health }
+    Reason::Unfit { subject, health }
 }
 
 /// The evidence that a region is gray because of its user path, from the region's verdict or, if that is healthy, from
 /// the service's endpoints.
-fn by_user_path(g: &Ground, service: ServiceIx, region: RegionIx) -> Option<Reason> {
-    let (endpoints, verdicts) = (&g.q.fleet.endpoints, &g.q.judged.verdicts);
+fn by_user_path(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Option<Reason> {
+    let (endpoints, verdicts) = (&cx.q.fleet.endpoints, &cx.q.health.verdicts);
     // Endpoint verdicts come last. A what-if query has no verdicts.
-    let (places, own) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
+    let (locations, own) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
     let gray = |v: &&Verdict| v.health == Health::Degraded;
-    let of_region = places.iter().filter(gray).find(|v| v.accused == Accused::Region(region));
-    let place = g.place_of(service.at(), region);
-    let onwards = || endpoints.iter().zip(own).skip(place.first.at());
-    let here = || onwards().filter(|(e, _)| (e.service, e.region) == (service, region)).take(place.total as usize);
+    let of_region = locations.iter().filter(gray).find(|v| v.subject == Subject::Region(region));
+    let location = cx.location_of(service.at(), region);
+    let onwards = || endpoints.iter().zip(own).skip(location.first.at());
+    let here = || onwards().filter(|(e, _)| (e.service, e.region) == (service, region)).take(location.total as usize);
     let verdict = of_region.or_else(|| here().map(|(_, v)| v).find(gray))?;
-    let against = verdict.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();
-    let against = u16::try_from(against).unwrap_or(u16::MAX);
-    (against > 0).then_some(Reason::UserPath { against, eligible: verdict.eligible })
+    let affected = verdict.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();
+    let affected = u16::try_from(affected).unwrap_or(u16::MAX);
+    (affected > 0).then_some(Reason::UserPath { affected, eligible: verdict.eligible })
 }
 
 /// The evidence that the split's clients cannot reach the region.
-fn not_reached(g: &Ground, split: usize, region: RegionIx) -> Reason {
-    let from = PathFrom::Group(g.group_of(split));
-    let path = g.q.judged.paths.iter().find(|p| p.from == from && p.to == region);
+fn unreachable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
+    let from = PathFrom::Group(cx.group_of(split));
+    let path = cx.q.health.paths.iter().find(|p| p.from == from && p.to == region);
     let of = |f: fn(&PathFailure) -> u16| path.map_or(0, f);
-    Reason::NotReached {
+    Reason::Unreachable {
         failing: of(|p| p.failing),
         near: of(|p| p.near),
-        well: of(|p| p.well),
+        healthy: of(|p| p.healthy),
         elsewhere: of(|p| p.elsewhere),
     }
 }
 
 /// The change of one split, with the reason of the region that loses most.
-fn moved(g: &Ground, work: &Work, split: usize, after: &ClassSplit) -> Option<Move> {
-    let before = g.q.state.plan.as_ref()?.split(after.class, after.group)?;
+fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) -> Option<Move> {
+    let before = cx.q.state.plan.as_ref()?.split(after.class, after.group)?;
     if before.weights.is_empty() || (before.weights == after.weights && before.serving == after.serving) {
         return None;
     }
-    let kind = work.kind(split);
-    let (old, new) = (work.before.row(split), work.now.row(split));
+    let kind = draft.kind(split);
+    let (old, new) = (draft.before.row(split), draft.now.row(split));
     let gained: u16 = new.iter().zip(old).map(|(n, o)| n.saturating_sub(*o)).sum();
     let lost: u16 = old.iter().zip(new).map(|(o, n)| o.saturating_sub(*n)).sum();
     let loser = before
         .weights
         .iter()
         .map(|w| w.region)
-        .filter(|r| r.at() < g.regions)
+        .filter(|r| r.at() < cx.regions)
         .max_by_key(|r| (old[r.at()].saturating_sub(new[r.at()]), std::cmp::Reverse(r.at())))?;
     // Newly shed load also counts as moved. A paced step sheds only through rounding.
     let share = if kind == MoveKind::Safety { gained.max(lost) } else { gained };
-    let winner = (0..g.regions).max_by_key(|r| (new[*r].saturating_sub(old[*r]), std::cmp::Reverse(*r)));
+    let winner = (0..cx.regions).max_by_key(|r| (new[*r].saturating_sub(old[*r]), std::cmp::Reverse(*r)));
     let back = winner.map(RegionIx::from).filter(|r| {
-        let place = g.place(split, *r);
-        let was = g.q.state.returning.binary_search(r).is_ok();
-        was && place.stand == Stand::Fit && place.drain.is_none() && new[r.at()] > old[r.at()]
+        let location = cx.location(split, *r);
+        let was = cx.q.state.returning.binary_search(r).is_ok();
+        was && location.status == LocationStatus::Healthy && location.drain.is_none() && new[r.at()] > old[r.at()]
     });
-    let service = g.service_of(split);
-    let mut came_along = g.q.judged.followed.iter().filter(|f| {
+    let service = cx.service_of(split);
+    let mut followed = cx.q.health.followed_failures.iter().filter(|f| {
         let (kept, has) = (old[f.from.at()], new[f.from.at()]);
-        kind == MoveKind::Voluntary && f.service == service && has > kept && is_displaced(g, split, f.from)
+        kind == MoveKind::Voluntary && f.service == service && has > kept && is_displaced(cx, split, f.from)
     });
-    let cause = match came_along.next() {
-        Some(f) => Reason::Followed { from: f.from, to: f.to },
-        None => lost_because(g, split, loser, kind, lost, back),
+    let cause = match followed.next() {
+        Some(f) => Reason::FailureFollowed { from: f.from, to: f.to },
+        None => move_cause(cx, split, loser, kind, lost, back),
     };
     Some(Move { class: after.class, group: after.group, kind, share: Bps::clamped(u64::from(share)), cause })
 }
 
 /// `back` is the region that gains the most, if it was previously Down or drained.
-fn lost_because(
-    g: &Ground,
+fn move_cause(
+    cx: &PlanningContext,
     split: usize,
     loser: RegionIx,
     kind: MoveKind,
     lost: u16,
     back: Option<RegionIx>,
 ) -> Reason {
-    let place = g.place(split, loser);
-    if g.case[split] == Case::AllDown {
+    let location = cx.location(split, loser);
+    if cx.mode[split] == SplitMode::AllDown {
         return Reason::AllDownHeld;
     }
-    if let Some(reason) = closed(g, split, loser) {
+    if let Some(reason) = excluded_reason(cx, split, loser) {
         return reason;
     }
-    if let Some(ruling) = g.ruling(split).filter(|_| kind == MoveKind::Economic) {
-        return Reason::Weighed(Box::new(ruling.clone()));
+    if let Some(decision) = cx.cost_decision(split).filter(|_| kind == MoveKind::Economic) {
+        return Reason::Cost(Box::new(decision.clone()));
     }
-    let away = matches!(place.stand, Stand::Out | Stand::Cut) || place.drain.is_some();
+    let away =
+        matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable) || location.drain.is_some();
     if let Some(to) = back.filter(|_| !away) {
-        return Reason::Unfit { accused: Accused::Region(to), health: Health::Healthy };
+        return Reason::Unfit { subject: Subject::Region(to), health: Health::Healthy };
     }
-    match (kind, place.stand, place.drain) {
-        (MoveKind::Safety, Stand::Out, _) => unfit(g, split, loser, Health::Down),
-        (MoveKind::Safety, Stand::Cut, _) => not_reached(g, split, loser),
+    match (kind, location.status, location.drain) {
+        (MoveKind::Safety, LocationStatus::Down, _) => unfit(cx, split, loser, Health::Down),
+        (MoveKind::Safety, LocationStatus::Unreachable, _) => unreachable_reason(cx, split, loser),
         (MoveKind::Voluntary, _, Some(id)) => Reason::Drained { id },
-        (MoveKind::Voluntary, Stand::Slow, None) => unfit(g, split, loser, Health::Degraded),
+        (MoveKind::Voluntary, LocationStatus::Degraded, None) => unfit(cx, split, loser, Health::Degraded),
         (MoveKind::Safety, _, _) if lost == 0 => Reason::Chosen,
-        (MoveKind::Safety, _, _) => full(g, split, loser),
-        (MoveKind::Voluntary | MoveKind::Economic, _, _) => match g.ring(g.group_of(split), loser) {
-            0 => Reason::Dearer,
+        (MoveKind::Safety, _, _) => full(cx, split, loser),
+        (MoveKind::Voluntary | MoveKind::Economic, _, _) => match cx.ring(cx.group_of(split), loser) {
+            0 => Reason::MoreExpensive,
             ring => Reason::FartherRing { ring },
         },
     }
 }
 
 /// Each Unknown region, with the time at which it raises an alarm.
-pub(crate) fn unknown_since(g: &Ground) -> Vec<(RegionIx, Mono)> {
-    let alarm = g.q.fleet.rules.unknown_alarm;
-    let holds = |r: usize| g.order.first().is_some_and(|o| o.contains(&RegionIx::from(r)));
-    let all = g.q.judged.regions.iter().enumerate();
+pub(crate) fn unknown_alarm_times(cx: &PlanningContext) -> Vec<(RegionIx, Mono)> {
+    let alarm = cx.q.fleet.rules.unknown_alarm;
+    let holds = |r: usize| cx.order.first().is_some_and(|o| o.contains(&RegionIx::from(r)));
+    let all = cx.q.health.regions.iter().enumerate();
     all.filter(|(r, (health, _))| *health == Health::Unknown && holds(*r))
         .map(|(r, (_, since))| (RegionIx::from(r), *since + alarm))
         .collect()
 }
 
-fn alarms(g: &Ground, plan: &Plan) -> Vec<Alarm> {
-    let mut alarms: Vec<Alarm> = g.q.judged.all_down.iter().map(|class| Alarm::AllDown { class: *class }).collect();
-    let stood = |class: tidegate_domain::ClassIx| {
-        let standing = |group: usize| g.q.state.plan.as_ref().and_then(|p| p.split(class, group.into()));
-        (0..g.groups).filter_map(standing).any(|s| !s.weights.is_empty())
+fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
+    let mut alarms: Vec<Alarm> = cx.q.health.all_down.iter().map(|class| Alarm::AllDown { class: *class }).collect();
+    let had_weights = |class: tidegate_domain::ClassIx| {
+        let active = |group: usize| cx.q.state.plan.as_ref().and_then(|p| p.split(class, group.into()));
+        (0..cx.groups).filter_map(active).any(|s| !s.weights.is_empty())
     };
-    let out_of_sight = g.q.judged.out_of_sight.iter().copied().filter(|class| stood(*class));
+    let out_of_sight = cx.q.health.all_unknown.iter().copied().filter(|class| had_weights(*class));
     alarms.extend(out_of_sight.map(|class| Alarm::AllDown { class }));
     for (split, s) in plan.splits.iter().enumerate() {
-        match (g.case[split], s.serving) {
-            (Case::AllDown, _) => alarms.push(Alarm::AllDown { class: s.class }),
-            (_, Serving::NoPlace) => alarms.push(Alarm::NoPlace { class: s.class }),
+        match (cx.mode[split], s.serving) {
+            (SplitMode::AllDown, _) => alarms.push(Alarm::AllDown { class: s.class }),
+            (_, Serving::NoRegion) => alarms.push(Alarm::NoRegion { class: s.class }),
             (_, Serving::Routed { shed }) if shed > Bps::ZERO => {
                 alarms.push(Alarm::Shedding { class: s.class, group: s.group, shed });
             }
             (_, Serving::Routed { .. } | Serving::WrongJurisdiction) => {}
         }
     }
-    alarms.extend(g.doubted.iter().map(|service| Alarm::Doubt { service: *service }));
-    let long = unknown_since(g).into_iter().filter(|(_, at)| *at <= g.q.now);
+    alarms.extend(cx.held_services.iter().map(|service| Alarm::MassFailureHold { service: *service }));
+    let long = unknown_alarm_times(cx).into_iter().filter(|(_, at)| *at <= cx.q.now);
     alarms.extend(long.map(|(region, _)| Alarm::LongUnknown { region }));
-    let rule = g.q.fleet.rules.unknown_alarm;
-    let cut = g.q.judged.cut_off.iter().filter(|c| c.since + rule <= g.q.now);
+    let rule = cx.q.fleet.rules.unknown_alarm;
+    let cut = cx.q.health.cut_off.iter().filter(|c| c.since + rule <= cx.q.now);
     alarms.extend(cut.map(|c| Alarm::CutOff { vantage: c.vantage }));
-    let apis = g.q.judged.apis.iter().filter(|a| a.since + rule <= g.q.now);
-    alarms.extend(g.q.judged.partition.iter().filter(|p| p.since + rule <= g.q.now).map(|_| Alarm::Partition));
-    alarms.extend(g.q.judged.followed.iter().map(|f| Alarm::Followed { service: f.service }));
-    alarms.extend(apis.map(|a| Alarm::ApiTrouble { provider: a.provider }));
+    let apis = cx.q.health.apis.iter().filter(|a| a.since + rule <= cx.q.now);
+    alarms.extend(cx.q.health.partition.iter().filter(|p| p.since + rule <= cx.q.now).map(|_| Alarm::Partition));
+    alarms.extend(cx.q.health.followed_failures.iter().map(|f| Alarm::FailureFollowed { service: f.service }));
+    alarms.extend(apis.map(|a| Alarm::ApiImpaired { provider: a.provider }));
     alarms.sort();
     alarms.dedup();
     alarms

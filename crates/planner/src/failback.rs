@@ -3,92 +3,95 @@
 //!
 //! This module moves nothing itself; the paced tiers query it.
 
-use crate::place::{Case, Ground, Stand};
-use crate::work::Work;
-use tidegate_domain::{Bps, Displaced, MoveKind, RegionIx};
+use crate::place::{LocationStatus, PlanningContext, SplitMode};
+use crate::work::Draft;
+use tidegate_domain::{Bps, DisplacedShare, MoveKind, RegionIx};
 
 /// The shares that splits have lost and not regained: everything that the safety tier moved, and everything that left a
 /// drained or Degraded region. An entry ends when the share is back, or when no region is unavailable and the split's
 /// goal does not want the share despite headroom.
-pub(crate) fn displaced(g: &Ground, work: &Work) -> Vec<Displaced> {
-    let mut owed: Vec<Displaced> = g.q.state.displaced.iter().copied().filter(|d| is_owed(g, work, d)).collect();
-    for split in g.sequence.iter().copied() {
-        let forced = work.was_moved(split) && !work.fresh[split];
-        if !forced && work.step_of(split) != Some(MoveKind::Voluntary) {
+pub(crate) fn displaced(cx: &PlanningContext, draft: &Draft) -> Vec<DisplacedShare> {
+    let mut owed: Vec<DisplacedShare> =
+        cx.q.state.displaced.iter().copied().filter(|d| is_owed(cx, draft, d)).collect();
+    for split in cx.sequence.iter().copied() {
+        let forced = draft.was_moved(split) && !draft.fresh[split];
+        if !forced && draft.step_of(split) != Some(MoveKind::Voluntary) {
             continue;
         }
-        for (r, (before, now)) in work.before.row(split).iter().zip(work.now.row(split)).enumerate() {
+        for (r, (before, now)) in draft.before.row(split).iter().zip(draft.now.row(split)).enumerate() {
             let region = RegionIx::from(r);
-            let place = g.place(split, region);
-            if before > now && g.lawful(split, region) && (forced || place.drain.is_some() || place.gray) {
-                let (class, group) = (g.class_of(split), g.group_of(split));
-                owed.push(Displaced { class, group, region, share: Bps::clamped(u64::from(*before)) });
+            let location = cx.location(split, region);
+            if before > now && cx.is_candidate(split, region) && (forced || location.drain.is_some() || location.gray) {
+                let (class, group) = (cx.class_of(split), cx.group_of(split));
+                owed.push(DisplacedShare { class, group, region, share: Bps::clamped(u64::from(*before)) });
             }
         }
     }
-    let key = |d: &Displaced| (d.class, d.group, d.region);
+    let key = |d: &DisplacedShare| (d.class, d.group, d.region);
     owed.sort_by_key(|d| (key(d), std::cmp::Reverse(d.share)));
     owed.dedup_by_key(|d| key(d));
     owed
 }
 
-fn is_owed(g: &Ground, work: &Work, d: &Displaced) -> bool {
-    let split = d.class.at() * g.groups + d.group.at();
-    let known = d.group.at() < g.groups && d.region.at() < g.regions && split < g.splits();
-    if !known || !matches!(g.case[split], Case::Open | Case::AllDown) || !g.lawful(split, d.region) {
+fn is_owed(cx: &PlanningContext, draft: &Draft, d: &DisplacedShare) -> bool {
+    let split = d.class.at() * cx.groups + d.group.at();
+    let known = d.group.at() < cx.groups && d.region.at() < cx.regions && split < cx.splits();
+    if !known || !matches!(cx.mode[split], SplitMode::Open | SplitMode::AllDown) || !cx.is_candidate(split, d.region) {
         return false;
     }
-    let has = work.now.get(split, d.region);
-    let wanted = work.goal.as_ref().is_some_and(|goal| goal.get(split, d.region) > has);
-    let room = || work.now.room(g, split, d.region, 1) > 0;
+    let has = draft.now.get(split, d.region);
+    let wanted = draft.goal.as_ref().is_some_and(|goal| goal.get(split, d.region) > has);
+    let has_headroom = || draft.now.headroom(cx, split, d.region, 1) > 0;
     // The goal gives a gray region nothing, so keep the entry until it recovers.
-    let ails = || g.place(split, d.region).stand == Stand::Slow;
-    has < d.share.get() && (wanted || g.any_away || ails() || !room())
+    let is_gray = || cx.location(split, d.region).status == LocationStatus::Degraded;
+    has < d.share.get() && (wanted || cx.any_unavailable || is_gray() || !has_headroom())
 }
 
 /// The regions that must later be refilled by a ramp: those that are Down or drained and carry nothing, and those
 /// emptied by a single-service drain. A region leaves the list once a ramp has filled it.
-pub(crate) fn returning(g: &Ground, work: &Work) -> Vec<RegionIx> {
-    if !g.any_away && g.q.state.returning.is_empty() {
+pub(crate) fn returning(cx: &PlanningContext, draft: &Draft) -> Vec<RegionIx> {
+    if !cx.any_unavailable && cx.q.state.returning.is_empty() {
         return Vec::new();
     }
-    let mut carried = vec![false; g.regions];
+    let mut carried = vec![false; cx.regions];
     // A split that is still shedding keeps filling its returning regions step by step.
-    let mut filling = vec![false; g.regions];
-    for split in &g.sequence {
-        for (r, b) in work.now.row(*split).iter().enumerate() {
+    let mut filling = vec![false; cx.regions];
+    for split in &cx.sequence {
+        for (r, b) in draft.now.row(*split).iter().enumerate() {
             carried[r] |= *b > 0;
-            filling[r] |= *b > 0 && work.now.loose[*split] > 0;
+            filling[r] |= *b > 0 && draft.now.unplaced[*split] > 0;
         }
     }
-    let mut used = vec![(0_usize, 0_usize); g.regions];
+    let mut used = vec![(0_usize, 0_usize); cx.regions];
     // It is not yet known how much a frozen or Unknown region will take. After a restart, every region is Unknown.
-    let mut untold = vec![true; g.regions];
-    let mut emptied = vec![false; g.regions];
-    let mut kept = vec![false; g.backends.count() * g.regions];
-    for split in g.sequence.iter().filter(|_| !g.q.view.intents.drains.is_empty()) {
-        for (r, b) in work.now.row(*split).iter().enumerate() {
-            kept[g.backend_of(*split) * g.regions + r] |= *b > 0;
+    let mut undetermined = vec![true; cx.regions];
+    let mut emptied = vec![false; cx.regions];
+    let mut kept = vec![false; cx.backends.count() * cx.regions];
+    for split in cx.sequence.iter().filter(|_| !cx.q.view.intents.drains.is_empty()) {
+        for (r, b) in draft.now.row(*split).iter().enumerate() {
+            kept[cx.backend_of(*split) * cx.regions + r] |= *b > 0;
         }
     }
-    for backend in 0..g.backends.count() {
+    for backend in 0..cx.backends.count() {
         for (r, count) in used.iter_mut().enumerate() {
-            let place = g.place_of(backend, RegionIx::from(r));
-            if place.stand != Stand::Empty {
+            let location = cx.location_of(backend, RegionIx::from(r));
+            if location.status != LocationStatus::Empty {
                 count.0 += 1;
-                emptied[r] |= place.drain.is_some() && !kept[backend * g.regions + r];
-                untold[r] &= place.stand == Stand::Unsure || place.frozen;
-                count.1 += usize::from(place.drain.is_some() || matches!(place.stand, Stand::Out | Stand::Held));
+                emptied[r] |= location.drain.is_some() && !kept[backend * cx.regions + r];
+                undetermined[r] &= location.status == LocationStatus::Unknown || location.frozen;
+                count.1 += usize::from(
+                    location.drain.is_some() || matches!(location.status, LocationStatus::Down | LocationStatus::Held),
+                );
             }
         }
     }
-    (0..g.regions)
+    (0..cx.regions)
         .map(RegionIx::from)
         .filter(|r| {
-            let (places, away) = used[r.at()];
-            let gone = places > 0 && away == places;
-            let was = g.returning[r.at()] && !gone;
-            let open = work.pending[r.at()] || filling[r.at()] || untold[r.at()];
+            let (locations, away) = used[r.at()];
+            let gone = locations > 0 && away == locations;
+            let was = cx.returning[r.at()] && !gone;
+            let open = draft.pending[r.at()] || filling[r.at()] || undetermined[r.at()];
             (gone && !carried[r.at()]) || emptied[r.at()] || (was && open)
         })
         .collect()

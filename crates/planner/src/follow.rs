@@ -7,45 +7,51 @@
 
 use crate::health::ERRORS_MIN;
 use crate::ledger::changed;
-use crate::place::{Ground, Stand};
-use crate::work::Work;
-use tidegate_domain::{Blame, Bps, Health, Received, RegionIx, ServiceIx, Traffic};
+use crate::place::{LocationStatus, PlanningContext};
+use crate::work::Draft;
+use tidegate_domain::{Bps, Diversion, Health, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
 /// Describes a receiver that shows at least half of the origin's excess error rate, or that is slow like the origin.
 ///
 /// INVARIANT: no step of a drain, or away from a gray region, goes to such a receiver while the origin is failing
-/// passive checks or recently was (`tests/traffic.rs`, `no_step_goes_where_half_as_much_fails`).
-pub(crate) fn follows(g: &Ground, split: usize, losses: &[RegionIx], gains: &[RegionIx]) -> Option<String> {
-    let service = g.service_of(split);
+/// passive checks or recently was (`tests/traffic.rs`, `no_step_goes_to_a_receiver_with_half_the_error_rate`).
+pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], gains: &[RegionIx]) -> Option<String> {
+    let service = cx.service_of(split);
     // A failure that has ended still counts while it is stored, because its endpoints recover later than that. A Down
     // region is evacuated at once, unless it is too large for that.
-    let by_steps =
-        |b: &Blame| b.health != Health::Down || g.place_of(g.backend_of(split), b.region).stand == Stand::Slow;
-    let is_origin = |b: &&Blame| b.service == service && by_steps(b) && losses.contains(&b.region);
-    let origins = || g.q.judged.blamed.iter().filter(is_origin);
-    let (slow, erring): (Vec<&Blame>, Vec<&Blame>) = origins().partition(|b| b.slowness.is_some());
-    errors_follow(g, service, &erring, gains).or_else(|| slowness_follows(g, service, slow.first()?, gains))
+    let by_steps = |b: &PassiveFailure| {
+        b.health != Health::Down || cx.location_of(cx.backend_of(split), b.region).status == LocationStatus::Degraded
+    };
+    let is_origin = |b: &&PassiveFailure| b.service == service && by_steps(b) && losses.contains(&b.region);
+    let origins = || cx.q.health.passive_failures.iter().filter(is_origin);
+    let (slow, with_errors): (Vec<&PassiveFailure>, Vec<&PassiveFailure>) =
+        origins().partition(|b| b.slowness.is_some());
+    errors_follow(cx, service, &with_errors, gains).or_else(|| slowness_follows(cx, service, slow.first()?, gains))
 }
 
 /// The regions that took over traffic from regions failing passive checks, in this cycle or earlier. An entry is
 /// dropped once its failure and any followed failure are gone.
-pub(crate) fn received(g: &Ground, work: &Work) -> Vec<Received> {
-    let judged = g.q.judged;
-    let blamed = |r: &Received| judged.blamed.iter().any(|b| (b.service, b.region) == (r.service, r.from));
-    let followed = |r: &Received| judged.followed.iter().any(|f| (f.service, f.from) == (r.service, r.from));
-    let mut all: Vec<Received> = g.q.state.received.iter().filter(|r| blamed(r) || followed(r)).copied().collect();
-    for split in g.sequence.iter().copied().filter(|s| work.changed(*s) && !work.fresh[*s]) {
-        let service = g.service_of(split);
-        let (gains, losses) = changed(work.before.row(split), work.now.row(split));
-        let ails = |b: &&Blame| b.service == service && b.health != Health::Healthy && losses.contains(&b.region);
-        for from in judged.blamed.iter().filter(ails).map(|b| b.region) {
+pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> {
+    let assessment = cx.q.health;
+    let origin_fails =
+        |r: &Diversion| assessment.passive_failures.iter().any(|b| (b.service, b.region) == (r.service, r.from));
+    let followed =
+        |r: &Diversion| assessment.followed_failures.iter().any(|f| (f.service, f.from) == (r.service, r.from));
+    let mut all: Vec<Diversion> =
+        cx.q.state.diversions.iter().filter(|r| origin_fails(r) || followed(r)).copied().collect();
+    for split in cx.sequence.iter().copied().filter(|s| draft.changed(*s) && !draft.fresh[*s]) {
+        let service = cx.service_of(split);
+        let (gains, losses) = changed(draft.before.row(split), draft.now.row(split));
+        let is_origin_failure =
+            |b: &&PassiveFailure| b.service == service && b.health != Health::Healthy && losses.contains(&b.region);
+        for from in assessment.passive_failures.iter().filter(is_origin_failure).map(|b| b.region) {
             for to in gains.iter().copied() {
                 let known = all.iter_mut().find(|r| (r.service, r.from, r.to) == (service, from, to));
                 match known {
-                    Some(r) => r.at = g.q.now,
+                    Some(r) => r.at = cx.q.now,
                     None => {
-                        let (since, usual) = (g.q.now, failing(g, service, to));
-                        all.push(Received { service, from, to, since, at: since, usual });
+                        let (since, baseline) = (cx.q.now, error_rate(cx, service, to));
+                        all.push(Diversion { service, from, to, since, at: since, baseline });
                     }
                 }
             }
@@ -56,38 +62,49 @@ pub(crate) fn received(g: &Ground, work: &Work) -> Vec<Received> {
 }
 
 /// The error rate that edges see in a region.
-fn failing(g: &Ground, service: ServiceIx, region: RegionIx) -> Bps {
-    let (issued, errors) = measured(g, service, region);
-    if issued == 0 { Bps::ZERO } else { Traffic::rate(issued, errors) }
+fn error_rate(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Bps {
+    let (issued, errors) = measured(cx, service, region);
+    if issued == 0 { Bps::ZERO } else { TrafficStats::rate(issued, errors) }
 }
 
 /// Requests sent to a region, and how many of them failed.
-fn measured(g: &Ground, service: ServiceIx, region: RegionIx) -> (u64, u64) {
-    let of = g.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region));
+fn measured(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> (u64, u64) {
+    let of = cx.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region));
     of.fold((0, 0), |sum: (u64, u64), t| (sum.0.saturating_add(t.issued), sum.1.saturating_add(t.errors)))
 }
 
 /// Describes a receiver whose error rate is at least half that of the worst origin.
-fn errors_follow(g: &Ground, service: ServiceIx, origins: &[&Blame], gains: &[RegionIx]) -> Option<String> {
-    let f = g.q.fleet;
+fn errors_follow(
+    cx: &PlanningContext,
+    service: ServiceIx,
+    origins: &[&PassiveFailure],
+    gains: &[RegionIx],
+) -> Option<String> {
+    let f = cx.q.fleet;
     let origin = origins.iter().max_by_key(|b| b.rate)?;
-    let rates = gains.iter().map(|r| (*r, measured(g, service, *r))).filter(|(_, (_, errors))| *errors >= ERRORS_MIN);
-    let worst = rates.map(|(r, (issued, errors))| (r, Traffic::rate(issued, errors))).max_by_key(|(_, rate)| *rate);
+    let rates = gains.iter().map(|r| (*r, measured(cx, service, *r))).filter(|(_, (_, errors))| *errors >= ERRORS_MIN);
+    let worst =
+        rates.map(|(r, (issued, errors))| (r, TrafficStats::rate(issued, errors))).max_by_key(|(_, rate)| *rate);
     let (receiver, rate) = worst.filter(|(_, rate)| rate.get().saturating_mul(2) >= origin.rate.get())?;
     Some(format!(
         "the problem follows the traffic: {} of the requests fail in {}, {} failed in {}",
-        per_cent(rate),
+        percent(rate),
         f.regions[receiver.at()].name,
-        per_cent(origin.rate),
+        percent(origin.rate),
         f.regions[origin.region.at()].name
     ))
 }
 
 /// Describes a receiver that most of its edges also find slow.
-fn slowness_follows(g: &Ground, service: ServiceIx, origin: &Blame, gains: &[RegionIx]) -> Option<String> {
-    let f = g.q.fleet;
+fn slowness_follows(
+    cx: &PlanningContext,
+    service: ServiceIx,
+    origin: &PassiveFailure,
+    gains: &[RegionIx],
+) -> Option<String> {
+    let f = cx.q.fleet;
     let measured = |r: RegionIx| {
-        let of = g.q.view.traffic.iter().filter(|t| t.service == service && t.region == r);
+        let of = cx.q.view.traffic.iter().filter(|t| t.service == service && t.region == r);
         of.fold((0_u32, 0_u32), |sum, t| (sum.0.saturating_add(t.slow), sum.1.saturating_add(t.edges)))
     };
     let all = gains.iter().map(|r| (*r, measured(*r)));
@@ -101,6 +118,6 @@ fn slowness_follows(g: &Ground, service: ServiceIx, origin: &Blame, gains: &[Reg
 }
 
 /// `12.34 %`.
-fn per_cent(part: Bps) -> String {
+fn percent(part: Bps) -> String {
     format!("{}.{:02} %", part.get() / 100, part.get() % 100)
 }

@@ -1,43 +1,45 @@
 //! The goal that the paced tiers move towards.
 
-use crate::ledger::{Ledger, Pass, Receivers, pinned};
-use crate::place::{Case, Ground, Place};
+use crate::ledger::{FillPass, Ledger, Receivers, pinned};
+use crate::place::{Location, PlanningContext, SplitMode};
 use crate::ruled;
 use tidegate_domain::{MoveKind, RegionIx};
 
 /// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned
 /// shares of the current one.
-pub(crate) fn target(g: &Ground, now: &Ledger) -> Ledger {
-    target_for(g, now, Receivers::Goal)
+pub(crate) fn target(cx: &PlanningContext, now: &Ledger) -> Ledger {
+    target_for(cx, now, Receivers::Goal)
 }
 
 /// Like [`target`], but ignoring API impairments.
-pub(crate) fn thawed_target(g: &Ground, now: &Ledger) -> Ledger {
-    target_for(g, now, Receivers::Thawed)
+pub(crate) fn target_ignoring_apis(cx: &PlanningContext, now: &Ledger) -> Ledger {
+    target_for(cx, now, Receivers::GoalIgnoringApis)
 }
 
-fn target_for(g: &Ground, now: &Ledger, to: Receivers) -> Ledger {
-    let stays = |place: &Place| pinned(&Place { frozen: place.frozen && to != Receivers::Thawed, ..*place });
-    let mut goal = Ledger::empty_goal(g);
-    let open = || g.sequence.iter().copied();
+fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
+    let stays =
+        |place: &Location| pinned(&Location { frozen: place.frozen && to != Receivers::GoalIgnoringApis, ..*place });
+    let mut goal = Ledger::empty_goal(cx);
+    let open = || cx.sequence.iter().copied();
     for split in open() {
-        if g.case[split] == Case::Open && g.is_weighed(split) {
-            ruled::aim(g, split, now, &mut goal);
+        if cx.mode[split] == SplitMode::Open && cx.is_cost_managed(split) {
+            ruled::set_goal(cx, split, now, &mut goal);
             continue;
         }
-        for region in (0..g.regions).map(RegionIx::from) {
-            if now.get(split, region) > 0 && (g.case[split] == Case::AllDown || stays(g.place(split, region))) {
-                goal.put(g, split, region, now.get(split, region));
+        for region in (0..cx.regions).map(RegionIx::from) {
+            if now.get(split, region) > 0 && (cx.mode[split] == SplitMode::AllDown || stays(cx.location(split, region)))
+            {
+                goal.put(cx, split, region, now.get(split, region));
             }
         }
-        goal.loose[split] = 10_000 - goal.row(split).iter().sum::<u16>();
+        goal.unplaced[split] = 10_000 - goal.row(split).iter().sum::<u16>();
     }
-    for split in open().filter(|s| g.case[*s] == Case::Open && !g.is_weighed(*s)) {
-        let pass = |capped| Pass { kind: MoveKind::Economic, capped, to };
+    for split in open().filter(|s| cx.mode[*s] == SplitMode::Open && !cx.is_cost_managed(*s)) {
+        let pass = |capped| FillPass { kind: MoveKind::Economic, capped, to };
         for capped in [true, false] {
-            goal.loose[split] -= goal.fill(g, split, goal.loose[split], pass(capped));
+            goal.unplaced[split] -= goal.fill(cx, split, goal.unplaced[split], pass(capped));
         }
-        goal.spread(g, split, pass(true));
+        goal.spread(cx, split, pass(true));
     }
     goal
 }

@@ -35,12 +35,12 @@ mod safety;
 mod unrest;
 mod work;
 
-pub use authorize::{Authorized, Refusal, authorize};
+pub use authorize::{Authorized, PlanRejectedError, authorize};
 pub use capacity::is_forbidden;
-pub use carry::{carry_books, carry_over};
-pub use contingency::{Contingency, contingencies, gaps, single_losses, suppose, what_if};
+pub use carry::{remap_cost_state, remap_state};
+pub use contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
 pub use cycle::cycle;
-pub use drain::{DrainPreview, DrainRefusal, DrainStep, drain_check};
+pub use drain::{DrainError, DrainPreview, DrainStep, drain_check};
 
 /// The planner's version. Every decision records it, and must be replayed by the same version.
 pub const VERSION: &str = concat!("kernel-", env!("CARGO_PKG_VERSION"), "+", env!("TIDEGATE_KERNEL_SOURCE"));

@@ -17,7 +17,7 @@ mod pods;
 
 /// The rule that a plan violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Rule {
+pub enum LintRule {
     /// The plan is malformed: wrong revision, missing splits, or weights that do not sum to 10,000.
     Shape,
     /// I6: weight or spill outside the permitted set.
@@ -54,38 +54,43 @@ pub enum Rule {
 
 /// One rule violation in a plan.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fault {
-    pub rule: Rule,
+pub struct Violation {
+    pub rule: LintRule,
     /// The affected split, if any.
     pub split: Option<(ClassIx, GroupIx)>,
     /// The affected region, if any.
     pub region: Option<RegionIx>,
     /// A description that names the affected objects.
-    pub what: String,
+    pub message: String,
 }
-impl fmt::Display for Fault {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: {}", self.rule, self.what)
+        write!(f, "{:?}: {}", self.rule, self.message)
     }
 }
 
 /// Checks the output of a cycle against its input, and returns all violations.
 #[must_use]
-pub fn check(input: &CycleInput, output: &CycleOutput) -> Vec<Fault> {
+pub fn check(input: &CycleInput, output: &CycleOutput) -> Vec<Violation> {
     let Some(plan) = &output.state.plan else {
-        return vec![Fault { rule: Rule::Shape, split: None, region: None, what: "there is no plan".to_owned() }];
+        return vec![Violation {
+            rule: LintRule::Shape,
+            split: None,
+            region: None,
+            message: "there is no plan".to_owned(),
+        }];
     };
     let mut lint = Lint::new(input, output, plan);
     if !lint.shape() {
-        return lint.faults;
+        return lint.violations;
     }
     lint.splits();
     limits::check(&mut lint);
     paces::check(&mut lint);
     lint.endpoints();
-    lint.faults.sort();
-    lint.faults.dedup();
-    lint.faults
+    lint.violations.sort();
+    lint.violations.dedup();
+    lint.violations
 }
 
 /// Endpoints of one service in one region.
@@ -96,7 +101,7 @@ struct Site {
     unknown: u32,
     healthy: u32,
     /// Down, but recovering.
-    answering: u32,
+    recovering: u32,
 }
 
 struct Lint<'a> {
@@ -111,39 +116,39 @@ struct Lint<'a> {
     sites: Vec<Site>,
     drained: Vec<bool>,
     policy: Vec<[bool; 3]>,
-    laws: usize,
-    law_of: Vec<usize>,
-    doubted: BTreeSet<ServiceIx>,
+    jurisdictions: usize,
+    jurisdiction_of: Vec<usize>,
+    held_services: BTreeSet<ServiceIx>,
     all_down: BTreeSet<ClassIx>,
     /// Regions that a group's clients cannot reach, according to the cycle.
     cut: BTreeSet<(GroupIx, RegionIx)>,
     /// By provider: its API is impaired, according to the cycle.
     frozen: Vec<bool>,
     /// Regions whose own verdict is Down or Unknown.
-    dim: Vec<bool>,
+    down_or_unknown: Vec<bool>,
     /// Endpoints that respond but are ejected as outliers, according to the cycle.
-    alone: BTreeSet<EndpointIx>,
+    ejected: BTreeSet<EndpointIx>,
     /// The endpoint verdicts that the plan is based on.
     health: &'a [tidegate_domain::EndpointHealth],
     paused: bool,
-    faults: Vec<Fault>,
+    violations: Vec<Violation>,
 }
 
 impl<'a> Lint<'a> {
     fn new(input: &'a CycleInput, output: &'a CycleOutput, plan: &'a Plan) -> Self {
         let f = &input.fleet;
-        let (mut doubted, mut all_down) = (BTreeSet::new(), BTreeSet::new());
+        let (mut held_services, mut all_down) = (BTreeSet::new(), BTreeSet::new());
         for alarm in &output.report.alarms {
             match alarm {
-                Alarm::Doubt { service } => drop(doubted.insert(*service)),
+                Alarm::MassFailureHold { service } => drop(held_services.insert(*service)),
                 Alarm::AllDown { class } => drop(all_down.insert(*class)),
-                Alarm::NoPlace { .. }
+                Alarm::NoRegion { .. }
                 | Alarm::Shedding { .. }
                 | Alarm::LongUnknown { .. }
                 | Alarm::CutOff { .. }
-                | Alarm::ApiTrouble { .. }
+                | Alarm::ApiImpaired { .. }
                 | Alarm::Partition
-                | Alarm::Followed { .. }
+                | Alarm::FailureFollowed { .. }
                 | Alarm::ClusterUnreachable { .. }
                 | Alarm::Workload { .. }
                 | Alarm::PlanRefused { .. } => {}
@@ -162,17 +167,22 @@ impl<'a> Lint<'a> {
             idle: idle.filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect(),
             drained: vec![false; f.services.len() * f.regions.len()],
             policy: Vec::new(),
-            laws: 0,
-            law_of: Vec::new(),
-            doubted,
+            jurisdictions: 0,
+            jurisdiction_of: Vec::new(),
+            held_services,
             all_down,
             cut: output.state.paths.iter().filter_map(cut_of).collect(),
             frozen: (0..f.providers.len()).map(|p| is_frozen(input, output, p)).collect(),
-            dim: output.state.regions.iter().map(|r| matches!(r.0, Health::Down | Health::Unknown)).collect(),
-            alone: output.state.outliers.iter().filter(|o| o.stands()).map(|o| o.endpoint).collect(),
+            down_or_unknown: output
+                .state
+                .regions
+                .iter()
+                .map(|r| matches!(r.0, Health::Down | Health::Unknown))
+                .collect(),
+            ejected: output.state.outliers.iter().filter(|o| o.is_ejected()).map(|o| o.endpoint).collect(),
             health: &output.state.endpoints,
             paused,
-            faults: Vec::new(),
+            violations: Vec::new(),
         };
         lint.count_endpoints(output);
         lint.read_drains();
@@ -190,16 +200,17 @@ impl<'a> Lint<'a> {
                 continue;
             }
             let provider = self.fleet.regions[e.region.at()].provider;
-            let evicted = self.input.view.weighed.is_evicted(i.into());
+            let evicted = self.input.view.cost.is_evicted(i.into());
             let wide = evicted
                 || s.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
                 || s.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
             let own = s.endpoints.get(i).map_or(Health::Unknown, |h| h.health);
             site.total += 1;
-            let left = own == Health::Degraded && self.plan.endpoints_out.binary_search(&i.into()).is_ok();
+            let left = own == Health::Degraded && self.plan.excluded_endpoints.binary_search(&i.into()).is_ok();
             let down = wide || own == Health::Down;
             site.down += u32::from(down || left);
-            site.answering += u32::from(down && !evicted && s.endpoints.get(i).is_some_and(|h| h.well_since.is_some()));
+            site.recovering +=
+                u32::from(down && !evicted && s.endpoints.get(i).is_some_and(|h| h.healthy_since.is_some()));
             site.unknown += u32::from(!wide && own == Health::Unknown);
             site.healthy += u32::from(!wide && own == Health::Healthy);
         }
@@ -223,25 +234,25 @@ impl<'a> Lint<'a> {
     }
 
     fn read_policy(&mut self) {
-        let mut laws: Vec<_> = self.fleet.regions.iter().map(|r| r.jurisdiction).collect();
-        laws.sort();
-        laws.dedup();
-        self.laws = laws.len();
-        self.policy = vec![[false; 3]; self.fleet.classes.len() * laws.len()];
-        for ((class, law, kind), answer) in &self.input.mask.answers {
-            if let (Ok(l), true) = (laws.binary_search(law), class.at() < self.fleet.classes.len()) {
-                self.policy[class.at() * laws.len() + l][*kind as usize] = answer.allow;
+        let mut jurisdictions: Vec<_> = self.fleet.regions.iter().map(|r| r.jurisdiction).collect();
+        jurisdictions.sort();
+        jurisdictions.dedup();
+        self.jurisdictions = jurisdictions.len();
+        self.policy = vec![[false; 3]; self.fleet.classes.len() * jurisdictions.len()];
+        for ((class, jurisdiction, kind), answer) in &self.input.mask.answers {
+            if let (Ok(l), true) = (jurisdictions.binary_search(jurisdiction), class.at() < self.fleet.classes.len()) {
+                self.policy[class.at() * jurisdictions.len() + l][*kind as usize] = answer.allow;
             }
         }
-        let find = |r: &tidegate_domain::Region| laws.iter().position(|l| *l == r.jurisdiction).unwrap_or(0);
-        self.law_of = self.fleet.regions.iter().map(find).collect();
+        let find = |r: &tidegate_domain::Region| jurisdictions.iter().position(|l| *l == r.jurisdiction).unwrap_or(0);
+        self.jurisdiction_of = self.fleet.regions.iter().map(find).collect();
     }
 
     fn allowed(&self, class: ClassIx, region: RegionIx, kind: MoveKind) -> bool {
-        self.policy[class.at() * self.laws + self.law_of[region.at()]][kind as usize]
+        self.policy[class.at() * self.jurisdictions + self.jurisdiction_of[region.at()]][kind as usize]
     }
     fn allowed_at_all(&self, class: ClassIx, region: RegionIx) -> bool {
-        self.policy[class.at() * self.laws + self.law_of[region.at()]] != [false; 3]
+        self.policy[class.at() * self.jurisdictions + self.jurisdiction_of[region.at()]] != [false; 3]
     }
     fn service(&self, class: ClassIx) -> ServiceIx {
         self.fleet.classes[class.at()].service
@@ -254,7 +265,7 @@ impl<'a> Lint<'a> {
     }
     /// Whether verdicts on the class's service are currently not acted on.
     fn is_held(&self, class: ClassIx) -> bool {
-        self.paused || self.doubted.contains(&self.service(class))
+        self.paused || self.held_services.contains(&self.service(class))
     }
     /// Whether the region is alive but unreachable for the split's clients, and they can reach another live region.
     fn is_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
@@ -264,7 +275,10 @@ impl<'a> Lint<'a> {
             living > 0 && 2 * site.unknown <= living
         };
         let reached = |r: RegionIx| {
-            self.is_place(s.class, r) && !self.is_drained(s.class, r) && alive(r) && !self.cut.contains(&(s.group, r))
+            self.is_candidate(s.class, r)
+                && !self.is_drained(s.class, r)
+                && alive(r)
+                && !self.cut.contains(&(s.group, r))
         };
         let site = self.site(s.class, region);
         self.cut.contains(&(s.group, region))
@@ -273,7 +287,7 @@ impl<'a> Lint<'a> {
             && (0..self.fleet.regions.len()).map(RegionIx::from).any(reached)
     }
     /// Whether configuration, policy and endpoints allow the class to have weight in the region.
-    fn is_place(&self, class: ClassIx, region: RegionIx) -> bool {
+    fn is_candidate(&self, class: ClassIx, region: RegionIx) -> bool {
         self.fleet.permits(class, region)
             && !self.fleet.regions[region.at()].vantage_only
             && self.site(class, region).total > 0
@@ -282,34 +296,35 @@ impl<'a> Lint<'a> {
     /// Verifies an all-down alarm: no permitted, undrained region is known to be alive, or the class is only just
     /// recovering.
     fn is_all_down(&self, class: ClassIx) -> bool {
-        self.all_down.contains(&class) && (self.is_lost(class) || self.just_back(class))
+        self.all_down.contains(&class) && (self.is_lost(class) || self.is_recovering(class))
     }
     fn is_lost(&self, class: ClassIx) -> bool {
-        let regions = || (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.is_place(class, *r));
+        let regions = || (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.is_candidate(class, *r));
         // If the regions are merely Unknown, the weights stay anyway, so no exemption is needed.
         let gone = |r: RegionIx| self.site(class, r).down == self.site(class, r).total || self.is_drained(class, r);
         regions().any(gone)
             && regions().all(|r| {
                 let site = self.site(class, r);
-                let unknown = 2 * site.unknown > site.total - site.down || self.dim.get(r.at()).is_none_or(|d| *d);
+                let unknown =
+                    2 * site.unknown > site.total - site.down || self.down_or_unknown.get(r.at()).is_none_or(|d| *d);
                 self.is_drained(class, r) || unknown || site.down == site.total
             })
     }
     /// Whether the class is recovering from all-down: the active plan has weight on a region that was and still is
-    /// Down, and the first recovered endpoint has served for less than twice `Rules::up_after`.
-    fn just_back(&self, class: ClassIx) -> bool {
+    /// Down, and the first recovered endpoint has served for less than twice `SafetyRules::up_after`.
+    fn is_recovering(&self, class: ClassIx) -> bool {
         let mut since = None;
         let mut still_down = BTreeSet::new();
         let plan = self.input.state.plan.iter().flat_map(|p| &p.splits).filter(|s| s.class == class);
-        let stands: BTreeSet<RegionIx> = plan.flat_map(|s| s.weights.iter().map(|w| w.region)).collect();
+        let weighted: BTreeSet<RegionIx> = plan.flat_map(|s| s.weights.iter().map(|w| w.region)).collect();
         for (i, e) in self.fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == self.service(class)) {
             let was = self.input.state.endpoints.get(i).map(|h| h.health);
             let site = self.site(class, e.region);
-            if was == Some(Health::Down) && site.down == site.total && stands.contains(&e.region) {
+            if was == Some(Health::Down) && site.down == site.total && weighted.contains(&e.region) {
                 still_down.insert(e.region);
             }
             let serves = self.health.get(i).filter(|h| matches!(h.health, Health::Healthy | Health::Degraded));
-            if self.is_place(class, e.region) && !self.is_drained(class, e.region) && site.down < site.total {
+            if self.is_candidate(class, e.region) && !self.is_drained(class, e.region) && site.down < site.total {
                 since = since.into_iter().chain(serves.map(|h| h.since)).min();
             }
         }
@@ -319,54 +334,64 @@ impl<'a> Lint<'a> {
     fn old(&self, s: &ClassSplit) -> Option<&'a ClassSplit> {
         self.input.state.plan.as_ref()?.split(s.class, s.group).filter(|o| !o.weights.is_empty())
     }
-    fn blame(&mut self, rule: Rule, s: Option<&ClassSplit>, region: Option<RegionIx>, what: &str) {
+    fn report(&mut self, rule: LintRule, s: Option<&ClassSplit>, region: Option<RegionIx>, message: &str) {
         let f = self.fleet;
         let split = s.map(|s| format!("{} for {}: ", f.class_name(s.class), f.groups[s.group.at()].name));
-        let place = region.and_then(|r| f.regions.get(r.at())).map(|r| format!("{}: ", r.name));
-        let what = format!("{}{}{what}", split.unwrap_or_default(), place.unwrap_or_default());
-        self.faults.push(Fault { rule, split: s.map(|s| (s.class, s.group)), region, what });
+        let region_prefix = region.and_then(|r| f.regions.get(r.at())).map(|r| format!("{}: ", r.name));
+        let message = format!("{}{}{message}", split.unwrap_or_default(), region_prefix.unwrap_or_default());
+        self.violations.push(Violation { rule, split: s.map(|s| (s.class, s.group)), region, message });
     }
 
     /// Checks that the plan is well-formed enough for the other checks.
     fn shape(&mut self) -> bool {
         let (f, plan) = (self.fleet, self.plan);
         if plan.fleet != f.revision {
-            self.blame(Rule::Shape, None, None, "the plan is for another fleet revision");
+            self.report(LintRule::Shape, None, None, "the plan is for another fleet revision");
         }
         let pairs = (0..f.classes.len()).flat_map(|c| (0..f.groups.len()).map(move |g| (c, g)));
         if !plan.splits.iter().map(|s| (s.class.at(), s.group.at())).eq(pairs) {
-            self.blame(Rule::Shape, None, None, "the plan does not have exactly one split per class and group, in order");
+            self.report(
+                LintRule::Shape,
+                None,
+                None,
+                "the plan does not have exactly one split per class and group, in order",
+            );
         }
         for s in &plan.splits {
             let sum: u32 = s.weights.iter().map(|w| u32::from(w.share.get())).sum();
             let sorted = s.weights.windows(2).all(|w| w[0].region < w[1].region);
             let whole = match s.serving {
                 Serving::Routed { .. } => sum == 10_000,
-                Serving::WrongJurisdiction | Serving::NoPlace => s.weights.is_empty() && s.spill.is_empty(),
+                Serving::WrongJurisdiction | Serving::NoRegion => s.weights.is_empty() && s.spill.is_empty(),
             };
             let known = s.weights.iter().map(|w| &w.region).chain(s.spill.iter().flatten());
             let known = known.into_iter().all(|r| r.at() < f.regions.len());
             if !whole || !sorted || !known || s.weights.iter().any(|w| w.share == Bps::ZERO) {
-                self.faults.push(Fault {
-                    rule: Rule::Shape,
+                self.violations.push(Violation {
+                    rule: LintRule::Shape,
                     split: Some((s.class, s.group)),
                     region: None,
-                    what: format!("weights sum to {sum} basis points, or are unsorted, zero or of unknown regions"),
+                    message: format!("weights sum to {sum} basis points, or are unsorted, zero or of unknown regions"),
                 });
             }
         }
-        self.faults.is_empty()
+        self.violations.is_empty()
     }
 
     fn splits(&mut self) {
         for s in &self.plan.splits {
             let wrong = !self.fleet.permits_group(s.class, s.group);
             if wrong != (s.serving == Serving::WrongJurisdiction) {
-                self.blame(Rule::Permitted, Some(s), None, "the serving mode does not match the group's jurisdiction");
+                self.report(
+                    LintRule::Permitted,
+                    Some(s),
+                    None,
+                    "the serving mode does not match the group's jurisdiction",
+                );
             }
-            let places = (0..self.fleet.regions.len()).map(RegionIx::from);
-            if s.serving == Serving::NoPlace && places.into_iter().any(|r| self.is_place(s.class, r)) {
-                self.blame(Rule::Shape, Some(s), None, "is refused although there is a permitted region");
+            let regions = (0..self.fleet.regions.len()).map(RegionIx::from);
+            if s.serving == Serving::NoRegion && regions.into_iter().any(|r| self.is_candidate(s.class, r)) {
+                self.report(LintRule::Shape, Some(s), None, "is refused although there is a permitted region");
             }
             for w in &s.weights {
                 self.weight(s, w.region);
@@ -374,10 +399,10 @@ impl<'a> Lint<'a> {
             for r in s.spill.iter().flatten() {
                 let open = self.fleet.permits(s.class, *r) && self.site(s.class, *r).total > 0;
                 if !open || self.is_drained(s.class, *r) || s.share(*r) > Bps::ZERO {
-                    self.blame(Rule::Permitted, Some(s), Some(*r), "may not be in the spill order");
+                    self.report(LintRule::Permitted, Some(s), Some(*r), "may not be in the spill order");
                 }
                 if !self.allowed(s.class, *r, MoveKind::Safety) {
-                    self.blame(Rule::Policy, Some(s), Some(*r), "policy denies the spill");
+                    self.report(LintRule::Policy, Some(s), Some(*r), "policy denies the spill");
                 }
             }
         }
@@ -386,20 +411,20 @@ impl<'a> Lint<'a> {
     fn weight(&mut self, s: &ClassSplit, region: RegionIx) {
         let site = self.site(s.class, region);
         if !self.fleet.permits(s.class, region) || self.fleet.regions[region.at()].vantage_only {
-            self.blame(Rule::Permitted, Some(s), Some(region), "is outside the permitted set");
+            self.report(LintRule::Permitted, Some(s), Some(region), "is outside the permitted set");
         } else if site.total == 0 {
-            self.blame(Rule::Shape, Some(s), Some(region), "has no endpoint of the service");
+            self.report(LintRule::Shape, Some(s), Some(region), "has no endpoint of the service");
         } else if !self.allowed_at_all(s.class, region) {
-            self.blame(Rule::Policy, Some(s), Some(region), "policy denies it");
+            self.report(LintRule::Policy, Some(s), Some(region), "policy denies it");
         }
         let old = self.old(s);
         let all_down = self.is_all_down(s.class);
         let gains = demand_share(Some(s), region) > demand_share(old, region) + 1;
         if site.down == site.total && site.total > 0 && !all_down && (gains || !self.is_held(s.class)) {
-            self.blame(Rule::Down, Some(s), Some(region), "is Down but has weight");
+            self.report(LintRule::Down, Some(s), Some(region), "is Down but has weight");
         }
         if !all_down && self.is_cut(s, region) {
-            self.blame(Rule::Down, Some(s), Some(region), "is unreachable from this group but has weight");
+            self.report(LintRule::Down, Some(s), Some(region), "is unreachable from this group but has weight");
         }
         if !gains {
             return;
@@ -408,40 +433,40 @@ impl<'a> Lint<'a> {
         let first = old.is_none() && self.allowed_at_all(s.class, region);
         let excused = first || all_down;
         if !excused && !self.allowed(s.class, region, kind) {
-            self.blame(Rule::Policy, Some(s), Some(region), "policy denies the move there");
+            self.report(LintRule::Policy, Some(s), Some(region), "policy denies the move there");
         }
         let another = s.weights.iter().any(|w| !self.is_drained(s.class, w.region));
         if self.is_drained(s.class, region) && (another || !all_down) {
-            self.blame(Rule::Drain, Some(s), Some(region), "is drained but gains weight");
+            self.report(LintRule::Drain, Some(s), Some(region), "is drained but gains weight");
         }
     }
 
     fn endpoints(&mut self) {
-        let before: BTreeSet<&EndpointIx> = self.input.state.plan.iter().flat_map(|p| &p.endpoints_out).collect();
+        let before: BTreeSet<&EndpointIx> = self.input.state.plan.iter().flat_map(|p| &p.excluded_endpoints).collect();
         let mut has_sibling = BTreeSet::new();
-        if !self.plan.endpoints_out.is_empty() {
+        if !self.plan.excluded_endpoints.is_empty() {
             let members = || self.backends.members(self.fleet).filter(|(i, ..)| !self.idle.contains(i));
-            let out: BTreeSet<usize> = self.plan.endpoints_out.iter().map(|e| e.at()).collect();
+            let out: BTreeSet<usize> = self.plan.excluded_endpoints.iter().map(|e| e.at()).collect();
             let remaining: BTreeSet<_> =
                 members().filter(|(i, ..)| !out.contains(i)).map(|(_, e, b)| (b, e.region)).collect();
             has_sibling.extend(
                 members().filter(|(i, e, b)| out.contains(i) && remaining.contains(&(*b, e.region))).map(|m| m.0),
             );
         }
-        for e in &self.plan.endpoints_out {
+        for e in &self.plan.excluded_endpoints {
             let Some(endpoint) = self.fleet.endpoints.get(e.at()) else {
-                return self.blame(Rule::Endpoints, None, None, "an unknown endpoint is left out");
+                return self.report(LintRule::Endpoints, None, None, "an unknown endpoint is left out");
             };
 
             let own = self.health.get(e.at()).map_or(Health::Unknown, |h| h.health);
-            let stood = before.contains(e);
-            let worse = own == Health::Degraded && self.alone.contains(e);
-            let caused = self.input.view.weighed.is_evicted(*e)
+            let was_excluded = before.contains(e);
+            let worse = own == Health::Degraded && self.ejected.contains(e);
+            let caused = self.input.view.cost.is_evicted(*e)
                 || own == Health::Down
                 || worse
-                || (own == Health::Unknown && stood);
+                || (own == Health::Unknown && was_excluded);
             if !caused || !has_sibling.contains(&e.at()) {
-                self.blame(Rule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
+                self.report(LintRule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
             }
         }
     }
@@ -462,13 +487,13 @@ fn demand_share(s: Option<&ClassSplit>, region: RegionIx) -> u32 {
 fn shed(s: &ClassSplit) -> u32 {
     match s.serving {
         Serving::Routed { shed } => u32::from(shed.get()),
-        Serving::WrongJurisdiction | Serving::NoPlace => 0,
+        Serving::WrongJurisdiction | Serving::NoRegion => 0,
     }
 }
 
 /// Whether the provider's API is impaired, by operator override or, without one, according to the cycle.
 fn is_frozen(input: &CycleInput, output: &CycleOutput, provider: usize) -> bool {
     let view = &input.view;
-    let word = view.intents.api_words.iter().find(|w| w.provider.at() == provider && w.until > view.wall);
-    word.map_or_else(|| output.state.apis.iter().any(|a| a.provider.at() == provider), |w| w.trouble)
+    let overridden = view.intents.api_overrides.iter().find(|w| w.provider.at() == provider && w.until > view.wall);
+    overridden.map_or_else(|| output.state.apis.iter().any(|a| a.provider.at() == provider), |w| w.impaired)
 }

@@ -4,316 +4,334 @@
 //! that the safety tier moved in this cycle.
 
 use crate::follow::follows;
-use crate::goal::{target, thawed_target};
-use crate::ledger::{Ledger, Pass, Receivers, changed, drained, on, pinned};
+use crate::goal::{target, target_ignoring_apis};
+use crate::ledger::{FillPass, Ledger, Receivers, changed, drained, pinned, share_where};
 use crate::pid;
-use crate::place::{Case, Ground, Place, Stand};
+use crate::place::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::pods::Assume;
 use crate::previous::{comes_back, is_displaced, is_ramping, ramp};
-use crate::ruled::{coming_back, is_stepping};
-use crate::unrest::Unrest;
-use crate::work::Work;
-use tidegate_domain::{Millis, Mono, MoveKind, Pid, Reason, RegionIx, Stay, Switch, Wall};
+use crate::ruled::{is_stepping, returning_shares};
+use crate::unrest::UnsettledMoves;
+use crate::work::Draft;
+use tidegate_domain::{AutomationSwitch, Millis, Mono, MoveKind, PidState, Reason, RegionIx, StayReason, Wall};
 
 /// Minimum size of a partial step, in basis points. Anything smaller is rounding noise and would flap.
-const WORTH_STEPPING: u16 = 100;
+const PARTIAL_STEP_MIN: u16 = 100;
 
 /// Runs drains, restores and economic moves. One step may free headroom that another split is waiting for, so this
 /// repeats until nothing moves. Each split steps at most once.
-pub(crate) fn run(g: &Ground, work: &mut Work) {
-    wake_for_intents(g, work);
-    let unrest = Unrest::of(g, work);
+pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
+    wake_for_intents(cx, draft);
+    let unsettled = UnsettledMoves::of(cx, draft);
     loop {
-        let goal = target(g, &work.now);
-        let before = work.step_count();
-        for split in g.sequence.iter().copied().filter(|s| g.case[*s] == Case::Open) {
-            if work.has_stepped(split) {
-                towards(g, work, split, &goal, &unrest);
+        let goal = target(cx, &draft.now);
+        let before = draft.step_count();
+        for split in cx.sequence.iter().copied().filter(|s| cx.mode[*s] == SplitMode::Open) {
+            if draft.has_stepped(split) {
+                step_towards_goal(cx, draft, split, &goal, &unsettled);
                 continue;
             }
-            work.waits[split].clear();
-            if drained(g, &work.now, split) > 0 {
-                leave(g, work, split, &unrest, |p| p.drain.is_some());
-            } else if on(g, &work.now, split, |p| p.gray) > 0 {
+            draft.waits[split].clear();
+            if drained(cx, &draft.now, split) > 0 {
+                step_away(cx, draft, split, &unsettled, |p| p.drain.is_some());
+            } else if share_where(cx, &draft.now, split, |p| p.gray) > 0 {
                 // Like a safety move, this is triggered by verdicts alone, so the safety switch pauses it.
-                match paused(g, MoveKind::Safety) {
-                    Some((reason, until)) => work.wait(split, reason, until),
-                    None => leave(g, work, split, &unrest, |p| p.gray),
+                match paused(cx, MoveKind::Safety) {
+                    Some((reason, until)) => draft.wait(split, reason, until),
+                    None => step_away(cx, draft, split, &unsettled, |p| p.gray),
                 }
-            } else if !work.fresh[split] {
-                towards(g, work, split, &goal, &unrest);
+            } else if !draft.fresh[split] {
+                step_towards_goal(cx, draft, split, &goal, &unsettled);
             }
         }
-        if work.step_count() == before {
-            tell_frozen(g, work);
-            work.goal = Some(goal);
+        if draft.step_count() == before {
+            report_api_blocks(cx, draft);
+            draft.goal = Some(goal);
             return;
         }
     }
 }
 
 /// The reason and end time of the active freeze window, if any.
-fn frozen<'a>(g: &'a Ground) -> Option<(&'a str, Wall)> {
-    let open = |f: &&tidegate_domain::FreezeWindow| f.from <= g.q.view.wall && g.q.view.wall < f.until;
-    g.q.fleet.rules.freeze.iter().find(open).map(|f| (f.reason.as_str(), f.until))
+fn frozen<'a>(cx: &'a PlanningContext) -> Option<(&'a str, Wall)> {
+    let open = |f: &&tidegate_domain::FreezeWindow| f.from <= cx.q.view.wall && cx.q.view.wall < f.until;
+    cx.q.fleet.rules.freeze.iter().find(open).map(|f| (f.reason.as_str(), f.until))
 }
 
 /// The reason the split cannot take a paced step now, and when that ends.
-pub(crate) fn held(g: &Ground, split: usize) -> Option<(Reason, Option<Mono>)> {
-    steps_paused(g).or_else(|| {
-        let next = g.next_step(split)?;
-        Some((Reason::ShareCap { cap: g.q.fleet.rules.share_cap, left: next.since(g.q.now) }, Some(next)))
+pub(crate) fn step_blocker(cx: &PlanningContext, split: usize) -> Option<(Reason, Option<Mono>)> {
+    steps_paused(cx).or_else(|| {
+        let next = cx.next_step(split)?;
+        Some((Reason::ShareCap { cap: cx.q.fleet.rules.share_cap, left: next.since(cx.q.now) }, Some(next)))
     })
 }
 
 /// The pause or freeze window that holds paced steps everywhere, and when it ends.
-pub(crate) fn steps_paused(g: &Ground) -> Option<(Reason, Option<Mono>)> {
-    let view = g.q.view;
+pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<(Reason, Option<Mono>)> {
+    let view = cx.q.view;
     if view.intents.ramps_paused {
         return Some((Reason::RampHeld, None));
     }
     if let Some(until) = view.intents.ramps_aborted_until.filter(|u| *u > view.wall) {
-        return Some((Reason::RampHeld, Some(g.q.now + (until - view.wall))));
+        return Some((Reason::RampHeld, Some(cx.q.now + (until - view.wall))));
     }
-    let (reason, until) = frozen(g)?;
-    Some((Reason::Frozen { reason: reason.to_owned() }, Some(g.q.now + (until - view.wall))))
+    let (reason, until) = frozen(cx)?;
+    Some((Reason::Frozen { reason: reason.to_owned() }, Some(cx.q.now + (until - view.wall))))
 }
 
 /// The first matching region, in the split's order, that cannot change because its provider's API is impaired.
-fn frozen_at(g: &Ground, split: usize, such: impl Fn(RegionIx) -> bool) -> Option<Reason> {
-    let frozen = g.ranked(split).iter().copied().find(|r| g.place(split, *r).frozen && such(*r))?;
-    Some(Reason::ApiTrouble { provider: g.q.fleet.provider_of(frozen) })
+fn frozen_at(cx: &PlanningContext, split: usize, matches_location: impl Fn(RegionIx) -> bool) -> Option<Reason> {
+    let frozen = cx.ranked(split).iter().copied().find(|r| cx.location(split, *r).frozen && matches_location(*r))?;
+    Some(Reason::ApiImpaired { provider: cx.q.fleet.provider_of(frozen) })
 }
 
 /// Reports the moves that are blocked only by an impaired provider API.
-fn tell_frozen(g: &Ground, work: &mut Work) {
-    if !g.any_frozen {
+fn report_api_blocks(cx: &PlanningContext, draft: &mut Draft) {
+    if !cx.any_frozen {
         return;
     }
-    let free = thawed_target(g, &work.now);
-    for split in g.sequence.iter().copied().filter(|s| g.case[*s] == Case::Open) {
-        let (row, want) = (work.now.row(split), free.row(split));
+    let free = target_ignoring_apis(cx, &draft.now);
+    for split in cx.sequence.iter().copied().filter(|s| cx.mode[*s] == SplitMode::Open) {
+        let (row, want) = (draft.now.row(split), free.row(split));
         let differs = |r: RegionIx| row[r.at()] != want[r.at()];
         let owed = |r: &RegionIx| {
-            let asked = g.restored(split, *r).is_some() || g.returning[r.at()] || is_displaced(g, split, *r);
-            want[r.at()] > row[r.at()] && asked
+            let requested = cx.restored(split, *r).is_some() || cx.returning[r.at()] || is_displaced(cx, split, *r);
+            want[r.at()] > row[r.at()] && requested
         };
-        let ramping = [MoveKind::Voluntary, MoveKind::Economic].iter().any(|k| is_ramping(g, split, *k));
-        let wanted = ramping || g.ranked(split).iter().any(owed) || worth(g, split, row, want);
-        let Some(reason) = frozen_at(g, split, differs).filter(|_| wanted) else { continue };
-        if !work.waits[split].contains(&reason) {
-            work.wait(split, reason, None);
+        let ramping = [MoveKind::Voluntary, MoveKind::Economic].iter().any(|k| is_ramping(cx, split, *k));
+        let wanted = ramping || cx.ranked(split).iter().any(owed) || is_worthwhile(cx, split, row, want);
+        let Some(reason) = frozen_at(cx, split, differs).filter(|_| wanted) else { continue };
+        if !draft.waits[split].contains(&reason) {
+            draft.wait(split, reason, None);
         }
     }
 }
 
 /// Takes one step away from the matching regions, which are drained or Degraded.
-fn leave(g: &Ground, work: &mut Work, split: usize, unrest: &Unrest, such: impl Fn(&Place) -> bool) {
-    if work.was_moved(split) {
+fn step_away(
+    cx: &PlanningContext,
+    draft: &mut Draft,
+    split: usize,
+    unsettled: &UnsettledMoves,
+    matches_location: impl Fn(&Location) -> bool,
+) {
+    if draft.was_moved(split) {
         return;
     }
     // Keep the ramp even if this step is blocked, so that it resumes where it was.
-    work.keep_ramp(g, split, MoveKind::Voluntary);
-    if let Some((reason, until)) = held(g, split) {
-        return work.wait(split, reason, until);
+    draft.keep_ramp(cx, split, MoveKind::Voluntary);
+    if let Some((reason, until)) = step_blocker(cx, split) {
+        return draft.wait(split, reason, until);
     }
-    let trial = work.now.row(split).to_vec();
-    if let Some(reason) = frozen_at(g, split, |r| such(g.place(split, r)) && trial[r.at()] > 0) {
-        work.wait(split, reason, None);
+    let original = draft.now.row(split).to_vec();
+    if let Some(reason) = frozen_at(cx, split, |r| matches_location(cx.location(split, r)) && original[r.at()] > 0) {
+        draft.wait(split, reason, None);
     }
-    let such = |p: &Place| such(p) && !p.frozen;
-    let all = on(g, &work.now, split, such);
+    let matches_location = |p: &Location| matches_location(p) && !p.frozen;
+    let all = share_where(cx, &draft.now, split, matches_location);
     if all == 0 {
         return;
     }
-    let step = all.min(g.step_cap());
-    let pass = |capped, to| Pass { kind: MoveKind::Voluntary, capped, to };
+    let step = all.min(cx.step_cap());
+    let pass = |capped, to| FillPass { kind: MoveKind::Voluntary, capped, to };
     // Remove the load first, so that it no longer counts towards its provider's share and may go to another region of
     // that provider.
     let mut taken = Vec::new();
     let mut left = step;
-    for region in g.ranked(split).iter().rev().filter(|r| such(g.place(split, **r))) {
-        let amount = work.now.take(g, split, *region, left);
+    for region in cx.ranked(split).iter().rev().filter(|r| matches_location(cx.location(split, **r))) {
+        let amount = draft.now.take(cx, split, *region, left);
         left -= amount;
         taken.push((*region, amount));
     }
     let mut placed = 0;
     for p in [pass(true, Receivers::Settled), pass(false, Receivers::Settled), pass(false, Receivers::Fit)] {
-        placed += work.now.fill(g, split, step - placed, p);
+        placed += draft.now.fill(cx, split, step - placed, p);
     }
     let mut stays = step - placed;
     for (region, amount) in taken.into_iter().rev() {
         let back = amount.min(stays);
-        work.now.put(g, split, region, back);
+        draft.now.put(cx, split, region, back);
         stays -= back;
     }
-    let (gains, losses) = changed(&trial, work.now.row(split));
-    if let Some(until) = unrest.delays(g, split, &gains, drained_since(g, split, &trial)) {
+    let (gains, losses) = changed(&original, draft.now.row(split));
+    if let Some(until) = unsettled.delays(cx, split, &gains, drained_since(cx, split, &original)) {
         // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
-        undo(g, &mut work.now, split, &trial);
-        return work.wait(split, Reason::Unsettled { left: until.since(g.q.now) }, Some(until));
+        undo(cx, &mut draft.now, split, &original);
+        return draft.wait(split, Reason::Unsettled { left: until.since(cx.q.now) }, Some(until));
     }
-    if let Some(rule) = follows(g, split, &losses, &gains) {
-        undo(g, &mut work.now, split, &trial);
-        return work.wait(split, Reason::Assertion { rule }, None);
+    if let Some(rule) = follows(cx, split, &losses, &gains) {
+        undo(cx, &mut draft.now, split, &original);
+        return draft.wait(split, Reason::Assertion { rule }, None);
     }
-    if placed < step && placed < WORTH_STEPPING {
-        undo(g, &mut work.now, split, &trial);
-        return work.wait(split, Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() }, None);
+    if placed < step && placed < PARTIAL_STEP_MIN {
+        undo(cx, &mut draft.now, split, &original);
+        return draft.wait(
+            split,
+            Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() },
+            None,
+        );
     }
-    if let Some(rule) = too_few(g, split, &trial, &work.now) {
-        undo(g, &mut work.now, split, &trial);
-        return work.wait(split, Reason::Assertion { rule }, None);
+    if let Some(rule) = too_few(cx, split, &original, &draft.now) {
+        undo(cx, &mut draft.now, split, &original);
+        return draft.wait(split, Reason::Assertion { rule }, None);
     }
     if placed < step {
-        work.wait(split, Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() }, None);
+        draft.wait(split, Reason::Assertion { rule: "the other regions cannot hold the rest".to_owned() }, None);
     } else if all > step {
-        let (cap, left) = (g.q.fleet.rules.share_cap, g.q.fleet.rules.settle);
-        work.wait(split, Reason::ShareCap { cap, left }, Some(g.q.now + left));
+        let (cap, left) = (cx.q.fleet.rules.share_cap, cx.q.fleet.rules.settle);
+        draft.wait(split, Reason::ShareCap { cap, left }, Some(cx.q.now + left));
     }
     if placed > 0 {
-        work.stepped(g, split, MoveKind::Voluntary, (all > placed).then(Pid::default));
+        draft.stepped(cx, split, MoveKind::Voluntary, (all > placed).then(PidState::default));
     }
 }
 
-fn undo(g: &Ground, now: &mut Ledger, split: usize, row: &[u16]) {
-    for region in (0..g.regions).map(RegionIx::from) {
-        now.take(g, split, region, 10_000);
-        now.put(g, split, region, row[region.at()]);
+fn undo(cx: &PlanningContext, now: &mut Ledger, split: usize, row: &[u16]) {
+    for region in (0..cx.regions).map(RegionIx::from) {
+        now.take(cx, split, region, 10_000);
+        now.put(cx, split, region, row[region.at()]);
     }
 }
 
 /// Describes the violation if a step would leave too few serving regions.
-fn too_few(g: &Ground, split: usize, before: &[u16], after: &Ledger) -> Option<String> {
+fn too_few(cx: &PlanningContext, split: usize, before: &[u16], after: &Ledger) -> Option<String> {
     let on = |row: &[u16], above: u16| row.iter().filter(|b| **b > above).count();
-    let keep = g.keep_on(split).min(on(before, 0));
+    let keep = cx.min_regions(split).min(on(before, 0));
     // A shed split gives up one basis point per region to rounding.
-    let left = on(after.row(split), u16::from(after.loose[split] > 0));
+    let left = on(after.row(split), u16::from(after.unplaced[split] > 0));
     (left < keep).then(|| format!("at least {keep} regions stay on, {left} would be left"))
 }
 
 /// When the latest drain that affects the split's weights was requested.
-fn drained_since(g: &Ground, split: usize, row: &[u16]) -> Option<Wall> {
-    let on = (0..g.regions).filter(|r| row[*r] > 0).filter_map(|r| g.place(split, RegionIx::from(r)).drain);
-    let asked = |id: u64| g.q.view.intents.drains.iter().find(|d| d.id == id).map(|d| d.at);
-    on.filter_map(asked).max()
+fn drained_since(cx: &PlanningContext, split: usize, row: &[u16]) -> Option<Wall> {
+    let on = (0..cx.regions).filter(|r| row[*r] > 0).filter_map(|r| cx.location(split, RegionIx::from(r)).drain);
+    let requested = |id: u64| cx.q.view.intents.drains.iter().find(|d| d.id == id).map(|d| d.at);
+    on.filter_map(requested).max()
 }
 
 /// Takes one step towards the goal: a restore that an operator requested, or an economic move.
-fn towards(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, unrest: &Unrest) {
-    let (row, want) = (work.now.row(split).to_vec(), goal.row(split));
-    let gains: Vec<RegionIx> = g.ranked(split).iter().copied().filter(|r| want[r.at()] > row[r.at()]).collect();
+fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, unsettled: &UnsettledMoves) {
+    let (row, want) = (draft.now.row(split).to_vec(), goal.row(split));
+    let gains: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(|r| want[r.at()] > row[r.at()]).collect();
     for region in &gains {
-        work.pending[region.at()] = true;
+        draft.pending[region.at()] = true;
     }
-    let unsure = |r: &RegionIx| g.lawful(split, *r) && g.place(split, *r).stand == Stand::Unsure;
-    let frozen = |r: &RegionIx| g.place(split, *r).frozen;
-    let ruled = g.is_weighed(split) && coming_back(g, split, &work.now).is_empty();
-    if ruled && gains.is_empty() && !work.has_stepped(split) {
-        if !work.was_moved(split) && g.q.fleet.economics.as_ref().is_some_and(|e| is_stepping(g, split, e.tick)) {
-            work.keep_ramp(g, split, MoveKind::Economic);
+    let unsure = |r: &RegionIx| cx.is_candidate(split, *r) && cx.location(split, *r).status == LocationStatus::Unknown;
+    let frozen = |r: &RegionIx| cx.location(split, *r).frozen;
+    let by_cost = cx.is_cost_managed(split) && returning_shares(cx, split, &draft.now).is_empty();
+    if by_cost && gains.is_empty() && !draft.has_stepped(split) {
+        if !draft.was_moved(split) && cx.q.fleet.economics.as_ref().is_some_and(|e| is_stepping(cx, split, e.tick)) {
+            draft.keep_ramp(cx, split, MoveKind::Economic);
         }
-        let refused = g.ruling(split).filter(|r| r.stay.as_ref().is_some_and(|stay| *stay != Stay::Best));
-        return work.waits[split].extend(refused.map(|r| Reason::Weighed(Box::new(r.clone()))));
+        let refused = cx.cost_decision(split).filter(|r| r.stay.as_ref().is_some_and(|stay| *stay != StayReason::Best));
+        return draft.waits[split].extend(refused.map(|r| Reason::Cost(Box::new(r.clone()))));
     }
-    if g.any_away
+    if cx.any_unavailable
         && gains.is_empty()
-        && !work.was_moved(split)
-        && g.ranked(split).iter().any(|r| unsure(r) || frozen(r))
+        && !draft.was_moved(split)
+        && cx.ranked(split).iter().any(|r| unsure(r) || frozen(r))
     {
         // Its goal is unknown, as just after a restart, or is frozen. Neither ends a ramp.
-        work.keep_ramp(g, split, MoveKind::Economic);
-        work.keep_ramp(g, split, MoveKind::Voluntary);
+        draft.keep_ramp(cx, split, MoveKind::Economic);
+        draft.keep_ramp(cx, split, MoveKind::Voluntary);
     }
-    if gains.is_empty() || work.was_moved(split) || work.has_stepped(split) || drained(g, &work.now, split) > 0 {
+    if gains.is_empty() || draft.was_moved(split) || draft.has_stepped(split) || drained(cx, &draft.now, split) > 0 {
         return;
     }
-    let back = |r: &RegionIx| g.restored(split, *r).is_some() || comes_back(g, split, *r);
-    let asked: Vec<RegionIx> = gains.iter().copied().filter(|r| !ruled && back(r)).collect();
-    if asked.is_empty() && !ruled && g.is_weighed(split) {
+    let back = |r: &RegionIx| cx.restored(split, *r).is_some() || comes_back(cx, split, *r);
+    let requested: Vec<RegionIx> = gains.iter().copied().filter(|r| !by_cost && back(r)).collect();
+    if requested.is_empty() && !by_cost && cx.is_cost_managed(split) {
         return;
     }
-    let (kind, gains) = if asked.is_empty() { (MoveKind::Economic, gains) } else { (MoveKind::Voluntary, asked) };
+    let (kind, gains) =
+        if requested.is_empty() { (MoveKind::Economic, gains) } else { (MoveKind::Voluntary, requested) };
     // Keep the ramp even if this step is blocked, so that it resumes where it was.
-    work.keep_ramp(g, split, kind);
+    draft.keep_ramp(cx, split, kind);
     let gate = match kind {
-        MoveKind::Economic => economic_gate(g, split, &row, want, &gains, unrest),
+        MoveKind::Economic => economic_gate(cx, split, &row, want, &gains, unsettled),
         MoveKind::Safety | MoveKind::Voluntary => {
             // A restore begins only after earlier moves have settled, since its goal may still change.
-            let since = gains.iter().filter_map(|r| g.restored(split, *r)).max();
-            let until = unrest.delays(g, split, &gains, since);
-            until.map(|until| (Reason::Unsettled { left: until.since(g.q.now) }, Some(until)))
+            let since = gains.iter().filter_map(|r| cx.restored(split, *r)).max();
+            let until = unsettled.delays(cx, split, &gains, since);
+            until.map(|until| (Reason::Unsettled { left: until.since(cx.q.now) }, Some(until)))
         }
     };
-    match gate.or_else(|| held(g, split)) {
-        Some((reason, until)) => work.wait(split, reason, until),
-        None => step(g, work, split, goal, kind, &gains),
+    match gate.or_else(|| step_blocker(cx, split)) {
+        Some((reason, until)) => draft.wait(split, reason, until),
+        None => step(cx, draft, split, goal, kind, &gains),
     }
 }
 
 /// How much of `left` the next step moves.
-fn stride(g: &Ground, now: &Ledger, split: usize, kind: MoveKind, gains: &[RegionIx], left: u16) -> (u16, Pid) {
-    let cap = g.step_cap();
-    if kind != MoveKind::Economic || g.q.assume == Assume::MovesFinished || !g.is_weighed(split) {
-        return (left.min(cap), Pid::default());
+fn step_size(
+    cx: &PlanningContext,
+    now: &Ledger,
+    split: usize,
+    kind: MoveKind,
+    gains: &[RegionIx],
+    left: u16,
+) -> (u16, PidState) {
+    let cap = cx.step_cap();
+    if kind != MoveKind::Economic || cx.q.assume == Assume::MovesFinished || !cx.is_cost_managed(split) {
+        return (left.min(cap), PidState::default());
     }
-    let headroom = gains.iter().fold(0, |sum, r| sum + now.room(g, split, *r, pid::HEADROOM_MAX - sum));
-    pid::step(ramp(g, split, kind).map(|r| r.pid).unwrap_or_default(), headroom, left, cap)
+    let headroom = gains.iter().fold(0, |sum, r| sum + now.headroom(cx, split, *r, pid::HEADROOM_MAX - sum));
+    pid::step(ramp(cx, split, kind).map(|r| r.pid).unwrap_or_default(), headroom, left, cap)
 }
 
 /// Moves at most the share cap from the least preferred regions above their goal to the most preferred ones below
 /// theirs.
-fn step(g: &Ground, work: &mut Work, split: usize, goal: &Ledger, kind: MoveKind, gains: &[RegionIx]) {
-    let row = work.now.row(split).to_vec();
+fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, kind: MoveKind, gains: &[RegionIx]) {
+    let row = draft.now.row(split).to_vec();
     let want = goal.row(split);
-    let spare = |now: &Ledger, r: RegionIx| match pinned(g.place(split, r)) {
+    let spare = |now: &Ledger, r: RegionIx| match pinned(cx.location(split, r)) {
         true => 0,
         false => now.get(split, r).saturating_sub(want[r.at()]),
     };
-    let on_offer: u16 = (0..g.regions).map(|r| spare(&work.now, RegionIx::from(r))).sum();
-    let (mut left, pid) = stride(g, &work.now, split, kind, gains, on_offer);
+    let on_offer: u16 = (0..cx.regions).map(|r| spare(&draft.now, RegionIx::from(r))).sum();
+    let (mut left, pid) = step_size(cx, &draft.now, split, kind, gains, on_offer);
     let mut placed = 0;
     for region in gains {
-        if !g.may(split, *region, kind) || g.q.view.held_receivers.contains(region) {
+        if !cx.may(split, *region, kind) || cx.q.view.held_receivers.contains(region) {
             continue;
         }
-        let fits = work.now.room(g, split, *region, left.min(want[region.at()] - row[region.at()]));
-        work.now.put(g, split, *region, fits);
+        let fits = draft.now.headroom(cx, split, *region, left.min(want[region.at()] - row[region.at()]));
+        draft.now.put(cx, split, *region, fits);
         left -= fits;
         placed += fits;
     }
     let mut owed = placed;
     // The goal respects each provider's maximum share, and so must every step: any excess is taken from that provider's
     // other regions first.
-    let max = g.q.fleet.classes[g.class_of(split).at()].provider_share_max.get();
+    let max = cx.q.fleet.classes[cx.class_of(split).at()].provider_share_max.get();
     for beyond in [true, false] {
-        for region in g.ranked(split).iter().rev() {
-            let most = if beyond { work.now.provider_share(g, split, *region).saturating_sub(max) } else { owed };
-            let amount = spare(&work.now, *region).min(owed).min(most);
-            owed -= work.now.take(g, split, *region, amount);
+        for region in cx.ranked(split).iter().rev() {
+            let most = if beyond { draft.now.provider_share(cx, split, *region).saturating_sub(max) } else { owed };
+            let amount = spare(&draft.now, *region).min(owed).min(most);
+            owed -= draft.now.take(cx, split, *region, amount);
         }
     }
-    let wished: u16 = gains.iter().map(|r| want[r.at()] - row[r.at()]).sum();
-    if placed < wished.min(on_offer) && placed < WORTH_STEPPING {
-        return undo(g, &mut work.now, split, &row);
+    let desired: u16 = gains.iter().map(|r| want[r.at()] - row[r.at()]).sum();
+    if placed < desired.min(on_offer) && placed < PARTIAL_STEP_MIN {
+        return undo(cx, &mut draft.now, split, &row);
     }
-    if let Some(rule) = too_few(g, split, &row, &work.now) {
-        undo(g, &mut work.now, split, &row);
-        return work.wait(split, Reason::Assertion { rule }, None);
+    if let Some(rule) = too_few(cx, split, &row, &draft.now) {
+        undo(cx, &mut draft.now, split, &row);
+        return draft.wait(split, Reason::Assertion { rule }, None);
     }
     if placed > 0 {
-        let more = on_offer > placed && gains.iter().any(|r| want[r.at()] > work.now.get(split, *r));
+        let more = on_offer > placed && gains.iter().any(|r| want[r.at()] > draft.now.get(split, *r));
         if more {
-            let (cap, left) = (g.q.fleet.rules.share_cap, g.q.fleet.rules.settle);
-            work.wait(split, Reason::ShareCap { cap, left }, Some(g.q.now + left));
+            let (cap, left) = (cx.q.fleet.rules.share_cap, cx.q.fleet.rules.settle);
+            draft.wait(split, Reason::ShareCap { cap, left }, Some(cx.q.now + left));
         }
-        work.stepped(g, split, kind, more.then_some(pid));
+        draft.stepped(cx, split, kind, more.then_some(pid));
     }
 }
 
 /// The reason and end time, if automation is paused for this kind of move.
-pub(crate) fn paused(g: &Ground, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
-    let view = g.q.view;
+pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
+    let view = cx.q.view;
     let automation = match kind {
         MoveKind::Safety => &view.intents.automation.safety,
         MoveKind::Economic => &view.intents.automation.economic,
@@ -323,47 +341,47 @@ pub(crate) fn paused(g: &Ground, kind: MoveKind) -> Option<(Reason, Option<Mono>
         return None;
     }
     let until = match automation {
-        Switch::Paused { until: Some(until), .. } => Some(g.q.now + (*until - view.wall)),
-        Switch::On | Switch::Paused { .. } => None,
+        AutomationSwitch::Paused { until: Some(until), .. } => Some(cx.q.now + (*until - view.wall)),
+        AutomationSwitch::On | AutomationSwitch::Paused { .. } => None,
     };
     Some((Reason::AutomationPaused { kind }, until))
 }
 
 /// The reason an economic move must wait, if any.
 fn economic_gate(
-    g: &Ground,
+    cx: &PlanningContext,
     split: usize,
     row: &[u16],
     want: &[u16],
     gains: &[RegionIx],
-    unrest: &Unrest,
+    unsettled: &UnsettledMoves,
 ) -> Option<(Reason, Option<Mono>)> {
-    let rules = &g.q.fleet.rules;
-    if let Some(held) = paused(g, MoveKind::Economic) {
+    let rules = &cx.q.fleet.rules;
+    if let Some(held) = paused(cx, MoveKind::Economic) {
         return Some(held);
     }
-    let until = unrest.until(g, split, gains);
-    if until.is_some() || unrest.forbids(g, split, gains) {
+    let until = unsettled.until(cx, split, gains);
+    if until.is_some() || unsettled.forbids(cx, split, gains) {
         return Some((Reason::SafetyFirst, until));
     }
-    if is_ramping(g, split, MoveKind::Economic) {
+    if is_ramping(cx, split, MoveKind::Economic) {
         return None;
     }
-    let owed = |r: &RegionIx| g.returning[r.at()] || is_displaced(g, split, *r);
-    if !g.is_weighed(split) && !worth(g, split, row, want) && !gains.iter().any(owed) {
-        return Some((Reason::NotWorthIt { margin: rules.economic_margin }, None));
+    let owed = |r: &RegionIx| cx.returning[r.at()] || is_displaced(cx, split, *r);
+    if !cx.is_cost_managed(split) && !is_worthwhile(cx, split, row, want) && !gains.iter().any(owed) {
+        return Some((Reason::BelowMargin { margin: rules.economic_margin }, None));
     }
-    let moved = g.q.state.moved.get(g.class_of(split).at()).copied().flatten()?;
-    let free = moved + rules.min_residency;
-    (free > g.q.now).then(|| (Reason::MinResidency { left: free.since(g.q.now) }, Some(free)))
+    let moved = cx.q.state.moved.get(cx.class_of(split).at()).copied().flatten()?;
+    let free = moved + rules.min_dwell;
+    (free > cx.q.now).then(|| (Reason::DwellTime { left: free.since(cx.q.now) }, Some(free)))
 }
 
 /// Whether a move is worthwhile. In order: it restores the required number of serving regions, brings a provider's
 /// share back under its maximum, serves clients from nearer, or is cheaper by the margin.
-fn worth(g: &Ground, split: usize, row: &[u16], want: &[u16]) -> bool {
-    let margin = i128::from(g.q.fleet.rules.economic_margin.get());
-    let f = g.q.fleet;
-    let max = f.classes[g.class_of(split).at()].provider_share_max.get();
+fn is_worthwhile(cx: &PlanningContext, split: usize, row: &[u16], want: &[u16]) -> bool {
+    let margin = i128::from(cx.q.fleet.rules.economic_margin.get());
+    let f = cx.q.fleet;
+    let max = f.classes[cx.class_of(split).at()].provider_share_max.get();
     let excess = |row: &[u16]| {
         let mut by = vec![0_u16; f.providers.len()];
         for (r, b) in row.iter().enumerate() {
@@ -373,13 +391,13 @@ fn worth(g: &Ground, split: usize, row: &[u16], want: &[u16]) -> bool {
     };
     let far = |row: &[u16]| -> i128 {
         let each = row.iter().enumerate();
-        each.map(|(r, b)| i128::from(*b) * i128::from(g.ring(g.group_of(split), RegionIx::from(r)))).sum()
+        each.map(|(r, b)| i128::from(*b) * i128::from(cx.ring(cx.group_of(split), RegionIx::from(r)))).sum()
     };
     let cost = |row: &[u16]| -> i128 {
         row.iter().enumerate().map(|(r, b)| i128::from(*b) * f.regions[r].cost_per_million.0).sum()
     };
     let on = |row: &[u16]| row.iter().filter(|b| **b > 0).count();
-    if on(row) < g.keep_on(split) && on(want) > on(row) {
+    if on(row) < cx.min_regions(split) && on(want) > on(row) {
         return true;
     }
     // A share difference below a tenth of the margin is noise from rounding and demand.
@@ -394,21 +412,21 @@ fn worth(g: &Ground, split: usize, row: &[u16], want: &[u16]) -> bool {
 }
 
 /// Schedules a cycle for each time at which an intent expires or a freeze window starts or ends.
-fn wake_for_intents(g: &Ground, work: &mut Work) {
-    let view = g.q.view;
+fn wake_for_intents(cx: &PlanningContext, draft: &mut Draft) {
+    let view = cx.q.view;
     let switches = [&view.intents.automation.safety, &view.intents.automation.economic];
     let paused = switches.into_iter().filter_map(|s| match s {
-        Switch::Paused { until, .. } => *until,
-        Switch::On => None,
+        AutomationSwitch::Paused { until, .. } => *until,
+        AutomationSwitch::On => None,
     });
     let drains = view.intents.drains.iter().filter_map(|d| d.until);
-    let restores = view.intents.restores.iter().map(|r| r.ends());
-    let freeze = g.q.fleet.rules.freeze.iter().flat_map(|f| [f.from, f.until]);
-    let words = view.intents.api_words.iter().map(|w| w.until);
-    let moments = paused.chain(drains).chain(restores).chain(freeze).chain(words);
+    let restores = view.intents.restores.iter().map(|r| r.expires_at());
+    let freeze = cx.q.fleet.rules.freeze.iter().flat_map(|f| [f.from, f.until]);
+    let overrides = view.intents.api_overrides.iter().map(|w| w.until);
+    let moments = paused.chain(drains).chain(restores).chain(freeze).chain(overrides);
     for moment in moments.chain(view.intents.ramps_aborted_until) {
         if moment > view.wall {
-            work.wake_at(Some(g.q.now + (moment - view.wall).max(Millis(1))));
+            draft.wake_at(Some(cx.q.now + (moment - view.wall).max(Millis(1))));
         }
     }
 }

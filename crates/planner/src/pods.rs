@@ -95,7 +95,7 @@ pub(crate) struct Need {
 
 /// The state of one workload as a whole.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Situation {
+pub(crate) struct WorkloadStatus {
     /// Some of its load, or of its replicas, is not being served.
     pub(crate) unserved: bool,
     /// Pods are wanted for load that has not moved yet.

@@ -4,10 +4,10 @@
 //! This module searches for such chains, shortest first. A chain ends in free headroom or, failing that, by displacing
 //! the lowest-priority class along it. A class is never shed for one of equal or lower priority.
 
-use crate::ledger::{Ledger, Pass, Receivers, pinned, quantum, receives};
-use crate::place::{Case, Ground, Stand};
+use crate::ledger::{FillPass, Ledger, Receivers, pinned, quantum, receives};
+use crate::place::{LocationStatus, PlanningContext, SplitMode};
 use crate::pods::Load;
-use crate::work::Work;
+use crate::work::Draft;
 use std::collections::BTreeSet;
 use tidegate_domain::{MoveKind, RegionIx};
 
@@ -15,13 +15,13 @@ use tidegate_domain::{MoveKind, RegionIx};
 const SEARCHES_MAX: usize = 128;
 /// Maximum split × region cells that all searches of a cycle may visit. Without a limit, a safety move could be delayed
 /// by seconds.
-const LOOKS_MAX: usize = 2_000_000;
+const CELLS_MAX: usize = 2_000_000;
 /// Minimum gain from a chain, in basis points of the shed split. Anything smaller is rounding.
-const WORTH_A_CHAIN: u16 = 20;
+const CHAIN_GAIN_MIN: u16 = 20;
 /// Minimum gain for a split that is otherwise unchanged in this cycle.
-const WORTH_A_CHANGE: u16 = 100;
+const STEADY_GAIN_MIN: u16 = 100;
 
-const PASS: Pass = Pass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };
+const PASS: FillPass = FillPass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };
 
 /// One link of a chain: `split` moves to `region`, and the next link moves what it displaces there.
 #[derive(Debug, Clone, Copy)]
@@ -35,36 +35,36 @@ struct Link {
 
 /// How a chain ends.
 #[derive(Debug, Clone, Copy)]
-enum End {
+enum ChainEnd {
     /// In free headroom at this link.
-    Room(usize),
+    Headroom(usize),
     /// By shedding a lower-priority split from the region of this link.
     Shed(usize, usize),
 }
 
 /// Tries chains for every split that would be shed, highest priority first.
-pub(crate) fn run(g: &Ground, work: &mut Work, noise: &[Load]) {
-    let noise = noise.iter().copied().max().unwrap_or(0);
-    let mut searches = (LOOKS_MAX / (g.sequence.len() * g.regions).max(1)).clamp(2, SEARCHES_MAX);
-    for split in g.sequence.iter().copied() {
-        let movable = g.case[split] == Case::Open && !g.is_held(g.service_of(split)) && quantum(g, split) > 0;
-        if !movable || work.now.loose[split] == 0 {
+pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
+    let slack = slack.iter().copied().max().unwrap_or(0);
+    let mut searches = (CELLS_MAX / (cx.sequence.len() * cx.regions).max(1)).clamp(2, SEARCHES_MAX);
+    for split in cx.sequence.iter().copied() {
+        let movable = cx.mode[split] == SplitMode::Open && !cx.is_held(cx.service_of(split)) && quantum(cx, split) > 0;
+        if !movable || draft.now.unplaced[split] == 0 {
             continue;
         }
-        let loose = work.now.loose[split];
+        let unplaced = draft.now.unplaced[split];
         // Load that an earlier chain displaced may fit elsewhere without a chain.
-        if work.touched[split] {
-            work.now.loose[split] -= work.now.fill(g, split, loose, PASS);
+        if draft.touched[split] {
+            draft.now.unplaced[split] -= draft.now.fill(cx, split, unplaced, PASS);
         }
         // For a changed split, first try small chains, then those that the next cycle would try on the same
         // observations.
-        let small = work.touched[split].then_some((WORTH_A_CHAIN, 0));
-        for (worth, floor) in small.into_iter().chain([(WORTH_A_CHANGE, 2 * noise + 1)]) {
-            while searches > 0 && work.now.loose[split] >= worth {
+        let small = draft.touched[split].then_some((CHAIN_GAIN_MIN, 0));
+        for (min_gain, floor) in small.into_iter().chain([(STEADY_GAIN_MIN, 2 * slack + 1)]) {
+            while searches > 0 && draft.now.unplaced[split] >= min_gain {
                 searches -= 1;
-                let least = floor.max(quantum(g, split) * Load::from(worth));
-                let Some((links, end)) = search(g, &work.now, split, least) else { break };
-                if !pull(g, work, split, &links, end, worth) {
+                let least = floor.max(quantum(cx, split) * Load::from(min_gain));
+                let Some((links, end)) = search(cx, &draft.now, split, least) else { break };
+                if !apply_chain(cx, draft, split, &links, end, min_gain) {
                     break;
                 }
             }
@@ -73,59 +73,68 @@ pub(crate) fn run(g: &Ground, work: &mut Work, noise: &[Load]) {
 }
 
 /// Whether the split's weight in the region may not be displaced by other splits.
-fn stays(g: &Ground, split: usize, region: RegionIx) -> bool {
-    let place = g.place(split, region);
-    g.case[split] != Case::Open || g.is_held(g.service_of(split)) || pinned(place) || place.stand == Stand::Empty
+fn stays(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    let location = cx.location(split, region);
+    cx.mode[split] != SplitMode::Open
+        || cx.is_held(cx.service_of(split))
+        || pinned(location)
+        || location.status == LocationStatus::Empty
 }
 
 /// The limit that blocks `split` in `region`: the region's own, or that of its backend's live endpoints.
-fn obstacle(g: &Ground, now: &Ledger, split: usize, region: RegionIx, least: Load) -> (RegionIx, Option<usize>) {
-    let own = g.backend_limit(split, region, false).saturating_sub(now.backend_load(g, split, region));
-    (region, (own < least).then_some(g.backend_of(split)))
+fn bottleneck(
+    cx: &PlanningContext,
+    now: &Ledger,
+    split: usize,
+    region: RegionIx,
+    least: Load,
+) -> (RegionIx, Option<usize>) {
+    let own = cx.backend_limit(split, region, false).saturating_sub(now.backend_load(cx, split, region));
+    (region, (own < least).then_some(cx.backend_of(split)))
 }
 
 /// Breadth-first search for the shortest chain that ends in headroom for `least`, or else the one that reaches the
 /// lowest-priority class.
-fn search(g: &Ground, now: &Ledger, split: usize, least: Load) -> Option<(Vec<Link>, End)> {
+fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load) -> Option<(Vec<Link>, ChainEnd)> {
     let mut links: Vec<Link> = Vec::new();
     let mut seen = BTreeSet::new();
-    let mut lowest: Option<(u8, End)> = None;
+    let mut lowest: Option<(u8, ChainEnd)> = None;
     let fits = |l: &Link| {
-        let one = quantum(g, l.split);
-        one * Load::from(now.room(g, l.split, l.region, 10_000)) >= least
+        let one = quantum(cx, l.split);
+        one * Load::from(now.headroom(cx, l.split, l.region, 10_000)) >= least
     };
-    for region in g.ranked(split).iter().copied().filter(|r| receives(g, split, *r, PASS)) {
-        seen.insert(obstacle(g, now, split, region, least));
+    for region in cx.ranked(split).iter().copied().filter(|r| receives(cx, split, *r, PASS)) {
+        seen.insert(bottleneck(cx, now, split, region, least));
         links.push(Link { split, from: None, region, before: None });
     }
     let mut at = 0;
     while at < links.len() {
         let link = links[at];
         if fits(&link) {
-            return Some((links, End::Room(at)));
+            return Some((links, ChainEnd::Headroom(at)));
         }
-        let backend = obstacle(g, now, link.split, link.region, least).1;
-        for other in g.sequence.iter().rev().copied() {
-            let has = quantum(g, other) * Load::from(now.get(other, link.region));
-            let helps = backend.is_none_or(|b| b == g.backend_of(other));
-            if has < least || !helps || other == link.split || stays(g, other, link.region) {
+        let backend = bottleneck(cx, now, link.split, link.region, least).1;
+        for other in cx.sequence.iter().rev().copied() {
+            let has = quantum(cx, other) * Load::from(now.get(other, link.region));
+            let helps = backend.is_none_or(|b| b == cx.backend_of(other));
+            if has < least || !helps || other == link.split || stays(cx, other, link.region) {
                 continue;
             }
-            let priority = g.priority(other);
-            if priority > g.priority(split) && lowest.is_none_or(|(p, _)| priority > p) {
-                lowest = Some((priority, End::Shed(at, other)));
+            let priority = cx.priority(other);
+            if priority > cx.priority(split) && lowest.is_none_or(|(p, _)| priority > p) {
+                lowest = Some((priority, ChainEnd::Shed(at, other)));
             }
-            for to in g.ranked(other).iter().copied() {
+            for to in cx.ranked(other).iter().copied() {
                 let next = Link { split: other, from: Some(link.region), region: to, before: Some(at) };
-                if to == link.region || !receives(g, other, to, PASS) {
+                if to == link.region || !receives(cx, other, to, PASS) {
                     continue;
                 }
                 if fits(&next) {
                     links.push(next);
-                    let end = End::Room(links.len() - 1);
+                    let end = ChainEnd::Headroom(links.len() - 1);
                     return Some((links, end));
                 }
-                if seen.insert(obstacle(g, now, other, to, least)) {
+                if seen.insert(bottleneck(cx, now, other, to, least)) {
                     links.push(next);
                 }
             }
@@ -144,59 +153,66 @@ struct Shift {
     amount: u16,
 }
 
-fn shift(g: &Ground, now: &mut Ledger, s: Shift) {
+fn shift(cx: &PlanningContext, now: &mut Ledger, s: Shift) {
     match s.from {
-        Some(from) => drop(now.take(g, s.split, from, s.amount)),
-        None => now.loose[s.split] -= s.amount,
+        Some(from) => drop(now.take(cx, s.split, from, s.amount)),
+        None => now.unplaced[s.split] -= s.amount,
     }
     match s.to {
-        Some(to) => now.put(g, s.split, to, s.amount),
-        None => now.loose[s.split] += s.amount,
+        Some(to) => now.put(cx, s.split, to, s.amount),
+        None => now.unplaced[s.split] += s.amount,
     }
 }
 
 /// Applies a chain from its end, so that headroom is freed before it is filled. Undoes it if rounding consumes the
 /// split's gain. Returns whether it was applied.
-fn pull(g: &Ground, work: &mut Work, split: usize, links: &[Link], end: End, worth: u16) -> bool {
+fn apply_chain(
+    cx: &PlanningContext,
+    draft: &mut Draft,
+    split: usize,
+    links: &[Link],
+    end: ChainEnd,
+    min_gain: u16,
+) -> bool {
     let chain = |last: usize| std::iter::successors(Some(last), |l| links[*l].before).map(|l| links[l]);
-    let load = |s: usize, amount: u16| quantum(g, s) * Load::from(amount);
-    let (End::Room(last) | End::Shed(last, _)) = end;
+    let load = |s: usize, amount: u16| quantum(cx, s) * Load::from(amount);
+    let (ChainEnd::Headroom(last) | ChainEnd::Shed(last, _)) = end;
     let final_link = links[last];
     // The load that the narrowest link allows.
-    let mut through = load(split, work.now.loose[split]);
+    let mut through = load(split, draft.now.unplaced[split]);
     for link in chain(last) {
-        let has = link.from.map(|from| load(link.split, work.now.get(link.split, from)));
+        let has = link.from.map(|from| load(link.split, draft.now.get(link.split, from)));
         through = through.min(has.unwrap_or(through));
     }
     let mut done = Vec::new();
     match end {
-        End::Room(_) => {
-            let room = work.now.room(g, final_link.split, final_link.region, 10_000);
-            through = through.min(load(final_link.split, room));
+        ChainEnd::Headroom(_) => {
+            let available = draft.now.headroom(cx, final_link.split, final_link.region, 10_000);
+            through = through.min(load(final_link.split, available));
         }
-        End::Shed(_, victim) => {
-            let has = work.now.get(victim, final_link.region);
+        ChainEnd::Shed(_, victim) => {
+            let has = draft.now.get(victim, final_link.region);
             through = through.min(load(victim, has));
-            let amount = through.div_ceil(quantum(g, victim).max(1)).min(u128::from(has)) as u16;
+            let amount = through.div_ceil(quantum(cx, victim).max(1)).min(u128::from(has)) as u16;
             done.push(Shift { split: victim, from: Some(final_link.region), to: None, amount });
-            shift(g, &mut work.now, done[0]);
+            shift(cx, &mut draft.now, done[0]);
         }
     }
     let mut gained = 0;
     for link in chain(last) {
-        let has = link.from.map_or(work.now.loose[split], |from| work.now.get(link.split, from));
-        let wish = through.div_ceil(quantum(g, link.split).max(1)).min(u128::from(has)) as u16;
-        let amount = work.now.room(g, link.split, link.region, wish);
+        let has = link.from.map_or(draft.now.unplaced[split], |from| draft.now.get(link.split, from));
+        let desired = through.div_ceil(quantum(cx, link.split).max(1)).min(u128::from(has)) as u16;
+        let amount = draft.now.headroom(cx, link.split, link.region, desired);
         done.push(Shift { split: link.split, from: link.from, to: Some(link.region), amount });
-        shift(g, &mut work.now, done[done.len() - 1]);
+        shift(cx, &mut draft.now, done[done.len() - 1]);
         gained = amount;
     }
-    if gained < worth {
+    if gained < min_gain {
         for s in done.iter().rev() {
-            shift(g, &mut work.now, Shift { from: s.to, to: s.from, ..*s });
+            shift(cx, &mut draft.now, Shift { from: s.to, to: s.from, ..*s });
         }
         return false;
     }
-    done.iter().for_each(|s| work.touched[s.split] = true);
+    done.iter().for_each(|s| draft.touched[s.split] = true);
     true
 }

@@ -5,39 +5,39 @@
 use tidegate_domain::{Bps, Millis};
 
 /// Minimum requests in a window for the statistics to be meaningful.
-const ENOUGH: u64 = 20;
+const REQUESTS_MIN: u64 = 20;
 /// Fewer failures than this are treated as noise.
 const FAILED_MIN: u64 = 5;
 /// The error rate must have grown by this many basis points, and to more than twice its earlier value.
-const GROWN: u16 = 100;
+const RATE_INCREASE_MIN: u16 = 100;
 /// Allowance for reporting delay: a report arrives a second after the period that it covers, and only complete reports
 /// count.
-const LATE: Millis = Millis(2_500);
+const REPORT_DELAY: Millis = Millis(2_500);
 
 /// Request statistics of one edge over a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Fare {
+pub struct RequestStats {
     /// All requests, including those that the edge shed.
     pub issued: u64,
     /// Requests that failed or were shed.
     pub failed: u64,
     /// The length of the period.
-    pub over: Millis,
+    pub period: Millis,
 }
 
-impl Fare {
+impl RequestStats {
     /// Adds the statistics of the following period.
-    pub fn then(&mut self, next: Self) {
+    pub fn append(&mut self, next: Self) {
         self.issued = self.issued.saturating_add(next.issued);
         self.failed = self.failed.saturating_add(next.failed);
-        self.over = Millis(self.over.0.saturating_add(next.over.0));
+        self.period = Millis(self.period.0.saturating_add(next.period.0));
     }
     /// Whether there are enough requests for the statistics to be meaningful.
     #[must_use]
-    pub fn says_something(&self) -> bool {
-        self.issued >= ENOUGH
+    pub fn is_significant(&self) -> bool {
+        self.issued >= REQUESTS_MIN
     }
-    fn share(&self) -> Bps {
+    fn error_rate(&self) -> Bps {
         Bps::clamped(self.failed.saturating_mul(10_000) / self.issued.max(1))
     }
 }
@@ -45,53 +45,53 @@ impl Fare {
 /// Describes a regression in `now` compared with `before`, as a sentence without a full stop. `now` covers the time
 /// `since` for which the edge has had the configuration.
 #[must_use]
-pub fn worse(before: &Fare, now: &Fare, since: Millis) -> Option<String> {
-    let (was, is) = (before.share(), now.share());
-    if now.failed >= FAILED_MIN && is.get() > (was.get() + GROWN).max(was.get().saturating_mul(2)) {
+pub fn regression(before: &RequestStats, now: &RequestStats, since: Millis) -> Option<String> {
+    let (was, is) = (before.error_rate(), now.error_rate());
+    if now.failed >= FAILED_MIN && is.get() > (was.get() + RATE_INCREASE_MIN).max(was.get().saturating_mul(2)) {
         let (failed, issued) = (now.failed, now.issued);
         return Some(format!("{failed} of {issued} requests failed ({is}), compared with {was} before"));
     }
-    let passed = since.0.saturating_sub(LATE.0);
-    let expected = before.issued.saturating_mul(passed) / before.over.0.max(1);
-    (before.says_something() && expected >= ENOUGH && now.issued.saturating_mul(4) < expected)
+    let passed = since.0.saturating_sub(REPORT_DELAY.0);
+    let expected = before.issued.saturating_mul(passed) / before.period.0.max(1);
+    (before.is_significant() && expected >= REQUESTS_MIN && now.issued.saturating_mul(4) < expected)
         .then(|| format!("{} requests were passed on, but {expected} were expected", now.issued))
 }
 
-/// Like [`worse`], for a single class, however small. Among many classes one is always slightly worse or idle, so at
+/// Like [`regression`], for a single class, however small. Among many classes one is always slightly worse or idle, so at
 /// least a quarter of its requests must fail.
 #[must_use]
-pub fn breaks(before: &Fare, now: &Fare) -> Option<String> {
-    worse(before, now, Millis(0)).filter(|_| now.failed.saturating_mul(4) >= now.issued)
+pub fn class_regression(before: &RequestStats, now: &RequestStats) -> Option<String> {
+    regression(before, now, Millis(0)).filter(|_| now.failed.saturating_mul(4) >= now.issued)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn fare(issued: u64, failed: u64, ms: u64) -> Fare {
-        Fare { issued, failed, over: Millis(ms) }
+    fn stats(issued: u64, failed: u64, ms: u64) -> RequestStats {
+        RequestStats { issued, failed, period: Millis(ms) }
     }
 
     #[test]
-    fn worse_is_a_larger_part_that_fails_or_requests_that_do_not_come_through() {
+    fn regression_is_a_higher_error_rate_or_missing_requests() {
         for (before, now, since, is_worse) in [
-            (fare(200, 0, 5_000), fare(200, 0, 5_000), 7_000, false),
-            (fare(200, 0, 5_000), fare(40, 4, 1_000), 3_000, false),
-            (fare(200, 0, 5_000), fare(40, 5, 1_000), 3_000, true),
+            (stats(200, 0, 5_000), stats(200, 0, 5_000), 7_000, false),
+            (stats(200, 0, 5_000), stats(40, 4, 1_000), 3_000, false),
+            (stats(200, 0, 5_000), stats(40, 5, 1_000), 3_000, true),
             // No worse than before.
-            (fare(200, 20, 5_000), fare(200, 30, 5_000), 7_000, false),
-            (fare(200, 20, 5_000), fare(200, 60, 5_000), 7_000, true),
+            (stats(200, 20, 5_000), stats(200, 30, 5_000), 7_000, false),
+            (stats(200, 20, 5_000), stats(200, 60, 5_000), 7_000, true),
             // The rate must grow by at least 1%: a few more failures among many requests are noise.
-            (fare(2_000, 1, 5_000), fare(2_000, 15, 5_000), 7_000, false),
+            (stats(2_000, 1, 5_000), stats(2_000, 15, 5_000), 7_000, false),
             // No requests get through, so none can fail.
-            (fare(200, 0, 5_000), fare(0, 0, 0), 2_900, false),
-            (fare(200, 0, 5_000), fare(0, 0, 0), 3_100, true),
-            (fare(200, 0, 5_000), fare(60, 0, 4_000), 7_000, false),
+            (stats(200, 0, 5_000), stats(0, 0, 0), 2_900, false),
+            (stats(200, 0, 5_000), stats(0, 0, 0), 3_100, true),
+            (stats(200, 0, 5_000), stats(60, 0, 4_000), 7_000, false),
             // There was little traffic before, so silence means nothing.
-            (fare(10, 0, 5_000), fare(0, 0, 0), 60_000, false),
-            (fare(0, 0, 0), fare(10, 9, 1_000), 3_000, true),
+            (stats(10, 0, 5_000), stats(0, 0, 0), 60_000, false),
+            (stats(0, 0, 0), stats(10, 9, 1_000), 3_000, true),
         ] {
-            let found = worse(&before, &now, Millis(since));
+            let found = regression(&before, &now, Millis(since));
             assert_eq!(found.is_some(), is_worse, "{before:?} {now:?} after {since} ms: {found:?}");
         }
     }

@@ -4,44 +4,45 @@ mod money;
 mod next;
 mod pods;
 
-pub use money::{ruling_sentence, shares_sentence};
+pub use money::{decision_message, shares_message};
 pub use next::would_change;
-pub use pods::pool_sentence;
+pub use pods::pool_message;
 
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Alarm, ApiCause, ApiTrouble, Blame, Bps, CutOff, CutOffCause, EndpointIx, Finding, Fleet, Followed, Health, Move,
-    Outlier, Partition, PathFailure, PathFrom, Plan, Reason, RegionIx, Slowness, State, user_path_sentence,
+    Alarm, ApiCause, ApiImpairment, Bps, CutOffCause, CutOffProber, EndpointIx, Finding, Fleet, FollowedFailure,
+    Health, Move, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Plan, PlannerState, Reason, RegionIx,
+    Slowness, user_path_message,
 };
 
 /// Describes a reason, without a full stop: `drained by drain 7`.
 #[must_use]
-pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
+pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
     match reason {
         Reason::Chosen => "nearest and cheapest with headroom".to_owned(),
         Reason::NotPermitted { jurisdiction } => format!("{jurisdiction} is outside the class's permitted set"),
         Reason::DeniedByPolicy { kind, reason } if reason.is_empty() => {
-            format!("policy denies {} moves there", kind.word())
+            format!("policy denies {} moves there", kind.as_str())
         }
-        Reason::DeniedByPolicy { kind, reason } => format!("policy denies {} moves there: {reason}", kind.word()),
+        Reason::DeniedByPolicy { kind, reason } => format!("policy denies {} moves there: {reason}", kind.as_str()),
         // This is the verdict that brings traffic back.
-        Reason::Unfit { accused: of, health: Health::Healthy } => {
-            format!("{} is healthy and may receive traffic again", fleet.accused_name(*of))
+        Reason::Unfit { subject: total, health: Health::Healthy } => {
+            format!("{} is healthy and may receive traffic again", fleet.subject_name(*total))
         }
-        Reason::Unfit { accused: of, health: h } => format!("{} is {}", fleet.accused_name(*of), h.word()),
-        Reason::NotReached { failing, near, well, elsewhere } => format!(
-            "not reached from here: {failing} of {near} probers near these clients see it failing, {well} of {elsewhere} \
+        Reason::Unfit { subject: total, health: h } => format!("{} is {}", fleet.subject_name(*total), h.as_str()),
+        Reason::Unreachable { failing, near, healthy, elsewhere } => format!(
+            "not reached from here: {failing} of {near} probers near these clients see it failing, {healthy} of {elsewhere} \
                  elsewhere see it healthy"
         ),
-        Reason::Erring { against, edges, rate } => {
-            format!("{against} of {edges} edges see {rate} of their requests fail there")
+        Reason::RequestErrors { affected, edges, rate } => {
+            format!("{affected} of {edges} edges see {rate} of their requests fail there")
         }
-        Reason::Slow { against, edges, slowness } => {
-            format!("{} there", slowness_sentence(*against, *edges, *slowness))
+        Reason::Slow { affected, edges, slowness } => {
+            format!("{} there", slowness_message(*affected, *edges, *slowness))
         }
-        Reason::UserPath { against, eligible } => user_path_sentence(usize::from(*against), usize::from(*eligible)),
-        Reason::ComingUp { left } => format!("is responding again and must stay healthy for {left} more"),
-        Reason::Followed { from, to } => {
+        Reason::UserPath { affected, eligible } => user_path_message(usize::from(*affected), usize::from(*eligible)),
+        Reason::Recovering { left } => format!("is responding again and must stay healthy for {left} more"),
+        Reason::FailureFollowed { from, to } => {
             let name = |r: &RegionIx| &fleet.regions[r.at()].name;
             format!("the failures in {} followed the traffic to {}", name(from), name(to))
         }
@@ -49,12 +50,12 @@ pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
         Reason::NoEndpoint => "the service has no endpoint there".to_owned(),
         Reason::Full { limit } => format!("full up to its safe utilisation ({limit})"),
         Reason::FartherRing { ring } => format!("farther away (ring {ring}); nearer regions have headroom"),
-        Reason::Dearer => "cheaper regions in the same ring have headroom".to_owned(),
+        Reason::MoreExpensive => "cheaper regions in the same ring have headroom".to_owned(),
         Reason::ProviderShare { max } => format!("its provider already carries the maximum share ({max})"),
         Reason::ShareCap { cap, left } => format!("a step moves at most {cap}; the next may follow in {left}"),
-        Reason::MinResidency { left } => format!("an economic move must wait {left} more for the dwell time"),
+        Reason::DwellTime { left } => format!("an economic move must wait {left} more for the dwell time"),
         Reason::Frozen { reason } => format!("a freeze window is open: {reason}"),
-        Reason::ApiTrouble { provider } => {
+        Reason::ApiImpaired { provider } => {
             let name = &fleet.providers[provider.at()].name;
             format!(
                 "the API of {name} is impaired: only safety moves change the traffic of {name} until the API has been \
@@ -62,12 +63,16 @@ pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
                 fleet.rules.up_after
             )
         }
-        Reason::AutomationPaused { kind } => format!("automation is paused for {} moves", kind.word()),
+        Reason::AutomationPaused { kind } => format!("automation is paused for {} moves", kind.as_str()),
         Reason::RampHeld => "an operator paused or aborted the ramps".to_owned(),
-        Reason::NotWorthIt { margin } => format!("better, but not by the margin of {margin}"),
-        Reason::Weighed(ruling) => ruling_sentence(ruling, fleet),
-        Reason::Evicted { endpoints, of } => format!("{endpoints} of {of} endpoints there have an eviction notice"),
-        Reason::Doubted => "mass-failure hold: too much went down at once, with too little agreement among probers".to_owned(),
+        Reason::BelowMargin { margin } => format!("better, but not by the margin of {margin}"),
+        Reason::Cost(decision) => decision_message(decision, fleet),
+        Reason::Evicted { endpoints, total } => {
+            format!("{endpoints} of {total} endpoints there have an eviction notice")
+        }
+        Reason::MassFailureHold => {
+            "mass-failure hold: too much went down at once, with too little agreement among probers".to_owned()
+        }
         Reason::AllDownHeld => {
             "every permitted region is down or still recovering, so the earlier weights stay".to_owned()
         }
@@ -85,7 +90,7 @@ pub fn sentence(reason: &Reason, fleet: &Fleet) -> String {
 
 /// Describes an alarm, without a full stop.
 #[must_use]
-pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
+pub fn alarm_message(alarm: &Alarm, fleet: &Fleet) -> String {
     match alarm {
         Alarm::AllDown { class } => {
             format!(
@@ -93,10 +98,10 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
                 fleet.class_name(*class)
             )
         }
-        Alarm::NoPlace { class } => {
+        Alarm::NoRegion { class } => {
             format!("{}: no permitted region at all; its requests are refused", fleet.class_name(*class))
         }
-        Alarm::Doubt { service } => format!(
+        Alarm::MassFailureHold { service } => format!(
             "{}: more than half of its capacity is reported down, with too little agreement; weights are held",
             fleet.services[service.at()].name
         ),
@@ -112,7 +117,7 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
             let name = &fleet.vantages[vantage.at()].name;
             format!("prober {name}: cut off for longer than the rules allow; its votes do not count")
         }
-        Alarm::ApiTrouble { provider } => format!(
+        Alarm::ApiImpaired { provider } => format!(
             "the API of {} has been impaired for longer than the rules allow; only safety moves change its traffic",
             fleet.providers[provider.at()].name
         ),
@@ -120,7 +125,7 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
             "the gossip of this server has been cut for longer than the rules allow; the lost probers do not vote"
                 .to_owned()
         }
-        Alarm::Followed { service } => format!(
+        Alarm::FailureFollowed { service } => format!(
             "{}: the failures followed the traffic to another region, so the requests or the load are the cause",
             fleet.services[service.at()].name
         ),
@@ -133,13 +138,15 @@ pub fn alarm_sentence(alarm: &Alarm, fleet: &Fleet) -> String {
             format!("cluster {name} is unreachable and is not scaled: {cause}")
         }
         Alarm::Workload { pool, problem } => format!("{}: {}", fleet.pool_name(*pool), problem.message),
-        Alarm::PlanRefused { fault } => format!("the plan was refused and the previous one stays active: {fault}"),
+        Alarm::PlanRefused { violation } => {
+            format!("the plan was refused and the previous one stays active: {violation}")
+        }
     }
 }
 
 /// Describes the evidence that a prober is cut off, without a full stop.
 #[must_use]
-pub fn cut_off_sentence(cut: &CutOff) -> String {
+pub fn cut_off_message(cut: &CutOffProber) -> String {
     match cut.cause {
         CutOffCause::References { reached } => format!("reaches only {reached} references"),
         CutOffCause::Contradicted { failing, targets, providers, others } => format!(
@@ -149,115 +156,123 @@ pub fn cut_off_sentence(cut: &CutOff) -> String {
 }
 
 /// `3 of 4 edges see 410 ms instead of 20 ms`
-fn slowness_sentence(against: u32, edges: u32, Slowness { took, usual }: Slowness) -> String {
-    format!("{against} of {edges} edges see {} ms instead of {} ms", took.0, usual.0)
+fn slowness_message(affected: u32, edges: u32, Slowness { mean, baseline }: Slowness) -> String {
+    format!("{affected} of {edges} edges see {} ms instead of {} ms", mean.0, baseline.0)
 }
 
 /// Describes the evidence that a provider's API is impaired, without a full stop.
-fn api_sentence(trouble: &ApiTrouble) -> String {
-    match &trouble.cause {
-        ApiCause::Probed { failing, eligible, electorate, well_since } => {
-            let back = if well_since.is_some() { "; it is responding again and must stay healthy for a while" } else { "" };
-            format!("{failing} of {eligible} eligible probers outside it, of {electorate} in all, see it failing{back}")
+fn api_message(impairment: &ApiImpairment) -> String {
+    match &impairment.cause {
+        ApiCause::Probed { failing, eligible, voters, healthy_since } => {
+            let back =
+                if healthy_since.is_some() { "; it is responding again and must stay healthy for a while" } else { "" };
+            format!("{failing} of {eligible} eligible probers outside it, of {voters} in all, see it failing{back}")
         }
-        ApiCause::Told { by, reason } => format!("{by} says so: {reason}"),
+        ApiCause::Override { by, reason } => format!("{by} says so: {reason}"),
     }
 }
 
 /// All findings stored in `state`, other than verdicts.
 #[must_use]
-pub fn findings(state: &State, fleet: &Fleet) -> Vec<Finding> {
-    let prober = |cut: &CutOff| {
+pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
+    let prober = |cut: &CutOffProber| {
         let name = fleet.vantages.get(cut.vantage.at())?.name.to_string();
-        Some(Finding { kind: "prober", name, word: "cut off", since: cut.since, evidence: cut_off_sentence(cut) })
+        Some(Finding { kind: "prober", name, status: "cut off", since: cut.since, evidence: cut_off_message(cut) })
     };
     let path = |p: &PathFailure| {
         let (from, near) = match p.from {
             PathFrom::Group(g) => (fleet.groups.get(g.at())?.name.to_string(), "near these clients"),
             PathFrom::Provider(x) => (fleet.providers.get(x.at())?.name.to_string(), "there"),
         };
-        let PathFailure { failing, near: of, well, elsewhere, .. } = p;
+        let PathFailure { failing, near: total, healthy, elsewhere, .. } = p;
         Some(Finding {
             kind: "path",
             name: format!("from {from} to {}", fleet.regions.get(p.to.at())?.name),
-            word: "failing",
+            status: "failing",
             since: p.since,
             evidence: format!(
-                "{failing} of {of} probers {near} see it failing, {well} of {elsewhere} elsewhere see it healthy"
+                "{failing} of {total} probers {near} see it failing, {healthy} of {elsewhere} elsewhere see it healthy"
             ),
         })
     };
-    let place = |b: &Blame| {
+    let passive = |b: &PassiveFailure| {
         let (service, region) = (fleet.services.get(b.service.at())?, fleet.regions.get(b.region.at())?);
-        let (word, evidence) = blame(b)?;
+        let (status, evidence) = describe_passive_failure(b)?;
         let name = format!("{} in {}", service.name, region.name);
-        Some(Finding { kind: "place", name, word, since: b.since, evidence })
+        Some(Finding { kind: "place", name, status, since: b.since, evidence })
     };
     let endpoint = |o: &Outlier| {
-        let (word, evidence) = blame(&o.blame)?;
+        let (status, evidence) = describe_passive_failure(&o.failure)?;
         let name = fleet.endpoints.get(o.endpoint.at())?.name.to_string();
         let evidence = format!("{evidence}; its siblings are healthy, so only this endpoint is ejected");
-        Some(Finding { kind: "endpoint", name, word, since: o.blame.since, evidence })
+        Some(Finding { kind: "endpoint", name, status, since: o.failure.since, evidence })
     };
-    let service = |f: &Followed| followed(f, fleet);
+    let service = |f: &FollowedFailure| followed_finding(f, fleet);
     let probers = state.cut_off.iter().filter_map(prober);
     let paths = state.paths.iter().filter_map(path);
-    let api = |t: &ApiTrouble| {
+    let api = |t: &ApiImpairment| {
         let name = fleet.providers.get(t.provider.at())?.name.to_string();
-        Some(Finding { kind: "api", name, word: "in trouble", since: t.since, evidence: api_sentence(t) })
+        Some(Finding { kind: "api", name, status: "in trouble", since: t.since, evidence: api_message(t) })
     };
     let gossip = |p: &Partition| {
         let names: Vec<String> =
             p.lost.iter().filter_map(|v| Some(fleet.vantages.get(v.at())?.name.to_string())).collect();
-        let of = fleet.vantages.len();
+        let total = fleet.vantages.len();
         let evidence = format!(
-            "{} of {of} probers are unreachable although their regions are healthy: {}",
+            "{} of {total} probers are unreachable although their regions are healthy: {}",
             names.len(),
             names.join(", ")
         );
-        Finding { kind: "gossip", name: "of this server".to_owned(), word: "cut", since: p.since, evidence }
+        Finding { kind: "gossip", name: "of this server".to_owned(), status: "cut", since: p.since, evidence }
     };
     let probers = probers.chain(state.partition.iter().map(gossip));
-    let services = state.followed.iter().filter_map(service);
-    let places =
-        state.blamed.iter().filter_map(place).chain(state.outliers.iter().filter_map(endpoint)).chain(services);
-    probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(places).collect()
+    let services = state.followed_failures.iter().filter_map(service);
+    let regions = state
+        .passive_failures
+        .iter()
+        .filter_map(passive)
+        .chain(state.outliers.iter().filter_map(endpoint))
+        .chain(services);
+    probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(regions).collect()
 }
 
 /// The status and evidence of a passive failure, or `None` if it has ended.
-fn blame(b: &Blame) -> Option<(&'static str, String)> {
-    let word = match b.health {
+fn describe_passive_failure(b: &PassiveFailure) -> Option<(&'static str, String)> {
+    let status = match b.health {
         Health::Down => "failing",
         Health::Degraded if b.slowness.is_some() => "slow",
         Health::Degraded => "erring",
         Health::Healthy | Health::Unknown => return None,
     };
-    let Blame { against, edges, rate, .. } = b;
+    let PassiveFailure { affected, edges, rate, .. } = b;
     let evidence = match b.slowness {
-        Some(slowness) => slowness_sentence(*against, *edges, slowness),
-        None => format!("{against} of {edges} edges see {rate} of their requests fail there"),
+        Some(slowness) => slowness_message(*affected, *edges, slowness),
+        None => format!("{affected} of {edges} edges see {rate} of their requests fail there"),
     };
-    Some((word, evidence))
+    Some((status, evidence))
 }
 
-fn followed(f: &Followed, fleet: &Fleet) -> Option<Finding> {
+fn followed_finding(f: &FollowedFailure, fleet: &Fleet) -> Option<Finding> {
     let region = |r: RegionIx| Some(&fleet.regions.get(r.at())?.name);
     let (from, to) = (region(f.from)?, region(f.to)?);
     let evidence = match f.slow {
         true => format!("most edges find {to} slow since it took over traffic from {from}"),
         false => {
-            format!("{} of the requests failed in {from}, and {} in {to} since it took over the traffic", f.origin, f.rate)
+            format!(
+                "{} of the requests failed in {from}, and {} in {to} since it took over the traffic",
+                f.origin_rate, f.rate
+            )
         }
     };
     let name = fleet.services.get(f.service.at())?.name.to_string();
-    Some(Finding { kind: "service", name, word: "followed by its problem", since: f.since, evidence })
+    Some(Finding { kind: "service", name, status: "followed by its problem", since: f.since, evidence })
 }
 
 /// Describes a move, without a full stop: `payroll/eu for edge-de: 34 % moved (voluntary): drained by drain 7`.
 #[must_use]
-pub fn move_sentence(m: &Move, fleet: &Fleet) -> String {
+pub fn move_message(m: &Move, fleet: &Fleet) -> String {
     let (class, group) = (fleet.class_name(m.class), &fleet.groups[m.group.at()].name);
-    format!("{class} for {group}: {} moved ({}): {}", m.share, m.kind.word(), sentence(&m.cause, fleet))
+    format!("{class} for {group}: {} moved ({}): {}", m.share, m.kind.as_str(), reason_message(&m.cause, fleet))
 }
 
 /// Maximum names listed in a message. The rest are only counted.
@@ -275,14 +290,14 @@ fn named(what: &str, names: &[String]) -> Option<String> {
 /// Describes a plan's changes other than weights, without a full stop: endpoints excluded or restored, and regions that
 /// join or leave the spill order of some class. Empty if there are none.
 #[must_use]
-pub fn change_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
-    let endpoints = |of: &Plan, not: &Plan| -> Vec<String> {
-        let gone = |e: &&EndpointIx| not.endpoints_out.binary_search(e).is_err();
-        let all = of.endpoints_out.iter().filter(gone);
+pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
+    let endpoints = |total: &Plan, not: &Plan| -> Vec<String> {
+        let gone = |e: &&EndpointIx| not.excluded_endpoints.binary_search(e).is_err();
+        let all = total.excluded_endpoints.iter().filter(gone);
         all.filter_map(|e| fleet.endpoints.get(e.at())).map(|e| e.name.to_string()).collect()
     };
     let (entered, left) = (spill_gains(before, after), spill_gains(after, before));
-    let places = |set: &BTreeSet<RegionIx>| -> Vec<String> {
+    let regions = |set: &BTreeSet<RegionIx>| -> Vec<String> {
         set.iter().filter_map(|r| fleet.regions.get(r.at())).map(|r| r.name.to_string()).collect()
     };
     let ways = |p: &Plan| p.splits.iter().map(|s| s.spill.clone()).collect::<Vec<_>>();
@@ -290,9 +305,9 @@ pub fn change_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
     let parts = [
         named("takes out", &endpoints(after, before)),
         named("puts back", &endpoints(before, after)),
-        named("into the spill order:", &places(&entered)),
-        named("out of the spill order:", &places(&left)),
-        scaling_sentence(before, after, fleet),
+        named("into the spill order:", &regions(&entered)),
+        named("out of the spill order:", &regions(&left)),
+        scaling_message(before, after, fleet),
         order_only.then(|| "the spill order itself".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
@@ -300,7 +315,7 @@ pub fn change_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
 
 /// Describes changes to the desired replicas: `scales payroll/eu in gcp-nl-1 from 2 to 10`.
 #[must_use]
-pub fn scaling_sentence(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<String> {
+pub fn scaling_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<String> {
     let change = |(pool, _)| match (before.replicas_of(pool), after.replicas_of(pool)) {
         (Some(old), Some(new)) if old != new => Some(format!("{} from {old} to {new}", fleet.pool_name(pool))),
         (None, Some(new)) => Some(format!("{} to {new}", fleet.pool_name(pool))),

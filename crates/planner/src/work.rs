@@ -1,14 +1,14 @@
 //! The plan under construction, which the tiers of one cycle share.
 
 use crate::ledger::{self, Ledger};
-use crate::place::{Case, Ground};
+use crate::place::{PlanningContext, SplitMode};
 use crate::previous::ramp;
 use std::collections::BTreeMap;
-use tidegate_domain::{Mono, MoveKind, Pid, Ramp, RampPhase, Reason};
+use tidegate_domain::{Mono, MoveKind, PidState, Ramp, RampPhase, Reason};
 
 /// The working state that the tiers modify.
 #[derive(Debug)]
-pub(crate) struct Work {
+pub(crate) struct Draft {
     /// The active plan.
     pub(crate) before: Ledger,
     /// The plan being built.
@@ -33,10 +33,10 @@ pub(crate) struct Work {
     clock: Mono,
 }
 
-impl Work {
-    pub(crate) fn new(g: &Ground) -> Self {
-        let (before, fresh) = ledger::standing(g);
-        let n = g.splits();
+impl Draft {
+    pub(crate) fn new(cx: &PlanningContext) -> Self {
+        let (before, fresh) = ledger::of_active_plan(cx);
+        let n = cx.splits();
         Self {
             now: before.clone(),
             before,
@@ -44,25 +44,25 @@ impl Work {
             touched: vec![false; n],
             vacated: vec![false; n],
             waits: vec![Vec::new(); n],
-            pending: vec![false; g.regions],
+            pending: vec![false; cx.regions],
             goal: None,
             steps: vec![None; n],
             ramps: BTreeMap::new(),
             wake: None,
-            clock: g.q.now,
+            clock: cx.q.now,
         }
     }
     /// Whether the split differs from the active plan.
     pub(crate) fn changed(&self, split: usize) -> bool {
-        self.before.row(split) != self.now.row(split) || self.before.loose[split] != self.now.loose[split]
+        self.before.row(split) != self.now.row(split) || self.before.unplaced[split] != self.now.unplaced[split]
     }
     /// Must run last, so that no tier fills the headroom that rounding needs.
-    pub(crate) fn round_down(&mut self, g: &Ground) {
-        for split in &g.sequence {
+    pub(crate) fn round_down(&mut self, cx: &PlanningContext) {
+        for split in &cx.sequence {
             if self.changed(*split) {
-                self.now.round_down(g, *split);
-                if g.safety_on && g.case[*split] == Case::Open {
-                    self.now.shave(g, *split);
+                self.now.round_down(cx, *split);
+                if cx.safety_on && cx.mode[*split] == SplitMode::Open {
+                    self.now.shave(cx, *split);
                 }
             }
         }
@@ -92,23 +92,25 @@ impl Work {
         self.wake_at(until);
     }
     /// Records a paced step. If `more` is set, the ramp continues with that controller state.
-    pub(crate) fn stepped(&mut self, g: &Ground, split: usize, kind: MoveKind, more: Option<Pid>) {
+    pub(crate) fn stepped(&mut self, cx: &PlanningContext, split: usize, kind: MoveKind, more: Option<PidState>) {
         self.steps[split] = Some(kind);
-        let (class, group) = (g.class_of(split), g.group_of(split));
+        let (class, group) = (cx.class_of(split), cx.group_of(split));
         // The ramp may have been recorded as waiting earlier in this cycle.
         self.ramps.remove(&split);
         if let Some(pid) = more {
-            let running = ramp(g, split, kind);
-            let started = running.map_or(g.q.now, |r| r.started);
-            self.ramps
-                .insert(split, Ramp { class, group, kind, started, stepped: g.q.now, phase: RampPhase::Settling, pid });
+            let running = ramp(cx, split, kind);
+            let started = running.map_or(cx.q.now, |r| r.started);
+            self.ramps.insert(
+                split,
+                Ramp { class, group, kind, started, stepped: cx.q.now, phase: RampPhase::Settling, pid },
+            );
         }
     }
     /// Keeps a running ramp of this kind while it waits. It remains one move however long it is held.
-    pub(crate) fn keep_ramp(&mut self, g: &Ground, split: usize, kind: MoveKind) {
-        let paused = g.q.view.intents.ramps_paused;
+    pub(crate) fn keep_ramp(&mut self, cx: &PlanningContext, split: usize, kind: MoveKind) {
+        let paused = cx.q.view.intents.ramps_paused;
         let phase = if paused { RampPhase::Held } else { RampPhase::Settling };
-        if let Some(running) = ramp(g, split, kind) {
+        if let Some(running) = ramp(cx, split, kind) {
             self.ramps.entry(split).or_insert(Ramp { phase, ..*running });
         }
     }

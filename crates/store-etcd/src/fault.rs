@@ -2,12 +2,12 @@
 
 use etcd_client::Error;
 use std::error::Error as _;
-use tidegate_store::{Changed, Reason, StoreError};
+use tidegate_store::{StoreError, UnavailableReason, WriteEffect};
 use tonic::{Code, Status};
 
 /// A failed etcd request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum EtcdCallError {
     /// The requested revision is compacted.
     Compacted,
     /// The requested revision does not exist yet.
@@ -19,19 +19,19 @@ pub(crate) enum Fault {
     /// The request is invalid.
     Refused(String),
     /// This member did not answer; another may.
-    Away { reason: Reason, why: String, changed: Changed },
+    Unavailable { reason: UnavailableReason, why: String, changed: WriteEffect },
 }
 
-impl Fault {
-    pub(crate) fn away(reason: Reason, why: impl Into<String>, changed: Changed) -> Self {
-        Self::Away { reason, why: why.into(), changed }
+impl EtcdCallError {
+    pub(crate) fn unavailable(reason: UnavailableReason, why: impl Into<String>, changed: WriteEffect) -> Self {
+        Self::Unavailable { reason, why: why.into(), changed }
     }
     /// Converts to a store error, for callers that need no lease or revision details.
-    pub(crate) fn plain(self) -> StoreError {
+    pub(crate) fn into_store_error(self) -> StoreError {
         match self {
             Self::Compacted | Self::Future => {
                 let why = "its history moved on while it was read";
-                StoreError::unavailable(Reason::TimedOut, why, Changed::No)
+                StoreError::unavailable(UnavailableReason::TimedOut, why, WriteEffect::No)
             }
             Self::NoLease => StoreError::NoLease { lease: 0 },
             Self::Full => StoreError::Full {
@@ -39,18 +39,18 @@ impl Fault {
                         (`tidegate explain runbook store-full`)",
             },
             Self::Refused(what) => StoreError::Invalid { what: format!("this request, according to etcd: {what}") },
-            Self::Away { reason, why, changed } => StoreError::Unavailable { reason, why, changed },
+            Self::Unavailable { reason, why, changed } => StoreError::Unavailable { reason, why, changed },
         }
     }
     pub(crate) fn of_lease(self, lease: u64) -> StoreError {
         match self {
             Self::NoLease => StoreError::NoLease { lease },
-            other => other.plain(),
+            other => other.into_store_error(),
         }
     }
 }
 
-impl From<Error> for Fault {
+impl From<Error> for EtcdCallError {
     fn from(error: Error) -> Self {
         match &error {
             Error::GRpcStatus(status) => of_status(status),
@@ -58,37 +58,47 @@ impl From<Error> for Fault {
             Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::InvalidMetadataValue(_) => {
                 Self::Refused(error.to_string())
             }
-            _ => Self::away(Reason::Unreachable, chain(&error), Changed::Perhaps),
+            _ => Self::unavailable(UnavailableReason::Unreachable, root_cause(&error), WriteEffect::Perhaps),
         }
     }
 }
 
 /// Matches etcd's errors by their text (see its `rpctypes/error.go`), because several share one status code.
-fn of_status(status: &Status) -> Fault {
-    let said = status.message();
-    if never_sent(status) || said.starts_with("Service was not ready") {
-        return Fault::away(Reason::Unreachable, chain(status), Changed::No);
+fn of_status(status: &Status) -> EtcdCallError {
+    let message = status.message();
+    if never_sent(status) || message.starts_with("Service was not ready") {
+        return EtcdCallError::unavailable(UnavailableReason::Unreachable, root_cause(status), WriteEffect::No);
     }
-    let of_access = ["auth", "user name", "permission denied"].iter().any(|w| said.contains(w));
+    let of_access = ["auth", "user name", "permission denied"].iter().any(|w| message.contains(w));
     match status.code() {
-        Code::OutOfRange if said.contains("compacted") => Fault::Compacted,
-        Code::OutOfRange if said.contains("future") => Fault::Future,
-        Code::NotFound if said.contains("lease not found") => Fault::NoLease,
-        Code::ResourceExhausted if said.contains("space exceeded") => Fault::Full,
-        Code::Unauthenticated | Code::PermissionDenied => Fault::away(Reason::Denied, said, Changed::No),
-        Code::InvalidArgument | Code::FailedPrecondition if of_access => Fault::away(Reason::Denied, said, Changed::No),
-        Code::InvalidArgument => Fault::Refused(said.to_owned()),
+        Code::OutOfRange if message.contains("compacted") => EtcdCallError::Compacted,
+        Code::OutOfRange if message.contains("future") => EtcdCallError::Future,
+        Code::NotFound if message.contains("lease not found") => EtcdCallError::NoLease,
+        Code::ResourceExhausted if message.contains("space exceeded") => EtcdCallError::Full,
+        Code::Unauthenticated | Code::PermissionDenied => {
+            EtcdCallError::unavailable(UnavailableReason::Denied, message, WriteEffect::No)
+        }
+        Code::InvalidArgument | Code::FailedPrecondition if of_access => {
+            EtcdCallError::unavailable(UnavailableReason::Denied, message, WriteEffect::No)
+        }
+        Code::InvalidArgument => EtcdCallError::Refused(message.to_owned()),
         // A member without a leader, or with too many proposals in flight, returns these before proposing anything.
-        Code::Unavailable if said.ends_with("no leader") => Fault::away(Reason::NoLeader, said, Changed::No),
-        Code::ResourceExhausted if said.contains("too many requests") => {
-            Fault::away(Reason::TimedOut, said, Changed::No)
+        Code::Unavailable if message.ends_with("no leader") => {
+            EtcdCallError::unavailable(UnavailableReason::NoLeader, message, WriteEffect::No)
         }
-        _ if said.contains("raft proposal dropped") => Fault::away(Reason::NoLeader, said, Changed::No),
-        _ if said.contains("timed out") || said.contains("deadline") => {
-            Fault::away(Reason::TimedOut, said, Changed::Perhaps)
+        Code::ResourceExhausted if message.contains("too many requests") => {
+            EtcdCallError::unavailable(UnavailableReason::TimedOut, message, WriteEffect::No)
         }
-        _ if said.contains("leader") => Fault::away(Reason::NoLeader, said, Changed::Perhaps),
-        _ => Fault::away(Reason::Unreachable, chain(status), Changed::Perhaps),
+        _ if message.contains("raft proposal dropped") => {
+            EtcdCallError::unavailable(UnavailableReason::NoLeader, message, WriteEffect::No)
+        }
+        _ if message.contains("timed out") || message.contains("deadline") => {
+            EtcdCallError::unavailable(UnavailableReason::TimedOut, message, WriteEffect::Perhaps)
+        }
+        _ if message.contains("leader") => {
+            EtcdCallError::unavailable(UnavailableReason::NoLeader, message, WriteEffect::Perhaps)
+        }
+        _ => EtcdCallError::unavailable(UnavailableReason::Unreachable, root_cause(status), WriteEffect::Perhaps),
     }
 }
 
@@ -105,7 +115,7 @@ fn never_sent(status: &Status) -> bool {
 }
 
 /// Returns the root cause, which is the useful part: `Connection refused`, `invalid peer certificate`.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut last = error;
     while let Some(cause) = last.source() {
         last = cause;
@@ -118,40 +128,50 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_etcd_says_is_understood() {
-        let of = |code, said: &str| Fault::from(Error::GRpcStatus(Status::new(code, said)));
-        let away = |fault: Fault| match fault {
-            Fault::Away { reason, changed, .. } => (reason, changed),
+    fn etcd_errors_are_classified() {
+        let of = |code, message: &str| EtcdCallError::from(Error::GRpcStatus(Status::new(code, message)));
+        let away = |fault: EtcdCallError| match fault {
+            EtcdCallError::Unavailable { reason, changed, .. } => (reason, changed),
             other => panic!("{other:?}"),
         };
-        assert_eq!(of(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"), Fault::Compacted);
-        assert_eq!(of(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"), Fault::Future);
-        assert_eq!(of(Code::NotFound, "etcdserver: requested lease not found"), Fault::NoLease);
-        assert_eq!(of(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"), Fault::Full);
-        assert!(matches!(of(Code::InvalidArgument, "etcdserver: request is too large"), Fault::Refused(_)));
-        for (code, said, expected) in [
-            (Code::Unavailable, "etcdserver: no leader", (Reason::NoLeader, Changed::No)),
-            (Code::Unavailable, "etcdserver: leader changed", (Reason::NoLeader, Changed::Perhaps)),
-            (Code::Unavailable, "etcdserver: request timed out", (Reason::TimedOut, Changed::Perhaps)),
+        assert_eq!(
+            of(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+            EtcdCallError::Compacted
+        );
+        assert_eq!(
+            of(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
+            EtcdCallError::Future
+        );
+        assert_eq!(of(Code::NotFound, "etcdserver: requested lease not found"), EtcdCallError::NoLease);
+        assert_eq!(of(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"), EtcdCallError::Full);
+        assert!(matches!(of(Code::InvalidArgument, "etcdserver: request is too large"), EtcdCallError::Refused(_)));
+        for (code, message, expected) in [
+            (Code::Unavailable, "etcdserver: no leader", (UnavailableReason::NoLeader, WriteEffect::No)),
+            (Code::Unavailable, "etcdserver: leader changed", (UnavailableReason::NoLeader, WriteEffect::Perhaps)),
+            (Code::Unavailable, "etcdserver: request timed out", (UnavailableReason::TimedOut, WriteEffect::Perhaps)),
             (
                 Code::Unavailable,
                 "etcdserver: request timed out, possibly due to previous leader failure",
-                (Reason::TimedOut, Changed::Perhaps),
+                (UnavailableReason::TimedOut, WriteEffect::Perhaps),
             ),
-            (Code::Unavailable, "etcdserver: server stopped", (Reason::Unreachable, Changed::Perhaps)),
-            (Code::ResourceExhausted, "etcdserver: too many requests", (Reason::TimedOut, Changed::No)),
-            (Code::Unknown, "raft proposal dropped", (Reason::NoLeader, Changed::No)),
-            (Code::PermissionDenied, "etcdserver: permission denied", (Reason::Denied, Changed::No)),
-            (Code::Unauthenticated, "etcdserver: invalid auth token", (Reason::Denied, Changed::No)),
+            (Code::Unavailable, "etcdserver: server stopped", (UnavailableReason::Unreachable, WriteEffect::Perhaps)),
+            (Code::ResourceExhausted, "etcdserver: too many requests", (UnavailableReason::TimedOut, WriteEffect::No)),
+            (Code::Unknown, "raft proposal dropped", (UnavailableReason::NoLeader, WriteEffect::No)),
+            (Code::PermissionDenied, "etcdserver: permission denied", (UnavailableReason::Denied, WriteEffect::No)),
+            (Code::Unauthenticated, "etcdserver: invalid auth token", (UnavailableReason::Denied, WriteEffect::No)),
             (
                 Code::InvalidArgument,
                 "etcdserver: authentication failed, invalid user ID or password",
-                (Reason::Denied, Changed::No),
+                (UnavailableReason::Denied, WriteEffect::No),
             ),
-            (Code::InvalidArgument, "etcdserver: user name is empty", (Reason::Denied, Changed::No)),
-            (Code::FailedPrecondition, "etcdserver: authentication is not enabled", (Reason::Denied, Changed::No)),
+            (Code::InvalidArgument, "etcdserver: user name is empty", (UnavailableReason::Denied, WriteEffect::No)),
+            (
+                Code::FailedPrecondition,
+                "etcdserver: authentication is not enabled",
+                (UnavailableReason::Denied, WriteEffect::No),
+            ),
         ] {
-            assert_eq!(away(of(code, said)), expected, "{said}");
+            assert_eq!(away(of(code, message)), expected, "{message}");
         }
     }
 }

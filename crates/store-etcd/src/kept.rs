@@ -4,36 +4,36 @@ use std::collections::{BTreeMap, VecDeque};
 use tidegate_store::record::BlobHash;
 
 /// Cache size in bytes, enough for the plans and fleet of recent decisions.
-const MOST: usize = 16 * 1024 * 1024;
+const CAPACITY_BYTES: usize = 16 * 1024 * 1024;
 
 #[derive(Default)]
-pub(crate) struct Kept {
+pub(crate) struct BlobCache {
     blobs: BTreeMap<BlobHash, Vec<u8>>,
     /// The oldest first.
     order: VecDeque<BlobHash>,
     bytes: usize,
 }
-impl Kept {
+impl BlobCache {
     pub(crate) fn get(&self, hash: BlobHash) -> Option<Vec<u8>> {
         self.blobs.get(&hash).cloned()
     }
-    pub(crate) fn keep(&mut self, hash: BlobHash, bytes: Vec<u8>) {
+    pub(crate) fn insert(&mut self, hash: BlobHash, bytes: Vec<u8>) {
         let size = bytes.len();
         if self.blobs.insert(hash, bytes).is_some() {
             return;
         }
         self.order.push_back(hash);
         self.bytes += size;
-        while self.bytes > MOST
+        while self.bytes > CAPACITY_BYTES
             && let Some(oldest) = self.order.front().copied()
         {
-            self.forget(oldest);
+            self.remove(oldest);
         }
     }
-    pub(crate) fn forget(&mut self, hash: BlobHash) {
+    pub(crate) fn remove(&mut self, hash: BlobHash) {
         if let Some(bytes) = self.blobs.remove(&hash) {
             self.bytes -= bytes.len();
-            self.order.retain(|kept| *kept != hash);
+            self.order.retain(|cache| *cache != hash);
         }
     }
 }
@@ -43,16 +43,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_stay_within_the_bytes() {
-        let mut kept = Kept::default();
-        let blob = |n: u8| (BlobHash([n; 32]), vec![n; MOST / 4]);
+    fn oldest_blobs_are_evicted_at_capacity() {
+        let mut cache = BlobCache::default();
+        let blob = |n: u8| (BlobHash([n; 32]), vec![n; CAPACITY_BYTES / 4]);
         for n in [1, 2, 3, 1, 4, 5] {
             let (hash, bytes) = blob(n);
-            kept.keep(hash, bytes);
+            cache.insert(hash, bytes);
         }
-        let there: Vec<bool> = (1..=5).map(|n| kept.get(blob(n).0) == Some(blob(n).1)).collect();
-        assert_eq!((there, kept.bytes), (vec![false, true, true, true, true], MOST));
-        kept.forget(blob(3).0);
-        assert_eq!((kept.get(blob(3).0), kept.bytes, kept.order.len()), (None, MOST / 4 * 3, 3));
+        let there: Vec<bool> = (1..=5).map(|n| cache.get(blob(n).0) == Some(blob(n).1)).collect();
+        assert_eq!((there, cache.bytes), (vec![false, true, true, true, true], CAPACITY_BYTES));
+        cache.remove(blob(3).0);
+        assert_eq!((cache.get(blob(3).0), cache.bytes, cache.order.len()), (None, CAPACITY_BYTES / 4 * 3, 3));
     }
 }

@@ -17,5 +17,5 @@ mod store;
 mod watch;
 mod words;
 
-pub use place::{Access, Place, PlaceError};
+pub use place::{EtcdAccess, EtcdLocation, EtcdLocationError};
 pub use store::Etcd;

@@ -3,40 +3,40 @@
 //! Each member has its own client. The balanced channel of `etcd-client` prefers the member with the fewest pending
 //! requests, so a dead member that refuses immediately would get most of them.
 
-use crate::fault::Fault;
-use crate::place::Place;
+use crate::fault::EtcdCallError;
+use crate::place::EtcdLocation;
 use etcd_client::{Client, Error};
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use tidegate_store::{Changed, Reason};
+use tidegate_store::{UnavailableReason, WriteEffect};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout after which a read moves to another member.
-const READ: Duration = Duration::from_millis(750);
+const READ_TIMEOUT: Duration = Duration::from_millis(750);
 /// Timeout after which a write's outcome is unknown.
-const WRITE: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit of a call. The attempt in progress may still finish.
-const CALL: Duration = Duration::from_secs(4);
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause after trying all members.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Whether a request may be retried when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Again {
+pub(crate) enum RetryMode {
     /// A read or keep-alive: idempotent, and retried on another member after a short timeout.
     Read,
     /// An idempotent write.
-    Same,
+    Idempotent,
     /// A write that must not happen twice.
     Never,
 }
-impl Again {
-    fn patience(self) -> Duration {
+impl RetryMode {
+    fn timeout(self) -> Duration {
         match self {
-            Self::Read => READ,
-            Self::Same | Self::Never => WRITE,
+            Self::Read => READ_TIMEOUT,
+            Self::Idempotent | Self::Never => WRITE_TIMEOUT,
         }
     }
 }
@@ -55,51 +55,51 @@ impl Member {
 }
 
 pub(crate) struct Members {
-    place: Place,
+    location: EtcdLocation,
     all: Vec<Member>,
     current: AtomicUsize,
 }
 
 impl Members {
-    pub(crate) fn new(place: Place) -> Self {
+    pub(crate) fn new(location: EtcdLocation) -> Self {
         let member = |name: &String| Member { name: name.clone(), client: Mutex::default() };
-        let all = place.members.iter().map(member).collect();
-        Self { place, all, current: AtomicUsize::new(0) }
+        let all = location.members.iter().map(member).collect();
+        Self { location, all, current: AtomicUsize::new(0) }
     }
-    pub(crate) fn place(&self) -> &Place {
-        &self.place
+    pub(crate) fn location(&self) -> &EtcdLocation {
+        &self.location
     }
 
     /// Tries each member in turn until one answers.
-    pub(crate) async fn ask<T, F, Fut>(&self, again: Again, call: F) -> Result<T, Fault>
+    pub(crate) async fn call<T, F, Fut>(&self, retry: RetryMode, call: F) -> Result<T, EtcdCallError>
     where
         F: Fn(Client) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let end = Instant::now() + CALL;
-        let mut faults: Vec<Option<(Reason, String)>> = vec![None; self.all.len()];
-        let mut doubt = Changed::No;
+        let end = Instant::now() + CALL_TIMEOUT;
+        let mut faults: Vec<Option<(UnavailableReason, String)>> = vec![None; self.all.len()];
+        let mut outcome = WriteEffect::No;
         loop {
             for _ in 0..self.all.len() {
                 let at = self.current();
-                let (reason, why, changed) = match self.attempt(at, again.patience(), &call).await {
-                    Err(Fault::Away { reason, why, changed }) => (reason, why, changed),
+                let (reason, why, changed) = match self.attempt(at, retry.timeout(), &call).await {
+                    Err(EtcdCallError::Unavailable { reason, why, changed }) => (reason, why, changed),
                     answer => return answer,
                 };
-                self.leave(at);
-                if changed == Changed::Perhaps && again == Again::Never {
-                    return Err(Fault::away(reason, format!("{}: {why}", self.all[at].name), changed));
+                self.switch_from(at);
+                if changed == WriteEffect::Perhaps && retry == RetryMode::Never {
+                    return Err(EtcdCallError::unavailable(reason, format!("{}: {why}", self.all[at].name), changed));
                 }
-                if changed == Changed::Perhaps && again == Again::Same {
-                    doubt = changed;
+                if changed == WriteEffect::Perhaps && retry == RetryMode::Idempotent {
+                    outcome = changed;
                 }
                 faults[at] = Some((reason, why));
                 if Instant::now() >= end {
-                    return Err(self.sum_up(&faults, doubt));
+                    return Err(self.sum_up(&faults, outcome));
                 }
             }
-            if faults.iter().flatten().all(|(reason, _)| *reason == Reason::Denied) {
-                return Err(self.sum_up(&faults, doubt));
+            if faults.iter().flatten().all(|(reason, _)| *reason == UnavailableReason::Denied) {
+                return Err(self.sum_up(&faults, outcome));
             }
             sleep(PAUSE).await;
         }
@@ -107,39 +107,59 @@ impl Members {
 
     /// Calls one member. Drops the connection on failure, because one to a vanished host looks healthy for many
     /// minutes.
-    async fn attempt<T, F, Fut>(&self, at: usize, patience: Duration, call: &F) -> Result<T, Fault>
+    async fn attempt<T, F, Fut>(&self, at: usize, time_limit: Duration, call: &F) -> Result<T, EtcdCallError>
     where
         F: Fn(Client) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
         let client = self.client(at).await?;
-        let answer = match timeout(patience, call(client)).await {
-            Ok(answer) => answer.map_err(Fault::from),
-            Err(_) => Err(Fault::away(Reason::TimedOut, format!("no answer in {patience:?}"), Changed::Perhaps)),
+        let answer = match timeout(time_limit, call(client)).await {
+            Ok(answer) => answer.map_err(EtcdCallError::from),
+            Err(_) => Err(EtcdCallError::unavailable(
+                UnavailableReason::TimedOut,
+                format!("no answer in {time_limit:?}"),
+                WriteEffect::Perhaps,
+            )),
         };
-        if matches!(answer, Err(Fault::Away { .. })) {
+        if matches!(answer, Err(EtcdCallError::Unavailable { .. })) {
             self.all[at].set(None);
         }
         answer
     }
 
     /// Returns one member's client. With a user this fetches a token. Otherwise it connects lazily.
-    pub(crate) async fn client(&self, at: usize) -> Result<Client, Fault> {
+    pub(crate) async fn client(&self, at: usize) -> Result<Client, EtcdCallError> {
         let member = &self.all[at];
         if let Some(client) = member.client() {
             return Ok(client);
         }
-        let options = self.place.options().map_err(|e| Fault::away(Reason::Denied, e.to_string(), Changed::No))?;
-        let client = match timeout(READ, Client::connect([self.place.url(&member.name)], Some(options))).await {
-            Ok(Ok(client)) => client,
-            Ok(Err(e)) => {
-                return Err(match Fault::from(e) {
-                    Fault::Away { reason, why, .. } => Fault::away(reason, why, Changed::No),
-                    other => Fault::away(Reason::Denied, other.plain().to_string(), Changed::No),
-                });
-            }
-            Err(_) => return Err(Fault::away(Reason::TimedOut, format!("no answer in {READ:?}"), Changed::No)),
-        };
+        let options = self
+            .location
+            .options()
+            .map_err(|e| EtcdCallError::unavailable(UnavailableReason::Denied, e.to_string(), WriteEffect::No))?;
+        let client =
+            match timeout(READ_TIMEOUT, Client::connect([self.location.url(&member.name)], Some(options))).await {
+                Ok(Ok(client)) => client,
+                Ok(Err(e)) => {
+                    return Err(match EtcdCallError::from(e) {
+                        EtcdCallError::Unavailable { reason, why, .. } => {
+                            EtcdCallError::unavailable(reason, why, WriteEffect::No)
+                        }
+                        other => EtcdCallError::unavailable(
+                            UnavailableReason::Denied,
+                            other.into_store_error().to_string(),
+                            WriteEffect::No,
+                        ),
+                    });
+                }
+                Err(_) => {
+                    return Err(EtcdCallError::unavailable(
+                        UnavailableReason::TimedOut,
+                        format!("no answer in {READ_TIMEOUT:?}"),
+                        WriteEffect::No,
+                    ));
+                }
+            };
         member.set(Some(client.clone()));
         Ok(client)
     }
@@ -147,38 +167,38 @@ impl Members {
         self.current.load(Ordering::Relaxed)
     }
     /// Switches to the next member, unless another call already has.
-    pub(crate) fn leave(&self, at: usize) {
+    pub(crate) fn switch_from(&self, at: usize) {
         let next = (at + 1) % self.all.len();
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    fn sum_up(&self, faults: &[Option<(Reason, String)>], changed: Changed) -> Fault {
-        let told: Vec<(&str, Reason, &str)> = self
+    fn sum_up(&self, faults: &[Option<(UnavailableReason, String)>], changed: WriteEffect) -> EtcdCallError {
+        let failures: Vec<(&str, UnavailableReason, &str)> = self
             .all
             .iter()
             .zip(faults)
             .filter_map(|(m, fault)| fault.as_ref().map(|(reason, why)| (m.name.as_str(), *reason, why.as_str())))
             .collect();
-        let reasons: Vec<Reason> = told.iter().map(|(_, reason, _)| *reason).collect();
-        let words: Vec<String> = told.iter().map(|(name, _, why)| format!("{name}: {why}")).collect();
-        Fault::away(verdict(&reasons), words.join("; "), changed)
+        let reasons: Vec<UnavailableReason> = failures.iter().map(|(_, reason, _)| *reason).collect();
+        let messages: Vec<String> = failures.iter().map(|(name, _, why)| format!("{name}: {why}")).collect();
+        EtcdCallError::unavailable(cluster_reason(&reasons), messages.join("; "), changed)
     }
 }
 
 /// Combines the members' failures into one reason for the cluster.
-fn verdict(reasons: &[Reason]) -> Reason {
-    let count = |wanted: &[Reason]| reasons.iter().filter(|r| wanted.contains(r)).count();
-    let away = count(&[Reason::Unreachable, Reason::TimedOut]);
-    if count(&[Reason::Denied]) > 0 {
-        Reason::Denied
+fn cluster_reason(reasons: &[UnavailableReason]) -> UnavailableReason {
+    let count = |wanted: &[UnavailableReason]| reasons.iter().filter(|r| wanted.contains(r)).count();
+    let away = count(&[UnavailableReason::Unreachable, UnavailableReason::TimedOut]);
+    if count(&[UnavailableReason::Denied]) > 0 {
+        UnavailableReason::Denied
     } else if away < reasons.len() && away * 2 > reasons.len() {
-        Reason::NoQuorum
+        UnavailableReason::NoQuorum
     } else if away < reasons.len() {
-        Reason::NoLeader
-    } else if count(&[Reason::Unreachable]) > 0 {
-        Reason::Unreachable
+        UnavailableReason::NoLeader
+    } else if count(&[UnavailableReason::Unreachable]) > 0 {
+        UnavailableReason::Unreachable
     } else {
-        Reason::TimedOut
+        UnavailableReason::TimedOut
     }
 }
 
@@ -187,9 +207,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_judged_by_all_its_members() {
-        use Reason::{Denied, NoLeader, NoQuorum, TimedOut, Unreachable};
-        for (said, expected) in [
+    fn cluster_reason_combines_all_members() {
+        use UnavailableReason::{Denied, NoLeader, NoQuorum, TimedOut, Unreachable};
+        for (reasons, expected) in [
             ([Unreachable, Unreachable, NoLeader], NoQuorum),
             ([Unreachable, TimedOut, NoLeader], NoQuorum),
             ([Unreachable, NoLeader, NoLeader], NoLeader),
@@ -197,7 +217,7 @@ mod tests {
             ([TimedOut, TimedOut, TimedOut], TimedOut),
             ([Denied, Unreachable, Unreachable], Denied),
         ] {
-            assert_eq!(verdict(&said), expected, "{said:?}");
+            assert_eq!(cluster_reason(&reasons), expected, "{reasons:?}");
         }
     }
 }

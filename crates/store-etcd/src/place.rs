@@ -16,17 +16,17 @@ const CONNECT: Duration = Duration::from_secs(1);
 
 /// An unusable address or credential file. The message names it and gives a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlaceError(String);
-impl fmt::Display for PlaceError {
+pub struct EtcdLocationError(String);
+impl fmt::Display for EtcdLocationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
-impl std::error::Error for PlaceError {}
+impl std::error::Error for EtcdLocationError {}
 
 /// etcd TLS and authentication flags, shared by all programs that use an etcd store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
-pub struct Access {
+pub struct EtcdAccess {
     /// PEM of the CA that signed the etcd members' certificates. Enables TLS.
     #[arg(long = "store-ca", value_name = "FILE")]
     pub ca: Option<PathBuf>,
@@ -50,23 +50,25 @@ pub struct Access {
 
 /// Members, prefix and access.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct EtcdLocation {
     /// `HOST:PORT` of members, the preferred ones first.
     pub members: Vec<String>,
     /// The key prefix, without a trailing `/`.
     pub prefix: String,
     /// Credential files and quota.
-    pub access: Access,
+    pub access: EtcdAccess,
 }
 
-impl FromStr for Place {
-    type Err = PlaceError;
+impl FromStr for EtcdLocation {
+    type Err = EtcdLocationError;
     /// `etcd://HOST:PORT,HOST:PORT/PREFIX`; the prefix may be left out.
-    fn from_str(text: &str) -> Result<Self, PlaceError> {
+    fn from_str(text: &str) -> Result<Self, EtcdLocationError> {
         // Never echo a password.
         let shown = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"));
         let wrong = |what: &str| {
-            PlaceError(format!("`{shown}` names no etcd ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"))
+            EtcdLocationError(format!(
+                "`{shown}` names no etcd ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"
+            ))
         };
         let rest = text.strip_prefix(SCHEME).ok_or_else(|| wrong("it does not begin with `etcd://`"))?;
         if rest.contains('@') {
@@ -82,19 +84,19 @@ impl FromStr for Place {
         }
         let prefix = prefix.trim_end_matches('/');
         let prefix = if prefix.is_empty() { PREFIX } else { prefix };
-        Ok(Self { members, prefix: prefix.to_owned(), access: Access::default() })
+        Ok(Self { members, prefix: prefix.to_owned(), access: EtcdAccess::default() })
     }
 }
-impl fmt::Display for Place {
+impl fmt::Display for EtcdLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{SCHEME}{}{}", self.members.join(","), self.prefix)
     }
 }
 
-impl Place {
+impl EtcdLocation {
     /// Whether the text names an etcd store and not a directory.
     #[must_use]
-    pub fn is_meant(text: &str) -> bool {
+    pub fn is_etcd_url(text: &str) -> bool {
         text.starts_with(SCHEME)
     }
     /// Returns the remote members that would be contacted in plaintext.
@@ -112,12 +114,12 @@ impl Place {
     }
     /// Builds connect options from the current files, so that a renewed certificate or password applies from the next
     /// connection.
-    pub(crate) fn options(&self) -> Result<ConnectOptions, PlaceError> {
-        let Access { ca, certificate, key, user, quota: _, insecure_plaintext } = &self.access;
+    pub(crate) fn options(&self) -> Result<ConnectOptions, EtcdLocationError> {
+        let EtcdAccess { ca, certificate, key, user, quota: _, insecure_plaintext } = &self.access;
         let exposed = self.exposed();
         if !exposed.is_empty() && !insecure_plaintext {
-            let mend = "name the CA of its certificates with --store-ca, or pass --insecure-plaintext if the network is trusted";
-            return Err(PlaceError(format!("plain text would be spoken to {}: {mend}", exposed.join(", "))));
+            let hint = "name the CA of its certificates with --store-ca, or pass --insecure-plaintext if the network is trusted";
+            return Err(EtcdLocationError(format!("plain text would be spoken to {}: {hint}", exposed.join(", "))));
         }
         let mut options = ConnectOptions::new()
             .with_connect_timeout(CONNECT)
@@ -138,18 +140,18 @@ impl Place {
             let (name, password) = line
                 .split_once(':')
                 .filter(|(name, _)| !name.is_empty())
-                .ok_or_else(|| PlaceError(format!("{} must hold one line `USER:PASSWORD`", file.display())))?;
+                .ok_or_else(|| EtcdLocationError(format!("{} must hold one line `USER:PASSWORD`", file.display())))?;
             options = options.with_user(name, password);
         }
         Ok(options)
     }
 }
 
-fn read(path: &Path) -> Result<String, PlaceError> {
-    std::fs::read_to_string(path).map_err(|e| PlaceError(format!("{} cannot be read: {e}", path.display())))
+fn read(path: &Path) -> Result<String, EtcdLocationError> {
+    std::fs::read_to_string(path).map_err(|e| EtcdLocationError(format!("{} cannot be read: {e}", path.display())))
 }
-fn secret(path: &Path) -> Result<String, PlaceError> {
-    tidegate_process::secret::read(path).map_err(|error| PlaceError(error.to_string()))
+fn secret(path: &Path) -> Result<String, EtcdLocationError> {
+    tidegate_process::secret::read(path).map_err(|error| EtcdLocationError(error.to_string()))
 }
 
 #[cfg(test)]
@@ -158,17 +160,17 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn places_are_read_and_written() {
-        let place: Place = "etcd://a:2379,[::1]:2379/prod/tidegate/".parse().unwrap();
-        assert_eq!((place.members.len(), place.prefix.as_str()), (2, "/prod/tidegate"));
-        assert_eq!(place.to_string(), "etcd://a:2379,[::1]:2379/prod/tidegate");
-        assert_eq!(place.exposed(), ["a:2379"]);
+    fn location_parses_and_displays() {
+        let location: EtcdLocation = "etcd://a:2379,[::1]:2379/prod/tidegate/".parse().unwrap();
+        assert_eq!((location.members.len(), location.prefix.as_str()), (2, "/prod/tidegate"));
+        assert_eq!(location.to_string(), "etcd://a:2379,[::1]:2379/prod/tidegate");
+        assert_eq!(location.exposed(), ["a:2379"]);
         for (text, prefix) in [("etcd://127.0.0.1:1", PREFIX), ("etcd://127.0.0.1:1/", PREFIX)] {
-            assert_eq!(text.parse::<Place>().unwrap().prefix, prefix);
+            assert_eq!(text.parse::<EtcdLocation>().unwrap().prefix, prefix);
         }
     }
     #[test]
-    fn a_wrong_place_is_told_with_its_mend() {
+    fn invalid_location_error_includes_a_hint() {
         for (text, what) in [
             ("/var/lib/tidegate", "does not begin"),
             ("etcd://", "`` is not HOST:PORT"),
@@ -176,18 +178,18 @@ mod tests {
             ("etcd://a:2379,:2379", "`:2379` is no"),
             ("etcd://root:secret@a:2379", "file of their own"),
         ] {
-            let error = text.parse::<Place>().unwrap_err().to_string();
+            let error = text.parse::<EtcdLocation>().unwrap_err().to_string();
             assert!(error.contains(what) && error.contains("write `etcd://") && !error.contains("secret"), "{error}");
         }
     }
     #[test]
-    fn a_certificate_comes_with_its_key_and_an_authority() {
+    fn client_certificate_requires_key_and_ca() {
         #[derive(Debug, clap::Parser)]
         struct Program {
             #[command(flatten)]
-            access: Access,
+            access: EtcdAccess,
         }
-        let read = |words: &[&str]| <Program as clap::Parser>::try_parse_from([&["program"], words].concat());
+        let read = |args: &[&str]| <Program as clap::Parser>::try_parse_from([&["program"], args].concat());
         let alone = read(&["--store-cert", "own.pem"]).unwrap_err().to_string();
         assert!(alone.contains("--store-key") && alone.contains("--store-ca"), "{alone}");
         let whole =
@@ -195,26 +197,26 @@ mod tests {
         assert_eq!(whole.key, Some("own.key".into()));
     }
     #[test]
-    fn plain_text_stays_on_the_machine_unless_that_is_wanted() {
-        let mut place: Place = "etcd://localhost:2379,10.0.1.5:2379".parse().unwrap();
-        let refused = place.options().unwrap_err().to_string();
+    fn remote_plaintext_requires_the_flag() {
+        let mut location: EtcdLocation = "etcd://localhost:2379,10.0.1.5:2379".parse().unwrap();
+        let refused = location.options().unwrap_err().to_string();
         assert!(refused.contains("10.0.1.5:2379: name the CA") && !refused.contains("localhost"), "{refused}");
-        place.access.insecure_plaintext = true;
-        place.options().unwrap();
+        location.access.insecure_plaintext = true;
+        location.options().unwrap();
     }
     #[test]
     fn secrets_that_others_can_read_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("etcd.user");
-        let mut place: Place = "etcd://127.0.0.1:1".parse().unwrap();
-        place.access.user = Some(file.clone());
-        assert!(place.options().unwrap_err().to_string().contains("cannot be read"));
+        let mut location: EtcdLocation = "etcd://127.0.0.1:1".parse().unwrap();
+        location.access.user = Some(file.clone());
+        assert!(location.options().unwrap_err().to_string().contains("cannot be read"));
         std::fs::write(&file, "tidegate:pass:word\n").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
-        assert!(place.options().unwrap_err().to_string().contains("chmod 600"));
+        assert!(location.options().unwrap_err().to_string().contains("chmod 600"));
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-        place.options().unwrap();
+        location.options().unwrap();
         std::fs::write(&file, "no colon").unwrap();
-        assert!(place.options().unwrap_err().to_string().contains("USER:PASSWORD"));
+        assert!(location.options().unwrap_err().to_string().contains("USER:PASSWORD"));
     }
 }

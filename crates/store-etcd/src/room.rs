@@ -7,13 +7,13 @@ const RESERVE: u64 = 15;
 
 /// Database usage as last reported by a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct QuotaUsage {
     /// Bytes in use. Space freed by compaction is reused before the file grows.
     pub(crate) used: u64,
     /// The quota in bytes, or 0 if unknown.
     pub(crate) quota: u64,
 }
-impl Room {
+impl QuotaUsage {
     /// The full size of the reserve.
     pub(crate) fn wanted(self) -> u64 {
         self.quota / 100 * RESERVE
@@ -48,9 +48,9 @@ mod tests {
             (0, 1_000, 150, false),
             (u64::MAX, 0, 0, false),
         ] {
-            let room = Room { used, quota };
-            assert_eq!((room.reserve(), room.refuses(&put)), (reserve, refuses), "{room:?}");
-            assert!(!room.refuses(&put.clone().urgent()) && !room.refuses(&delete), "{room:?}");
+            let usage = QuotaUsage { used, quota };
+            assert_eq!((usage.reserve(), usage.refuses(&put)), (reserve, refuses), "{usage:?}");
+            assert!(!usage.refuses(&put.clone().urgent()) && !usage.refuses(&delete), "{usage:?}");
         }
     }
 }

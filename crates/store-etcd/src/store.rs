@@ -1,12 +1,12 @@
 //! The `Store` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays neither leases
 //! nor watches.
 
-use crate::fault::Fault;
-use crate::kept::Kept;
-use crate::members::{Again, Members};
-use crate::place::Place;
-use crate::room::Room;
-use crate::still::Still;
+use crate::fault::EtcdCallError;
+use crate::kept::BlobCache;
+use crate::members::{Members, RetryMode};
+use crate::place::EtcdLocation;
+use crate::room::QuotaUsage;
+use crate::still::EtcdSnapshot;
 use crate::watch;
 use crate::words::{Keys, end_of, row, signed, unsigned};
 use etcd_client::{
@@ -23,8 +23,8 @@ use std::time::Duration;
 use tidegate_domain::Millis;
 use tidegate_store::record::{BlobHash, Row};
 use tidegate_store::{
-    Changed, Feed, HealthMode, LeaseId, Reason, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, Urgency,
-    Watch, check_blob, check_keys,
+    HealthMode, LeaseId, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason, Urgency, Watch,
+    WatchSender, WriteEffect, check_blob, check_keys,
 };
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
@@ -34,11 +34,11 @@ const FORMAT: u64 = 1;
 /// Keys per range request: one block of the journal.
 const PAGE: i64 = 256;
 /// Maximum response size, enough for a page of the largest values. tonic's default is 4 MiB.
-pub(crate) const ANSWER_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const RESPONSE_MAX: usize = 64 * 1024 * 1024;
 /// Retry interval for opening an unavailable store.
-const AGAIN: Duration = Duration::from_secs(1);
+const OPEN_RETRY: Duration = Duration::from_secs(1);
 /// Maximum concurrent blob requests.
-const AT_ONCE: usize = 16;
+const BLOB_CONCURRENCY: usize = 16;
 /// Larger blobs are uploaded only after checking that they are missing. Usually it is the fleet, which is already
 /// stored.
 const SMALL: usize = 64 * 1024;
@@ -46,7 +46,7 @@ const SMALL: usize = 64 * 1024;
 const RESERVED: &str = "the last part of etcd's quota is for records of safety moves, and reads go on; make room or raise the quota \
                         (`tidegate explain runbook store-full`)";
 /// Interval between status polls.
-const LOOK: Duration = Duration::from_secs(5);
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// State shared by calls, watches and the status poll.
 pub(crate) struct Inner {
@@ -55,12 +55,12 @@ pub(crate) struct Inner {
     /// Version of the fence as last seen. Every write compares it.
     fence: AtomicI64,
     /// The version that the fence must reach before any read, because a write under a lower one has an unknown outcome.
-    owed: AtomicI64,
+    required_fence: AtomicI64,
     leases: AtomicU64,
     pub(crate) watches: AtomicU64,
     health: Mutex<(HealthMode, u64, Option<String>)>,
-    room: Mutex<Room>,
-    kept: Mutex<Kept>,
+    usage: Mutex<QuotaUsage>,
+    cache: Mutex<BlobCache>,
 }
 
 /// A store under one prefix of an etcd. Dropping it ends its watches; leases end by themselves.
@@ -70,7 +70,7 @@ pub struct Etcd {
 }
 impl fmt::Debug for Etcd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Etcd").field(&self.inner.members.place().to_string()).finish()
+        f.debug_tuple("Etcd").field(&self.inner.members.location().to_string()).finish()
     }
 }
 impl Drop for Etcd {
@@ -87,26 +87,27 @@ impl Etcd {
     /// # Errors
     /// [`StoreError::Unavailable`] when no majority answers in a few seconds, or access is denied;
     /// [`StoreError::Newer`] when a newer build wrote it.
-    pub fn open(place: Place) -> Result<Self, StoreError> {
-        let closed = |e: std::io::Error| StoreError::unavailable(Reason::Closed, e.to_string(), Changed::No);
+    pub fn open(location: EtcdLocation) -> Result<Self, StoreError> {
+        let closed =
+            |e: std::io::Error| StoreError::unavailable(UnavailableReason::Closed, e.to_string(), WriteEffect::No);
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("tidegate-etcd").enable_all().build().map_err(closed)?;
         let inner = Arc::new(Inner {
-            keys: Keys::new(&place.prefix),
-            members: Members::new(place),
+            keys: Keys::new(&location.prefix),
+            members: Members::new(location),
             fence: AtomicI64::new(0),
-            owed: AtomicI64::new(0),
+            required_fence: AtomicI64::new(0),
             leases: AtomicU64::new(0),
             watches: AtomicU64::new(0),
             health: Mutex::new((HealthMode::Down, 0, None)),
-            room: Mutex::default(),
-            kept: Mutex::default(),
+            usage: Mutex::default(),
+            cache: Mutex::default(),
         });
         let store = Self { runtime: Some(runtime), inner };
-        store.run(|inner| async move { inner.know_format().await })?;
-        let looker = Arc::clone(&store.inner);
+        store.run(|inner| async move { inner.check_format().await })?;
+        let poller = Arc::clone(&store.inner);
         if let Some(runtime) = &store.runtime {
-            runtime.spawn(async move { looker.look_on().await });
+            runtime.spawn(async move { poller.poll_status().await });
         }
         Ok(store)
     }
@@ -115,17 +116,17 @@ impl Etcd {
     ///
     /// # Errors
     /// Those of [`Self::open`] that need operator action.
-    pub async fn wait_for(place: Place) -> Result<Self, StoreError> {
+    pub async fn wait_for(location: EtcdLocation) -> Result<Self, StoreError> {
         loop {
-            let here = place.clone();
+            let here = location.clone();
             let opened = tokio::task::spawn_blocking(move || Self::open(here)).await;
             let opened =
                 opened.unwrap_or_else(|e| Err(StoreError::Invalid { what: format!("this program's own fault: {e}") }));
             match opened {
-                Err(error) if error.retry() => tracing::warn!("waiting for {place}: {error}"),
+                Err(error) if error.retry() => tracing::warn!("waiting for {location}: {error}"),
                 opened => return opened,
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(OPEN_RETRY).await;
         }
     }
 
@@ -144,11 +145,11 @@ impl Etcd {
 }
 
 fn closed() -> StoreError {
-    StoreError::unavailable(Reason::Closed, "the store was closed", Changed::Perhaps)
+    StoreError::unavailable(UnavailableReason::Closed, "the store was closed", WriteEffect::Perhaps)
 }
 
 /// Runs the work with bounded concurrency and returns the results in input order.
-async fn together<A, T, F, Fut>(all: Vec<A>, work: F) -> Result<Vec<T>, StoreError>
+async fn run_concurrently<A, T, F, Fut>(all: Vec<A>, work: F) -> Result<Vec<T>, StoreError>
 where
     T: Send + 'static,
     F: Fn(A) -> Fut,
@@ -156,7 +157,7 @@ where
 {
     let (mut waiting, mut tasks, mut done) = (all.into_iter().enumerate(), JoinSet::new(), BTreeMap::new());
     loop {
-        while tasks.len() < AT_ONCE
+        while tasks.len() < BLOB_CONCURRENCY
             && let Some((at, one)) = waiting.next()
         {
             let one = work(one);
@@ -181,7 +182,7 @@ pub(crate) fn wait<T: Send + 'static>(
 }
 
 impl Inner {
-    async fn know_format(&self) -> Result<(), StoreError> {
+    async fn check_format(&self) -> Result<(), StoreError> {
         let key = self.keys.format();
         let ask = |mut client: etcd_client::Client| {
             let key = key.clone();
@@ -197,39 +198,45 @@ impl Inner {
                 client.txn(txn).await
             }
         };
-        let answer = self.members.ask(Again::Same, ask).await.map_err(Fault::plain)?;
+        let answer = self.members.call(RetryMode::Idempotent, ask).await.map_err(EtcdCallError::into_store_error)?;
         let Some(found) = read_of(&answer).and_then(|read| read.kvs().first().map(|kv| kv.value().to_vec())) else {
             return Ok(());
         };
-        let file = self.members.place().to_string();
+        let file = self.members.location().to_string();
         match String::from_utf8_lossy(&found).parse::<u64>() {
             Ok(FORMAT) => Ok(()),
             Ok(found) if found > FORMAT => Err(StoreError::Newer { file, found, known: FORMAT }),
             _ => Err(StoreError::Corrupt {
                 file,
                 what: format!("its format is `{}`", String::from_utf8_lossy(&found)),
-                mend: "choose another prefix, or bring back a snapshot",
+                hint: "choose another prefix, or bring back a snapshot",
             }),
         }
     }
 
     /// Settles a write with an unknown outcome by raising the fence that it carried, so that it has either happened or
     /// never will. It may still sit in the socket of a stalled member.
-    async fn settle(&self) -> Result<(), Fault> {
-        while self.fence.load(Ordering::SeqCst) < self.owed.load(Ordering::SeqCst) {
+    async fn settle(&self) -> Result<(), EtcdCallError> {
+        while self.fence.load(Ordering::SeqCst) < self.required_fence.load(Ordering::SeqCst) {
             let at = self.fence.load(Ordering::SeqCst);
-            match self.fenced(Again::Same, at, &[], &[TxnOp::put(self.keys.fence(), "", None)]).await {
+            match self.fenced(RetryMode::Idempotent, at, &[], &[TxnOp::put(self.keys.fence(), "", None)]).await {
                 Ok(answer) if answer.succeeded() => self.fence.store(at + 1, Ordering::SeqCst),
                 Ok(answer) => self.fence.store(version_of(&answer), Ordering::SeqCst),
                 // Nothing can be written now, including the late write.
-                Err(Fault::Full) => return Ok(()),
+                Err(EtcdCallError::Full) => return Ok(()),
                 Err(fault) => return Err(fault),
             }
         }
         Ok(())
     }
 
-    async fn fenced(&self, again: Again, fence: i64, when: &[Compare], ops: &[TxnOp]) -> Result<TxnResponse, Fault> {
+    async fn fenced(
+        &self,
+        retry: RetryMode,
+        fence: i64,
+        when: &[Compare],
+        ops: &[TxnOp],
+    ) -> Result<TxnResponse, EtcdCallError> {
         let key = self.keys.fence();
         let all: Vec<Compare> =
             [Compare::version(key.as_str(), CompareOp::Equal, fence)].into_iter().chain(when.iter().cloned()).collect();
@@ -238,18 +245,18 @@ impl Inner {
             let txn = txn.clone();
             async move { client.txn(txn).await }
         };
-        self.members.ask(again, call).await
+        self.members.call(retry, call).await
     }
 
     /// Writes at most once, guarded by the fence.
-    async fn commit(&self, when: &[Compare], ops: &[TxnOp]) -> Result<TxnResponse, Fault> {
-        let again = if ops.is_empty() { Again::Read } else { Again::Never };
+    async fn commit(&self, when: &[Compare], ops: &[TxnOp]) -> Result<TxnResponse, EtcdCallError> {
+        let retry = if ops.is_empty() { RetryMode::Read } else { RetryMode::Never };
         loop {
             self.settle().await?;
             let fence = self.fence.load(Ordering::SeqCst);
-            let answer = self.fenced(again, fence, when, ops).await;
-            if let Err(Fault::Away { changed: Changed::Perhaps, .. }) = &answer {
-                self.owed.fetch_max(fence + 1, Ordering::SeqCst);
+            let answer = self.fenced(retry, fence, when, ops).await;
+            if let Err(EtcdCallError::Unavailable { changed: WriteEffect::Perhaps, .. }) = &answer {
+                self.required_fence.fetch_max(fence + 1, Ordering::SeqCst);
             }
             let answer = answer?;
             if answer.succeeded() || version_of(&answer) == fence {
@@ -260,29 +267,33 @@ impl Inner {
         }
     }
 
-    pub(crate) async fn read(&self, key: impl Into<Vec<u8>>, options: GetOptions) -> Result<GetResponse, Fault> {
+    pub(crate) async fn read(
+        &self,
+        key: impl Into<Vec<u8>>,
+        options: GetOptions,
+    ) -> Result<GetResponse, EtcdCallError> {
         self.settle().await?;
         let key = key.into();
         let call = |client: etcd_client::Client| {
             let (key, options) = (key.clone(), options.clone());
-            async move { client.kv_client().max_decoding_message_size(ANSWER_MAX).get(key, Some(options)).await }
+            async move { client.kv_client().max_decoding_message_size(RESPONSE_MAX).get(key, Some(options)).await }
         };
-        self.members.ask(Again::Read, call).await
+        self.members.call(RetryMode::Read, call).await
     }
 
     async fn get_all(&self, keys: &[String]) -> Result<Vec<Option<Row>>, StoreError> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        self.settle().await.map_err(Fault::plain)?;
+        self.settle().await.map_err(EtcdCallError::into_store_error)?;
         let reads: Vec<TxnOp> = keys.iter().map(|key| TxnOp::get(self.keys.key(key), None)).collect();
         // A read-only transaction is linearizable too, and reads everything at one revision.
         let txn = etcd_client::Txn::new().and_then(reads);
         let call = |client: etcd_client::Client| {
             let txn = txn.clone();
-            async move { client.kv_client().max_decoding_message_size(ANSWER_MAX).txn(txn).await }
+            async move { client.kv_client().max_decoding_message_size(RESPONSE_MAX).txn(txn).await }
         };
-        let answer = self.members.ask(Again::Read, call).await.map_err(Fault::plain)?;
+        let answer = self.members.call(RetryMode::Read, call).await.map_err(EtcdCallError::into_store_error)?;
         let found = answer.op_responses().into_iter().map(|done| match done {
             TxnOpResponse::Get(read) => read.kvs().first().map(row),
             TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
@@ -295,7 +306,7 @@ impl Inner {
         let mut options = GetOptions::new().with_range(end_of(&from)).with_limit(PAGE);
         let (mut from, mut at, mut rows) = (from.into_bytes(), None, Vec::new());
         loop {
-            let page = self.read(from, options.clone()).await.map_err(Fault::plain)?;
+            let page = self.read(from, options.clone()).await.map_err(EtcdCallError::into_store_error)?;
             // Read all pages at the first page's revision.
             let revision = *at.get_or_insert(revision_of(page.header()));
             options = options.with_revision(signed(revision));
@@ -309,12 +320,12 @@ impl Inner {
         }
     }
 
-    fn room(&self) -> Room {
-        *self.room.lock().unwrap_or_else(PoisonError::into_inner)
+    fn usage(&self) -> QuotaUsage {
+        *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn write(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
-        if self.room().refuses(&txn) {
+        if self.usage().refuses(&txn) {
             return Err(StoreError::Full { works: RESERVED });
         }
         let when: Vec<Compare> = txn.compares.iter().map(|c| self.keys.compare(&c.key, &c.condition)).collect();
@@ -326,8 +337,8 @@ impl Inner {
         let ops: Vec<TxnOp> = txn.ops.into_iter().map(|op| self.keys.op(op)).collect();
         match self.commit(&when, &ops).await {
             Ok(answer) => Ok(TxnOutcome { revision: revision_of(answer.header()), succeeded: answer.succeeded() }),
-            Err(Fault::NoLease) => Err(StoreError::NoLease { lease: self.ended(&leases).await }),
-            Err(fault) => Err(fault.plain()),
+            Err(EtcdCallError::NoLease) => Err(StoreError::NoLease { lease: self.ended(&leases).await }),
+            Err(fault) => Err(fault.into_store_error()),
         }
     }
     /// Finds the missing lease, because etcd's error does not name it.
@@ -335,7 +346,7 @@ impl Inner {
         for lease in leases.iter().skip(1) {
             let id = signed(lease.0);
             let call = |client: etcd_client::Client| async move { client.lease_client().time_to_live(id, None).await };
-            if self.members.ask(Again::Read, call).await.is_ok_and(|answer| answer.ttl() <= 0) {
+            if self.members.call(RetryMode::Read, call).await.is_ok_and(|answer| answer.ttl() <= 0) {
                 return lease.0;
             }
         }
@@ -346,7 +357,7 @@ impl Inner {
         let seconds = signed(ttl.0.div_ceil(1000).max(1));
         let call = |client: etcd_client::Client| async move { client.lease_client().grant(seconds, None).await };
         // A lease granted without a response expires by itself.
-        let granted = self.members.ask(Again::Same, call).await.map_err(Fault::plain)?;
+        let granted = self.members.call(RetryMode::Idempotent, call).await.map_err(EtcdCallError::into_store_error)?;
         self.leases.fetch_add(1, Ordering::Relaxed);
         Ok(LeaseId(unsigned(granted.id())))
     }
@@ -358,9 +369,9 @@ impl Inner {
         let call = |mut client: etcd_client::Client| {
             let key = key.clone();
             async move {
-                let (mut signs, mut answers) = client.lease_client().keep_alive(id).await?;
+                let (mut keeper, mut answers) = client.lease_client().keep_alive(id).await?;
                 // `etcd-client` consumes the first response itself.
-                signs.keep_alive().await?;
+                keeper.keep_alive().await?;
                 let gone = || Error::LeaseKeepAliveError("no answer".to_owned());
                 let answer = answers.message().await?.ok_or_else(gone)?;
                 let written = client.put(key, "", Some(PutOptions::new().with_lease(id))).await?;
@@ -371,7 +382,7 @@ impl Inner {
                 Ok(answer.ttl())
             }
         };
-        let ttl = self.members.ask(Again::Read, call).await.map_err(|fault| fault.of_lease(lease.0))?;
+        let ttl = self.members.call(RetryMode::Read, call).await.map_err(|fault| fault.of_lease(lease.0))?;
         if ttl <= 0 {
             return Err(StoreError::NoLease { lease: lease.0 });
         }
@@ -381,7 +392,7 @@ impl Inner {
     async fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
         let id = signed(lease.0);
         let call = |client: etcd_client::Client| async move { client.lease_client().revoke(id).await };
-        let answer = self.members.ask(Again::Never, call).await.map_err(|fault| fault.of_lease(lease.0))?;
+        let answer = self.members.call(RetryMode::Never, call).await.map_err(|fault| fault.of_lease(lease.0))?;
         let _ = self.leases.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
         Ok(revision_of(answer.header()))
     }
@@ -389,7 +400,10 @@ impl Inner {
     async fn put_blob(self: Arc<Self>, hash: BlobHash, bytes: Vec<u8>) -> Result<(), StoreError> {
         let key = self.keys.blob(hash);
         if bytes.len() > SMALL {
-            let there = self.read(key.as_str(), GetOptions::new().with_count_only()).await.map_err(Fault::plain)?;
+            let there = self
+                .read(key.as_str(), GetOptions::new().with_count_only())
+                .await
+                .map_err(EtcdCallError::into_store_error)?;
             if there.count() > 0 {
                 return Ok(());
             }
@@ -401,53 +415,54 @@ impl Inner {
             let txn = txn.clone();
             async move { client.txn(txn).await }
         };
-        self.members.ask(Again::Same, call).await.map_err(Fault::plain)?;
-        self.kept().keep(hash, bytes);
+        self.members.call(RetryMode::Idempotent, call).await.map_err(EtcdCallError::into_store_error)?;
+        self.cache().insert(hash, bytes);
         Ok(())
     }
     async fn get_blob(self: Arc<Self>, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
-        let kept = self.kept().get(hash);
-        if kept.is_some() {
-            return Ok(kept);
+        let cached = self.cache().get(hash);
+        if cached.is_some() {
+            return Ok(cached);
         }
-        let found = self.read(self.keys.blob(hash), GetOptions::new()).await.map_err(Fault::plain)?;
+        let found =
+            self.read(self.keys.blob(hash), GetOptions::new()).await.map_err(EtcdCallError::into_store_error)?;
         let Some(found) = found.kvs().first() else { return Ok(None) };
         if BlobHash::of(found.value()) != hash {
             return Err(self.damaged(&hash.to_string()));
         }
-        self.kept().keep(hash, found.value().to_vec());
+        self.cache().insert(hash, found.value().to_vec());
         Ok(Some(found.value().to_vec()))
     }
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, BlobCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
     pub(crate) fn damaged(&self, blob: &str) -> StoreError {
         StoreError::Corrupt {
-            file: self.members.place().to_string(),
+            file: self.members.location().to_string(),
             what: format!("blob {blob} has another hash"),
-            mend: "stop the servers and restore a backup; Tidegate will not guess what was in it",
+            hint: "stop the servers and restore a backup; Tidegate will not guess what was in it",
         }
     }
     async fn remove_blobs(&self, hashes: Vec<BlobHash>) -> Result<u64, StoreError> {
         let mut gone = 0;
-        hashes.iter().for_each(|hash| self.kept().forget(*hash));
+        hashes.iter().for_each(|hash| self.cache().remove(*hash));
         let all: std::collections::BTreeSet<BlobHash> = hashes.into_iter().collect();
         let all: Vec<TxnOp> = all.into_iter().map(|hash| TxnOp::delete(self.keys.blob(hash), None)).collect();
         for some in all.chunks(tidegate_store::OPS_MAX) {
-            let answer = self.commit(&[], some).await.map_err(Fault::plain)?;
+            let answer = self.commit(&[], some).await.map_err(EtcdCallError::into_store_error)?;
             gone += answer.op_responses().iter().map(deleted).sum::<u64>();
         }
         Ok(gone)
     }
 
     /// Polls member status periodically, so that health is known without a call.
-    async fn look_on(&self) {
+    async fn poll_status(&self) {
         loop {
             let call = |mut client: etcd_client::Client| async move { client.status().await };
-            match self.members.ask(Again::Read, call).await {
+            match self.members.call(RetryMode::Read, call).await {
                 Ok(status) => {
-                    let room = self.measure(&status);
-                    let full = room.is_short() || status.errors().iter().any(|e| e.contains("NOSPACE"));
+                    let usage = self.measure(&status);
+                    let full = usage.is_short() || status.errors().iter().any(|e| e.contains("NOSPACE"));
                     let leader = status.leader() != 0;
                     let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
                     health.1 = unsigned(status.db_size());
@@ -457,19 +472,19 @@ impl Inner {
                         (true, false) => HealthMode::Good,
                     };
                 }
-                Err(fault) => self.note(Some(&fault.plain())),
+                Err(fault) => self.note(Some(&fault.into_store_error())),
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(STATUS_INTERVAL).await;
         }
     }
     /// Updates quota usage from a member's status.
-    fn measure(&self, status: &StatusResponse) -> Room {
+    fn measure(&self, status: &StatusResponse) -> QuotaUsage {
         // etcd reports used bytes only from 3.4, and the quota only from 3.6.
         let used = Some(status.raft_used_db_size()).filter(|used| *used > 0).unwrap_or(status.db_size());
-        let quota = self.members.place().access.quota.unwrap_or(unsigned(status.db_size_quota()));
-        let room = Room { used: unsigned(used), quota };
-        *self.room.lock().unwrap_or_else(PoisonError::into_inner) = room;
-        room
+        let quota = self.members.location().access.quota.unwrap_or(unsigned(status.db_size_quota()));
+        let usage = QuotaUsage { used: unsigned(used), quota };
+        *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
+        usage
     }
     fn note(&self, error: Option<&StoreError>) {
         let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
@@ -510,14 +525,14 @@ impl Store for Etcd {
     fn revision(&self) -> Result<u64, StoreError> {
         self.run(|inner| async move {
             let read = inner.read(inner.keys.fence(), GetOptions::new().with_count_only()).await;
-            read.map(|read| revision_of(read.header())).map_err(Fault::plain)
+            read.map(|read| revision_of(read.header())).map_err(EtcdCallError::into_store_error)
         })
     }
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError> {
         let key = self.inner.keys.key(key);
         self.run(|inner| async move {
             let read = inner.read(key, GetOptions::new()).await;
-            read.map(|read| read.kvs().first().map(row)).map_err(Fault::plain)
+            read.map(|read| read.kvs().first().map(row)).map_err(EtcdCallError::into_store_error)
         })
     }
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError> {
@@ -536,7 +551,7 @@ impl Store for Etcd {
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
         let from = from.max(1);
         self.run(|inner| async move { watch::reaches_back(&inner, from).await })?;
-        let (feed, watch) = Feed::new(0);
+        let (feed, watch) = WatchSender::new(0);
         let (inner, prefix) = (Arc::clone(&self.inner), prefix.to_owned());
         if let Some(runtime) = &self.runtime {
             runtime.spawn(watch::follow(inner, prefix, from, feed));
@@ -560,10 +575,10 @@ impl Store for Etcd {
         blobs.iter().try_for_each(|(_, bytes)| check_blob(bytes))?;
         let blobs = blobs.to_vec();
         self.run(|inner| async move {
-            if urgency == Urgency::Ordinary && inner.room().is_short() {
+            if urgency == Urgency::Ordinary && inner.usage().is_short() {
                 return Err(StoreError::Full { works: RESERVED });
             }
-            together(blobs, |(hash, bytes)| Arc::clone(&inner).put_blob(hash, bytes)).await.map(|_| ())
+            run_concurrently(blobs, |(hash, bytes)| Arc::clone(&inner).put_blob(hash, bytes)).await.map(|_| ())
         })
     }
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
@@ -571,7 +586,7 @@ impl Store for Etcd {
     }
     fn get_blobs(&self, hashes: &[BlobHash]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         let hashes = hashes.to_vec();
-        self.run(|inner| async move { together(hashes, |hash| Arc::clone(&inner).get_blob(hash)).await })
+        self.run(|inner| async move { run_concurrently(hashes, |hash| Arc::clone(&inner).get_blob(hash)).await })
     }
     fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
         let hashes = hashes.to_vec();
@@ -580,20 +595,20 @@ impl Store for Etcd {
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         let (revision, inner) = (self.revision()?, Arc::clone(&self.inner));
         let runtime = self.runtime.as_ref().ok_or_else(closed)?.handle().clone();
-        Ok(Box::new(Still { runtime, inner, revision }))
+        Ok(Box::new(EtcdSnapshot { runtime, inner, revision }))
     }
     fn is_shared(&self) -> bool {
         true
     }
     fn health(&self) -> StoreHealth {
         let (mode, file_bytes, last_error) = self.inner.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let room = self.inner.room();
+        let usage = self.inner.usage();
         StoreHealth {
             mode,
             file_bytes,
-            quota_bytes: room.quota,
-            reserve_bytes: room.reserve(),
-            reserve_wanted: room.wanted(),
+            quota_bytes: usage.quota,
+            reserve_bytes: usage.reserve(),
+            reserve_wanted: usage.wanted(),
             leases: self.inner.leases.load(Ordering::Relaxed),
             watches: self.inner.watches.load(Ordering::Relaxed),
             last_error,

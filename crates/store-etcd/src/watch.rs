@@ -1,23 +1,23 @@
 //! Watches that stream from one member and resume on another, without gaps or duplicates.
 
-use crate::fault::Fault;
-use crate::members::Again;
-use crate::store::{ANSWER_MAX, Inner};
+use crate::fault::EtcdCallError;
+use crate::members::RetryMode;
+use crate::store::{Inner, RESPONSE_MAX};
 use crate::words::{row, signed, unsigned};
 use etcd_client::{Client, Event, EventType, GetOptions, WatchOptions, WatchResponse};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_store::record::Batch;
-use tidegate_store::{Feed, StoreError, WatchEnd};
+use tidegate_store::{StoreError, WatchEnd, WatchSender};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 /// Interval between progress requests.
-const PULSE: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// A member silent for this long is abandoned.
-const SILENT: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before trying the next member.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Returns the start revision for watching from `from`, which is one earlier. At exactly the compaction revision etcd
 /// may silently omit deletes. One revision earlier, it reports the compaction.
@@ -29,9 +29,9 @@ fn begin(from: u64) -> i64 {
 pub(crate) async fn reaches_back(inner: &Inner, from: u64) -> Result<(), StoreError> {
     let then = GetOptions::new().with_count_only().with_revision(begin(from));
     match inner.read(inner.keys.fence(), then).await {
-        Ok(_) | Err(Fault::Future) => Ok(()),
-        Err(Fault::Compacted) => Err(StoreError::Compacted { oldest: oldest(inner).await? }),
-        Err(fault) => Err(fault.plain()),
+        Ok(_) | Err(EtcdCallError::Future) => Ok(()),
+        Err(EtcdCallError::Compacted) => Err(StoreError::Compacted { oldest: oldest(inner).await? }),
+        Err(fault) => Err(fault.into_store_error()),
     }
 }
 
@@ -42,86 +42,87 @@ async fn oldest(inner: &Inner) -> Result<u64, StoreError> {
         let key = key.clone();
         async move {
             let mut stream = client.watch_client().watch(key, Some(WatchOptions::new().with_start_revision(1))).await?;
-            while let Some(said) = stream.message().await? {
-                if said.compact_revision() > 0 {
-                    return Ok(unsigned(said.compact_revision()) + 1);
+            while let Some(response) = stream.message().await? {
+                if response.compact_revision() > 0 {
+                    return Ok(unsigned(response.compact_revision()) + 1);
                 }
             }
             Err(etcd_client::Error::WatchError("the watch ended without a response".to_owned()))
         }
     };
-    inner.members.ask(Again::Read, call).await.map_err(Fault::plain)
+    inner.members.call(RetryMode::Read, call).await.map_err(EtcdCallError::into_store_error)
 }
 
 /// How a stream ended.
-enum End {
+enum StreamEnd {
     /// The reader has gone, or was too slow.
     Reader,
     /// The oldest revision that is left.
     Compacted(u64),
     /// The member stopped responding.
-    Away(String),
+    Unavailable(String),
 }
 
 /// Fills `feed` until its reader goes or changes can no longer be delivered without a gap.
-pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: Feed) {
+pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: WatchSender) {
     inner.watches.fetch_add(1, Ordering::Relaxed);
     let mut next = from;
     loop {
         let at = inner.members.current();
         let end = tokio::select! {
-            () = feed.closed() => End::Reader,
+            () = feed.closed() => StreamEnd::Reader,
             end = stream(&inner, at, &prefix, &mut next, &feed) => end,
         };
         match end {
-            End::Reader => break,
-            End::Compacted(oldest) => {
+            StreamEnd::Reader => break,
+            StreamEnd::Compacted(oldest) => {
                 feed.end(WatchEnd::Compacted { oldest });
                 break;
             }
-            End::Away(why) => {
+            StreamEnd::Unavailable(why) => {
                 tracing::debug!(prefix, next, why, "resuming the watch on another member");
-                inner.members.leave(at);
-                sleep(AGAIN).await;
+                inner.members.switch_from(at);
+                sleep(RETRY_DELAY).await;
             }
         }
     }
     inner.watches.fetch_sub(1, Ordering::Relaxed);
 }
 
-async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &Feed) -> End {
+async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &WatchSender) -> StreamEnd {
     let client = match inner.members.client(at).await {
         Ok(client) => client,
-        Err(fault) => return End::Away(fault.plain().to_string()),
+        Err(fault) => return StreamEnd::Unavailable(fault.into_store_error().to_string()),
     };
     let options = WatchOptions::new().with_prefix().with_start_revision(begin(*next));
-    let mut watches = client.watch_client().max_decoding_message_size(ANSWER_MAX);
-    let (mut ask, mut answers) = match timeout(SILENT, watches.watch(inner.keys.key(prefix), Some(options))).await {
-        Ok(Ok(stream)) => stream.split(),
-        Ok(Err(e)) => return End::Away(e.to_string()),
-        Err(_) => return End::Away("no answer".to_owned()),
-    };
-    let mut pulse = interval(PULSE);
+    let mut watches = client.watch_client().max_decoding_message_size(RESPONSE_MAX);
+    let (mut ask, mut answers) =
+        match timeout(SILENCE_TIMEOUT, watches.watch(inner.keys.key(prefix), Some(options))).await {
+            Ok(Ok(stream)) => stream.split(),
+            Ok(Err(e)) => return StreamEnd::Unavailable(e.to_string()),
+            Err(_) => return StreamEnd::Unavailable("no answer".to_owned()),
+        };
+    let mut pulse = interval(PROGRESS_INTERVAL);
     pulse.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut heard = Instant::now();
+    let mut last_response = Instant::now();
     loop {
         tokio::select! {
             said = answers.message() => match said {
                 Ok(Some(said)) => {
-                    heard = Instant::now();
-                    if let Some(end) = hand_on(inner, &said, next, feed) {
+                    last_response = Instant::now();
+                    if let Some(end) = forward(inner, &said, next, feed) {
                         return end;
                     }
                 }
-                Ok(None) => return End::Away("it ended".to_owned()),
-                Err(e) => return End::Away(e.to_string()),
+                Ok(None) => return StreamEnd::Unavailable("it ended".to_owned()),
+                Err(e) => return StreamEnd::Unavailable(e.to_string()),
             },
             _ = pulse.tick() => {
-                if heard.elapsed() > SILENT {
-                    return End::Away(format!("silent for {SILENT:?}"));
+                if last_response.elapsed() > SILENCE_TIMEOUT {
+                    return StreamEnd::Unavailable(format!("silent for {SILENCE_TIMEOUT:?}"));
                 }
                 if let Err(e) = ask.request_progress().await {
-                    return End::Away(e.to_string());
+                    return StreamEnd::Unavailable(e.to_string());
                 }
             }
         }
@@ -129,15 +130,15 @@ async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &F
 }
 
 /// Forwards a response's new events, one batch per revision. etcd never splits a revision across responses.
-fn hand_on(inner: &Inner, said: &WatchResponse, next: &mut u64, feed: &Feed) -> Option<End> {
-    if said.compact_revision() > 0 {
-        return Some(End::Compacted(unsigned(said.compact_revision()) + 1));
+fn forward(inner: &Inner, response: &WatchResponse, next: &mut u64, feed: &WatchSender) -> Option<StreamEnd> {
+    if response.compact_revision() > 0 {
+        return Some(StreamEnd::Compacted(unsigned(response.compact_revision()) + 1));
     }
-    if said.canceled() {
-        return Some(End::Away(said.cancel_reason().to_owned()));
+    if response.canceled() {
+        return Some(StreamEnd::Unavailable(response.cancel_reason().to_owned()));
     }
     let revision = |event: &Event| event.kv().map_or(0, |kv| unsigned(kv.mod_revision()));
-    for events in said.events().chunk_by(|a, b| revision(a) == revision(b)) {
+    for events in response.events().chunk_by(|a, b| revision(a) == revision(b)) {
         let at = events.first().map_or(0, revision);
         if at < *next {
             continue;
@@ -149,7 +150,7 @@ fn hand_on(inner: &Inner, said: &WatchResponse, next: &mut u64, feed: &Feed) -> 
         };
         let changes = events.iter().filter_map(change).collect();
         if !feed.send(Batch { revision: at, changes }) {
-            return Some(End::Reader);
+            return Some(StreamEnd::Reader);
         }
         *next = at + 1;
     }

@@ -34,7 +34,7 @@ impl Keys {
         own.map(str::to_owned).ok_or_else(|| StoreError::Corrupt {
             file: format!("etcd under {}", self.prefix),
             what: format!("the key {}", String::from_utf8_lossy(key)),
-            mend: "Tidegate did not write it: delete it",
+            hint: "Tidegate did not write it: delete it",
         })
     }
     pub(crate) fn compare(&self, key: &str, condition: &Condition) -> Compare {

@@ -1,6 +1,6 @@
 //! The `Store` trait that every backend implements, and the transaction types.
 
-use crate::error::{Changed, Reason, StoreError};
+use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{BLOB_MAX, BlobHash, Row};
 use crate::watch::Watch;
 use std::collections::BTreeSet;
@@ -70,9 +70,7 @@ pub enum Op {
         lease: Option<LeaseId>,
     },
     /// Deletes the key, if it exists.
-    Delete {
-        key: String,
-    },
+    Delete { key: String },
 }
 impl Op {
     /// Writes `key` without a lease.
@@ -233,7 +231,7 @@ impl fmt::Display for HealthMode {
 /// A key-value store. Every call blocks for a bounded time (see [`off_runtime`]), and acknowledged writes survive a
 /// crash.
 ///
-/// After a write fails with [`Changed::Perhaps`], the next read on this handle settles it: if that read does not show
+/// After a write fails with [`WriteEffect::Perhaps`], the next read on this handle settles it: if that read does not show
 /// the write, it never takes effect.
 pub trait Store: fmt::Debug + Send + Sync {
     /// The global revision. It rises with every change of a key, by more than one where others share the store, and
@@ -351,5 +349,7 @@ where
     F: FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
 {
     let done = tokio::task::spawn_blocking(move || work(store.as_ref())).await;
-    done.unwrap_or_else(|e| Err(StoreError::unavailable(Reason::Closed, e.to_string(), Changed::Perhaps)))
+    done.unwrap_or_else(|e| {
+        Err(StoreError::unavailable(UnavailableReason::Closed, e.to_string(), WriteEffect::Perhaps))
+    })
 }

@@ -12,10 +12,10 @@ use tidegate_domain::{Millis, Mono};
 
 /// A clock that advances only when a check moves it.
 #[derive(Debug, Clone, Default)]
-pub struct Hand(Arc<AtomicU64>);
-impl Hand {
+pub struct ManualClock(Arc<AtomicU64>);
+impl ManualClock {
     /// Advances the clock.
-    pub fn pass(&self, time: Millis) {
+    pub fn advance(&self, time: Millis) {
         self.0.fetch_add(time.0 * 1_000_000, Ordering::SeqCst);
     }
     /// Returns the clock to inject.
@@ -27,29 +27,29 @@ impl Hand {
 }
 
 /// Backend-specific controls for the checks.
-pub trait Around {
+pub trait ConformanceEnv {
     /// Advances time for leases, by moving a manual clock or sleeping.
-    fn pass(&self, time: Millis);
+    fn advance(&self, time: Millis);
     /// How long the effects of a change may take to become visible. Zero means before the call returns.
-    fn patience(&self) -> Duration;
+    fn timeout(&self) -> Duration;
     /// Compacts to the newest 32 revisions, for stores that do not compact by themselves.
-    fn forget(&self);
+    fn compact(&self);
 }
-impl Around for Hand {
-    fn pass(&self, time: Millis) {
-        Self::pass(self, time);
+impl ConformanceEnv for ManualClock {
+    fn advance(&self, time: Millis) {
+        Self::advance(self, time);
     }
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         Duration::ZERO
     }
-    fn forget(&self) {}
+    fn compact(&self) {}
 }
 
 /// One check.
-pub type Check = fn(&dyn Store, &dyn Around);
+pub type Check = fn(&dyn Store, &dyn ConformanceEnv);
 
 /// All checks by name. Each needs an empty store with no other writers that keeps 16 to 64 revisions, by itself or
-/// through [`Around::forget`].
+/// through [`ConformanceEnv::compact`].
 pub const CHECKS: &[(&str, Check)] = &[
     ("revisions rise only with changes", revisions),
     ("compares decide over the whole transaction", compares),
@@ -68,7 +68,7 @@ pub const CHECKS: &[(&str, Check)] = &[
 ];
 
 #[track_caller]
-fn good<T>(result: Result<T, StoreError>) -> T {
+fn must<T>(result: Result<T, StoreError>) -> T {
     match result {
         Ok(value) => value,
         Err(e) => fail(&e),
@@ -79,58 +79,58 @@ fn fail(e: &dyn fmt::Display) -> ! {
     panic!("the store failed: {e}")
 }
 fn put(store: &dyn Store, key: &str, value: &str) -> u64 {
-    good(store.txn(Txn::of(vec![Op::put(key, value)]))).revision
+    must(store.txn(Txn::of(vec![Op::put(key, value)]))).revision
 }
 
 /// Polls until `condition` holds, within the backend's timeout.
 #[track_caller]
-fn soon(around: &dyn Around, what: &str, mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + around.patience();
+fn eventually(env: &dyn ConformanceEnv, what: &str, mut condition: impl FnMut() -> bool) {
+    let end = Instant::now() + env.timeout();
     while !condition() {
-        assert!(Instant::now() < end, "{what}: not within {:?}", around.patience());
+        assert!(Instant::now() < end, "{what}: not within {:?}", env.timeout());
         std::thread::yield_now();
     }
 }
 /// Waits for the watch's next batch.
 #[track_caller]
-fn next(watch: &mut Watch, around: &dyn Around) -> Result<Batch, WatchEnd> {
-    let mut said = Ok(None);
-    soon(around, "the watch yields a result", || {
-        said = watch.try_next();
-        said != Ok(None)
+fn next(watch: &mut Watch, env: &dyn ConformanceEnv) -> Result<Batch, WatchEnd> {
+    let mut result = Ok(None);
+    eventually(env, "the watch yields a result", || {
+        result = watch.try_next();
+        result != Ok(None)
     });
-    said.map(|batch| batch.unwrap_or_else(|| fail(&"the watch yielded nothing")))
+    result.map(|batch| batch.unwrap_or_else(|| fail(&"the watch yielded nothing")))
 }
 /// Keys of a batch, each with the revision that wrote it.
-type Seen = Vec<(String, Option<u64>)>;
+type WatchedKeys = Vec<(String, Option<u64>)>;
 #[track_caller]
-fn seen(watch: &mut Watch, around: &dyn Around) -> (u64, Seen) {
-    match next(watch, around) {
+fn seen(watch: &mut Watch, env: &dyn ConformanceEnv) -> (u64, WatchedKeys) {
+    match next(watch, env) {
         Ok(batch) => (batch.revision, batch.changes.into_iter().map(|(k, row)| (k, row.map(|r| r.modified))).collect()),
         Err(e) => fail(&e),
     }
 }
 
-fn revisions(store: &dyn Store, _: &dyn Around) {
-    let start = good(store.revision());
+fn revisions(store: &dyn Store, _: &dyn ConformanceEnv) {
+    let start = must(store.revision());
     let first = put(store, "a", "1");
     let second = put(store, "a", "2");
     assert!(start < first && first < second);
-    let row = good(store.get("a"));
+    let row = must(store.get("a"));
     let found = row.map(|r| (r.value, r.created, r.modified, r.version, r.lease));
     assert_eq!(found, Some((b"2".to_vec(), first, second, 2, None)));
-    let nothing = good(store.txn(Txn::of(vec![Op::delete("b")])));
+    let nothing = must(store.txn(Txn::of(vec![Op::delete("b")])));
     assert_eq!((nothing.revision, nothing.succeeded), (second, true), "a delete of nothing is no change");
-    let both = good(store.txn(Txn::of(vec![Op::delete("a"), Op::put("b", "3")])));
-    assert_eq!(good(store.get("b")).map(|r| r.modified), Some(both.revision));
-    assert_eq!(good(store.revision()), both.revision, "one transaction, one revision");
-    assert_eq!(good(store.get("a")), None);
+    let both = must(store.txn(Txn::of(vec![Op::delete("a"), Op::put("b", "3")])));
+    assert_eq!(must(store.get("b")).map(|r| r.modified), Some(both.revision));
+    assert_eq!(must(store.revision()), both.revision, "one transaction, one revision");
+    assert_eq!(must(store.get("a")), None);
     let fourth = put(store, "a", "4");
-    let again = good(store.get("a")).map(|r| (r.created, r.version));
+    let again = must(store.get("a")).map(|r| (r.created, r.version));
     assert_eq!(again, Some((fourth, 1)), "a recreated key restarts at version 1");
 }
 
-fn compares(store: &dyn Store, _: &dyn Around) {
+fn compares(store: &dyn Store, _: &dyn ConformanceEnv) {
     let written = put(store, "head", "1");
     let cases = [
         (Condition::Absent, "head", false),
@@ -145,27 +145,27 @@ fn compares(store: &dyn Store, _: &dyn Around) {
         (Condition::Value(vec![]), "none", false),
     ];
     for (condition, key, expected) in cases {
-        let before = good(store.revision());
-        let said = format!("{condition:?} of `{key}`");
-        let outcome = good(store.txn(Txn::of(vec![]).when(key, condition)));
-        assert_eq!((outcome.succeeded, outcome.revision), (expected, before), "{said}");
+        let before = must(store.revision());
+        let result = format!("{condition:?} of `{key}`");
+        let outcome = must(store.txn(Txn::of(vec![]).when(key, condition)));
+        assert_eq!((outcome.succeeded, outcome.revision), (expected, before), "{result}");
     }
     let lost = Txn::of(vec![Op::put("x", "1"), Op::delete("head")])
         .when("head", Condition::Present)
         .when("head", Condition::Modified(written + 9));
-    assert!(!good(store.txn(lost)).succeeded);
-    assert_eq!(good(store.get("x")), None, "nothing of a lost transaction happens");
-    assert!(good(store.get("head")).is_some());
+    assert!(!must(store.txn(lost)).succeeded);
+    assert_eq!(must(store.get("x")), None, "nothing of a lost transaction happens");
+    assert!(must(store.get("head")).is_some());
 }
 
-fn races(store: &dyn Store, _: &dyn Around) {
+fn races(store: &dyn Store, _: &dyn ConformanceEnv) {
     const EACH: u64 = 8;
     let count = |row: Option<&crate::Row>| row.map_or(0, |r| r.value.len() as u64);
     let add_one = || loop {
-        let row = good(store.get("count"));
+        let row = must(store.get("count"));
         let condition = row.as_ref().map_or(Condition::Absent, |r| Condition::Modified(r.modified));
         let more = vec![b'+'; count(row.as_ref()) as usize + 1];
-        if good(store.txn(Txn::of(vec![Op::put("count", more)]).when("count", condition))).succeeded {
+        if must(store.txn(Txn::of(vec![Op::put("count", more)]).when("count", condition))).succeeded {
             return;
         }
     };
@@ -174,53 +174,53 @@ fn races(store: &dyn Store, _: &dyn Around) {
             scope.spawn(|| (0..EACH).for_each(|_| add_one()));
         }
     });
-    let row = good(store.get("count"));
+    let row = must(store.get("count"));
     assert_eq!((count(row.as_ref()), row.map(|r| r.version)), (4 * EACH, Some(4 * EACH)));
 }
 
-fn ranges(store: &dyn Store, _: &dyn Around) {
+fn ranges(store: &dyn Store, _: &dyn ConformanceEnv) {
     let mut last = 0;
     for key in ["b/2", "a/1", "b/10", "b", "c", "b/1", "b0"] {
         last = put(store, key, key);
     }
-    let (revision, rows) = good(store.range("b/"));
+    let (revision, rows) = must(store.range("b/"));
     let keys: Vec<&str> = rows.iter().map(|(k, _)| k.as_str()).collect();
     assert_eq!((revision, keys), (last, vec!["b/1", "b/10", "b/2"]));
-    assert_eq!(good(store.range("")).1.len(), 7);
-    assert_eq!(good(store.range("zz")).1.len(), 0);
+    assert_eq!(must(store.range("")).1.len(), 7);
+    assert_eq!(must(store.range("zz")).1.len(), 0);
     for hundred in 0..6 {
         let ops = (0..OPS_MAX).map(|i| Op::put(format!("many/{:03}", hundred * OPS_MAX + i), "")).collect();
-        good(store.txn(Txn::of(ops)));
+        must(store.txn(Txn::of(ops)));
     }
-    let many: Vec<String> = good(store.range("many/")).1.into_iter().map(|(k, _)| k).collect();
+    let many: Vec<String> = must(store.range("many/")).1.into_iter().map(|(k, _)| k).collect();
     assert_eq!(many, (0..6 * OPS_MAX).map(|i| format!("many/{i:03}")).collect::<Vec<_>>(), "more than one page");
 }
 
-fn several(store: &dyn Store, _: &dyn Around) {
+fn several(store: &dyn Store, _: &dyn ConformanceEnv) {
     const ROUNDS: usize = 200;
-    good(store.txn(Txn::of(vec![Op::put("a", "0"), Op::put("b", "0")])));
-    let written = good(store.get("a"));
-    assert_eq!(good(store.get_all(&["b", "none", "a"])), [written.clone(), None, written]);
-    assert_eq!(good(store.get_all(&[])), []);
+    must(store.txn(Txn::of(vec![Op::put("a", "0"), Op::put("b", "0")])));
+    let written = must(store.get("a"));
+    assert_eq!(must(store.get_all(&["b", "none", "a"])), [written.clone(), None, written]);
+    assert_eq!(must(store.get_all(&[])), []);
     let many = vec!["a"; OPS_MAX + 1];
     assert!(matches!(store.get_all(&many), Err(StoreError::Invalid { .. })));
-    assert_eq!(good(store.get_all(&many[1..])).len(), OPS_MAX);
+    assert_eq!(must(store.get_all(&many[1..])).len(), OPS_MAX);
     // Both keys are written atomically, so a reader never sees them differ.
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for n in 0..ROUNDS {
                 let value = n.to_string();
-                good(store.txn(Txn::of(vec![Op::put("a", value.clone()), Op::put("b", value)])));
+                must(store.txn(Txn::of(vec![Op::put("a", value.clone()), Op::put("b", value)])));
             }
         });
         while !writer.is_finished() {
-            let rows = good(store.get_all(&["a", "b"]));
+            let rows = must(store.get_all(&["a", "b"]));
             assert_eq!(rows[0], rows[1]);
         }
     });
 }
 
-fn limits(store: &dyn Store, _: &dyn Around) {
+fn limits(store: &dyn Store, _: &dyn ConformanceEnv) {
     put(store, "a", "1");
     let many = (0..=OPS_MAX).map(|i| Op::put(format!("k{i}"), "")).collect();
     let heavy = |values: usize| (0..values).map(|i| Op::put(format!("k{i:02}"), vec![0; VALUE_MAX - 3])).collect();
@@ -237,69 +237,69 @@ fn limits(store: &dyn Store, _: &dyn Around) {
         let Err(e) = store.txn(txn.clone()) else { fail(&format!("took {} operations", txn.ops.len())) };
         assert!(matches!(e, StoreError::Invalid { .. }) && !e.retry(), "{e}");
     }
-    assert!(good(store.txn(Txn::of(heavy(most)))).succeeded);
+    assert!(must(store.txn(Txn::of(heavy(most)))).succeeded);
     let full: Vec<Op> = (0..OPS_MAX).map(|i| Op::put(format!("k{i}"), "")).collect();
     let conditions = (0..OPS_MAX).fold(Txn::of(full), |t, i| t.when(format!("none{i}"), Condition::Absent));
-    let last = good(store.txn(conditions));
+    let last = must(store.txn(conditions));
     assert!(last.succeeded);
     assert!(store.put_blob(&vec![0; BLOB_MAX + 1], Urgency::Ordinary).is_err());
     let nobody = Op::Put { key: "l".into(), value: vec![], lease: Some(LeaseId(99)) };
     assert_eq!(store.txn(Txn::of(vec![Op::put("m", ""), nobody])), Err(StoreError::NoLease { lease: 99 }));
-    assert_eq!(good(store.get("m")), None);
-    assert_eq!(good(store.revision()), last.revision);
+    assert_eq!(must(store.get("m")), None);
+    assert_eq!(must(store.revision()), last.revision);
 }
 
-fn watches(store: &dyn Store, around: &dyn Around) {
+fn watches(store: &dyn Store, env: &dyn ConformanceEnv) {
     let first = put(store, "p/1", "a");
     put(store, "q/1", "b");
-    let mut watch = good(store.watch("p/", first));
+    let mut watch = must(store.watch("p/", first));
     let ops = vec![Op::put("p/2", "c"), Op::put("q/2", "d"), Op::delete("p/1")];
-    let third = good(store.txn(Txn::of(ops))).revision;
+    let third = must(store.txn(Txn::of(ops))).revision;
     put(store, "q/3", "e");
     let fifth = put(store, "p/3", "f");
-    assert_eq!(seen(&mut watch, around), (first, vec![("p/1".to_owned(), Some(first))]));
-    assert_eq!(seen(&mut watch, around), (third, vec![("p/2".to_owned(), Some(third)), ("p/1".to_owned(), None)]));
-    assert_eq!(seen(&mut watch, around), (fifth, vec![("p/3".to_owned(), Some(fifth))]));
+    assert_eq!(seen(&mut watch, env), (first, vec![("p/1".to_owned(), Some(first))]));
+    assert_eq!(seen(&mut watch, env), (third, vec![("p/2".to_owned(), Some(third)), ("p/1".to_owned(), None)]));
+    assert_eq!(seen(&mut watch, env), (fifth, vec![("p/3".to_owned(), Some(fifth))]));
     assert_eq!(watch.try_next(), Ok(None));
-    let mut later = good(store.watch("", fifth + 2));
+    let mut later = must(store.watch("", fifth + 2));
     put(store, "a", "6");
     let seventh = put(store, "a", "7");
-    assert_eq!(seen(&mut later, around).0, seventh, "revision 6 is before the one asked for");
+    assert_eq!(seen(&mut later, env).0, seventh, "revision 6 is before the one asked for");
 }
 
-fn resumed(store: &dyn Store, around: &dyn Around) {
+fn resumed(store: &dyn Store, env: &dyn ConformanceEnv) {
     let first = put(store, "a", "1");
-    let mut watch = good(store.watch("", first));
-    assert_eq!(seen(&mut watch, around).0, first);
+    let mut watch = must(store.watch("", first));
+    assert_eq!(seen(&mut watch, env).0, first);
     drop(watch);
     let away: Vec<u64> = (0..5).map(|i| put(store, "a", &i.to_string())).collect();
-    let (at, rows) = good(store.range(""));
+    let (at, rows) = must(store.range(""));
     assert_eq!((Some(&at), rows.len()), (away.last(), 1));
-    let mut on = good(store.watch("", first + 1));
-    let mut after = good(store.watch("", at + 1));
+    let mut on = must(store.watch("", first + 1));
+    let mut after = must(store.watch("", at + 1));
     let next = put(store, "b", "");
     for revision in away.into_iter().chain([next]) {
-        assert_eq!(seen(&mut on, around).0, revision);
+        assert_eq!(seen(&mut on, env).0, revision);
     }
-    assert_eq!(seen(&mut after, around).0, next, "a range and a watch from its revision on miss nothing");
+    assert_eq!(seen(&mut after, env).0, next, "a range and a watch from its revision on miss nothing");
 }
 
-fn compaction(store: &dyn Store, around: &dyn Around) {
+fn compaction(store: &dyn Store, env: &dyn ConformanceEnv) {
     let written: Vec<u64> = (0..70).map(|i| put(store, "a", &i.to_string())).collect();
-    around.forget();
+    env.compact();
     let Err(StoreError::Compacted { oldest }) = store.watch("", written[0]) else { fail(&"history is not bounded") };
     assert!(oldest > written[0] && oldest <= written[54], "oldest is {oldest} of {written:?}");
-    let mut watch = good(store.watch("", oldest));
+    let mut watch = must(store.watch("", oldest));
     for revision in written.iter().filter(|r| **r >= oldest) {
-        assert_eq!(seen(&mut watch, around).0, *revision);
+        assert_eq!(seen(&mut watch, env).0, *revision);
     }
     assert_eq!(watch.try_next(), Ok(None));
     assert_eq!(store.watch("", oldest - 1).err(), Some(StoreError::Compacted { oldest }));
 }
 
-fn lagging(store: &dyn Store, around: &dyn Around) {
+fn lagging(store: &dyn Store, env: &dyn ConformanceEnv) {
     let first = put(store, "a", "x");
-    let mut watch = good(store.watch("", first));
+    let mut watch = must(store.watch("", first));
     // More than any backend queues.
     let mut written = vec![first];
     while written.len() < 1200 {
@@ -307,12 +307,12 @@ fn lagging(store: &dyn Store, around: &dyn Around) {
     }
     let mut reads = 0;
     let end = loop {
-        match next(&mut watch, around) {
+        match next(&mut watch, env) {
             Ok(batch) => {
                 assert_eq!(batch.revision, written[reads], "no gap before the end");
                 reads += 1;
                 // Over a network, events may arrive slowly enough that the reader never lags.
-                if reads == written.len() && !around.patience().is_zero() {
+                if reads == written.len() && !env.timeout().is_zero() {
                     return;
                 }
             }
@@ -327,85 +327,86 @@ fn leased(key: &str, lease: LeaseId) -> Op {
     Op::Put { key: key.into(), value: vec![], lease: Some(lease) }
 }
 
-fn leases(store: &dyn Store, around: &dyn Around) {
-    let lease = good(store.grant(Millis(1000)));
-    let other = good(store.grant(Millis(60_000)));
+fn leases(store: &dyn Store, env: &dyn ConformanceEnv) {
+    let lease = must(store.grant(Millis(1000)));
+    let other = must(store.grant(Millis(60_000)));
     let ops = vec![leased("a", lease), leased("aa", lease), leased("b", lease), leased("c", other), Op::put("d", "")];
-    good(store.txn(Txn::of(ops)));
-    assert_eq!(good(store.get("c")).and_then(|r| r.lease), Some(other.0));
+    must(store.txn(Txn::of(ops)));
+    assert_eq!(must(store.get("c")).and_then(|r| r.lease), Some(other.0));
     let last = put(store, "b", "no longer leased");
-    let mut watch = good(store.watch("", last + 1));
-    around.pass(Millis(999));
-    assert!(good(store.get("a")).is_some());
-    around.pass(Millis(1));
-    soon(around, "the lease ends", || good(store.get("a")).is_none());
-    let keys: Vec<String> = good(store.range("")).1.into_iter().map(|(k, _)| k).collect();
+    let mut watch = must(store.watch("", last + 1));
+    env.advance(Millis(999));
+    assert!(must(store.get("a")).is_some());
+    env.advance(Millis(1));
+    eventually(env, "the lease ends", || must(store.get("a")).is_none());
+    let keys: Vec<String> = must(store.range("")).1.into_iter().map(|(k, _)| k).collect();
     assert_eq!(keys, ["b", "c", "d"]);
-    assert_eq!(seen(&mut watch, around).1, vec![("a".to_owned(), None), ("aa".to_owned(), None)], "in one revision");
+    assert_eq!(seen(&mut watch, env).1, vec![("a".to_owned(), None), ("aa".to_owned(), None)], "in one revision");
     assert_eq!(store.keep_alive(lease), Err(StoreError::NoLease { lease: lease.0 }));
-    let ended = good(store.revoke(other));
-    assert_eq!(seen(&mut watch, around), (ended, vec![("c".to_owned(), None)]));
-    assert_eq!(good(store.get("c")), None);
+    let ended = must(store.revoke(other));
+    assert_eq!(seen(&mut watch, env), (ended, vec![("c".to_owned(), None)]));
+    assert_eq!(must(store.get("c")), None);
     assert_eq!(store.revoke(other), Err(StoreError::NoLease { lease: other.0 }));
 }
 
-fn lease_life(store: &dyn Store, around: &dyn Around) {
-    let lease = good(store.grant(Millis(1000)));
-    good(store.txn(Txn::of(vec![leased("a", lease)]).when("a", Condition::Absent)));
+fn lease_life(store: &dyn Store, env: &dyn ConformanceEnv) {
+    let lease = must(store.grant(Millis(1000)));
+    must(store.txn(Txn::of(vec![leased("a", lease)]).when("a", Condition::Absent)));
     for _ in 0..5 {
-        around.pass(Millis(900));
-        assert!(good(store.keep_alive(lease)) >= Millis(1000));
+        env.advance(Millis(900));
+        assert!(must(store.keep_alive(lease)) >= Millis(1000));
     }
-    assert!(good(store.get("a")).is_some());
-    around.pass(Millis(1000));
-    soon(around, "the lease ends", || good(store.get("a")).is_none());
-    let next = good(store.grant(Millis(1000)));
+    assert!(must(store.get("a")).is_some());
+    env.advance(Millis(1000));
+    eventually(env, "the lease ends", || must(store.get("a")).is_none());
+    let next = must(store.grant(Millis(1000)));
     assert_ne!(next, lease, "a lease's number is never given again");
 }
 
-fn blobs(store: &dyn Store, around: &dyn Around) {
-    let mut watch = good(store.watch("", good(store.revision()) + 1));
+fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {
+    let mut watch = must(store.watch("", must(store.revision()) + 1));
     let large = vec![7; BLOB_MAX];
-    let hash = good(store.put_blob(&large, Urgency::Ordinary));
-    assert_eq!(good(store.put_blob(&large, Urgency::Safety)), hash);
-    assert_eq!(good(store.get_blob(hash)), Some(large));
-    let other = good(store.put_blob(b"other", Urgency::Ordinary));
+    let hash = must(store.put_blob(&large, Urgency::Ordinary));
+    assert_eq!(must(store.put_blob(&large, Urgency::Safety)), hash);
+    assert_eq!(must(store.get_blob(hash)), Some(large));
+    let other = must(store.put_blob(b"other", Urgency::Ordinary));
     assert_ne!(other, hash);
-    assert_eq!(good(store.remove_blobs(&[hash, hash])), 1);
-    assert_eq!(good(store.get_blob(hash)), None);
-    assert_eq!(good(store.get_blob(other)), Some(b"other".to_vec()));
+    assert_eq!(must(store.remove_blobs(&[hash, hash])), 1);
+    assert_eq!(must(store.get_blob(hash)), None);
+    assert_eq!(must(store.get_blob(other)), Some(b"other".to_vec()));
     let more = [b"one".to_vec(), b"other".to_vec(), vec![8; BLOB_MAX]].map(|bytes| (BlobHash::of(&bytes), bytes));
-    good(store.put_blobs(&more, Urgency::Ordinary));
+    must(store.put_blobs(&more, Urgency::Ordinary));
     let names = [more[2].0, hash, more[0].0, more[2].0];
     let found = [Some(more[2].1.clone()), None, Some(more[0].1.clone()), Some(more[2].1.clone())];
-    assert!(good(store.get_blobs(&names)) == found, "each under its own name");
-    good(store.remove_blobs(&[more[2].0]));
-    assert_eq!(good(store.get_blobs(&[more[2].0])), [None], "a removed blob is gone even after it was read");
-    assert_eq!(good(store.range("")).1, vec![], "blobs are no keys");
+    assert!(must(store.get_blobs(&names)) == found, "each under its own name");
+    must(store.remove_blobs(&[more[2].0]));
+    assert_eq!(must(store.get_blobs(&[more[2].0])), [None], "a removed blob is gone even after it was read");
+    assert_eq!(must(store.range("")).1, vec![], "blobs are no keys");
     let key = put(store, "a", "");
-    assert_eq!(seen(&mut watch, around).0, key);
+    assert_eq!(seen(&mut watch, env).0, key);
 }
 
-fn snapshots(store: &dyn Store, _: &dyn Around) {
+fn snapshots(store: &dyn Store, _: &dyn ConformanceEnv) {
     for n in 0..300 {
         put(store, &format!("k/{n:03}"), "old");
     }
-    let mut hashes: Vec<_> = (0..5_u8).map(|n| good(store.put_blob(&[n], Urgency::Ordinary))).collect();
+    let mut hashes: Vec<_> = (0..5_u8).map(|n| must(store.put_blob(&[n], Urgency::Ordinary))).collect();
     hashes.sort();
-    let still = good(store.snapshot());
-    assert_eq!(still.revision(), good(store.revision()));
-    good(store.txn(Txn::of(vec![Op::put("k/000", "new"), Op::delete("k/001"), Op::put("later", "")])));
-    good(store.put_blob(b"later", Urgency::Ordinary));
+    let snapshot = must(store.snapshot());
+    assert_eq!(snapshot.revision(), must(store.revision()));
+    must(store.txn(Txn::of(vec![Op::put("k/000", "new"), Op::delete("k/001"), Op::put("later", "")])));
+    must(store.put_blob(b"later", Urgency::Ordinary));
     let (mut keys, mut after) = (Vec::new(), String::new());
     loop {
-        let page = good(still.rows(&after, 128));
+        let page = must(snapshot.rows(&after, 128));
         assert!(page.len() <= 128 && page.iter().all(|(_, row)| row.value == b"old"));
         let Some((last, _)) = page.last() else { break };
         after.clone_from(last);
         keys.extend(page.into_iter().map(|(key, _)| key));
     }
     assert_eq!(keys, (0..300).map(|n| format!("k/{n:03}")).collect::<Vec<_>>());
-    let first: Vec<BlobHash> = good(still.blobs(None, 3)).into_iter().map(|(hash, _)| hash).collect();
-    let rest: Vec<BlobHash> = good(still.blobs(first.last().copied(), 100)).into_iter().map(|(hash, _)| hash).collect();
+    let first: Vec<BlobHash> = must(snapshot.blobs(None, 3)).into_iter().map(|(hash, _)| hash).collect();
+    let rest: Vec<BlobHash> =
+        must(snapshot.blobs(first.last().copied(), 100)).into_iter().map(|(hash, _)| hash).collect();
     assert_eq!([first, rest].concat(), hashes);
 }

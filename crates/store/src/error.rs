@@ -2,7 +2,7 @@
 
 /// Whether an operation that failed may have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Changed {
+pub enum WriteEffect {
     /// It has not.
     No,
     /// It may have: read before trying again.
@@ -11,7 +11,7 @@ pub enum Changed {
 
 /// Why a store cannot be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Reason {
+pub enum UnavailableReason {
     /// The disk under it fails.
     Disk,
     /// It was closed, or its thread has ended.
@@ -35,11 +35,11 @@ pub enum StoreError {
     #[error("the store is not available: {why}")]
     Unavailable {
         /// The category of failure.
-        reason: Reason,
+        reason: UnavailableReason,
         /// The error message.
         why: String,
         /// Whether the operation may have taken effect.
-        changed: Changed,
+        changed: WriteEffect,
     },
     /// The disk is full. Nothing was changed. Reads continue, and so do [`crate::Urgency::Safety`] writes while the
     /// reserve lasts. Retry after freeing space, which the store detects by itself.
@@ -49,14 +49,14 @@ pub enum StoreError {
         works: &'static str,
     },
     /// The data on disk is damaged. Nothing was changed; trying again does not help.
-    #[error("{file} is damaged ({what}); {mend}")]
+    #[error("{file} is damaged ({what}); {hint}")]
     Corrupt {
         /// Path of the file.
         file: String,
         /// Description of the damage.
         what: String,
         /// How to recover.
-        mend: &'static str,
+        hint: &'static str,
     },
     /// Another process has the store open. Nothing was changed; try again when that process has ended.
     #[error("{file} is in use by {by}: two servers must not share one store")]
@@ -112,7 +112,7 @@ pub enum StoreError {
 impl StoreError {
     /// Whether the operation may have taken effect.
     #[must_use]
-    pub fn changed(&self) -> Changed {
+    pub fn changed(&self) -> WriteEffect {
         match self {
             Self::Unavailable { changed, .. } => *changed,
             Self::Full { .. }
@@ -122,14 +122,14 @@ impl StoreError {
             | Self::Older { .. }
             | Self::Compacted { .. }
             | Self::NoLease { .. }
-            | Self::Invalid { .. } => Changed::No,
+            | Self::Invalid { .. } => WriteEffect::No,
         }
     }
     /// Whether the same operation can succeed later without operator action.
     #[must_use]
     pub fn retry(&self) -> bool {
         match self {
-            Self::Unavailable { reason, .. } => *reason != Reason::Denied,
+            Self::Unavailable { reason, .. } => *reason != UnavailableReason::Denied,
             Self::Full { .. } | Self::Locked { .. } => true,
             Self::Corrupt { .. }
             | Self::Newer { .. }
@@ -140,7 +140,7 @@ impl StoreError {
         }
     }
     /// Builds an [`Self::Unavailable`] error.
-    pub fn unavailable(reason: Reason, why: impl Into<String>, changed: Changed) -> Self {
+    pub fn unavailable(reason: UnavailableReason, why: impl Into<String>, changed: WriteEffect) -> Self {
         Self::Unavailable { reason, why: why.into(), changed }
     }
     pub(crate) fn invalid(what: impl Into<String>) -> Self {

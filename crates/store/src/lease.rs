@@ -14,26 +14,26 @@ use std::time::Duration;
 use tidegate_domain::{Millis, Mono};
 
 /// Keep-alives per TTL, so that two may be lost.
-const SIGNS: u64 = 3;
+const KEEP_ALIVES_PER_TTL: u64 = 3;
 /// An unanswered keep-alive is retried after the TTL divided by this.
-const AGAIN: u64 = 12;
+const RETRY_DIVISOR: u64 = 12;
 /// Maximum sleep between clock reads, because an injected clock may be advanced manually.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Tracks when the next keep-alive is due and until when the lease is certainly held. A state machine without I/O, run
-/// by the thread of [`Held`] or by a simulation.
+/// by the thread of [`HeldLease`] or by a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Renewal {
+pub struct LeaseRenewal {
     lease: LeaseId,
     ttl: Millis,
     until: Mono,
     next: Mono,
 }
-impl Renewal {
+impl LeaseRenewal {
     /// Starts tracking a granted lease that was requested at `sent`.
     #[must_use]
     pub fn new(lease: LeaseId, ttl: Millis, sent: Mono) -> Self {
-        Self { lease, ttl, until: sent + ttl, next: sent + Millis(ttl.0 / SIGNS) }
+        Self { lease, ttl, until: sent + ttl, next: sent + Millis(ttl.0 / KEEP_ALIVES_PER_TTL) }
     }
     /// The lease id.
     #[must_use]
@@ -59,10 +59,10 @@ impl Renewal {
         match answer {
             Ok(ttl) => {
                 self.until = self.until.max(sent + self.ttl.min(*ttl));
-                self.next = sent + Millis(self.ttl.0 / SIGNS);
+                self.next = sent + Millis(self.ttl.0 / KEEP_ALIVES_PER_TTL);
             }
             Err(StoreError::NoLease { .. }) => self.until = now,
-            Err(_) => self.next = now + Millis(self.ttl.0 / AGAIN),
+            Err(_) => self.next = now + Millis(self.ttl.0 / RETRY_DIVISOR),
         }
     }
 }
@@ -88,24 +88,24 @@ impl Shared {
 
 /// A lease kept alive by a dedicated thread. A busy holder keeps it, and a stopped process loses it.
 ///
-/// Dropping it stops the keep-alives and lets the lease expire. [`Held::release`] ends it immediately. Both wait for a
+/// Dropping it stops the keep-alives and lets the lease expire. [`HeldLease::release`] ends it immediately. Both wait for a
 /// keep-alive in flight.
 ///
 /// A lease alone does not guarantee exclusion: attach a key to it, and compare that key in every write.
-pub struct Held {
+pub struct HeldLease {
     lease: LeaseId,
     store: Arc<dyn Store>,
     clock: Clock,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
-impl fmt::Debug for Held {
+impl fmt::Debug for HeldLease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Held").field("lease", &self.lease).field("until", &self.until()).finish_non_exhaustive()
     }
 }
 
-impl Held {
+impl HeldLease {
     /// Grants a lease and keeps it alive. `clock` must keep running while the host is suspended (`CLOCK_BOOTTIME`), as
     /// the store's does.
     ///
@@ -114,28 +114,29 @@ impl Held {
     pub fn take(store: Arc<dyn Store>, ttl: Millis, clock: Clock) -> Result<Self, StoreError> {
         let sent = clock();
         let lease = store.grant(ttl)?;
-        let mut renewal = Renewal::new(lease, ttl, sent);
+        let mut renewal = LeaseRenewal::new(lease, ttl, sent);
         let until = AtomicU64::new(renewal.until().0);
         let shared = Arc::new(Shared { until, stopped: Mutex::default(), wake: Condvar::new() });
-        let (signs, time, told) = (Arc::clone(&store), Arc::clone(&clock), Arc::clone(&shared));
+        let (thread_store, time, thread_shared) = (Arc::clone(&store), Arc::clone(&clock), Arc::clone(&shared));
         let body = move || {
             while let Some(next) = renewal.next_deadline(time()) {
                 let left = Duration::from_nanos(next.0.saturating_sub(time().0));
-                if told.wait(left.min(TICK)) {
+                if thread_shared.wait(left.min(TICK)) {
                     return;
                 }
                 if left > TICK {
                     continue;
                 }
                 let sent = time();
-                let answer = signs.keep_alive(lease);
+                let answer = thread_store.keep_alive(lease);
                 renewal.answered(sent, time(), &answer);
-                told.until.store(renewal.until().0, Ordering::Release);
+                thread_shared.until.store(renewal.until().0, Ordering::Release);
             }
         };
         let spawned = std::thread::Builder::new().name("tidegate-lease".to_owned()).spawn(body);
-        let thread = spawned
-            .map_err(|e| StoreError::unavailable(crate::Reason::Closed, e.to_string(), crate::Changed::Perhaps))?;
+        let thread = spawned.map_err(|e| {
+            StoreError::unavailable(crate::UnavailableReason::Closed, e.to_string(), crate::WriteEffect::Perhaps)
+        })?;
         Ok(Self { lease, store, clock, shared, thread: Some(thread) })
     }
     /// The lease id. Keys attached to it are deleted when it ends.
@@ -151,7 +152,7 @@ impl Held {
     }
     /// Whether the lease is certainly held now. Once false, it stays false: take a new lease.
     #[must_use]
-    pub fn lives(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         (self.clock)() < self.until()
     }
     /// Revokes the lease so that nobody waits for its expiry. Its keys are gone at the returned revision.
@@ -169,7 +170,7 @@ impl Held {
         }
     }
 }
-impl Drop for Held {
+impl Drop for HeldLease {
     fn drop(&mut self) {
         self.end();
     }
@@ -178,8 +179,8 @@ impl Drop for Held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::conformance::Hand;
-    use crate::error::{Changed, Reason};
+    use crate::conformance::ManualClock;
+    use crate::error::{UnavailableReason, WriteEffect};
     use crate::{Condition, Memory, Op, Txn};
 
     const TTL: Millis = Millis(3_000);
@@ -188,23 +189,23 @@ mod tests {
     }
 
     #[test]
-    fn time_is_counted_from_the_sending_of_what_was_answered() {
-        let mut renewal = Renewal::new(LeaseId(1), TTL, at(0));
+    fn ttl_counts_from_sending_the_answered_keep_alive() {
+        let mut renewal = LeaseRenewal::new(LeaseId(1), TTL, at(0));
         assert_eq!((renewal.until(), renewal.next_deadline(at(0))), (at(3_000), Some(at(1_000))));
         renewal.answered(at(1_000), at(2_500), &Ok(TTL));
         assert_eq!((renewal.until(), renewal.next_deadline(at(2_500))), (at(4_000), Some(at(2_000))));
         renewal.answered(at(2_500), at(2_600), &Ok(Millis(60_000)));
         assert_eq!(renewal.until(), at(5_500), "a longer TTL from the store is ignored");
-        let lost = StoreError::unavailable(Reason::TimedOut, "late", Changed::Perhaps);
+        let lost = StoreError::unavailable(UnavailableReason::TimedOut, "late", WriteEffect::Perhaps);
         renewal.answered(at(3_500), at(4_000), &Err(lost));
         assert_eq!((renewal.until(), renewal.next_deadline(at(4_000))), (at(5_500), Some(at(4_250))));
     }
     #[test]
-    fn what_is_over_stays_over() {
-        let mut late = Renewal::new(LeaseId(1), TTL, at(0));
+    fn expired_lease_is_never_revived() {
+        let mut late = LeaseRenewal::new(LeaseId(1), TTL, at(0));
         late.answered(at(2_900), at(3_000), &Ok(TTL));
         assert_eq!((late.until(), late.next_deadline(at(3_000))), (at(3_000), None));
-        let mut gone = Renewal::new(LeaseId(1), TTL, at(0));
+        let mut gone = LeaseRenewal::new(LeaseId(1), TTL, at(0));
         gone.answered(at(1_000), at(1_010), &Err(StoreError::NoLease { lease: 1 }));
         assert_eq!(gone.next_deadline(at(1_010)), None);
     }
@@ -220,29 +221,29 @@ mod tests {
 
     #[test]
     fn a_busy_holder_keeps_its_lease_and_a_released_one_is_gone() {
-        let hand = Hand::default();
-        let store: Arc<dyn Store> = Arc::new(Memory::new(hand.clock(), 8));
-        let held = Held::take(Arc::clone(&store), TTL, hand.clock()).unwrap();
+        let clock = ManualClock::default();
+        let store: Arc<dyn Store> = Arc::new(Memory::new(clock.clock(), 8));
+        let held = HeldLease::take(Arc::clone(&store), TTL, clock.clock()).unwrap();
         let op = Op::Put { key: "me".into(), value: vec![], lease: Some(held.id()) };
         assert!(store.txn(Txn::of(vec![op]).when("me", Condition::Absent)).unwrap().succeeded);
         // The holder does nothing for four times its lease.
         for _ in 0..12 {
             let before = held.until();
-            hand.pass(Millis(1_000));
+            clock.advance(Millis(1_000));
             until("a keep-alive", || held.until() > before);
         }
-        assert!(held.lives() && store.get("me").unwrap().is_some());
+        assert!(held.is_held() && store.get("me").unwrap().is_some());
         held.release().unwrap();
         assert!(store.get("me").unwrap().is_none());
     }
     #[test]
     fn a_lease_that_the_store_ended_is_lost_at_once() {
-        let hand = Hand::default();
-        let store: Arc<dyn Store> = Arc::new(Memory::new(hand.clock(), 8));
-        let held = Held::take(Arc::clone(&store), TTL, hand.clock()).unwrap();
+        let clock = ManualClock::default();
+        let store: Arc<dyn Store> = Arc::new(Memory::new(clock.clock(), 8));
+        let held = HeldLease::take(Arc::clone(&store), TTL, clock.clock()).unwrap();
         store.revoke(held.id()).unwrap();
-        hand.pass(Millis(1_000));
-        until("the loss", || !held.lives());
+        clock.advance(Millis(1_000));
+        until("the loss", || !held.is_held());
         assert!(held.until() <= at(1_000));
     }
 }

@@ -20,10 +20,10 @@ pub use api::{
     TxnOutcome, Urgency, VALUE_MAX, check_blob, check_keys, off_runtime,
 };
 pub use embedded::{Embedded, Options};
-pub use error::{Changed, Reason, StoreError};
-pub use lease::{Held, Renewal};
+pub use error::{StoreError, UnavailableReason, WriteEffect};
+pub use lease::{HeldLease, LeaseRenewal};
 pub use memory::Memory;
-pub use watch::{Feed, Watch, WatchEnd};
+pub use watch::{Watch, WatchEnd, WatchSender};
 
 use std::sync::Arc;
 use tidegate_domain::Mono;

@@ -7,7 +7,7 @@ use crate::api::{
 };
 use crate::error::StoreError;
 use crate::record::{Batch, BlobHash, Row};
-use crate::watch::{Hub, Watch};
+use crate::watch::{Watch, WatchHub};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ struct Inner {
     leases: BTreeMap<u64, (Millis, Mono)>,
     next_lease: u64,
     blobs: BTreeMap<BlobHash, Vec<u8>>,
-    hub: Hub,
+    hub: WatchHub,
 }
 
 /// A store in memory. Ends with the process.
@@ -170,7 +170,7 @@ impl Store for Memory {
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         let inner = self.inner();
-        Ok(Box::new(Still { revision: inner.revision, keys: inner.keys.clone(), blobs: inner.blobs.clone() }))
+        Ok(Box::new(MemorySnapshot { revision: inner.revision, keys: inner.keys.clone(), blobs: inner.blobs.clone() }))
     }
     fn health(&self) -> StoreHealth {
         let inner = self.inner();
@@ -188,12 +188,12 @@ impl Store for Memory {
 }
 
 /// A snapshot, as a full copy.
-struct Still {
+struct MemorySnapshot {
     revision: u64,
     keys: BTreeMap<String, Row>,
     blobs: BTreeMap<BlobHash, Vec<u8>>,
 }
-impl Snapshot for Still {
+impl Snapshot for MemorySnapshot {
     fn revision(&self) -> u64 {
         self.revision
     }

@@ -67,11 +67,11 @@ impl Watch {
 
 /// The sending end of a watch, filled by a backend.
 #[derive(Debug)]
-pub struct Feed {
+pub struct WatchSender {
     queue: mpsc::Sender<Batch>,
     end: Arc<OnceLock<WatchEnd>>,
 }
-impl Feed {
+impl WatchSender {
     /// Creates a watch and its sender, with room for `history` extra batches.
     #[must_use]
     pub fn new(history: usize) -> (Self, Watch) {
@@ -105,7 +105,7 @@ impl Feed {
 struct Watcher {
     prefix: String,
     from: u64,
-    feed: Feed,
+    feed: WatchSender,
 }
 impl Watcher {
     /// False when the watcher is to be dropped.
@@ -123,13 +123,13 @@ impl Watcher {
 
 /// The sending ends of all watches of one store.
 #[derive(Debug, Default)]
-pub(crate) struct Hub {
+pub(crate) struct WatchHub {
     watchers: Vec<Watcher>,
 }
-impl Hub {
+impl WatchHub {
     /// Creates a watch, preloaded with the matching part of `history`.
     pub(crate) fn add(&mut self, prefix: &str, from: u64, history: &[Batch]) -> Watch {
-        let (feed, watch) = Feed::new(history.len());
+        let (feed, watch) = WatchSender::new(history.len());
         let watcher = Watcher { prefix: prefix.to_owned(), from, feed };
         if history.iter().all(|batch| watcher.offer(batch)) {
             self.watchers.push(watcher);

@@ -31,7 +31,7 @@ pub const LISTENERS_FILE: &str = "lds.pb";
 /// File of [`secrets`] that names the certificate.
 pub const CERTIFICATE_FILE: &str = "envoy-certificate.json";
 /// File of [`secrets`] that names the trusted CAs.
-pub const AUTHORITIES_FILE: &str = "envoy-authorities.json";
+pub const CA_FILE: &str = "envoy-authorities.json";
 
 /// A host and port in Envoy's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +74,7 @@ pub enum Source {
 
 /// Identity and resource source of one Envoy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Params {
+pub struct BootstrapParams {
     /// Unique among all subscribers.
     pub node_id: String,
     /// `node.cluster`, used for display and statistics.
@@ -89,7 +89,7 @@ pub struct Params {
 
 /// The bootstrap, as `envoy -c FILE.json` reads it.
 #[must_use]
-pub fn envoy(params: &Params) -> Value {
+pub fn envoy(params: &BootstrapParams) -> Value {
     let mut all = json!({
         "node": {
             "id": params.node_id,
@@ -173,7 +173,7 @@ fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
                 "common_tls_context": {
                     "alpn_protocols": ["h2"],
                     "tls_certificate_sds_secret_configs": [by_file(tls, CERTIFICATE_FILE)],
-                    "validation_context_sds_secret_config": by_file(tls, AUTHORITIES_FILE),
+                    "validation_context_sds_secret_config": by_file(tls, CA_FILE),
                 },
             },
         });
@@ -207,14 +207,14 @@ pub fn secrets(tls: &Tls) -> [(&'static str, Value); 2] {
         let how = if *open { "prefix" } else { "exact" };
         json!({ "san_type": "URI", "matcher": { how: id } })
     };
-    let authorities = json!({
+    let trusted_cas = json!({
         "trusted_ca": { "filename": tls.ca },
         "match_typed_subject_alt_names": tls.servers.iter().map(is_server).collect::<Vec<_>>(),
         "watched_directory": watched(&tls.ca),
     });
     [
         (CERTIFICATE_FILE, secret(CERTIFICATE_FILE, "tls_certificate", certificate)),
-        (AUTHORITIES_FILE, secret(AUTHORITIES_FILE, "validation_context", authorities)),
+        (CA_FILE, secret(CA_FILE, "validation_context", trusted_cas)),
     ]
 }
 

@@ -82,7 +82,7 @@ impl DatabaseRoute {
 
     /// Explains why `fleet` cannot serve this route, and how to fix it. `None` if it can.
     #[must_use]
-    pub fn fault(&self, fleet: &Fleet) -> Option<String> {
+    pub fn problem(&self, fleet: &Fleet) -> Option<String> {
         let outside = |class| {
             let inside = |to: &Upstream| fleet.region(&to.region).is_some_and(|region| fleet.permits(class, region));
             let Upstream { member, region, .. } = self.upstreams.iter().find(|to| !inside(to))?;

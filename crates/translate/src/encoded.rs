@@ -4,8 +4,8 @@
 //! class's outcome for the group changes; an assignment when its split, its service's removed endpoints or their
 //! addresses change. Groups with identical resources share them.
 
-use crate::endpoints::{self, Places};
-use crate::{Answer, Resolved, TranslateError, clusters, listeners, names, routes, serving};
+use crate::endpoints::{self, EndpointsByRegion};
+use crate::{ResolvedHosts, RouteOutcome, TranslateError, clusters, listeners, names, routes, serving};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{ClassIx, ClassSplit, Discovered, EndpointIx, Fleet, GroupIx, Plan, Revision, ServiceIx};
@@ -34,23 +34,23 @@ pub enum EncodeError {
 /// Encodes successive plans, reusing unchanged resources.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    kept: Option<Kept>,
+    cache: Option<ResourceCache>,
     encoded: usize,
     pub(crate) discovered: Discovered,
 }
 
 /// Cached resources for one fleet revision.
 #[derive(Debug)]
-struct Kept {
+struct ResourceCache {
     fleet: Revision,
     /// By class index.
     clusters: Vec<Arc<Resource>>,
     listeners: Vec<Arc<Resource>>,
     /// By group index: the route configurations, and the class outcomes they were built from.
-    routes: Vec<(Vec<Answer>, Vec<Arc<Resource>>)>,
+    routes: Vec<(Vec<RouteOutcome>, Vec<Arc<Resource>>)>,
     assignments: BTreeMap<(ClassIx, GroupIx), (ClassSplit, Arc<Resource>)>,
     out: BTreeSet<EndpointIx>,
-    resolved: Resolved,
+    resolved: ResolvedHosts,
     discovered: Discovered,
 }
 
@@ -63,18 +63,18 @@ impl Encoder {
         &mut self,
         fleet: &Fleet,
         plan: &Plan,
-        resolved: &Resolved,
+        resolved: &ResolvedHosts,
     ) -> Result<Vec<EncodedGroup>, EncodeError> {
         crate::same_fleet(fleet, plan)?;
         self.encoded = 0;
-        let mut kept = match self.kept.take().filter(|kept| kept.fleet == fleet.revision) {
-            Some(kept) => kept,
-            None => self.start(fleet)?,
+        let mut cache = match self.cache.take().filter(|cache| cache.fleet == fleet.revision) {
+            Some(cache) => cache,
+            None => self.new_cache(fleet)?,
         };
         // A failure leaves the cache partly updated. That part is correct, and the next call finds the rest missing or
         // stale.
-        let made = self.follow(&mut kept, fleet, plan, resolved);
-        self.kept = Some(kept);
+        let made = self.update_cache(&mut cache, fleet, plan, resolved);
+        self.cache = Some(cache);
         made
     }
 
@@ -84,54 +84,54 @@ impl Encoder {
         self.encoded
     }
 
-    fn start(&mut self, fleet: &Fleet) -> Result<Kept, EncodeError> {
+    fn new_cache(&mut self, fleet: &Fleet) -> Result<ResourceCache, EncodeError> {
         let clusters = clusters::all(fleet);
         let listeners = listeners::all(fleet)?;
         self.encoded += clusters.len() + listeners.len();
-        Ok(Kept {
+        Ok(ResourceCache {
             fleet: fleet.revision,
             clusters: clusters.iter().map(|c| encode(&c.name, c)).collect::<Result<_, _>>()?,
             listeners: listeners.iter().map(|(name, l)| encode(name, l)).collect::<Result<_, _>>()?,
             routes: vec![(Vec::new(), Vec::new()); fleet.groups.len()],
             assignments: BTreeMap::new(),
             out: BTreeSet::new(),
-            resolved: Resolved::new(),
+            resolved: ResolvedHosts::new(),
             discovered: Discovered::new(),
         })
     }
 
-    fn follow(
+    fn update_cache(
         &mut self,
-        kept: &mut Kept,
+        cache: &mut ResourceCache,
         fleet: &Fleet,
         plan: &Plan,
-        resolved: &Resolved,
+        resolved: &ResolvedHosts,
     ) -> Result<Vec<EncodedGroup>, EncodeError> {
         let classes: Vec<ClassIx> = (0..fleet.classes.len()).map(ClassIx::from).collect();
         let groups: Vec<GroupIx> = (0..fleet.groups.len()).map(GroupIx::from).collect();
-        let answers: Vec<Vec<Answer>> =
+        let outcomes: Vec<Vec<RouteOutcome>> =
             groups.iter().map(|g| classes.iter().map(|c| serving(fleet, plan, *c, *g)).collect()).collect();
-        kept.forget_moved(fleet, plan, resolved);
-        kept.forget_rediscovered(fleet, &self.discovered);
+        cache.evict_changed_endpoints(fleet, plan, resolved);
+        cache.evict_changed_pools(fleet, &self.discovered);
         let mut wanted: BTreeMap<(ClassIx, GroupIx), &ClassSplit> = BTreeMap::new();
         for group in &groups {
-            let routed = classes.iter().filter(|c| answers[group.at()][c.at()] == Answer::Routed);
+            let routed = classes.iter().filter(|c| outcomes[group.at()][c.at()] == RouteOutcome::Routed);
             wanted.extend(routed.filter_map(|c| Some(((*c, *group), plan.split(*c, *group)?))));
         }
-        self.encode_assignments(kept, fleet, plan, resolved, &wanted)?;
+        self.encode_assignments(cache, fleet, plan, resolved, &wanted)?;
         let mut all = Vec::with_capacity(groups.len());
-        for (group, answers) in groups.into_iter().zip(answers) {
-            let (made_from, made) = &mut kept.routes[group.at()];
-            if made.is_empty() || *made_from != answers {
+        for (group, outcomes) in groups.into_iter().zip(outcomes) {
+            let (made_from, made) = &mut cache.routes[group.at()];
+            if made.is_empty() || *made_from != outcomes {
                 let routes = routes::all(fleet, plan, group);
                 self.encoded += routes.len();
                 *made = routes.iter().map(|(name, r)| encode(name, r)).collect::<Result<_, _>>()?;
-                made_from.clone_from(&answers);
+                made_from.clone_from(&outcomes);
             }
-            let mut resources: Vec<Arc<Resource>> = made.iter().chain(&kept.listeners).map(Arc::clone).collect();
-            for class in classes.iter().filter(|c| answers[c.at()] == Answer::Routed) {
-                resources.push(Arc::clone(&kept.clusters[class.at()]));
-                resources.extend(kept.assignments.get(&(*class, group)).map(|(_, made)| Arc::clone(made)));
+            let mut resources: Vec<Arc<Resource>> = made.iter().chain(&cache.listeners).map(Arc::clone).collect();
+            for class in classes.iter().filter(|c| outcomes[c.at()] == RouteOutcome::Routed) {
+                resources.push(Arc::clone(&cache.clusters[class.at()]));
+                resources.extend(cache.assignments.get(&(*class, group)).map(|(_, made)| Arc::clone(made)));
             }
             all.push(EncodedGroup { group, resources });
         }
@@ -140,25 +140,26 @@ impl Encoder {
 
     fn encode_assignments(
         &mut self,
-        kept: &mut Kept,
+        cache: &mut ResourceCache,
         fleet: &Fleet,
         plan: &Plan,
-        resolved: &Resolved,
+        resolved: &ResolvedHosts,
         wanted: &BTreeMap<(ClassIx, GroupIx), &ClassSplit>,
     ) -> Result<(), EncodeError> {
-        kept.assignments.retain(|key, (split, _)| wanted.get(key).is_some_and(|now| *now == split));
-        let missing = || wanted.iter().filter(|(key, _)| !kept.assignments.contains_key(key));
+        cache.assignments.retain(|key, (split, _)| wanted.get(key).is_some_and(|now| *now == split));
+        let missing = || wanted.iter().filter(|(key, _)| !cache.assignments.contains_key(key));
         let services: BTreeSet<ServiceIx> = missing().map(|((c, _), _)| fleet.classes[c.at()].service).collect();
         if services.is_empty() {
             return Ok(());
         }
-        let places = Places::of(fleet, plan, resolved, &self.discovered, |service| services.contains(&service))?;
+        let places =
+            EndpointsByRegion::of(fleet, plan, resolved, &self.discovered, |service| services.contains(&service))?;
         let missing: Vec<_> = missing().map(|(key, split)| (*key, *split)).collect();
         for ((class, group), split) in missing {
             // An assignment does not name its group, so groups can share it.
-            let mut same = kept.assignments.range((class, GroupIx(0))..=(class, GroupIx(u16::MAX)));
+            let mut same = cache.assignments.range((class, GroupIx(0))..=(class, GroupIx(u16::MAX)));
             let shared =
-                same.find(|(_, (other, _))| tells_the_same(other, split)).map(|(_, (_, made))| Arc::clone(made));
+                same.find(|(_, (other, _))| same_assignment(other, split)).map(|(_, (_, made))| Arc::clone(made));
             let made = match shared {
                 Some(made) => made,
                 None => {
@@ -166,15 +167,15 @@ impl Encoder {
                     encode(&names::cluster(fleet, class), &endpoints::assignment(fleet, split, &places))?
                 }
             };
-            kept.assignments.insert((class, group), (split.clone(), made));
+            cache.assignments.insert((class, group), (split.clone(), made));
         }
         Ok(())
     }
 }
 
-impl Kept {
+impl ResourceCache {
     /// Evicts the assignments of classes whose pools' addresses changed.
-    fn forget_rediscovered(&mut self, fleet: &Fleet, discovered: &Discovered) {
+    fn evict_changed_pools(&mut self, fleet: &Fleet, discovered: &Discovered) {
         let changed = fleet.pools().map(|(pool, _)| pool).filter(|pool| {
             let key = fleet.pool_key(*pool);
             discovered.get(&key) != self.discovered.get(&key)
@@ -185,8 +186,8 @@ impl Kept {
     }
 
     /// Evicts the assignments of services with an endpoint that was removed, restored or changed address.
-    fn forget_moved(&mut self, fleet: &Fleet, plan: &Plan, resolved: &Resolved) {
-        let out: BTreeSet<EndpointIx> = plan.endpoints_out.iter().copied().collect();
+    fn evict_changed_endpoints(&mut self, fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) {
+        let out: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
         let moved = out.symmetric_difference(&self.out).filter_map(|e| fleet.endpoints.get(e.at()));
         let mut services: BTreeSet<ServiceIx> = moved.map(|e| e.service).collect();
         if *resolved != self.resolved {
@@ -200,7 +201,7 @@ impl Kept {
     }
 }
 
-fn tells_the_same(a: &ClassSplit, b: &ClassSplit) -> bool {
+fn same_assignment(a: &ClassSplit, b: &ClassSplit) -> bool {
     (a.class, a.serving, &a.weights, &a.spill) == (b.class, b.serving, &b.weights, &b.spill)
 }
 

@@ -16,7 +16,7 @@
 //! carry at most 1.4 times their share until the servers' verdict takes over. No other health status is ever sent.
 
 use crate::values::{address, ip, text, tidegate, uint};
-use crate::{Resolved, TranslateError, names};
+use crate::{ResolvedHosts, TranslateError, names};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality, Metadata};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, Endpoint, LbEndpoint, LocalityLbEndpoints,
@@ -41,20 +41,20 @@ const SHED: &str = "shed";
 type Pool = (Arc<PoolAddresses>, bool);
 
 /// Endpoints that may be listed, by service and region: built once, used by every group.
-pub(crate) struct Places {
-    by_place: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>>,
+pub(crate) struct EndpointsByRegion {
+    by_region: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>>,
     pools: BTreeMap<(ClassIx, RegionIx), Vec<Pool>>,
     /// By region: the metadata of its endpoints.
     metadata: Vec<Option<Metadata>>,
     localities: Vec<Option<Metadata>>,
 }
 
-impl Places {
+impl EndpointsByRegion {
     /// Collects the endpoints of the services for which `wanted` is true.
     pub(crate) fn of(
         fleet: &Fleet,
         plan: &Plan,
-        resolved: &Resolved,
+        resolved: &ResolvedHosts,
         discovered: &Discovered,
         wanted: impl Fn(ServiceIx) -> bool,
     ) -> Result<Self, TranslateError> {
@@ -70,13 +70,13 @@ impl Places {
                 ])
             })
             .collect();
-        let out: BTreeSet<EndpointIx> = plan.endpoints_out.iter().copied().collect();
-        let mut by_place: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>> = BTreeMap::new();
+        let out: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
+        let mut by_region: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>> = BTreeMap::new();
         for (i, endpoint) in fleet.endpoints.iter().enumerate() {
             if !wanted(endpoint.service) || endpoint.is_discovered() || out.contains(&EndpointIx::from(i)) {
                 continue;
             }
-            let list = by_place.entry((endpoint.service, endpoint.region)).or_default();
+            let list = by_region.entry((endpoint.service, endpoint.region)).or_default();
             for (address_text, hostname) in addresses(endpoint, resolved)? {
                 list.push(LbEndpoint {
                     metadata: places[endpoint.region.at()].clone(),
@@ -106,12 +106,12 @@ impl Places {
                     .push((Arc::clone(addresses), cluster.reach != Reach::Pods));
             }
         }
-        Ok(Self { by_place, pools, metadata: places, localities })
+        Ok(Self { by_region, pools, metadata: places, localities })
     }
 
     /// The listed and the discovered hosts of a class in a region.
     fn hosts(&self, fleet: &Fleet, class: ClassIx, region: RegionIx) -> Vec<LbEndpoint> {
-        let mut hosts = self.by_place.get(&(fleet.classes[class.at()].service, region)).cloned().unwrap_or_default();
+        let mut hosts = self.by_region.get(&(fleet.classes[class.at()].service, region)).cloned().unwrap_or_default();
         let pools = self.pools.get(&(class, region)).map_or(&[][..], Vec::as_slice);
         // A gateway is weighted by the pods behind it. If it is alone in its region it needs no weight, so pod changes
         // cause no update.
@@ -142,7 +142,7 @@ impl Places {
 /// An endpoint's addresses, sorted and of one IP family, each with its host name.
 fn addresses(
     endpoint: &tidegate_domain::Endpoint,
-    resolved: &Resolved,
+    resolved: &ResolvedHosts,
 ) -> Result<Vec<(String, String)>, TranslateError> {
     if let Some(literal) = ip(&endpoint.host) {
         return Ok(vec![(literal.to_string(), String::new())]);
@@ -160,7 +160,7 @@ fn addresses(
     Ok(found.into_iter().map(|a| (a.to_string(), host.clone())).collect())
 }
 
-pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> ClusterLoadAssignment {
+pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &EndpointsByRegion) -> ClusterLoadAssignment {
     let permitted = (0..fleet.regions.len()).map(RegionIx::from).filter(|region| fleet.permits(split.class, *region));
     let hosts = permitted.map(|region| (region, places.hosts(fleet, split.class, region)));
     let mut hosts: BTreeMap<RegionIx, Vec<LbEndpoint>> = hosts.filter(|(_, hosts)| !hosts.is_empty()).collect();
@@ -214,7 +214,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &Places) -> 
 
 fn listed(
     fleet: &Fleet,
-    places: &Places,
+    places: &EndpointsByRegion,
     region: RegionIx,
     priority: usize,
     lb_endpoints: Vec<LbEndpoint>,
@@ -245,7 +245,7 @@ fn locality(fleet: &Fleet, region: RegionIx) -> Locality {
 fn shed(serving: Serving) -> Vec<DropOverload> {
     let share = match serving {
         Serving::Routed { shed } => shed,
-        Serving::WrongJurisdiction | Serving::NoPlace => Bps::ZERO,
+        Serving::WrongJurisdiction | Serving::NoRegion => Bps::ZERO,
     };
     if share == Bps::ZERO {
         return Vec::new();

@@ -1,7 +1,7 @@
 //! Lists the host names among a fleet's endpoints and finds the services left without an address by unresolved names.
 //! The caller does the DNS lookups.
 
-use crate::Resolved;
+use crate::ResolvedHosts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{Endpoint, Fleet};
@@ -16,12 +16,16 @@ pub fn hosts(fleet: &Fleet) -> BTreeMap<String, u16> {
 /// Every host name of `fleet` with its last known addresses. Unknown names get an empty list, so only they are left
 /// out.
 #[must_use]
-pub fn known(fleet: &Fleet, last: &Resolved) -> Resolved {
+pub fn known(fleet: &Fleet, last: &ResolvedHosts) -> ResolvedHosts {
     hosts(fleet).into_keys().map(|host| (host.clone(), last.get(&host).cloned().unwrap_or_default())).collect()
 }
 
 /// Groups endpoints by `key` and returns the groups with no address at all, each with its host names.
-fn nowhere<K: Ord>(fleet: &Fleet, resolved: &Resolved, key: impl Fn(&Endpoint) -> K) -> BTreeMap<K, String> {
+fn groups_without_address<K: Ord>(
+    fleet: &Fleet,
+    resolved: &ResolvedHosts,
+    key: impl Fn(&Endpoint) -> K,
+) -> BTreeMap<K, String> {
     let mut all: BTreeMap<K, (bool, BTreeSet<String>)> = BTreeMap::new();
     for endpoint in &fleet.endpoints {
         let host = endpoint.host.to_ascii_lowercase();
@@ -37,13 +41,13 @@ fn nowhere<K: Ord>(fleet: &Fleet, resolved: &Resolved, key: impl Fn(&Endpoint) -
 
 /// Alarm messages for each service and region that has no address because none of its host names resolves.
 #[must_use]
-pub fn lost(fleet: &Fleet, resolved: &Resolved) -> Vec<String> {
-    let places = nowhere(fleet, resolved, |e| (e.service, e.region)).into_iter();
-    let words = places.map(|((service, region), hosts)| {
+pub fn unresolved_locations(fleet: &Fleet, resolved: &ResolvedHosts) -> Vec<String> {
+    let places = groups_without_address(fleet, resolved, |e| (e.service, e.region)).into_iter();
+    let messages = places.map(|((service, region), hosts)| {
         let (service, region) = (&fleet.services[service.at()].name, &fleet.regions[region.at()].name);
         format!("{service} has no address at {region}: not resolved: {hosts}")
     });
-    words.collect()
+    messages.collect()
 }
 
 /// Validates the host names of `new` before it replaces `old`. Returns a warning if some are unresolved.
@@ -51,16 +55,18 @@ pub fn lost(fleet: &Fleet, resolved: &Resolved) -> Vec<String> {
 /// # Errors
 /// One message per service that would have no address anywhere. A service that already has none does not block the
 /// change.
-pub fn judge(old: &Fleet, new: &Fleet, resolved: &Resolved) -> Result<Option<String>, Vec<String>> {
-    let services = |fleet: &Fleet| nowhere(fleet, resolved, |e| fleet.services[e.service.at()].name.clone());
+pub fn validate(old: &Fleet, new: &Fleet, resolved: &ResolvedHosts) -> Result<Option<String>, Vec<String>> {
+    let services =
+        |fleet: &Fleet| groups_without_address(fleet, resolved, |e| fleet.services[e.service.at()].name.clone());
     let before = services(old);
     let fresh = services(new).into_iter().filter(|(service, _)| !before.contains_key(service));
-    let faults: Vec<String> =
+    let errors: Vec<String> =
         fresh.map(|(service, hosts)| format!("{service} would have no address: not resolved: {hosts}")).collect();
-    if !faults.is_empty() {
-        return Err(faults);
+    if !errors.is_empty() {
+        return Err(errors);
     }
-    let names: Vec<String> = nowhere(new, resolved, |e| e.host.to_ascii_lowercase()).into_keys().collect();
+    let names: Vec<String> =
+        groups_without_address(new, resolved, |e| e.host.to_ascii_lowercase()).into_keys().collect();
     let note = || format!("host names that are not resolved get no request until they are: {}", names.join(", "));
     Ok((!names.is_empty()).then(note))
 }

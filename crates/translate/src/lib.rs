@@ -31,7 +31,7 @@ use tidegate_domain::{ClassIx, Discovered, Fleet, GroupIx, Plan, Serving};
 
 pub use encoded::{EncodeError, EncodedGroup, Encoder};
 pub use routes::Refusal;
-pub use snapshot::{Alone, PublishFault, Publisher};
+pub use snapshot::{CanaryPlan, PlanPublishError, Publisher};
 
 /// All resources for the edges of one client group. Each list is sorted by name.
 #[derive(Debug, Clone, PartialEq)]
@@ -50,7 +50,7 @@ pub struct GroupResources {
 
 /// The last good answer of name resolution, by host name in lower case. Envoy's EDS takes addresses only, so names are
 /// resolved by the caller, who keeps the last set when an answer fails or is empty.
-pub type Resolved = BTreeMap<String, Vec<IpAddr>>;
+pub type ResolvedHosts = BTreeMap<String, Vec<IpAddr>>;
 
 /// Translation error. No state has changed, and the same input fails again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -87,7 +87,7 @@ pub enum TranslateError {
 /// # Errors
 /// See [`TranslateError`].
 pub fn translate(fleet: &Fleet, plan: &Plan) -> Result<Vec<GroupResources>, TranslateError> {
-    translate_resolved(fleet, plan, &Resolved::new())
+    translate_resolved(fleet, plan, &ResolvedHosts::new())
 }
 
 /// Like [`translate`], with resolved host names. Each address becomes an endpoint. If a name has both IPv4 and IPv6
@@ -98,10 +98,10 @@ pub fn translate(fleet: &Fleet, plan: &Plan) -> Result<Vec<GroupResources>, Tran
 pub fn translate_resolved(
     fleet: &Fleet,
     plan: &Plan,
-    resolved: &Resolved,
+    resolved: &ResolvedHosts,
 ) -> Result<Vec<GroupResources>, TranslateError> {
     same_fleet(fleet, plan)?;
-    let places = endpoints::Places::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
+    let places = endpoints::EndpointsByRegion::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
     let listeners = listeners::all(fleet)?;
     let clusters = clusters::all(fleet);
     let groups = (0..fleet.groups.len()).map(GroupIx::from);
@@ -133,7 +133,7 @@ fn assignments(
     fleet: &Fleet,
     plan: &Plan,
     group: GroupIx,
-    places: &endpoints::Places,
+    places: &endpoints::EndpointsByRegion,
 ) -> Vec<(String, ClusterLoadAssignment)> {
     let mut all: Vec<_> = routed_classes(fleet, plan, group)
         .into_iter()
@@ -155,28 +155,28 @@ fn routed_classes(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<ClassIx> {
 
 /// How requests of a class are handled for a client group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum RouteOutcome {
     /// Forwarded to the class's cluster.
     Routed,
     /// 451.
     WrongJurisdiction,
     /// 503.
-    NoPlace,
+    NoLocation,
 }
-impl Answer {
+impl RouteOutcome {
     fn is_routed(self) -> bool {
         self == Self::Routed
     }
 }
 
 /// A class without a split is treated as having no location (503), so a missing entry never permits traffic.
-pub(crate) fn serving(fleet: &Fleet, plan: &Plan, class: ClassIx, group: GroupIx) -> Answer {
+pub(crate) fn serving(fleet: &Fleet, plan: &Plan, class: ClassIx, group: GroupIx) -> RouteOutcome {
     if !fleet.permits_group(class, group) {
-        return Answer::WrongJurisdiction;
+        return RouteOutcome::WrongJurisdiction;
     }
     match plan.split(class, group).map(|split| split.serving) {
-        Some(Serving::Routed { .. }) => Answer::Routed,
-        Some(Serving::WrongJurisdiction) => Answer::WrongJurisdiction,
-        Some(Serving::NoPlace) | None => Answer::NoPlace,
+        Some(Serving::Routed { .. }) => RouteOutcome::Routed,
+        Some(Serving::WrongJurisdiction) => RouteOutcome::WrongJurisdiction,
+        Some(Serving::NoRegion) | None => RouteOutcome::NoLocation,
     }
 }

@@ -1,6 +1,6 @@
 //! Maps Tidegate names to Envoy resource names and back. An unknown name gives `None`.
 
-use crate::Resolved;
+use crate::ResolvedHosts;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use tidegate_domain::{ClassIx, EndpointIx, Fleet, Listener, Revision, ServiceIx};
@@ -33,17 +33,17 @@ pub fn route_configuration(of: &Listener) -> String {
 
 /// Index of endpoints by socket address, for fast lookups from load reports.
 #[derive(Debug, Clone, Default)]
-pub struct Addresses {
+pub struct EndpointAddressIndex {
     /// The fleet revision that the indexes refer to.
     pub revision: Revision,
     by_service: BTreeMap<String, BTreeMap<SocketAddr, EndpointIx>>,
 }
 
-impl Addresses {
+impl EndpointAddressIndex {
     /// Indexes the endpoints of `fleet`, including resolved host names. An address shared by two endpoints of a service
     /// is left out, because its requests cannot be attributed.
     #[must_use]
-    pub fn of(fleet: &Fleet, resolved: &Resolved) -> Self {
+    pub fn of(fleet: &Fleet, resolved: &ResolvedHosts) -> Self {
         let mut by_service: BTreeMap<String, BTreeMap<SocketAddr, Option<EndpointIx>>> = BTreeMap::new();
         for (i, e) in fleet.endpoints.iter().enumerate() {
             let known = by_service.entry(fleet.services[e.service.at()].name.to_string()).or_default();

@@ -14,7 +14,7 @@
 //!   timeout: they cannot be repeated, so giving up early only loses them.
 
 use crate::values::{any, header, inline, millis, text, tidegate, uint};
-use crate::{Answer, names, serving};
+use crate::{RouteOutcome, names, serving};
 use envoy_types::pb::envoy::config::core::v3::HeaderValueOption;
 use envoy_types::pb::envoy::config::route::v3::{
     DirectResponseAction, HeaderMatcher, RetryPolicy, Route, RouteAction, RouteConfiguration, RouteMatch, VirtualHost,
@@ -39,7 +39,7 @@ pub enum Refusal {
     /// 451: the request claims no class and there is no fallback, or it claims two.
     NoClass,
     /// 503: no permitted location is available for the class.
-    NoPlace,
+    NoLocation,
     /// 404: the class has no such path.
     NoRoute,
     /// 503: shed, because the remaining locations lack capacity.
@@ -52,7 +52,7 @@ impl Refusal {
         match self {
             Self::Jurisdiction => "jurisdiction",
             Self::NoClass => "no-class",
-            Self::NoPlace => "no-place",
+            Self::NoLocation => "no-place",
             Self::NoRoute => "no-route",
             Self::Shed => "shed",
         }
@@ -60,7 +60,7 @@ impl Refusal {
     /// Response headers for this refusal.
     pub(crate) fn headers(self) -> Vec<HeaderValueOption> {
         let mut all = vec![header(words::HEADER, self.as_str())];
-        if matches!(self, Self::NoPlace | Self::Shed) {
+        if matches!(self, Self::NoLocation | Self::Shed) {
             all.push(header("retry-after", words::RETRY_AFTER_SECONDS));
         }
         all
@@ -72,7 +72,7 @@ pub(crate) fn all(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<(String, Ro
     let mut by_listener: BTreeMap<String, Vec<VirtualHost>> = BTreeMap::new();
     for (i, service) in fleet.services.iter().enumerate() {
         let hosts = by_listener.entry(names::route_configuration(&service.listener)).or_default();
-        hosts.extend(virtual_hosts(&View { fleet, plan, group, service: ServiceIx::from(i) }));
+        hosts.extend(virtual_hosts(&ServiceRouteInputs { fleet, plan, group, service: ServiceIx::from(i) }));
     }
     let config = |(name, virtual_hosts): (String, Vec<VirtualHost>)| {
         let of = RouteConfiguration {
@@ -88,14 +88,14 @@ pub(crate) fn all(fleet: &Fleet, plan: &Plan, group: GroupIx) -> Vec<(String, Ro
 }
 
 /// Inputs for building one service's routes.
-struct View<'a> {
+struct ServiceRouteInputs<'a> {
     fleet: &'a Fleet,
     plan: &'a Plan,
     group: GroupIx,
     service: ServiceIx,
 }
 
-fn virtual_hosts(view: &View<'_>) -> Vec<VirtualHost> {
+fn virtual_hosts(view: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
     let service = &view.fleet.services[view.service.at()];
     let mut by_host: BTreeMap<String, ClassIx> = BTreeMap::new();
     let mut by_header = Vec::new();
@@ -143,26 +143,26 @@ fn claims(by_header: &[(ClassIx, &str, &str)], class: Option<ClassIx>) -> Vec<He
 }
 
 /// All routes of one class. `select` holds the header matchers that identify it, and is empty if it has its own host.
-fn class_routes(view: &View<'_>, class: ClassIx, select: &[HeaderMatcher], tag: &str) -> Vec<Route> {
+fn class_routes(view: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], tag: &str) -> Vec<Route> {
     let name = format!("{tag}{}", view.fleet.class_name(class));
     match serving(view.fleet, view.plan, class, view.group) {
-        Answer::Routed => routed(view, class, select, &name),
-        Answer::WrongJurisdiction => {
+        RouteOutcome::Routed => routed(view, class, select, &name),
+        RouteOutcome::WrongJurisdiction => {
             let body = wrong_jurisdiction(view.fleet, class, view.group);
             vec![refusal(view, Some(class), select, &name, 451, Refusal::Jurisdiction, body)]
         }
-        Answer::NoPlace => {
+        RouteOutcome::NoLocation => {
             let body = format!(
                 "503: no permitted place can serve class `{}` now. Try again in {} seconds.\n",
                 view.fleet.class_name(class),
                 words::RETRY_AFTER_SECONDS
             );
-            vec![refusal(view, Some(class), select, &name, 503, Refusal::NoPlace, body)]
+            vec![refusal(view, Some(class), select, &name, 503, Refusal::NoLocation, body)]
         }
     }
 }
 
-fn routed(view: &View<'_>, class: ClassIx, select: &[HeaderMatcher], name: &str) -> Vec<Route> {
+fn routed(view: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], name: &str) -> Vec<Route> {
     let service = &view.fleet.services[view.service.at()];
     let mut all = Vec::new();
     for (i, route) in service.routes.iter().enumerate() {
@@ -248,7 +248,7 @@ fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy
     }
 }
 
-fn no_class(view: &View<'_>) -> Route {
+fn no_class(view: &ServiceRouteInputs<'_>) -> Route {
     let service = &view.fleet.services[view.service.at()];
     let body = format!(
         "451: the request does not name exactly one residency class of service `{}`, and none stands in.\n",
@@ -268,7 +268,7 @@ fn wrong_jurisdiction(fleet: &Fleet, class: ClassIx, group: GroupIx) -> String {
 }
 
 fn refusal(
-    view: &View<'_>,
+    view: &ServiceRouteInputs<'_>,
     class: Option<ClassIx>,
     select: &[HeaderMatcher],
     name: &str,

@@ -2,13 +2,13 @@
 //! cannot be published never blocks the other edges' configuration.
 
 use crate::databases::{self, DatabaseRoute};
-use crate::{EncodeError, EncodedGroup, Encoder, Resolved};
+use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts};
 use tidegate_domain::{Discovered, Fleet, Plan};
 use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, SnapshotBuilder, Variant};
 
 /// A canary plan for one edge.
 #[derive(Debug, Clone, Copy)]
-pub struct Alone<'a> {
+pub struct CanaryPlan<'a> {
     /// The edge's name.
     pub edge: &'a str,
     /// Its client group.
@@ -23,7 +23,7 @@ pub struct Alone<'a> {
 
 /// Publishing error. The previous snapshot stays active.
 #[derive(Debug, thiserror::Error)]
-pub enum PublishFault {
+pub enum PlanPublishError {
     /// The plan cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
@@ -41,7 +41,7 @@ pub struct Publisher {
     all: Encoder,
     // An encoder caches one fleet, and a canary's fleet differs. A shared encoder would re-encode everything on each
     // publication.
-    one: Encoder,
+    canary: Encoder,
     routes: Vec<DatabaseRoute>,
 }
 
@@ -57,7 +57,7 @@ impl Publisher {
     pub fn discover(&mut self, discovered: &Discovered) -> bool {
         let changed = self.all.discovered != *discovered;
         self.all.discovered.clone_from(discovered);
-        self.one.discovered.clone_from(discovered);
+        self.canary.discovered.clone_from(discovered);
         changed
     }
 
@@ -70,43 +70,43 @@ impl Publisher {
         &mut self,
         engine: &Engine,
         (fleet, plan, generation): (&Fleet, &Plan, u64),
-        alone: Option<Alone<'_>>,
-        resolved: &Resolved,
-    ) -> Result<Option<String>, PublishFault> {
-        let mut untold = None;
-        if alone.is_some() {
-            match self.put_out(engine, (fleet, plan, generation), alone, resolved) {
+        canary: Option<CanaryPlan<'_>>,
+        resolved: &ResolvedHosts,
+    ) -> Result<Option<String>, PlanPublishError> {
+        let mut canary_error = None;
+        if canary.is_some() {
+            match self.publish_snapshot(engine, (fleet, plan, generation), canary, resolved) {
                 Ok(()) => return Ok(None),
-                Err(fault) => untold = Some(fault.to_string()),
+                Err(error) => canary_error = Some(error.to_string()),
             }
         }
-        self.put_out(engine, (fleet, plan, generation), None, resolved)?;
-        Ok(untold)
+        self.publish_snapshot(engine, (fleet, plan, generation), None, resolved)?;
+        Ok(canary_error)
     }
 
-    fn put_out(
+    fn publish_snapshot(
         &mut self,
         engine: &Engine,
         (fleet, plan, generation): (&Fleet, &Plan, u64),
-        alone: Option<Alone<'_>>,
-        resolved: &Resolved,
-    ) -> Result<(), PublishFault> {
+        canary: Option<CanaryPlan<'_>>,
+        resolved: &ResolvedHosts,
+    ) -> Result<(), PlanPublishError> {
         let mut builder = Snapshot::builder();
         for group in self.all.encode(fleet, plan, resolved)? {
-            self.put(&mut builder, fleet.groups[group.group.at()].name.as_str(), fleet, group)?;
+            self.add_variant(&mut builder, fleet.groups[group.group.at()].name.as_str(), fleet, group)?;
         }
-        if let Some(Alone { edge, group, variant, fleet, plan }) = alone {
-            let groups = self.one.encode(fleet, plan, resolved)?;
+        if let Some(CanaryPlan { edge, group, variant, fleet, plan }) = canary {
+            let groups = self.canary.encode(fleet, plan, resolved)?;
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
-                self.put(&mut builder, variant, fleet, own)?;
-                builder.alone(edge, &Variant::new(variant));
+                self.add_variant(&mut builder, variant, fleet, own)?;
+                builder.override_node(edge, &Variant::new(variant));
             }
         }
         engine.publish(builder.build(), generation)?;
         Ok(())
     }
 
-    fn put(
+    fn add_variant(
         &self,
         builder: &mut SnapshotBuilder,
         variant: &str,

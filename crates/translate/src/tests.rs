@@ -15,7 +15,7 @@ mod fixture;
 mod hosts;
 mod live;
 
-use crate::{GroupResources, Resolved, TranslateError, bootstrap, names, translate};
+use crate::{GroupResources, ResolvedHosts, TranslateError, bootstrap, names, translate};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Metadata, address, socket_address};
 use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, LbEndpoint, lb_endpoint::HostIdentifier};
 use envoy_types::pb::envoy::config::route::v3::{
@@ -151,7 +151,7 @@ fn assignments_hold_weights_then_spill_rings() {
 }
 
 #[test]
-fn routes_read_as_they_should() {
+fn routes_match_expected_summary() {
     let got = of(EDGE_DE);
     assert_eq!(got.routes.len(), 1);
     let hosts: Vec<(String, Vec<String>, Vec<String>)> = got.routes[0]
@@ -195,7 +195,7 @@ fn routes_read_as_they_should() {
 }
 
 #[test]
-fn a_refusal_says_why_and_when_to_come_again() {
+fn refusal_carries_reason_and_retry_after() {
     let got = of(EDGE_US);
     let all: Vec<&Route> = got.routes[0].1.virtual_hosts.iter().flat_map(|v| &v.routes).collect();
     let find = |name: &str| *all.iter().find(|r| r.name == name).expect(name);
@@ -217,7 +217,7 @@ fn a_refusal_says_why_and_when_to_come_again() {
 
 /// A bad plan cannot make an edge in the wrong country serve a class, or list a forbidden region (I6).
 #[test]
-fn a_lying_plan_is_not_followed() {
+fn plan_cannot_override_residency() {
     let fleet = fleet();
     let mut plan = plan(&fleet);
     plan.splits[1] = fixture::routed(EU, EDGE_US, &[(GCP_US, 10_000)], vec![]);
@@ -231,7 +231,7 @@ fn a_lying_plan_is_not_followed() {
 
 /// A permitted region's open requests must stay visible, so it is listed after all regions that may carry traffic.
 #[test]
-fn a_permitted_place_without_a_share_is_listed_last_and_draining() {
+fn permitted_region_without_a_share_is_listed_last_and_draining() {
     let fleet = fleet();
     let mut plan = plan(&fleet);
     plan.splits[0] = fixture::routed(EU, EDGE_DE, &[(AZURE_NL, 10_000)], vec![]);
@@ -250,7 +250,7 @@ fn a_permitted_place_without_a_share_is_listed_last_and_draining() {
 }
 
 #[test]
-fn shed_goes_into_the_assignment_alone() {
+fn shedding_changes_only_the_assignment() {
     let fleet = fleet();
     let mut plan = plan(&fleet);
     let before = of(EDGE_DE);
@@ -265,7 +265,7 @@ fn shed_goes_into_the_assignment_alone() {
 }
 
 #[test]
-fn the_stand_in_is_configured_or_lies_within_every_class() {
+fn fallback_class_is_configured_or_a_subset_of_every_class() {
     let mut fleet = fleet();
     assert_eq!(names::unmatched(&fleet, ServiceIx(0)), None, "{{DE, NL}} and {{US}} share nothing");
     fleet.classes[US_CA.at()].permitted = Permitted::Only(["US", "DE", "NL"].map(fixture::country).into());
@@ -274,10 +274,14 @@ fn the_stand_in_is_configured_or_lies_within_every_class() {
     assert_eq!(names::unmatched(&fleet, ServiceIx(0)), Some(OPEN));
     let got = translate(&fleet, &plan(&fleet)).expect("translates").swap_remove(EDGE_DE.at());
     let routes: Vec<String> = got.routes[0].1.virtual_hosts[0].routes.iter().map(read_route).collect();
-    let stands_in = &routes[routes.len() - 2];
+    let fallback = &routes[routes.len() - 2];
     let expected = "unmatched:payroll/open#1.other: / x-residency!=eu x-residency!=us-ca -> cluster";
-    assert!(stands_in.starts_with(expected), "{stands_in}");
-    assert_eq!(routes.last().map(String::as_str), Some("payroll/none!no-class: / -> 451"), "a request that claims two classes");
+    assert!(fallback.starts_with(expected), "{fallback}");
+    assert_eq!(
+        routes.last().map(String::as_str),
+        Some("payroll/none!no-class: / -> 451"),
+        "a request that claims two classes"
+    );
 }
 
 #[test]
@@ -322,7 +326,7 @@ fn cluster_settings_are_the_ones_that_were_measured() {
 
 /// Limits follow capacity: 400 req/s per permitted region, two endpoints each; floors where that is small.
 #[test]
-fn limits_come_from_what_the_fleet_can_carry() {
+fn circuit_breakers_follow_fleet_capacity() {
     let mut fleet = fleet();
     for region in &mut fleet.regions {
         region.capacity = tidegate_domain::MilliRps(2_000_000);
@@ -371,7 +375,7 @@ fn a_thousand_services_in_thirty_regions() {
 }
 
 #[test]
-fn names_lead_back() {
+fn names_round_trip() {
     let fleet = fleet();
     for class in (0..fleet.classes.len()).map(ClassIx::from) {
         assert_eq!(names::class(&fleet, &names::cluster(&fleet, class)), Some(class));
@@ -379,7 +383,7 @@ fn names_lead_back() {
     assert_eq!(names::class(&fleet, "payroll"), None);
     assert_eq!(names::class(&fleet, "payroll/nowhere"), None);
     let at = "127.0.2.2:19000".parse().expect("an address");
-    let known = names::Addresses::of(&fleet, &Resolved::new());
+    let known = names::EndpointAddressIndex::of(&fleet, &ResolvedHosts::new());
     let found = known.endpoint("payroll/eu", at).expect("known");
     assert_eq!(fleet.endpoints[found.at()].name.as_str(), "payroll-3");
     let text = names::locality_region(&fleet, AZURE_NL);
@@ -394,7 +398,7 @@ fn host_names_need_addresses_and_keep_their_name() {
     let unresolved = TranslateError::Unresolved { endpoint: "payroll-0".to_owned(), host: "pay.example".to_owned() };
     assert_eq!(translate(&fleet, &plan), Err(unresolved));
     let two = vec!["10.0.0.2".parse().expect("ip"), "10.0.0.1".parse().expect("ip")];
-    let resolved = Resolved::from([("pay.example".to_owned(), two)]);
+    let resolved = ResolvedHosts::from([("pay.example".to_owned(), two)]);
     let mut groups = crate::translate_resolved(&fleet, &plan, &resolved).expect("translates");
     let eu = groups.swap_remove(EDGE_DE.at()).endpoints.swap_remove(0).1;
     assert_eq!(read_assignment(&eu)[0], "P0 aws/eu-central-1 w=6000 DE [10.0.0.1:19000 10.0.0.2:19000]");
@@ -409,7 +413,7 @@ fn a_plan_of_another_fleet_is_refused() {
 }
 
 #[test]
-fn a_listener_by_name_is_refused() {
+fn listener_with_a_host_name_is_rejected() {
     let mut fleet = fleet();
     fleet.services[0].listener.address = "localhost".to_owned();
     assert!(matches!(translate(&fleet, &plan(&fleet)), Err(TranslateError::ListenerAddress { .. })));
@@ -452,13 +456,13 @@ fn any_plan() -> impl Strategy<Value = Plan> {
             let mut split =
                 fixture::routed(class, group, &weights, spill.into_iter().map(|r| vec![RegionIx(r)]).collect());
             split.serving = match kind {
-                0 => Serving::NoPlace,
+                0 => Serving::NoRegion,
                 1 => Serving::WrongJurisdiction,
                 _ => Serving::Routed { shed: Bps::clamped(u64::from(shed)) },
             };
             plan.splits.push(split);
         }
-        plan.endpoints_out = out.into_iter().map(tidegate_domain::EndpointIx).collect();
+        plan.excluded_endpoints = out.into_iter().map(tidegate_domain::EndpointIx).collect();
         plan
     })
 }
@@ -475,7 +479,7 @@ proptest! {
     #[test]
     fn whatever_the_plan_says(plan in any_plan()) {
         let fleet = fleet();
-        let addresses = names::Addresses::of(&fleet, &Resolved::new());
+        let addresses = names::EndpointAddressIndex::of(&fleet, &ResolvedHosts::new());
         for resources in translate(&fleet, &plan).expect("translates") {
             let named: Vec<&String> = resources.clusters.iter().map(|(n, _)| n).collect();
             prop_assert_eq!(&named, &resources.endpoints.iter().map(|(n, _)| n).collect::<Vec<_>>());
@@ -491,7 +495,7 @@ proptest! {
                 let mut seen = std::collections::BTreeSet::new();
                 for l in &assignment.endpoints {
                     let region = &l.locality.as_ref().expect("placed").region;
-                    prop_assert!(permitted.holds(region_of(&fleet, region).jurisdiction), "{region} in {name}");
+                    prop_assert!(permitted.contains(region_of(&fleet, region).jurisdiction), "{region} in {name}");
                     prop_assert!(seen.insert(region.clone()), "{region} twice");
                     prop_assert!(!l.lb_endpoints.is_empty());
                     prop_assert!(l.priority == last || l.priority == last + 1);
@@ -510,16 +514,16 @@ proptest! {
                         prop_assert!(drains(host) || host.health_status == 0, "no other health is sent");
                         let at = socket(host).parse().expect("an address");
                         let known = addresses.endpoint(name, at).expect("known");
-                        prop_assert!(!plan.endpoints_out.contains(&known));
+                        prop_assert!(!plan.excluded_endpoints.contains(&known));
                     }
                 }
                 let whole = split.weights.iter().all(|w| seen.contains(&fleet.regions[w.region.at()].name.to_string()));
                 for (at, region) in fleet.regions.iter().enumerate() {
                     let has = (0..fixture::PER_REGION).any(|i| {
-                        !plan.endpoints_out.contains(&tidegate_domain::EndpointIx::from(at * fixture::PER_REGION + i))
+                        !plan.excluded_endpoints.contains(&tidegate_domain::EndpointIx::from(at * fixture::PER_REGION + i))
                     });
                     let listed = seen.contains(&region.name.to_string());
-                    prop_assert_eq!(listed, has && permitted.holds(region.jurisdiction), "{} in {}", &region.name, name);
+                    prop_assert_eq!(listed, has && permitted.contains(region.jurisdiction), "{} in {}", &region.name, name);
                 }
                 let shed = if let Serving::Routed { shed } = split.serving { u32::from(shed.get()) } else { 0 };
                 if whole && !split.weights.is_empty() { prop_assert_eq!(first_sum, 10_000 * (1 + shed)) }

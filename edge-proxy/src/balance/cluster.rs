@@ -4,11 +4,11 @@
 //! wins. A retry prefers another provider (in the weights, then in the spill rings), then another endpoint, then any.
 //! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage.
 
-use super::pulse::Pulse;
-use super::{Host, Memory, Sequence, random, random_below};
-use crate::load::PlaceLoad;
-use crate::metrics::{Metrics, PlaceMeters};
-use crate::model::{Assignment, Budget, ClusterSpec};
+use super::pulse::SilenceDetector;
+use super::{Host, Sequence, SharedHealth, random, random_below};
+use crate::load::LocalityCounters;
+use crate::metrics::{Metrics, RegionMeters};
+use crate::model::{Assignment, ClusterSpec, RetryBudget};
 use crate::upstream::Dialer;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ const WHOLE: u64 = 1_000_000;
 
 /// A region in one priority, with the endpoints that may be used.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct BalancedLocality {
     pub(crate) region: Arc<str>,
     pub(crate) provider: Arc<str>,
     pub(crate) jurisdiction: String,
@@ -35,14 +35,14 @@ pub(crate) struct Place {
     host_weights: Vec<u32>,
     /// Number of draining endpoints. They are not in `hosts`, so they can never be picked.
     pub(crate) draining: usize,
-    pub(crate) load: Arc<PlaceLoad>,
-    pub(crate) meters: Arc<PlaceMeters>,
-    pub(crate) pulse: Arc<Pulse>,
+    pub(crate) load: Arc<LocalityCounters>,
+    pub(crate) meters: Arc<RegionMeters>,
+    pub(crate) silence: Arc<SilenceDetector>,
 }
 
 /// Cluster state that persists across assignments.
 #[derive(Debug)]
-pub(crate) struct Runtime {
+pub(crate) struct ClusterRuntime {
     pub(crate) requests: AtomicU32,
     pub(crate) retries: AtomicU32,
     /// Requests refused because they were shed or over a limit.
@@ -51,7 +51,7 @@ pub(crate) struct Runtime {
     sheds: Sequence,
 }
 
-impl Default for Runtime {
+impl Default for ClusterRuntime {
     fn default() -> Self {
         Self {
             requests: AtomicU32::new(0),
@@ -63,12 +63,12 @@ impl Default for Runtime {
     }
 }
 
-impl Runtime {
-    /// Reserves one retry from the budget, if available. Release it with [`Runtime::end_retry`].
-    pub(crate) fn begin_retry(&self, budget: Budget) -> bool {
+impl ClusterRuntime {
+    /// Reserves one retry from the budget, if available. Release it with [`ClusterRuntime::end_retry`].
+    pub(crate) fn begin_retry(&self, budget: RetryBudget) -> bool {
         let limit = match budget {
-            Budget::Fixed(limit) => limit,
-            Budget::Share { percent, floor } => {
+            RetryBudget::Fixed(limit) => limit,
+            RetryBudget::Share { percent, floor } => {
                 let share = f64::from(self.requests.load(Ordering::Relaxed)) * percent / 100.0;
                 (share as u32).max(floor)
             }
@@ -88,14 +88,14 @@ impl Runtime {
 
 /// Locality shares, adjusted for ejected hosts.
 #[derive(Debug, Default)]
-struct Live {
+struct EffectiveShares {
     /// (end of its range, locality index)
     parts: Vec<(u64, usize)>,
     total: u64,
     /// Every endpoint is ejected, so ejection is ignored.
     fail_open: bool,
     /// Ejection flags when these shares were computed, in locality and host order.
-    out: Vec<bool>,
+    ejected: Vec<bool>,
 }
 
 /// Hosts and providers that a request has already tried.
@@ -106,11 +106,11 @@ pub(crate) struct Tried {
 }
 
 /// A locality filter and a host filter.
-type Step<'a> = (&'a dyn Fn(&Place) -> bool, &'a dyn Fn(&Host) -> bool);
+type PickFilter<'a> = (&'a dyn Fn(&BalancedLocality) -> bool, &'a dyn Fn(&Host) -> bool);
 
 /// Why there is no endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoPick {
+pub(crate) enum PickError {
     /// The permitted set is empty.
     Empty,
     /// Every endpoint is at its limit.
@@ -121,11 +121,11 @@ pub(crate) enum NoPick {
 pub(crate) struct Cluster {
     pub(crate) spec: Arc<ClusterSpec>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) places: Vec<Place>,
+    pub(crate) localities: Vec<BalancedLocality>,
     pub(crate) shed_ppm: u32,
     overprovisioning: u64,
-    pub(crate) runtime: Arc<Runtime>,
-    live: ArcSwap<Live>,
+    pub(crate) runtime: Arc<ClusterRuntime>,
+    live: ArcSwap<EffectiveShares>,
     /// Number of endpoints in the assignment that the class does not permit. They were dropped.
     pub(crate) forbidden: usize,
     pub(crate) cluster_version: String,
@@ -141,17 +141,17 @@ impl Cluster {
         spec: Arc<ClusterSpec>,
         assignment: &Assignment,
         old: Option<&Cluster>,
-        memory: &Memory,
+        memory: &SharedHealth,
         metrics: &Metrics,
         versions: (String, String),
     ) -> Self {
         // An address that moves to another region is another endpoint: its requests are reported there.
         let mut known: BTreeMap<(String, SocketAddr), Arc<Host>> = BTreeMap::new();
-        for place in old.iter().flat_map(|c| &c.places) {
+        for place in old.iter().flat_map(|c| &c.localities) {
             known.extend(place.hosts.iter().map(|h| ((place.region.to_string(), h.address), Arc::clone(h))));
         }
         let mut forbidden = 0;
-        let mut places = Vec::new();
+        let mut localities = Vec::new();
         for of in &assignment.localities {
             // Residency filter: a forbidden locality never becomes a candidate, whatever the server sent.
             if !spec.permits(&of.jurisdiction) {
@@ -161,8 +161,8 @@ impl Cluster {
             let load = metrics.loads.place(&spec.name, &of.region, &of.zone);
             let make = |a: &SocketAddr| Arc::new(Host::new(*a, memory.address(*a), load.host(*a)));
             let host = |a: &SocketAddr| Arc::clone(known.entry((of.region.clone(), *a)).or_insert_with(|| make(a)));
-            places.push(Place {
-                pulse: memory.site(spec.service(), &of.region),
+            localities.push(BalancedLocality {
+                silence: memory.site(spec.service(), &of.region),
                 region: of.region.as_str().into(),
                 provider: of.provider.as_str().into(),
                 jurisdiction: of.jurisdiction.clone(),
@@ -172,16 +172,16 @@ impl Cluster {
                 host_weights: of.host_weights.clone(),
                 draining: of.draining,
                 load: Arc::clone(&load),
-                meters: metrics.place(&spec.class, &of.region),
+                meters: metrics.region_meters(&spec.class, &of.region),
             });
         }
-        let baseline = places.iter().map(|p| p.meters.picked()).collect();
-        let runtime = old.map_or_else(|| Arc::new(Runtime::default()), |c| Arc::clone(&c.runtime));
+        let baseline = localities.iter().map(|p| p.meters.picked()).collect();
+        let runtime = old.map_or_else(|| Arc::new(ClusterRuntime::default()), |c| Arc::clone(&c.runtime));
         let (cluster_version, assignment_version) = versions;
         let cluster = Self {
             dialer: Arc::new(Dialer { timeout: spec.connect_timeout }),
             spec,
-            places,
+            localities,
             shed_ppm: assignment.shed_ppm,
             overprovisioning: u64::from(assignment.overprovisioning),
             runtime,
@@ -201,16 +201,16 @@ impl Cluster {
         self.live.store(Arc::new(self.compute()));
     }
 
-    fn compute(&self) -> Live {
-        let usable = |p: &Place| p.hosts.iter().filter(|h| !h.is_out()).count() as u64;
+    fn compute(&self) -> EffectiveShares {
+        let usable = |p: &BalancedLocality| p.hosts.iter().filter(|h| !h.is_ejected()).count() as u64;
         let level = |good: u64, all: u64| {
             (good * self.overprovisioning * (WHOLE / 100)).checked_div(all).unwrap_or(0).min(WHOLE)
         };
-        let last = self.places.iter().map(|p| p.priority).max().unwrap_or(0);
+        let last = self.localities.iter().map(|p| p.priority).max().unwrap_or(0);
         let mut loads = Vec::new();
         let mut left = WHOLE;
         for priority in 0..=last {
-            let of = || self.places.iter().filter(|p| p.priority == priority);
+            let of = || self.localities.iter().filter(|p| p.priority == priority);
             let good = of().map(usable).sum();
             let load = level(good, of().map(|p| p.hosts.len() as u64).sum()).min(left);
             left -= load;
@@ -219,23 +219,23 @@ impl Cluster {
         let fail_open = loads.iter().all(|l| *l == 0);
         if fail_open {
             // Use the first priority with any host. Earlier ones may have no permitted host.
-            let first = self.places.iter().filter(|p| !p.hosts.is_empty()).map(|p| p.priority).min();
+            let first = self.localities.iter().filter(|p| !p.hosts.is_empty()).map(|p| p.priority).min();
             if let Some(load) = first.and_then(|p| loads.get_mut(usize::try_from(p).unwrap_or(usize::MAX))) {
                 *load = WHOLE;
             }
         }
         let one = loads.iter().filter(|l| **l > 0).count() <= 1;
-        let mut live = Live { fail_open, out: self.out(), ..Live::default() };
+        let mut live = EffectiveShares { fail_open, ejected: self.ejection_flags(), ..EffectiveShares::default() };
         for (priority, load) in (0_u32..).zip(loads) {
-            let weight = |p: &Place| {
+            let weight = |p: &BalancedLocality| {
                 let level = if fail_open { WHOLE } else { level(usable(p), p.hosts.len() as u64) };
                 if p.priority == priority && !p.hosts.is_empty() { u64::from(p.weight) * level } else { 0 }
             };
-            let total: u64 = self.places.iter().map(weight).sum();
+            let total: u64 = self.localities.iter().map(weight).sum();
             if load == 0 || total == 0 {
                 continue;
             }
-            for (at, place) in self.places.iter().enumerate() {
+            for (at, place) in self.localities.iter().enumerate() {
                 // A single priority keeps its exact weights; several are scaled by their loads.
                 let part = match weight(place) {
                     0 => continue,
@@ -256,51 +256,53 @@ impl Cluster {
     }
 
     /// Picks the locality and endpoint for the next attempt.
-    pub(crate) fn pick(&self, tried: &Tried, now_ms: u64) -> Result<(usize, Arc<Host>), NoPick> {
+    pub(crate) fn pick(&self, tried: &Tried, now_ms: u64) -> Result<(usize, Arc<Host>), PickError> {
         let live = self.live.load();
         if live.total == 0 {
-            return Err(NoPick::Empty);
+            return Err(PickError::Empty);
         }
         if tried.hosts.is_empty() {
             let at = self.runtime.picks.next_below(live.total);
             let place = live.parts[live.parts.partition_point(|(end, _)| *end <= at).min(live.parts.len() - 1)].1;
-            let silent = self.places[place].pulse.is_silent(now_ms);
-            if !silent && let Some(host) = self.within(place, &|h| live.fail_open || !h.is_out()) {
+            let silent = self.localities[place].silence.is_silent(now_ms);
+            if !silent && let Some(host) = self.pick_host(place, &|h| live.fail_open || !h.is_ejected()) {
                 return Ok((place, host));
             }
         }
-        self.elsewhere(tried, live.fail_open, now_ms)
+        self.pick_fallback(tried, live.fail_open, now_ms)
     }
 
     /// Prefers another provider, then another endpoint, then any. Within each, responsive localities come before silent
     /// ones.
-    fn elsewhere(&self, tried: &Tried, fail_open: bool, now_ms: u64) -> Result<(usize, Arc<Host>), NoPick> {
-        let fresh = |h: &Host| (fail_open || !h.is_out()) && !tried.hosts.contains(&h.address);
-        let other = |p: &Place| !tried.providers.contains(&p.provider);
-        let lively = |p: &Place| !p.pulse.is_silent(now_ms);
-        let steps: [Step<'_>; 6] = [
-            (&|p| other(p) && lively(p), &fresh),
+    fn pick_fallback(&self, tried: &Tried, fail_open: bool, now_ms: u64) -> Result<(usize, Arc<Host>), PickError> {
+        let fresh = |h: &Host| (fail_open || !h.is_ejected()) && !tried.hosts.contains(&h.address);
+        let other = |p: &BalancedLocality| !tried.providers.contains(&p.provider);
+        let responsive = |p: &BalancedLocality| !p.silence.is_silent(now_ms);
+        let steps: [PickFilter<'_>; 6] = [
+            (&|p| other(p) && responsive(p), &fresh),
             (&other, &fresh),
-            (&lively, &fresh),
+            (&responsive, &fresh),
             (&|_| true, &fresh),
             (&|_| true, &|h| !tried.hosts.contains(&h.address)),
             (&|_| true, &|_| true),
         ];
-        let last = self.places.iter().map(|p| p.priority).max().unwrap_or(0);
+        let last = self.localities.iter().map(|p| p.priority).max().unwrap_or(0);
         for (place_fits, host_fits) in steps {
             for priority in 0..=last {
-                let fits = |p: &Place| {
-                    p.priority == priority && place_fits(p) && p.hosts.iter().any(|h| host_fits(h) && self.has_room(h))
+                let fits = |p: &BalancedLocality| {
+                    p.priority == priority
+                        && place_fits(p)
+                        && p.hosts.iter().any(|h| host_fits(h) && self.has_capacity(h))
                 };
-                let total: u64 = self.places.iter().filter(|p| fits(p)).map(|p| u64::from(p.weight)).sum();
+                let total: u64 = self.localities.iter().filter(|p| fits(p)).map(|p| u64::from(p.weight)).sum();
                 if total == 0 {
                     continue;
                 }
                 let mut at = random_below(total);
-                for (place, of) in self.places.iter().enumerate().filter(|(_, p)| fits(p)) {
+                for (place, of) in self.localities.iter().enumerate().filter(|(_, p)| fits(p)) {
                     let weight = u64::from(of.weight);
                     if at < weight
-                        && let Some(host) = self.within(place, host_fits)
+                        && let Some(host) = self.pick_host(place, host_fits)
                     {
                         return Ok((place, host));
                     }
@@ -308,18 +310,18 @@ impl Cluster {
                 }
             }
         }
-        Err(NoPick::Full)
+        Err(PickError::Full)
     }
 
-    fn has_room(&self, host: &Host) -> bool {
+    fn has_capacity(&self, host: &Host) -> bool {
         host.in_flight() < self.spec.per_host_max
     }
 
     /// Picks the less loaded of two eligible hosts, or by weight if the hosts' weights differ.
-    fn within(&self, place: usize, fits: &dyn Fn(&Host) -> bool) -> Option<Arc<Host>> {
-        let hosts = &self.places[place].hosts;
-        let fits = |h: &Arc<Host>| fits(h) && self.has_room(h);
-        let weighted = || hosts.iter().zip(&self.places[place].host_weights).filter(|(host, _)| fits(host));
+    fn pick_host(&self, place: usize, fits: &dyn Fn(&Host) -> bool) -> Option<Arc<Host>> {
+        let hosts = &self.localities[place].hosts;
+        let fits = |h: &Arc<Host>| fits(h) && self.has_capacity(h);
+        let weighted = || hosts.iter().zip(&self.localities[place].host_weights).filter(|(host, _)| fits(host));
         let total: u64 = weighted().map(|(_, weight)| u64::from(*weight)).sum();
         if total > 0 {
             let (drawn, mut sum) = (random_below(total), 0);
@@ -347,34 +349,34 @@ impl Cluster {
 
     /// Target shares per region, in basis points, excluding spill.
     pub(crate) fn wanted_bps(&self) -> BTreeMap<String, u32> {
-        let first = || self.places.iter().filter(|p| p.priority == 0);
+        let first = || self.localities.iter().filter(|p| p.priority == 0);
         let total: u64 = first().map(|p| u64::from(p.weight)).sum();
-        let share = |p: &Place| u32::try_from(u64::from(p.weight) * 10_000 / total.max(1)).unwrap_or(0);
+        let share = |p: &BalancedLocality| u32::try_from(u64::from(p.weight) * 10_000 / total.max(1)).unwrap_or(0);
         first().map(|p| (p.region.to_string(), share(p))).collect()
     }
 
     /// Readmits hosts whose ejection has expired. An ejection may be shared between classes, so every cluster checks
     /// it.
     pub(crate) fn tick(&self, now_ms: u64) {
-        self.places.iter().flat_map(|p| &p.hosts).for_each(|host| host.tick(now_ms));
+        self.localities.iter().flat_map(|p| &p.hosts).for_each(|host| host.tick(now_ms));
     }
 
     /// Whether any place of the cluster has this endpoint.
     pub(crate) fn has(&self, address: SocketAddr) -> bool {
-        self.places.iter().flat_map(|p| &p.hosts).any(|h| h.address == address)
+        self.localities.iter().flat_map(|p| &p.hosts).any(|h| h.address == address)
     }
 
     /// Recomputes the shares if the set of ejected hosts has changed. Returns whether it had.
     pub(crate) fn refresh_if_stale(&self) -> bool {
-        let out = self.out();
-        let stale = self.live.load().out != out;
+        let out = self.ejection_flags();
+        let stale = self.live.load().ejected != out;
         if stale {
             self.refresh();
         }
         stale
     }
 
-    fn out(&self) -> Vec<bool> {
-        self.places.iter().flat_map(|p| &p.hosts).map(|h| h.is_out()).collect()
+    fn ejection_flags(&self) -> Vec<bool> {
+        self.localities.iter().flat_map(|p| &p.hosts).map(|h| h.is_ejected()).collect()
     }
 }

@@ -25,7 +25,7 @@ struct Failures {
     server: u32,
     gateway: u32,
     /// Number of consecutive ejections.
-    times: u32,
+    ejections: u32,
     returned_ms: u64,
     /// Just readmitted: a single failure ejects it again.
     probation: bool,
@@ -35,14 +35,14 @@ struct Failures {
 #[derive(Debug)]
 pub(crate) struct Health {
     /// 0 if not ejected.
-    out_until_ms: AtomicU64,
+    ejected_until_ms: AtomicU64,
     clean: AtomicU32,
     failures: Mutex<Failures>,
 }
 
 impl Default for Health {
     fn default() -> Self {
-        Self { out_until_ms: AtomicU64::new(0), clean: AtomicU32::new(1), failures: Mutex::default() }
+        Self { ejected_until_ms: AtomicU64::new(0), clean: AtomicU32::new(1), failures: Mutex::default() }
     }
 }
 
@@ -77,13 +77,13 @@ impl Host {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_out(&self) -> bool {
-        self.own.is_out() || self.common.is_out()
+    pub(crate) fn is_ejected(&self) -> bool {
+        self.own.is_ejected() || self.common.is_ejected()
     }
 
     /// Records a result at `now_ms`. Returns true if it caused an ejection.
     pub(crate) fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
-        let was = self.is_out();
+        let was = self.is_ejected();
         let own = self.own.record(outcome, rules, now_ms);
         let common = self.common.record(outcome, rules, now_ms);
         !was && (own || common)
@@ -97,8 +97,8 @@ impl Host {
 }
 
 impl Health {
-    fn is_out(&self) -> bool {
-        self.out_until_ms.load(Ordering::Relaxed) != 0
+    fn is_ejected(&self) -> bool {
+        self.ejected_until_ms.load(Ordering::Relaxed) != 0
     }
 
     fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
@@ -123,7 +123,7 @@ impl Health {
         }
         self.clean.store(0, Ordering::Relaxed);
         let over = |count: u32, limit: Option<u32>| limit.is_some_and(|l| count >= l || failures.probation);
-        if self.is_out()
+        if self.is_ejected()
             || !(over(failures.server, rules.consecutive_5xx) || over(failures.gateway, rules.consecutive_gateway))
         {
             return false;
@@ -131,23 +131,23 @@ impl Health {
         // Each full interval since readmission reduces the ejection count by one.
         let interval = u64::try_from(rules.interval.as_millis()).unwrap_or(u64::MAX).max(1);
         let forgiven = now_ms.saturating_sub(failures.returned_ms) / interval;
-        failures.times = failures.times.saturating_sub(u32::try_from(forgiven).unwrap_or(u32::MAX)) + 1;
-        let out = rules.base.saturating_mul(failures.times).min(rules.longest);
+        failures.ejections = failures.ejections.saturating_sub(u32::try_from(forgiven).unwrap_or(u32::MAX)) + 1;
+        let out = rules.base.saturating_mul(failures.ejections).min(rules.max_duration);
         let until = now_ms.saturating_add(u64::try_from(out.as_millis()).unwrap_or(u64::MAX));
-        self.out_until_ms.store(until.max(1), Ordering::Relaxed);
+        self.ejected_until_ms.store(until.max(1), Ordering::Relaxed);
         (failures.server, failures.gateway) = (0, 0);
         true
     }
 
     fn tick(&self, now_ms: u64) {
-        let until = self.out_until_ms.load(Ordering::Relaxed);
+        let until = self.ejected_until_ms.load(Ordering::Relaxed);
         if until == 0 || now_ms < until {
             return;
         }
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         (failures.probation, failures.returned_ms) = (true, now_ms);
         self.clean.store(0, Ordering::Relaxed);
-        self.out_until_ms.store(0, Ordering::Relaxed);
+        self.ejected_until_ms.store(0, Ordering::Relaxed);
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
             consecutive_gateway: Some(3),
             interval: Duration::from_millis(500),
             base: Duration::from_secs(5),
-            longest: Duration::from_secs(10),
+            max_duration: Duration::from_secs(10),
         }
     }
 
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn three_failures_in_a_row_take_it_out_and_a_success_between_does_not() {
+    fn three_consecutive_failures_eject_and_success_resets() {
         let host = host();
         assert!(!host.record(Outcome::Gateway, &rules(), 0));
         assert!(!host.record(Outcome::Gateway, &rules(), 0));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_out_longer_each_time_up_to_the_longest_and_is_tried_with_one_request() {
+    fn ejection_time_grows_to_the_maximum_and_probation_allows_one_failure() {
         let host = host();
         let mut now = 1_000;
         for seconds in [5, 10, 10] {
@@ -192,42 +192,42 @@ mod tests {
                     break;
                 }
             }
-            assert!(host.is_out());
+            assert!(host.is_ejected());
             host.tick(now + seconds * 1_000 - 1);
-            assert!(host.is_out(), "{seconds}");
+            assert!(host.is_ejected(), "{seconds}");
             now += seconds * 1_000;
             host.tick(now);
-            assert!(!host.is_out(), "{seconds}");
+            assert!(!host.is_ejected(), "{seconds}");
             assert!(host.record(Outcome::Gateway, &rules(), now), "one failure on probation is enough");
             now += 10_000;
             host.tick(now);
-            assert!(!host.is_out());
+            assert!(!host.is_ejected());
         }
     }
 
     #[test]
-    fn what_one_class_finds_dead_is_out_for_all_and_what_fails_one_class_only_is_not() {
+    fn ejection_is_shared_between_classes_unless_only_one_fails() {
         let common = Arc::<Health>::default();
         let host = || Host::new("127.0.0.1:1".parse().unwrap(), Arc::clone(&common), Arc::default());
         let (eu, us, open) = (host(), host(), host());
         assert!(!eu.record(Outcome::Gateway, &rules(), 0));
         assert!(!us.record(Outcome::Gateway, &rules(), 0));
         assert!(open.record(Outcome::Gateway, &rules(), 0), "the third in a row, whichever class met it");
-        assert!(eu.is_out() && us.is_out() && open.is_out());
+        assert!(eu.is_ejected() && us.is_ejected() && open.is_ejected());
         for h in [&eu, &us, &open] {
             h.tick(5_000);
-            assert!(!h.is_out());
+            assert!(!h.is_ejected());
             h.record(Outcome::Good, &rules(), 5_000);
         }
         for _ in 0..3 {
             us.record(Outcome::ServerError, &rules(), 6_000);
             eu.record(Outcome::Good, &rules(), 6_000);
         }
-        assert!(us.is_out() && !eu.is_out(), "failures of one class do not affect another");
+        assert!(us.is_ejected() && !eu.is_ejected(), "failures of one class do not affect another");
     }
 
     #[test]
-    fn what_is_not_enforced_takes_nobody_out() {
+    fn unenforced_rules_eject_nothing() {
         let host = host();
         let none = Ejection { consecutive_5xx: None, consecutive_gateway: None, ..rules() };
         assert!((0..100).all(|_| !host.record(Outcome::Gateway, &none, 0)));

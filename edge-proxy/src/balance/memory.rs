@@ -5,7 +5,7 @@
 //! cluster uses them.
 
 use super::host::Health;
-use super::pulse::Pulse;
+use super::pulse::SilenceDetector;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -15,18 +15,18 @@ type Site = (String, String);
 
 /// Shared by all clusters of an edge.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct SharedHealth {
     addresses: Mutex<BTreeMap<SocketAddr, Weak<Health>>>,
-    sites: Mutex<BTreeMap<Site, Weak<Pulse>>>,
+    sites: Mutex<BTreeMap<Site, Weak<SilenceDetector>>>,
 }
 
-impl Memory {
+impl SharedHealth {
     pub(crate) fn address(&self, of: SocketAddr) -> Arc<Health> {
-        recall(&self.addresses, of)
+        get_or_create(&self.addresses, of)
     }
 
-    pub(crate) fn site(&self, service: &str, region: &str) -> Arc<Pulse> {
-        recall(&self.sites, (service.to_owned(), region.to_owned()))
+    pub(crate) fn site(&self, service: &str, region: &str) -> Arc<SilenceDetector> {
+        get_or_create(&self.sites, (service.to_owned(), region.to_owned()))
     }
 
     /// Forgets what no cluster uses any more.
@@ -37,7 +37,7 @@ impl Memory {
 }
 
 /// Returns the existing value while it is still referenced, or else a new one.
-fn recall<K: Ord, V: Default>(known: &Mutex<BTreeMap<K, Weak<V>>>, key: K) -> Arc<V> {
+fn get_or_create<K: Ord, V: Default>(known: &Mutex<BTreeMap<K, Weak<V>>>, key: K) -> Arc<V> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     let slot = known.entry(key).or_default();
     if let Some(here) = slot.upgrade() {
@@ -53,8 +53,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_use_is_the_same_and_what_is_not_is_forgotten() {
-        let memory = Memory::default();
+    fn entries_are_shared_while_used_and_swept_afterwards() {
+        let memory = SharedHealth::default();
         let at = SocketAddr::from(([127, 0, 0, 1], 1));
         let (one, two) = (memory.address(at), memory.address(at));
         assert!(Arc::ptr_eq(&one, &two));

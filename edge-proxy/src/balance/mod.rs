@@ -9,9 +9,9 @@ mod memory;
 mod pulse;
 mod sequence;
 
-pub(crate) use cluster::{Cluster, NoPick, Runtime, Tried};
+pub(crate) use cluster::{Cluster, ClusterRuntime, PickError, Tried};
 pub(crate) use host::{Host, Outcome};
-pub(crate) use memory::Memory;
+pub(crate) use memory::SharedHealth;
 pub(crate) use sequence::Sequence;
 
 use std::cell::Cell;

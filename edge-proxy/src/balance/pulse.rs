@@ -10,32 +10,32 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 /// Minimum number of requests waiting for a response.
 const WAITING_MIN: u32 = 3;
 /// Silence threshold, as a multiple of the baseline response time.
-const TIMES_USUAL: u64 = 8;
+const BASELINE_MULTIPLE: u64 = 8;
 const SILENCE_MS_MIN: u64 = 100;
 const SILENCE_MS_MAX: u64 = 1_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
+pub(crate) struct SilenceDetector {
     waiting: AtomicU32,
     progress_ms: AtomicU64,
     /// Moving average of the time to an answer.
-    usual_us: AtomicU64,
+    baseline_us: AtomicU64,
 }
 
-impl Pulse {
+impl SilenceDetector {
     pub(crate) fn begin(&self, now_ms: u64) {
         if self.waiting.fetch_add(1, Ordering::Relaxed) == 0 {
             self.progress_ms.store(now_ms, Ordering::Relaxed);
         }
     }
 
-    /// Records that response headers arrived. [`Pulse::end`] must follow.
+    /// Records that response headers arrived. [`SilenceDetector::end`] must follow.
     pub(crate) fn answered(&self, began_ms: u64, now_ms: u64) {
         self.progress_ms.store(now_ms, Ordering::Relaxed);
         let took = now_ms.saturating_sub(began_ms).saturating_mul(1_000);
-        let usual = self.usual_us.load(Ordering::Relaxed);
+        let baseline = self.baseline_us.load(Ordering::Relaxed);
         // A lost update among threads loses one sample of many.
-        self.usual_us.store(usual - usual / 16 + took / 16, Ordering::Relaxed);
+        self.baseline_us.store(baseline - baseline / 16 + took / 16, Ordering::Relaxed);
     }
 
     /// Records that a request stopped waiting, for any reason.
@@ -47,8 +47,8 @@ impl Pulse {
         if self.waiting.load(Ordering::Relaxed) < WAITING_MIN {
             return false;
         }
-        let usual_ms = self.usual_us.load(Ordering::Relaxed) / 1_000;
-        let limit = (usual_ms * TIMES_USUAL).clamp(SILENCE_MS_MIN, SILENCE_MS_MAX);
+        let baseline_ms = self.baseline_us.load(Ordering::Relaxed) / 1_000;
+        let limit = (baseline_ms * BASELINE_MULTIPLE).clamp(SILENCE_MS_MIN, SILENCE_MS_MAX);
         now_ms.saturating_sub(self.progress_ms.load(Ordering::Relaxed)) > limit
     }
 }
@@ -58,31 +58,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_needs_several_that_wait_and_ends_with_an_answer() {
-        let pulse = Pulse::default();
-        pulse.begin(1_000);
-        pulse.begin(1_010);
-        assert!(!pulse.is_silent(9_000), "two are too few");
-        pulse.begin(1_020);
-        assert!(!pulse.is_silent(1_100));
-        assert!(pulse.is_silent(1_101));
-        pulse.answered(1_000, 1_200);
-        pulse.end();
-        pulse.begin(1_200);
-        assert!(!pulse.is_silent(1_250));
-        assert!(pulse.is_silent(1_301));
-        (0..3).for_each(|_| pulse.end());
-        assert!(!pulse.is_silent(90_000), "nobody waits");
+    fn silence_needs_several_waiting_requests_and_ends_on_a_response() {
+        let detector = SilenceDetector::default();
+        detector.begin(1_000);
+        detector.begin(1_010);
+        assert!(!detector.is_silent(9_000), "two are too few");
+        detector.begin(1_020);
+        assert!(!detector.is_silent(1_100));
+        assert!(detector.is_silent(1_101));
+        detector.answered(1_000, 1_200);
+        detector.end();
+        detector.begin(1_200);
+        assert!(!detector.is_silent(1_250));
+        assert!(detector.is_silent(1_301));
+        (0..3).for_each(|_| detector.end());
+        assert!(!detector.is_silent(90_000), "nobody waits");
     }
 
     #[test]
-    fn a_place_that_is_always_slow_is_given_its_time() {
-        let pulse = Pulse::default();
+    fn slow_baseline_raises_the_silence_threshold() {
+        let detector = SilenceDetector::default();
         for _ in 0..200 {
-            pulse.answered(0, 80);
+            detector.answered(0, 80);
         }
-        (0..5).for_each(|_| pulse.begin(10_000));
-        assert!(!pulse.is_silent(10_550));
-        assert!(pulse.is_silent(10_650));
+        (0..5).for_each(|_| detector.begin(10_000));
+        assert!(!detector.is_silent(10_550));
+        assert!(detector.is_silent(10_650));
     }
 }

@@ -4,7 +4,7 @@
 //! plane sends only DRAINING, and an error is better than partial support). Draining endpoints are counted but never
 //! picked, whatever their locality's weight.
 
-use super::{Refused, refused, text};
+use super::{InvalidResourceError, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, address, socket_address};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints, lb_endpoint::HostIdentifier,
@@ -45,9 +45,9 @@ pub(crate) struct Assignment {
     pub(crate) overprovisioning: u32,
 }
 
-pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Refused> {
+pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, InvalidResourceError> {
     let of = ClusterLoadAssignment::decode(value)
-        .map_err(|e| Refused(format!("assignment `{name}`: not a ClusterLoadAssignment: {e}")))?;
+        .map_err(|e| InvalidResourceError(format!("assignment `{name}`: not a ClusterLoadAssignment: {e}")))?;
     if of.cluster_name != name {
         return refused(format!("assignment `{name}` calls itself `{}`", of.cluster_name));
     }
@@ -84,7 +84,7 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Refused
     Ok(Assignment { localities, shed_ppm, overprovisioning })
 }
 
-fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, Refused> {
+fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidResourceError> {
     let (region, zone) = of.locality.as_ref().map(|l| (l.region.clone(), l.zone.clone())).unwrap_or_default();
     let place_jurisdiction = text(of.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
     let mut provider = String::new();
@@ -94,14 +94,14 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, Refused> {
     let mut endpoints = Vec::with_capacity(of.lb_endpoints.len());
     for endpoint in &of.lb_endpoints {
         let address = endpoint_address(name, endpoint)?;
-        let said = text(endpoint.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
+        let declared = text(endpoint.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
         if jurisdiction.is_empty() {
-            jurisdiction.clone_from(&said);
+            jurisdiction.clone_from(&declared);
         }
         // Conflicting jurisdictions make the location unknown.
-        if !said.is_empty() && said != jurisdiction {
+        if !declared.is_empty() && declared != jurisdiction {
             return refused(format!(
-                "assignment `{name}`: endpoint {address} is marked as in {said}, but its locality {region} is in {jurisdiction}"
+                "assignment `{name}`: endpoint {address} is marked as in {declared}, but its locality {region} is in {jurisdiction}"
             ));
         }
         if provider.is_empty() {
@@ -145,12 +145,13 @@ fn drains(of: &LbEndpoint) -> bool {
     of.health_status == HealthStatus::Draining as i32
 }
 
-fn endpoint_address(name: &str, of: &LbEndpoint) -> Result<SocketAddr, Refused> {
+fn endpoint_address(name: &str, of: &LbEndpoint) -> Result<SocketAddr, InvalidResourceError> {
     let Some(HostIdentifier::Endpoint(endpoint)) = &of.host_identifier else {
         return refused(format!("assignment `{name}`: a named endpoint is not understood"));
     };
-    socket_address(endpoint.address.as_ref())
-        .ok_or_else(|| Refused(format!("assignment `{name}`: an endpoint's address is not an IP and a port")))
+    socket_address(endpoint.address.as_ref()).ok_or_else(|| {
+        InvalidResourceError(format!("assignment `{name}`: an endpoint's address is not an IP and a port"))
+    })
 }
 
 /// An Envoy address that is an IP and a port.

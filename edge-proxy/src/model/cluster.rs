@@ -2,7 +2,7 @@
 //!
 //! Absent fields get Envoy's documented defaults. Only EDS clusters are accepted.
 
-use super::{Refused, duration, field, refused, text};
+use super::{InvalidResourceError, duration, field, refused, text};
 use envoy_types::pb::envoy::config::cluster::v3::{
     CircuitBreakers, Cluster, OutlierDetection,
     cluster::{ClusterDiscoveryType, DiscoveryType},
@@ -23,12 +23,12 @@ pub(crate) struct Ejection {
     pub(crate) consecutive_gateway: Option<u32>,
     pub(crate) interval: Duration,
     pub(crate) base: Duration,
-    pub(crate) longest: Duration,
+    pub(crate) max_duration: Duration,
 }
 
 /// How many retries may be in flight.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Budget {
+pub(crate) enum RetryBudget {
     /// A share of what is in flight, in percent, and never below a floor.
     Share { percent: f64, floor: u32 },
     /// A fixed limit.
@@ -47,7 +47,7 @@ pub(crate) struct ClusterSpec {
     pub(crate) ejection: Option<Ejection>,
     pub(crate) requests_max: u32,
     pub(crate) per_host_max: u32,
-    pub(crate) budget: Budget,
+    pub(crate) budget: RetryBudget,
     /// Name of its assignment.
     pub(crate) assignment: String,
 }
@@ -65,8 +65,9 @@ impl ClusterSpec {
     }
 }
 
-pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, Refused> {
-    let of = Cluster::decode(value).map_err(|e| Refused(format!("cluster `{name}`: not a Cluster: {e}")))?;
+pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidResourceError> {
+    let of =
+        Cluster::decode(value).map_err(|e| InvalidResourceError(format!("cluster `{name}`: not a Cluster: {e}")))?;
     if of.name != name {
         return refused(format!("cluster `{name}` calls itself `{}`", of.name));
     }
@@ -96,7 +97,7 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, Refused> 
     })
 }
 
-pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<String>>, Refused> {
+pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<String>>, InvalidResourceError> {
     // A missing field must not mean "anywhere", or losing it would permit every country.
     let Some(value) = field(of.metadata.as_ref(), metadata::PERMITTED) else {
         return refused(format!("cluster `{name}`: it does not say where its class is permitted (`*` for anywhere)"));
@@ -138,20 +139,20 @@ fn ejection(of: &OutlierDetection) -> Ejection {
         ),
         interval: duration(of.interval.as_ref()).filter(|d| !d.is_zero()).unwrap_or(Duration::from_secs(10)),
         base,
-        longest: duration(of.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base),
+        max_duration: duration(of.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base),
     }
 }
 
-fn limits(of: Option<&CircuitBreakers>) -> (u32, u32, Budget) {
+fn limits(of: Option<&CircuitBreakers>) -> (u32, u32, RetryBudget) {
     let default = RoutingPriority::Default as i32;
     let cluster = of.and_then(|b| b.thresholds.iter().find(|t| t.priority == default));
     let per_host = of.and_then(|b| b.per_host_thresholds.iter().find(|t| t.priority == default));
     let budget = match cluster.and_then(|t| t.retry_budget.as_ref()) {
-        Some(budget) => Budget::Share {
+        Some(budget) => RetryBudget::Share {
             percent: budget.budget_percent.as_ref().map_or(20.0, |p| p.value),
             floor: value(budget.min_retry_concurrency.as_ref(), 3),
         },
-        None => Budget::Fixed(value(cluster.and_then(|t| t.max_retries.as_ref()), 3)),
+        None => RetryBudget::Fixed(value(cluster.and_then(|t| t.max_retries.as_ref()), 3)),
     };
     let requests = value(cluster.and_then(|t| t.max_requests.as_ref()), 1024);
     // One request at a time on a connection: a limit on connections is one on requests.

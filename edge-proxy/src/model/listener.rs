@@ -3,7 +3,7 @@
 //! Rejects TLS and any filter that the edge does not implement.
 
 use super::assignment::socket_address;
-use super::{Refused, refused, text};
+use super::{InvalidResourceError, refused, text};
 use envoy_types::pb::envoy::config::listener::v3::{FilterChain, Listener, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
     HttpConnectionManager, http_connection_manager::RouteSpecifier,
@@ -18,12 +18,12 @@ use tidegate_proto::metadata;
 pub(crate) struct ListenerSpec {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
-    pub(crate) serves: Serves,
+    pub(crate) serves: ListenerKind,
 }
 
 /// The kind of traffic a listener serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Serves {
+pub(crate) enum ListenerKind {
     /// HTTP requests, using the route configuration of this name.
     Http(String),
     /// Database sessions. Writer sessions belong to an epoch.
@@ -34,32 +34,34 @@ impl ListenerSpec {
     /// Name of its route configuration, if it serves HTTP.
     pub(crate) fn routes(&self) -> Option<&String> {
         match &self.serves {
-            Serves::Http(routes) => Some(routes),
-            Serves::Tcp { .. } => None,
+            ListenerKind::Http(routes) => Some(routes),
+            ListenerKind::Tcp { .. } => None,
         }
     }
 
     /// Its epoch, if it is a writer route.
     pub(crate) fn epoch(&self) -> Option<u64> {
         match self.serves {
-            Serves::Http(_) => None,
-            Serves::Tcp { epoch, .. } => epoch,
+            ListenerKind::Http(_) => None,
+            ListenerKind::Tcp { epoch, .. } => epoch,
         }
     }
 }
 
-fn tcp(name: &str, chain: &FilterChain, config: &[u8]) -> Result<Serves, Refused> {
-    let proxy = TcpProxy::decode(config).map_err(|e| Refused(format!("listener `{name}`: not a TcpProxy: {e}")))?;
+fn tcp(name: &str, chain: &FilterChain, config: &[u8]) -> Result<ListenerKind, InvalidResourceError> {
+    let proxy = TcpProxy::decode(config)
+        .map_err(|e| InvalidResourceError(format!("listener `{name}`: not a TcpProxy: {e}")))?;
     let (Some(ClusterSpecifier::Cluster(cluster)), None) = (proxy.cluster_specifier, proxy.tunneling_config) else {
         return refused(format!("listener `{name}`: only plain TCP to one cluster is understood"));
     };
     let epoch = text(chain.metadata.as_ref(), metadata::EPOCH).map(|digits| digits.parse()).transpose();
-    let epoch = epoch.map_err(|_| Refused(format!("listener `{name}`: its epoch is not a number")))?;
-    Ok(Serves::Tcp { cluster, epoch })
+    let epoch = epoch.map_err(|_| InvalidResourceError(format!("listener `{name}`: its epoch is not a number")))?;
+    Ok(ListenerKind::Tcp { cluster, epoch })
 }
 
-pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Refused> {
-    let of = Listener::decode(value).map_err(|e| Refused(format!("listener `{name}`: not a Listener: {e}")))?;
+pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, InvalidResourceError> {
+    let of =
+        Listener::decode(value).map_err(|e| InvalidResourceError(format!("listener `{name}`: not a Listener: {e}")))?;
     if of.name != name {
         return refused(format!("listener `{name}` calls itself `{}`", of.name));
     }
@@ -85,12 +87,12 @@ pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Refused
         return refused(format!("listener `{name}`: filter `{}` is not understood", filter.name));
     }
     let manager = HttpConnectionManager::decode(config.value.as_slice())
-        .map_err(|e| Refused(format!("listener `{name}`: not an HttpConnectionManager: {e}")))?;
+        .map_err(|e| InvalidResourceError(format!("listener `{name}`: not an HttpConnectionManager: {e}")))?;
     let Some(RouteSpecifier::Rds(rds)) = &manager.route_specifier else {
         return refused(format!("listener `{name}`: only routes by RDS are understood"));
     };
     if let Some(other) = manager.http_filters.iter().find(|f| f.name != "envoy.filters.http.router") {
         return refused(format!("listener `{name}`: HTTP filter `{}` is not understood", other.name));
     }
-    Ok(ListenerSpec { name: of.name, address, serves: Serves::Http(rds.route_config_name.clone()) })
+    Ok(ListenerSpec { name: of.name, address, serves: ListenerKind::Http(rds.route_config_name.clone()) })
 }

@@ -12,9 +12,9 @@ mod tcp;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use assignment::Locality;
 pub(crate) use assignment::{Assignment, assignment};
-pub(crate) use cluster::{Budget, ClusterSpec, Ejection, cluster};
-pub(crate) use listener::{ListenerSpec, Serves, listener};
-pub(crate) use routes::{Action, DirectResponse, Forward, Host, RetryOn, RouteTable, route_table};
+pub(crate) use cluster::{ClusterSpec, Ejection, RetryBudget, cluster};
+pub(crate) use listener::{ListenerKind, ListenerSpec, listener};
+pub(crate) use routes::{Action, DirectResponse, Forward, RequestHeaders, RetryOn, RouteTable, route_table};
 pub(crate) use tcp::{HostPort, TcpCluster, tcp_cluster};
 
 use envoy_types::pb::envoy::config::core::v3::Metadata;
@@ -25,10 +25,10 @@ use tidegate_proto::metadata;
 /// Reason a resource was rejected, used as the NACK message. The previous version stays in use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Refused(pub(crate) String);
+pub(crate) struct InvalidResourceError(pub(crate) String);
 
-pub(crate) fn refused<T>(why: impl Into<String>) -> Result<T, Refused> {
-    Err(Refused(why.into()))
+pub(crate) fn refused<T>(why: impl Into<String>) -> Result<T, InvalidResourceError> {
+    Err(InvalidResourceError(why.into()))
 }
 
 /// A protobuf duration; negative ones and absurd ones count as absent.

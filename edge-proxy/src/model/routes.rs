@@ -4,7 +4,7 @@
 //! routes in order. A missing header fails every value matcher, even an inverted one, unless it is treated as empty.
 //! Each value of a repeated header is checked separately. Other matchers and actions are rejected.
 
-use super::{Refused, duration, refused, text};
+use super::{InvalidResourceError, duration, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{HeaderValueOption, data_source};
 use envoy_types::pb::envoy::config::route::v3::{
     self as pb, DirectResponseAction, RetryPolicy, RouteAction, RouteConfiguration,
@@ -94,7 +94,7 @@ struct Route {
 }
 
 /// Access to a request's headers, for route matching.
-pub(crate) trait Host {
+pub(crate) trait RequestHeaders {
     /// Tests each value of a header, or of `:method`, `:path` or `:authority`, stopping at the first match. Returns
     /// whether any matched, or `None` if the header is absent.
     fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
@@ -113,7 +113,7 @@ pub(crate) struct RouteTable {
 
 impl RouteTable {
     /// The action for a request, if it has a host and a route here.
-    pub(crate) fn find(&self, host: &str, path: &str, request: &dyn Host) -> Option<&Action> {
+    pub(crate) fn find(&self, host: &str, path: &str, request: &dyn RequestHeaders) -> Option<&Action> {
         let mut host = host.to_ascii_lowercase();
         if self.ignore_port
             && let Some((name, port)) = host.rsplit_once(':')
@@ -141,7 +141,7 @@ impl RouteTable {
 }
 
 impl Route {
-    fn holds(&self, path: &str, request: &dyn Host) -> bool {
+    fn holds(&self, path: &str, request: &dyn RequestHeaders) -> bool {
         let fits = match (&self.path, self.case_sensitive) {
             (Path::Prefix(prefix), true) => path.starts_with(prefix.as_str()),
             (Path::Exact(whole), true) => path == whole,
@@ -155,7 +155,7 @@ impl Route {
 }
 
 impl Matcher {
-    fn holds(&self, request: &dyn Host) -> bool {
+    fn holds(&self, request: &dyn RequestHeaders) -> bool {
         let found = request.any_value(&self.name, &mut |value| self.value_holds(value));
         match (&self.pattern, found) {
             (Pattern::Present, found) => found.is_some() != self.invert,
@@ -186,9 +186,9 @@ impl Matcher {
     }
 }
 
-pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Refused> {
+pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, InvalidResourceError> {
     let of = RouteConfiguration::decode(value)
-        .map_err(|e| Refused(format!("routes `{name}`: not a RouteConfiguration: {e}")))?;
+        .map_err(|e| InvalidResourceError(format!("routes `{name}`: not a RouteConfiguration: {e}")))?;
     if of.name != name {
         return refused(format!("routes `{name}` call themselves `{}`", of.name));
     }
@@ -226,11 +226,11 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Refuse
     Ok(table)
 }
 
-fn in_route(table: &str, route: &str, error: &Refused) -> Refused {
-    Refused(format!("routes `{table}`, route `{route}`: {error}"))
+fn in_route(table: &str, route: &str, error: &InvalidResourceError) -> InvalidResourceError {
+    InvalidResourceError(format!("routes `{table}`, route `{route}`: {error}"))
 }
 
-fn route(of: &pb::Route) -> Result<Route, Refused> {
+fn route(of: &pb::Route) -> Result<Route, InvalidResourceError> {
     let Some(matching) = &of.r#match else { return refused("it matches nothing") };
     let path = match &matching.path_specifier {
         Some(PathSpecifier::Prefix(prefix)) => Path::Prefix(prefix.clone()),
@@ -265,7 +265,7 @@ fn websocket(of: &UpgradeConfig) -> bool {
     of.upgrade_type.eq_ignore_ascii_case("websocket") && of.enabled.as_ref().is_none_or(|e| e.value)
 }
 
-fn forward(of: &RouteAction, class: Option<String>) -> Result<Forward, Refused> {
+fn forward(of: &RouteAction, class: Option<String>) -> Result<Forward, InvalidResourceError> {
     let Some(ClusterSpecifier::Cluster(cluster)) = &of.cluster_specifier else {
         return refused("only one cluster by name is understood");
     };
@@ -282,7 +282,7 @@ fn forward(of: &RouteAction, class: Option<String>) -> Result<Forward, Refused> 
     })
 }
 
-fn retry_on(of: &RetryPolicy) -> Result<RetryOn, Refused> {
+fn retry_on(of: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
     let mut on = RetryOn::default();
     for word in of.retry_on.split(',').map(str::trim).filter(|w| !w.is_empty()) {
         match word {
@@ -300,7 +300,7 @@ fn direct_response(
     of: &pb::Route,
     direct: &DirectResponseAction,
     class: Option<String>,
-) -> Result<DirectResponse, Refused> {
+) -> Result<DirectResponse, InvalidResourceError> {
     let status = u16::try_from(direct.status).ok().filter(|s| (200..600).contains(s));
     let Some(status) = status else { return refused(format!("{} is not a valid status", direct.status)) };
     let body = match direct.body.as_ref().and_then(|b| b.specifier.as_ref()) {
@@ -321,7 +321,7 @@ fn direct_response(
     Ok(DirectResponse { class, status, headers, body })
 }
 
-fn matcher(of: &pb::HeaderMatcher) -> Result<Matcher, Refused> {
+fn matcher(of: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> {
     let mut ignore_case = false;
     let mut invert = of.invert_match;
     let pattern = match &of.header_match_specifier {
@@ -345,7 +345,7 @@ fn matcher(of: &pb::HeaderMatcher) -> Result<Matcher, Refused> {
     })
 }
 
-fn string_pattern(of: &StringMatcher) -> Result<Pattern, Refused> {
+fn string_pattern(of: &StringMatcher) -> Result<Pattern, InvalidResourceError> {
     let fold = |text: &String| if of.ignore_case { text.to_ascii_lowercase() } else { text.clone() };
     match &of.match_pattern {
         Some(MatchPattern::Exact(text)) => Ok(Pattern::Exact(fold(text))),

@@ -3,7 +3,7 @@
 //! Rejects a member that is outside the permitted countries or has no jurisdiction.
 
 use super::cluster::permitted;
-use super::{Refused, duration, refused, text};
+use super::{InvalidResourceError, duration, refused, text};
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::{address::Address, socket_address::PortSpecifier};
 use envoy_types::pb::envoy::config::endpoint::v3::{LbEndpoint, lb_endpoint::HostIdentifier};
@@ -22,7 +22,7 @@ pub(crate) struct TcpCluster {
 }
 
 /// Returns `None` if the cluster is not marked as TCP.
-pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>, Refused> {
+pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>, InvalidResourceError> {
     let is_tcp = |of: &Cluster| text(of.metadata.as_ref(), metadata::PROTOCOL).as_deref() == Some(metadata::TCP);
     let Some(of) = Cluster::decode(value).ok().filter(is_tcp) else { return Ok(None) };
     if of.name != name {

@@ -1,25 +1,25 @@
 //! One attempt against one endpoint. Its counters and permits are released on drop, however it ends.
 
-use crate::balance::{Cluster, Host, Outcome, Runtime};
-use crate::metrics::PlaceMeters;
+use crate::balance::{Cluster, ClusterRuntime, Host, Outcome};
+use crate::metrics::RegionMeters;
 use crate::shared::Shared;
-use crate::upstream::Clocks;
+use crate::upstream::AttemptTimers;
 use pingora::protocols::raw_connect::ProxyDigest;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// One retry reserved from the budget.
 #[derive(Debug)]
-pub(super) struct Permit(Arc<Runtime>);
+pub(super) struct RetryPermit(Arc<ClusterRuntime>);
 
-impl Permit {
+impl RetryPermit {
     pub(super) fn take(cluster: &Cluster) -> Option<Self> {
         let runtime = Arc::clone(&cluster.runtime);
         runtime.begin_retry(cluster.spec.budget).then(|| Self(runtime))
     }
 }
 
-impl Drop for Permit {
+impl Drop for RetryPermit {
     fn drop(&mut self) {
         self.0.end_retry();
     }
@@ -33,10 +33,10 @@ pub(super) struct Attempt {
     pub(super) cluster: Arc<Cluster>,
     pub(super) place: usize,
     pub(super) host: Arc<Host>,
-    pub(super) clocks: Clocks,
+    pub(super) timers: AttemptTimers,
     /// The upstream connection, which the timers close on expiry.
     pub(super) connection: Option<Arc<ProxyDigest>>,
-    permit: Option<Permit>,
+    permit: Option<RetryPermit>,
     stream: bool,
     began_ms: u64,
     /// When the request was fully sent.
@@ -62,18 +62,18 @@ impl Attempt {
         place: usize,
         host: Arc<Host>,
         stream: bool,
-        permit: Option<Permit>,
+        permit: Option<RetryPermit>,
     ) -> Self {
         host.enter();
-        cluster.places[place].meters.enter(stream);
-        cluster.places[place].load.begin(&host.load);
+        cluster.localities[place].meters.enter(stream);
+        cluster.localities[place].load.begin(&host.load);
         let began_ms = shared.now_ms();
-        cluster.places[place].pulse.begin(began_ms);
+        cluster.localities[place].silence.begin(began_ms);
         Self {
             cluster,
             place,
             host,
-            clocks: Clocks::default(),
+            timers: AttemptTimers::default(),
             connection: None,
             permit,
             stream,
@@ -85,8 +85,8 @@ impl Attempt {
         }
     }
 
-    pub(super) fn meters(&self) -> &Arc<PlaceMeters> {
-        &self.cluster.places[self.place].meters
+    pub(super) fn meters(&self) -> &Arc<RegionMeters> {
+        &self.cluster.localities[self.place].meters
     }
 
     /// Records that the request was fully sent, which starts the backend's response time.
@@ -94,17 +94,17 @@ impl Attempt {
         self.sent_ms.get_or_insert_with(|| shared.now_ms());
     }
 
-    pub(super) fn head_came(&mut self, shared: &Shared) {
+    pub(super) fn headers_received(&mut self, shared: &Shared) {
         if std::mem::replace(&mut self.waiting, false) {
-            let (pulse, now_ms) = (&self.cluster.places[self.place].pulse, shared.now_ms());
+            let (detector, now_ms) = (&self.cluster.localities[self.place].silence, shared.now_ms());
             let sent_ms = self.sent_ms.filter(|_| shared.stall.counts(self.began_ms, now_ms));
             self.took_ms = sent_ms.map(|sent_ms| now_ms.saturating_sub(sent_ms));
-            pulse.answered(self.began_ms, now_ms);
-            pulse.end();
+            detector.answered(self.began_ms, now_ms);
+            detector.end();
         }
     }
 
-    pub(super) fn give_permit(mut self) -> Option<Permit> {
+    pub(super) fn into_permit(mut self) -> Option<RetryPermit> {
         self.permit.take()
     }
 
@@ -112,7 +112,7 @@ impl Attempt {
     pub(super) fn ended(&self, shared: &Shared, outcome: Outcome) {
         self.result.store(if outcome == Outcome::Good { GOOD } else { FAILED }, Ordering::Relaxed);
         if let (Outcome::Good, Some(took_ms)) = (outcome, self.took_ms) {
-            self.cluster.places[self.place].load.answered(&self.host.load, took_ms);
+            self.cluster.localities[self.place].load.answered(&self.host.load, took_ms);
         }
         let Some(rules) = &self.cluster.spec.ejection else { return };
         let now_ms = shared.now_ms();
@@ -120,12 +120,12 @@ impl Attempt {
             return;
         }
         self.meters().ejected();
-        let place = &self.cluster.places[self.place];
+        let place = &self.cluster.localities[self.place];
         let (class, region, endpoint) = (&self.cluster.spec.class, &place.region, self.host.address);
         tracing::warn!(%class, %region, %endpoint, "endpoint ejected after consecutive failures");
-        self.meters().set_out(place.hosts.iter().filter(|h| h.is_out()).count());
+        self.meters().set_ejected(place.hosts.iter().filter(|h| h.is_ejected()).count());
         self.cluster.refresh();
-        shared.went_out(endpoint);
+        shared.on_ejected(endpoint);
     }
 }
 
@@ -133,10 +133,10 @@ impl Drop for Attempt {
     fn drop(&mut self) {
         self.host.leave();
         if self.waiting {
-            self.cluster.places[self.place].pulse.end();
+            self.cluster.localities[self.place].silence.end();
         }
         self.meters().leave(self.stream);
         let result = self.result.load(Ordering::Relaxed);
-        self.cluster.places[self.place].load.end(&self.host.load, (result != 0).then_some(result == GOOD));
+        self.cluster.localities[self.place].load.end(&self.host.load, (result != 0).then_some(result == GOOD));
     }
 }

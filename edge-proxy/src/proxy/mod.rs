@@ -5,14 +5,14 @@
 mod attempt;
 mod request;
 
-use crate::balance::{Cluster, NoPick, Outcome, Tried};
+use crate::balance::{Cluster, Outcome, PickError, Tried};
 use crate::model::{Action, DirectResponse, Forward};
 use crate::retry::{self, Failure};
 use crate::shared::Shared;
-use crate::upstream::{self, Late};
+use crate::upstream::{self, ExpiredTimer};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use attempt::{Attempt, Permit};
+use attempt::{Attempt, RetryPermit};
 use bytes::Bytes;
 use http::header;
 use pingora::http::{RequestHeader, ResponseHeader};
@@ -35,7 +35,7 @@ const WRITE_MAX: Duration = Duration::from_secs(60);
 
 /// The HTTP proxy behind one listener.
 #[derive(Debug)]
-pub(crate) struct Edge {
+pub(crate) struct ListenerProxy {
     pub(crate) shared: Arc<Shared>,
     /// Name of its route configuration.
     pub(crate) routes: Arc<ArcSwap<String>>,
@@ -43,9 +43,9 @@ pub(crate) struct Edge {
 
 /// Counts a request as in flight in its cluster until dropped.
 #[derive(Debug)]
-struct Admitted(Arc<Cluster>);
+struct InFlightRequest(Arc<Cluster>);
 
-impl Drop for Admitted {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         self.0.runtime.requests.fetch_sub(1, Ordering::Relaxed);
     }
@@ -57,11 +57,11 @@ pub(crate) struct Ctx {
     forward: Option<Arc<Forward>>,
     /// Class label for metrics; shown as `-` if there is none.
     class: Option<String>,
-    admitted: Option<Admitted>,
+    admitted: Option<InFlightRequest>,
     tried: Tried,
     retries: u32,
     /// Budget reserved for the next attempt, if that is a retry.
-    permit: Option<Permit>,
+    permit: Option<RetryPermit>,
     /// The one uncounted retry for a pooled connection found closed has been used.
     stale_used: bool,
     attempt: Option<Attempt>,
@@ -69,14 +69,14 @@ pub(crate) struct Ctx {
     body_sent: bool,
     answering: bool,
     /// The response is discarded because another attempt follows.
-    again: bool,
+    retrying: bool,
     /// Status and body to return if no further attempt follows.
-    verdict: Option<(u16, &'static str)>,
+    error_response: Option<(u16, &'static str)>,
     /// The edge's own reason for refusing the request, if any.
     refusal: Option<&'static str>,
 }
 
-impl Edge {
+impl ListenerProxy {
     /// The request's current cluster. A retry must use the latest residency rules and split.
     fn cluster(&self, forward: &Forward) -> Option<Arc<Cluster>> {
         self.shared.table.load().clusters.get(&forward.cluster).map(|slot| slot.load_full())
@@ -99,7 +99,7 @@ impl Edge {
         if status == 503 {
             headers.push(RETRY_AFTER);
         }
-        answer(session, status, &headers, Bytes::from(body)).await?;
+        send_local_response(session, status, &headers, Bytes::from(body)).await?;
         Ok(true)
     }
 
@@ -108,7 +108,7 @@ impl Edge {
         let reason = of.headers.iter().find(|(key, _)| key == refusal::HEADER).map_or("direct", |(_, value)| value);
         self.refuse(of.class.as_deref(), reason);
         let headers: Vec<(&str, &str)> = of.headers.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
-        answer(session, of.status, &headers, of.body.clone()).await?;
+        send_local_response(session, of.status, &headers, of.body.clone()).await?;
         Ok(true)
     }
 
@@ -127,7 +127,7 @@ impl Edge {
         let before = cluster.runtime.requests.fetch_add(1, Ordering::Relaxed);
         let limit = cluster.spec.requests_max;
         let dropped = Arc::clone(&cluster.runtime);
-        ctx.admitted = Some(Admitted(cluster));
+        ctx.admitted = Some(InFlightRequest(cluster));
         if before >= limit {
             dropped.dropped.fetch_add(1, Ordering::Relaxed);
             let body = "503: too many requests are under way here. Try again in 5 seconds.\n".to_owned();
@@ -148,24 +148,24 @@ impl Edge {
         if !matches!(failure, Failure::Status(_)) {
             attempt.meters().failed();
         }
-        ctx.verdict = Some(match failure {
+        ctx.error_response = Some(match failure {
             Failure::Connect => (503, "503: no backend could be connected to.\n"),
             Failure::Reset => (502, "502: the backend ended the connection without an answer.\n"),
             Failure::PerTryTimeout => (504, "504: no answer in time.\n"),
             Failure::Status(_) => (502, "502: the backend failed.\n"),
         });
         let cluster = Arc::clone(&attempt.cluster);
-        if !self.follows(session, ctx, &forward, &cluster, failure, reached) {
+        if !self.reserve_retry(session, ctx, &forward, &cluster, failure, reached) {
             return false;
         }
         if let Some(attempt) = ctx.attempt.take() {
             ctx.tried.hosts.push(attempt.host.address);
-            ctx.tried.providers.push(Arc::clone(&attempt.cluster.places[attempt.place].provider));
+            ctx.tried.providers.push(Arc::clone(&attempt.cluster.localities[attempt.place].provider));
         }
         true
     }
 
-    fn follows(
+    fn reserve_retry(
         &self,
         session: &Session,
         ctx: &mut Ctx,
@@ -189,7 +189,7 @@ impl Edge {
         if ctx.deadline.is_some_and(|d| Instant::now() >= d) {
             return denied("deadline");
         }
-        let Some(permit) = Permit::take(cluster) else { return denied("budget") };
+        let Some(permit) = RetryPermit::take(cluster) else { return denied("budget") };
         ctx.permit = Some(permit);
         ctx.retries += 1;
         let kind = match failure {
@@ -202,7 +202,7 @@ impl Edge {
         true
     }
 
-    fn begin_clocks(&self, ctx: &mut Ctx) {
+    fn start_timers(&self, ctx: &mut Ctx) {
         let Some(forward) = &ctx.forward else { return };
         let now = Instant::now();
         if ctx.deadline.is_none() {
@@ -212,14 +212,14 @@ impl Edge {
         let (deadline, head) = (ctx.deadline, forward.per_try_timeout.map(|t| now + t));
         let Some(attempt) = &mut ctx.attempt else { return };
         attempt.sent(&self.shared);
-        if !attempt.clocks.is_started() {
-            attempt.clocks.start(attempt.connection.as_ref(), head, deadline);
+        if !attempt.timers.is_started() {
+            attempt.timers.start(attempt.connection.as_ref(), head, deadline);
         }
     }
 }
 
 /// Sends a local response.
-async fn answer(session: &mut Session, status: u16, headers: &[(&str, &str)], body: Bytes) -> Result<()> {
+async fn send_local_response(session: &mut Session, status: u16, headers: &[(&str, &str)], body: Bytes) -> Result<()> {
     let mut head = ResponseHeader::build(status, Some(headers.len() + 3))?;
     for (key, value) in headers {
         head.insert_header((*key).to_owned(), *value)?;
@@ -235,7 +235,7 @@ async fn answer(session: &mut Session, status: u16, headers: &[(&str, &str)], bo
 }
 
 #[async_trait]
-impl ProxyHttp for Edge {
+impl ProxyHttp for ListenerProxy {
     type CTX = Ctx;
 
     fn new_ctx(&self) -> Ctx {
@@ -246,7 +246,7 @@ impl ProxyHttp for Edge {
         if self.shared.draining.load(Ordering::Relaxed) {
             session.set_keepalive(None);
         }
-        if let Some(why) = request::unclean(session) {
+        if let Some(why) = request::ambiguity(session) {
             session.set_keepalive(None);
             return self.refused(session, ctx, 400, "malformed", format!("400: {why}.\n")).await;
         }
@@ -256,8 +256,9 @@ impl ProxyHttp for Edge {
         let routes = self.routes.load();
         let table = self.shared.table.load().routes.get(routes.as_str()).cloned();
         let head = session.req_header();
-        let action =
-            table.as_ref().and_then(|t| t.find(&request::host(head), head.uri.path(), &request::View(head)).cloned());
+        let action = table
+            .as_ref()
+            .and_then(|t| t.find(&request::host(head), head.uri.path(), &request::RequestView(head)).cloned());
         match action {
             None => self.refused(session, ctx, 404, "no-route", "404: no route has this host.\n".into()).await,
             Some(Action::Direct(direct)) => self.direct(session, ctx, &direct).await,
@@ -279,18 +280,18 @@ impl ProxyHttp for Edge {
             return Error::e_explain(ErrorType::InternalError, "a request without a route");
         };
         let Some(cluster) = self.cluster(forward) else {
-            ctx.verdict = Some((503, "503: the class is no longer served here.\n"));
+            ctx.error_response = Some((503, "503: the class is no longer served here.\n"));
             return Error::e_explain(ErrorType::HTTPStatus(503), "the cluster is gone");
         };
         let (place, host) = match cluster.pick(&ctx.tried, self.shared.now_ms()) {
             Ok(picked) => picked,
             Err(none) => {
-                let (reason, words) = match none {
-                    NoPick::Empty => ("no-place", "503: no permitted place can serve this class now.\n"),
-                    NoPick::Full => ("overflow", "503: every backend is at its limit.\n"),
+                let (reason, message) = match none {
+                    PickError::Empty => ("no-place", "503: no permitted place can serve this class now.\n"),
+                    PickError::Full => ("overflow", "503: every backend is at its limit.\n"),
                 };
                 self.refuse(Some(&forward.class), reason);
-                (ctx.verdict, ctx.refusal) = (Some((503, words)), Some(reason));
+                (ctx.error_response, ctx.refusal) = (Some((503, message)), Some(reason));
                 return Error::e_explain(ErrorType::HTTPStatus(503), "no endpoint");
             }
         };
@@ -298,7 +299,7 @@ impl ProxyHttp for Edge {
         peer.options.custom_l4 = Some(Arc::clone(&cluster.dialer) as _);
         peer.options.idle_timeout = Some(IDLE);
         if ctx.tried.hosts.is_empty() {
-            cluster.places[place].meters.pick();
+            cluster.localities[place].meters.pick();
         }
         let stream = forward.timeout.is_none();
         ctx.attempt = Some(Attempt::begin(&self.shared, cluster, place, host, stream, ctx.permit.take()));
@@ -325,7 +326,7 @@ impl ProxyHttp for Edge {
         }
         // With a body, the timers start once all of it has been sent.
         if session.as_mut().is_body_empty() || ctx.body_sent {
-            self.begin_clocks(ctx);
+            self.start_timers(ctx);
         }
         Ok(())
     }
@@ -336,7 +337,7 @@ impl ProxyHttp for Edge {
         upstream: &mut RequestHeader,
         _: &mut Ctx,
     ) -> Result<()> {
-        request::tidy(session, upstream)
+        request::prepare_upstream_headers(session, upstream)
     }
 
     async fn request_body_filter(
@@ -347,7 +348,7 @@ impl ProxyHttp for Edge {
         ctx: &mut Ctx,
     ) -> Result<()> {
         if end {
-            self.begin_clocks(ctx);
+            self.start_timers(ctx);
         }
         Ok(())
     }
@@ -363,8 +364,8 @@ impl ProxyHttp for Edge {
             return Ok(());
         }
         let Some(attempt) = &mut ctx.attempt else { return Ok(()) };
-        attempt.head_came(&self.shared);
-        if !attempt.clocks.head_came() {
+        attempt.headers_received(&self.shared);
+        if !attempt.timers.headers_received() {
             return Error::e_explain(ErrorType::ReadTimedout, "the answer came too late").map_err(Error::into_up);
         }
         let meters = Arc::clone(attempt.meters());
@@ -372,7 +373,7 @@ impl ProxyHttp for Edge {
         if status < 500 {
             attempt.ended(&self.shared, Outcome::Good);
         } else if self.failed(session, ctx, Failure::Status(status), true) {
-            ctx.again = true;
+            ctx.retrying = true;
             return Error::e_explain(ErrorType::HTTPStatus(status), "tried elsewhere").map_err(Error::into_up);
         }
         ctx.answering = true;
@@ -380,7 +381,7 @@ impl ProxyHttp for Edge {
             || matches!(status, 101 | 204 | 304)
             || head.headers.get(header::CONTENT_LENGTH).is_some_and(|l| l.as_bytes() == b"0");
         if let (true, Some(attempt)) = (empty, &ctx.attempt) {
-            attempt.clocks.done();
+            attempt.timers.done();
         }
         Ok(())
     }
@@ -393,7 +394,7 @@ impl ProxyHttp for Edge {
         ctx: &mut Ctx,
     ) -> Result<Option<Duration>> {
         if let (true, Some(attempt)) = (end, &ctx.attempt) {
-            attempt.clocks.done();
+            attempt.timers.done();
         }
         Ok(None)
     }
@@ -420,27 +421,27 @@ impl ProxyHttp for Edge {
         reused: bool,
     ) -> Box<Error> {
         e.set_retry(false);
-        if std::mem::take(&mut ctx.again) {
+        if std::mem::take(&mut ctx.retrying) {
             e.set_retry(true);
             return e;
         }
         if *e.esource() == ErrorSource::Downstream {
             return e;
         }
-        let late = ctx.attempt.as_ref().and_then(|a| a.clocks.late());
-        if ctx.answering || late == Some(Late::Request) {
+        let late = ctx.attempt.as_ref().and_then(|a| a.timers.expired());
+        if ctx.answering || late == Some(ExpiredTimer::Request) {
             if let Some(attempt) = ctx.attempt.take() {
                 attempt.ended(&self.shared, Outcome::Gateway);
                 attempt.meters().failed();
             }
-            ctx.verdict = Some((504, "504: no answer in time.\n"));
+            ctx.error_response = Some((504, "504: no answer in time.\n"));
             return e;
         }
         let timed_out = late.is_some() || upstream::timed_out(&e);
         // A pooled connection that the backend had closed says nothing about its health, so retry on a new one.
         let safe = retry::is_safe(&session.req_header().method) && !session.as_ref().retry_buffer_truncated();
         if reused && !timed_out && safe && !std::mem::replace(&mut ctx.stale_used, true) {
-            ctx.permit = ctx.attempt.take().and_then(Attempt::give_permit);
+            ctx.permit = ctx.attempt.take().and_then(Attempt::into_permit);
             e.set_retry(true);
             return e;
         }
@@ -461,11 +462,12 @@ impl ProxyHttp for Edge {
             }
             return FailToProxy { error_code: status, can_reuse_downstream: false };
         }
-        let (status, words) = ctx.verdict.unwrap_or((502, "502: the backend failed.\n"));
+        let (status, message) = ctx.error_response.unwrap_or((502, "502: the backend failed.\n"));
         let mut headers: Vec<(&str, &str)> = ctx.refusal.map(|reason| (refusal::HEADER, reason)).into_iter().collect();
         headers.extend((status == 503).then_some(RETRY_AFTER));
         session.set_keepalive(None);
-        if let Err(error) = answer(session, status, &headers, Bytes::from_static(words.as_bytes())).await {
+        if let Err(error) = send_local_response(session, status, &headers, Bytes::from_static(message.as_bytes())).await
+        {
             tracing::debug!(%error, "the client is gone");
         }
         FailToProxy { error_code: status, can_reuse_downstream: false }

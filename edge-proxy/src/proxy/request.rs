@@ -4,7 +4,7 @@
 //! it, with a normalised path.
 
 use crate::balance::random;
-use crate::model::Host;
+use crate::model::RequestHeaders;
 use http::header::{self, HeaderName};
 use pingora::Result;
 use pingora::http::RequestHeader;
@@ -12,7 +12,7 @@ use pingora::protocols::http::ServerSession;
 use pingora::proxy::Session;
 
 /// Returns the reason if the request is ambiguous and must not be forwarded.
-pub(super) fn unclean(session: &Session) -> Option<&'static str> {
+pub(super) fn ambiguity(session: &Session) -> Option<&'static str> {
     let head = session.req_header();
     if head.headers.contains_key(header::TRANSFER_ENCODING)
         && let ServerSession::H1(raw) = session.as_downstream()
@@ -44,9 +44,9 @@ pub(super) fn host(head: &RequestHeader) -> String {
 }
 
 /// A request as the matchers of a route see it.
-pub(super) struct View<'a>(pub(super) &'a RequestHeader);
+pub(super) struct RequestView<'a>(pub(super) &'a RequestHeader);
 
-impl Host for View<'_> {
+impl RequestHeaders for RequestView<'_> {
     fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         match name {
             ":method" => Some(holds(self.0.method.as_str().as_bytes())),
@@ -63,10 +63,10 @@ impl Host for View<'_> {
 
 /// The path leads above the root.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct AboveRoot;
+pub(super) struct PathAboveRootError;
 
 /// Resolves `.` and `..`, also where their dots are encoded, so that routes see what a backend will.
-pub(super) fn normalise_path(head: &mut RequestHeader) -> std::result::Result<(), AboveRoot> {
+pub(super) fn normalise_path(head: &mut RequestHeader) -> std::result::Result<(), PathAboveRootError> {
     let path = head.uri.path();
     let Some(normal) = normal_path(path)? else { return Ok(()) };
     let whole = match head.uri.query() {
@@ -82,7 +82,7 @@ pub(super) fn normalise_path(head: &mut RequestHeader) -> std::result::Result<()
 }
 
 /// Returns `None` if the path is already normalised.
-fn normal_path(path: &str) -> std::result::Result<Option<String>, AboveRoot> {
+fn normal_path(path: &str) -> std::result::Result<Option<String>, PathAboveRootError> {
     fn dots(segment: &str) -> Option<usize> {
         let plain = segment.replace("%2e", ".").replace("%2E", ".");
         matches!(plain.as_str(), "." | "..").then_some(plain.len())
@@ -96,7 +96,7 @@ fn normal_path(path: &str) -> std::result::Result<Option<String>, AboveRoot> {
         let last = at + 1 == segments.len();
         match dots(segment) {
             Some(2) => {
-                kept.pop().ok_or(AboveRoot)?;
+                kept.pop().ok_or(PathAboveRootError)?;
             }
             Some(_) => {}
             None => kept.push(segment),
@@ -123,7 +123,7 @@ pub(super) fn settle_upgrade(head: &mut RequestHeader) -> Option<String> {
 }
 
 /// Strips internal headers and adds forwarding headers.
-pub(super) fn tidy(session: &Session, upstream: &mut RequestHeader) -> Result<()> {
+pub(super) fn prepare_upstream_headers(session: &Session, upstream: &mut RequestHeader) -> Result<()> {
     let inner = |n: &&HeaderName| n.as_str().starts_with("x-tidegate-") || n.as_str().starts_with("x-envoy-");
     let inside: Vec<HeaderName> = upstream.headers.keys().filter(inner).cloned().collect();
     for name in inside {
@@ -159,11 +159,11 @@ mod tests {
         assert_eq!(normal("/a/b/..").unwrap(), "/a/");
         assert_eq!(normal("/a//b/..").unwrap(), "/a//");
         assert_eq!(normal("/a/..b/...").unwrap(), "/a/..b/...");
-        assert_eq!(normal("/../x"), Err(AboveRoot));
+        assert_eq!(normal("/../x"), Err(PathAboveRootError));
     }
 
     #[test]
-    fn a_change_of_protocol_is_one_only_where_both_headers_say_so() {
+    fn upgrade_requires_both_headers() {
         let settled = |upgrade: &str, connection: &str| {
             let mut head = RequestHeader::build("GET", b"/", None).unwrap();
             head.insert_header("upgrade", upgrade).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_seen_however_it_is_written() {
+    fn content_length_is_detected_in_any_spelling() {
         assert!(names_content_length(b"POST / HTTP/1.1\r\nCoNtent-LENGTH: 3\r\nTransfer-Encoding: chunked\r\n\r\n"));
         assert!(names_content_length(b"content-length : 3\n"));
         assert!(!names_content_length(b"x-content-length: 3\r\ncontent-length-x: 3\r\n"));

@@ -18,8 +18,8 @@ pub(crate) fn refusal(server: &Server) -> Option<String> {
 /// One response moves two classes, one of them to a forbidden country. The other still moves, and once the first is
 /// fixed the server sees everything as ACKed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bad_assignment_keeps_no_other_class_from_its_new_place() {
-    let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
+async fn bad_assignment_does_not_block_other_classes() {
+    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
     let server = Server::start().await;
     let german = |to: &Backend| [at("aws/eu-central-1", "DE", 10_000, &[to.address])];
     server.payroll(&german(&a));
@@ -36,8 +36,8 @@ async fn a_bad_assignment_keeps_no_other_class_from_its_new_place() {
     server.set(OPEN, &of::assignment(OPEN, &german(&b), 0));
     let tag = server.publish();
     until("the refusal reaches the server", || async { refusal(&server).is_some() }).await;
-    let words = refusal(&server).unwrap();
-    assert!(words.contains("assignment `payroll/eu`") && !words.contains("payroll/open"), "{words}");
+    let message = refusal(&server).unwrap();
+    assert!(message.contains("assignment `payroll/eu`") && !message.contains("payroll/open"), "{message}");
     until("the other class is at its new place", || async {
         get(to, "/x", &[CLAIM_OPEN]).await.body.starts_with(&b.address.to_string())
     })
@@ -53,7 +53,7 @@ async fn a_bad_assignment_keeps_no_other_class_from_its_new_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
-    let a = Backend::start(Does::Answer).await;
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
     server.set("other", &of::listener("other", "127.0.0.1:0".parse().unwrap()));
@@ -85,7 +85,7 @@ async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
 /// Nothing changed while the edge was down. The server confirms that, and the saved state's timestamp is refreshed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_has_nothing_new_confirms_the_state_from_disk() {
-    let a = Backend::start(Does::Answer).await;
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
     server.publish();
@@ -103,8 +103,8 @@ async fn a_server_that_has_nothing_new_confirms_the_state_from_disk() {
 
 /// A server with an older store cannot roll the edge back, unless an operator allows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_generation_is_refused_unless_that_is_wanted() {
-    let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
+async fn older_generation_is_rejected_without_accept_older() {
+    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
     let (newer, older) = (Server::start().await, Server::start().await);
     newer.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
     older.payroll(&[at("azure/westeurope", "NL", 10_000, &[b.address])]);

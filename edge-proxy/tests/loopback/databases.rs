@@ -15,9 +15,9 @@ const WRITER: &str = "database/payroll/writer";
 const READER: &str = "database/payroll/reader";
 
 async fn member() -> (TcpListener, SocketAddr) {
-    let door = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = door.local_addr().unwrap();
-    (door, address)
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
 }
 
 fn route(server: &Server, name: &str, epoch: Option<u64>, members: &[(SocketAddr, &str)]) {
@@ -39,9 +39,9 @@ async fn start(to: SocketAddr) -> (Server, Edge, tempfile::TempDir) {
 }
 
 /// Opens a session and sends a byte each way. Returns the client's end and the member's end.
-async fn session(edge: &Edge, route: &str, door: &TcpListener) -> (TcpStream, TcpStream) {
+async fn session(edge: &Edge, route: &str, listener: &TcpListener) -> (TcpStream, TcpStream) {
     let mut client = TcpStream::connect(edge.listeners()[route]).await.unwrap();
-    let mut member = timeout(SOON, door.accept()).await.expect("the route leads to this member").unwrap().0;
+    let mut member = timeout(SOON, listener.accept()).await.expect("the route leads to this member").unwrap().0;
     carries(&mut client, &mut member).await;
     carries(&mut member, &mut client).await;
     (client, member)
@@ -54,12 +54,12 @@ async fn carries(from: &mut TcpStream, to: &mut TcpStream) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_are_reset_by_the_time_of_the_ack_and_readers_stay() {
-    let (door, a) = member().await;
+    let (listener, a) = member().await;
     let (server, edge, _state) = start(a).await;
-    let mut reader = session(&edge, READER, &door).await;
+    let mut reader = session(&edge, READER, &listener).await;
     // Even if the same member is primary again, because a session belongs to one epoch.
     for (epoch, primary) in [(3, vec![(a, "DE")]), (4, Vec::new())] {
-        let (client, member) = session(&edge, WRITER, &door).await;
+        let (client, member) = session(&edge, WRITER, &listener).await;
         route(&server, WRITER, Some(epoch), &primary);
         server.publish_and_wait().await;
         for end in [client, member] {
@@ -73,44 +73,44 @@ async fn writers_are_reset_by_the_time_of_the_ack_and_readers_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_disk_gives_readers_their_route_and_writers_none() {
-    let (door, a) = member().await;
+async fn saved_state_restores_reader_routes_but_not_writer_routes() {
+    let (listener, a) = member().await;
     let (server, first, state) = start(a).await;
     assert!(first.shutdown(SOON).await);
     let silent = Server::start().await;
     let alone = Edge::start(&args(silent.address, state.path())).await.unwrap();
     assert_eq!(alone.listeners().into_keys().collect::<Vec<_>>(), [READER, "public"]);
-    session(&alone, READER, &door).await;
+    session(&alone, READER, &listener).await;
     alone.shutdown(Duration::ZERO).await;
     let again = edge(&server, state.path()).await;
     until("a server gives the writer route", || async { again.listeners().contains_key(WRITER) }).await;
-    session(&again, WRITER, &door).await;
+    session(&again, WRITER, &listener).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_epoch_and_a_member_abroad_are_refused() {
-    let ((door, a), (_other, b)) = (member().await, member().await);
+    let ((listener, a), (_other, b)) = (member().await, member().await);
     let cases = [(WRITER, Some(1), "DE", "epoch 1 is older than 2"), (READER, None, "US", "is in US")];
-    for (name, epoch, country, words) in cases {
+    for (name, epoch, country, fragment) in cases {
         let (server, edge, _state) = start(a).await;
         route(&server, name, epoch, &[(b, country)]);
         server.publish();
-        until(words, || async { refusal(&server).is_some_and(|why| why.contains(words)) }).await;
-        session(&edge, name, &door).await;
+        until(fragment, || async { refusal(&server).is_some_and(|why| why.contains(fragment)) }).await;
+        session(&edge, name, &listener).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_passes_over_a_dead_standby() {
-    let (door, a) = member().await;
+async fn reader_skips_a_dead_standby() {
+    let (listener, a) = member().await;
     let (server, edge, _state) = start(a).await;
-    let mut before = session(&edge, READER, &door).await;
+    let mut before = session(&edge, READER, &listener).await;
     let dead = TcpSocket::new_v4().unwrap();
     dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     route(&server, READER, None, &[(dead.local_addr().unwrap(), "DE"), (a, "DE")]);
     server.publish_and_wait().await;
     for _ in 0..2 {
-        session(&edge, READER, &door).await;
+        session(&edge, READER, &listener).await;
     }
     carries(&mut before.0, &mut before.1).await;
 }

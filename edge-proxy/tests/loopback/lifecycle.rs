@@ -12,13 +12,13 @@ use tidegate_xds::TypeUrl;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-fn one(backend: &Backend) -> Vec<of::At> {
+fn one(backend: &Backend) -> Vec<of::TestLocality> {
     vec![at("aws/eu-central-1", "DE", 10_000, &[backend.address])]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_server_changes_nothing_and_the_disk_carries_over_a_restart() {
-    let a = Backend::start(Does::Answer).await;
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
@@ -46,8 +46,8 @@ async fn a_dead_server_changes_nothing_and_the_disk_carries_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_edge_resumes_with_what_it_knows() {
-    let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
+async fn restarted_edge_resumes_from_saved_versions() {
+    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
@@ -68,7 +68,7 @@ async fn a_restarted_edge_resumes_with_what_it_knows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_state_is_refused_and_set_aside() {
-    let a = Backend::start(Does::Answer).await;
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
@@ -91,7 +91,7 @@ async fn a_damaged_state_is_refused_and_set_aside() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endpoint_in_the_wrong_country_is_refused_and_the_last_good_stays() {
-    let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
+    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
@@ -126,7 +126,7 @@ async fn an_endpoint_in_the_wrong_country_is_refused_and_the_last_good_stays() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listeners_come_and_go() {
-    let a = Backend::start(Does::Answer).await;
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
@@ -150,13 +150,13 @@ async fn listeners_come_and_go() {
 }
 
 /// The edge binary, run as a child process.
-struct Program {
+struct EdgeProcess {
     child: tokio::process::Child,
     public: SocketAddr,
     admin: SocketAddr,
 }
 
-impl Program {
+impl EdgeProcess {
     async fn start(server: &Server, state: &Path) -> Self {
         let free = "127.0.0.1:0".parse().unwrap();
         Self::start_at(server, state, free, free).await
@@ -201,8 +201,8 @@ fn signal(child: &tokio::process::Child, signal: Signal) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_stood_still_blames_nobody() {
-    let (a, b) = (Backend::start(Does::Slow(200)).await, Backend::start(Does::Slow(200)).await);
+async fn stalled_process_ejects_no_endpoint() {
+    let (a, b) = (Backend::start(BackendBehavior::Slow(200)).await, Backend::start(BackendBehavior::Slow(200)).await);
     let server = Server::start().await;
     server.payroll(&[
         at("aws/eu-central-1", "DE", 5_000, &[a.address]),
@@ -210,7 +210,7 @@ async fn a_process_that_stood_still_blames_nobody() {
     ]);
     server.publish();
     let state = tempfile::tempdir().unwrap();
-    let edge = Program::start(&server, state.path()).await;
+    let edge = EdgeProcess::start(&server, state.path()).await;
     let mut requests = tokio::task::JoinSet::new();
     for _ in 0..16 {
         requests.spawn(async move { get(edge.public, "/x", &[CLAIM]).await.status });
@@ -230,14 +230,14 @@ async fn a_process_that_stood_still_blames_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_finishes_what_is_under_way_and_exits_clean() {
-    let a = Backend::start(Does::Slow(600)).await;
+async fn sigterm_finishes_requests_in_flight_and_exits_cleanly() {
+    let a = Backend::start(BackendBehavior::Slow(600)).await;
     let server = Server::start().await;
     server.payroll(&one(&a));
-    server.set("public", &of::routes("public", &[EU], &[], of::Times { per_try_ms: 2_000, ..of::TIMES }));
+    server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { per_try_ms: 2_000, ..of::TIMES }));
     server.publish();
     let state = tempfile::tempdir().unwrap();
-    let Program { mut child, public: to, .. } = Program::start(&server, state.path()).await;
+    let EdgeProcess { mut child, public: to, .. } = EdgeProcess::start(&server, state.path()).await;
     let mut client = TcpStream::connect(to).await.unwrap();
     let request = "GET /x HTTP/1.1\r\nHost: payroll.example\r\nX-Residency-Class: eu\r\n\r\n";
     client.write_all(request.as_bytes()).await.unwrap();
@@ -253,8 +253,8 @@ async fn sigterm_finishes_what_is_under_way_and_exits_clean() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn load_is_reported_and_a_drained_place_until_its_last_stream_ends() {
-    let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
+async fn drained_locality_is_reported_until_its_last_stream_ends() {
+    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
@@ -263,30 +263,30 @@ async fn load_is_reported_and_a_drained_place_until_its_last_stream_ends() {
     for _ in 0..5 {
         assert_eq!(get_eu(&edge).await.status, 200);
     }
-    a.now_does(Does::Status(500));
+    a.set_behavior(BackendBehavior::Status(500));
     assert_eq!(get_eu(&edge).await.status, 500);
     let aws = || server.loads.of("aws/eu-central-1");
     until("six requests are reported", || async {
-        let Told { issued, successful, errors, open, timed, .. } = aws();
+        let ReportedLoad { issued, successful, errors, open, timed, .. } = aws();
         (issued, successful, errors, open, timed) == (6, 5, 1, 0, 5)
     })
     .await;
     let before = aws().took_ms;
-    a.now_does(Does::Slow(80));
+    a.set_behavior(BackendBehavior::Slow(80));
     for _ in 0..3 {
         assert_eq!(get_eu(&edge).await.status, 200);
     }
     until("three slow answers are reported", || async { aws().timed == 8 }).await;
     let took = aws().took_ms - before;
     assert!((237..3_000).contains(&took), "three times 80 ms took {took} ms");
-    a.now_does(Does::Hang);
+    a.set_behavior(BackendBehavior::Hang);
     let to = public(&edge);
     let stream = tokio::spawn(async move { get(to, "/stream", &[CLAIM]).await });
     until("the stream is reported", || async { aws().open == 1 }).await;
 
     // First drained (listed last, without a weight), then removed from the table.
     let carries = at("azure/westeurope", "NL", 10_000, &[b.address]);
-    let drained = of::At { priority: 1, ..at("aws/eu-central-1", "DE", 0, &[a.address]) };
+    let drained = of::TestLocality { priority: 1, ..at("aws/eu-central-1", "DE", 0, &[a.address]) };
     for places in [vec![carries.clone(), drained], vec![carries]] {
         server.set(EU, &of::assignment(EU, &places, 0));
         server.publish_and_wait().await;
@@ -310,13 +310,13 @@ async fn load_is_reported_and_a_drained_place_until_its_last_stream_ends() {
 
 /// Clients already connected at SIGTERM are served, even if their connections were not yet accepted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_resets_nobody_in_the_queue() {
-    let a = Backend::start(Does::Answer).await;
+async fn sigterm_serves_connections_in_the_accept_queue() {
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
     let state = tempfile::tempdir().unwrap();
-    let Program { mut child, public: to, .. } = Program::start(&server, state.path()).await;
+    let EdgeProcess { mut child, public: to, .. } = EdgeProcess::start(&server, state.path()).await;
     // While stopped it accepts nothing: connections wait in the accept queue, with their requests buffered.
     signal(&child, Signal::SIGSTOP);
     let mut clients = Vec::new();
@@ -341,17 +341,17 @@ async fn sigterm_resets_nobody_in_the_queue() {
 /// set (see ip-sysctl in the Linux documentation).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
-    let a = Backend::start(Does::Answer).await;
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
     let (old_state, new_state) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let free: SocketAddr = "127.0.0.1:0".parse().unwrap();
     let share = ["--reuse-port"];
-    let mut old = Program::start_with(&server, old_state.path(), free, free, &share).await;
+    let mut old = EdgeProcess::start_with(&server, old_state.path(), free, free, &share).await;
     let to = old.public;
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let asking = {
+    let client_loop = {
         let stop = std::sync::Arc::clone(&stop);
         tokio::spawn(async move {
             let (mut answered, mut lost) = (0, 0);
@@ -367,13 +367,13 @@ async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
             (answered, lost)
         })
     };
-    let new = Program::start_with(&server, new_state.path(), to, free, &share).await;
+    let new = EdgeProcess::start_with(&server, new_state.path(), to, free, &share).await;
     signal(&old.child, Signal::SIGTERM);
     assert!(tokio::time::timeout(SOON, old.child.wait()).await.expect("it exits").unwrap().success());
     let served = get(new.admin, "/metrics", &[]).await.body;
     assert_eq!(get(to, "/x", &[CLAIM]).await.status, 200);
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
-    let (answered, lost): (u32, u32) = asking.await.unwrap();
+    let (answered, lost): (u32, u32) = client_loop.await.unwrap();
     println!("{answered} requests over the change, {lost} lost");
     assert!(answered > 0 && lost <= 1 && served.contains("tidegate_edge_requests_total"), "{answered} {lost}");
 }
@@ -381,28 +381,28 @@ async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
 /// A restart is as fast as a start, whatever the old process still has open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
-    let a = Backend::start(Does::Answer).await;
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&one(&a));
     server.publish();
     let state = tempfile::tempdir().unwrap();
-    let Program { child: mut idle, public: to, admin } = Program::start(&server, state.path()).await;
+    let EdgeProcess { child: mut idle, public: to, admin } = EdgeProcess::start(&server, state.path()).await;
     // With only idle keep-alive connections, it exits immediately.
     let mut kept = connect(to).await;
-    assert_eq!(over(&mut kept, "GET", "/x", &[CLAIM], "").await.status, 200);
+    assert_eq!(send_on(&mut kept, "GET", "/x", &[CLAIM], "").await.status, 200);
     let began = std::time::Instant::now();
     signal(&idle, Signal::SIGTERM);
     assert!(tokio::time::timeout(SOON, idle.wait()).await.expect("it exits").unwrap().success());
     let ended = began.elapsed();
 
-    let Program { child: mut old, .. } = Program::start_at(&server, state.path(), to, admin).await;
-    a.now_does(Does::Hang);
+    let EdgeProcess { child: mut old, .. } = EdgeProcess::start_at(&server, state.path(), to, admin).await;
+    a.set_behavior(BackendBehavior::Hang);
     let stream = tokio::spawn(async move { get(to, "/stream", &[CLAIM]).await });
     until("the stream is open", || async { a.count() == 2 }).await;
-    a.now_does(Does::Answer);
+    a.set_behavior(BackendBehavior::Answer);
     let began_again = std::time::Instant::now();
     signal(&old, Signal::SIGTERM);
-    let new = Program::start_at(&server, state.path(), to, admin).await;
+    let new = EdgeProcess::start_at(&server, state.path(), to, admin).await;
     until("the successor serves", || async { TcpStream::connect(to).await.is_ok() }).await;
     assert_eq!(get(to, "/x", &[CLAIM]).await.status, 200);
     let served = began_again.elapsed();

@@ -8,8 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_split_is_kept_to_the_request_and_a_reweight_loses_none() {
-    let (a, b) = (Backend::start(Does::Answer).await, Backend::start(Does::Answer).await);
+async fn split_is_exact_and_reweights_lose_no_request() {
+    let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
     let server = Server::start().await;
     let split =
         |wa, wb| [at("aws/eu-central-1", "DE", wa, &[a.address]), at("azure/westeurope", "NL", wb, &[b.address])];
@@ -19,7 +19,7 @@ async fn the_split_is_kept_to_the_request_and_a_reweight_loses_none() {
     let edge = edge(&server, state.path()).await;
     let mut sender = connect(public(&edge)).await;
     for _ in 0..1_000 {
-        assert_eq!(over(&mut sender, "GET", "/x", &[CLAIM], "").await.status, 200);
+        assert_eq!(send_on(&mut sender, "GET", "/x", &[CLAIM], "").await.status, 200);
     }
     assert!((694..=706).contains(&a.count()), "{} of 1000 instead of 700", a.count());
     let dumped = dump(&edge).await;
@@ -34,7 +34,7 @@ async fn the_split_is_kept_to_the_request_and_a_reweight_loses_none() {
         clients.spawn(async move {
             let (mut sender, mut answered) = (connect(to).await, 0_u64);
             while !stop.load(Ordering::Relaxed) {
-                assert_eq!(over(&mut sender, "GET", "/x", &[CLAIM], "").await.status, 200);
+                assert_eq!(send_on(&mut sender, "GET", "/x", &[CLAIM], "").await.status, 200);
                 answered += 1;
             }
             answered
@@ -53,7 +53,7 @@ async fn the_split_is_kept_to_the_request_and_a_reweight_loses_none() {
     assert!(answered > 400, "{answered}");
     let before = (a.count(), b.count());
     for _ in 0..500 {
-        assert_eq!(over(&mut sender, "GET", "/x", &[CLAIM], "").await.status, 200);
+        assert_eq!(send_on(&mut sender, "GET", "/x", &[CLAIM], "").await.status, 200);
     }
     let got = a.count() - before.0;
     assert!((424..=436).contains(&got), "{got} of 500 instead of 430 after the last reweight");
@@ -61,8 +61,8 @@ async fn the_split_is_kept_to_the_request_and_a_reweight_loses_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn classes_hosts_and_refusals_are_told_apart() {
-    let a = Backend::start(Does::Answer).await;
+async fn requests_are_classified_by_header_and_host() {
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
     server.publish();
@@ -94,8 +94,8 @@ async fn classes_hosts_and_refusals_are_told_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_are_passed_on_clean_and_two_framings_are_refused() {
-    let a = Backend::start(Does::Answer).await;
+async fn internal_headers_are_stripped_and_ambiguous_framing_is_rejected() {
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
     server.publish();
@@ -150,22 +150,22 @@ async fn until_blank(from: &mut TcpStream) -> String {
 }
 
 /// Whether the data is echoed back. False if the tunnel closed instead.
-async fn echoes(through: &mut TcpStream, word: &[u8; 5]) -> bool {
+async fn echoes(through: &mut TcpStream, payload: &[u8; 5]) -> bool {
     let mut back = [0; 5];
-    let said = through.write_all(word).await.is_ok();
-    let heard = tokio::time::timeout(SOON, through.read_exact(&mut back)).await.expect("an echo or an end").is_ok();
-    assert!(!heard || back == *word, "{back:?}");
-    said && heard
+    let sent = through.write_all(payload).await.is_ok();
+    let received = tokio::time::timeout(SOON, through.read_exact(&mut back)).await.expect("an echo or an end").is_ok();
+    assert!(!received || back == *payload, "{back:?}");
+    sent && received
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_websocket_opens_on_a_route_without_a_time_and_nowhere_else() {
+async fn websocket_opens_only_on_routes_without_a_timeout() {
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[echo().await])]);
     server.publish();
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
-    let ask = async |path: &str, protocol: &str| {
+    let upgrade = async |path: &str, protocol: &str| {
         let mut client = TcpStream::connect(public(&edge)).await.unwrap();
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: payroll.example\r\nX-Residency-Class: eu\r\nConnection: Upgrade\r\n\
@@ -179,7 +179,7 @@ async fn a_websocket_opens_on_a_route_without_a_time_and_nowhere_else() {
     // happens about once in thirty on loopback, where a backend responds within microseconds, so reconnect.
     let mut opened = false;
     for _ in 0..10 {
-        let (mut open, head) = ask("/stream", "websocket").await;
+        let (mut open, head) = upgrade("/stream", "websocket").await;
         assert!(head.starts_with("HTTP/1.1 101"), "{head}");
         opened = echoes(&mut open, b"hello").await && echoes(&mut open, b"again").await;
         if opened {
@@ -188,15 +188,15 @@ async fn a_websocket_opens_on_a_route_without_a_time_and_nowhere_else() {
     }
     assert!(opened, "no tunnel stayed open");
     for (path, protocol) in [("/x", "websocket"), ("/stream", "foo")] {
-        let (_, head) = ask(path, protocol).await;
+        let (_, head) = upgrade(path, protocol).await;
         assert!(head.starts_with("HTTP/1.1 403") && head.contains("x-tidegate-refusal: upgrade"), "{head}");
     }
     assert_eq!(metric(&edge, &["refusals_total", "upgrade"]).await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_share_is_shed_exactly_and_says_when_to_come_again() {
-    let a = Backend::start(Does::Answer).await;
+async fn shed_share_is_exact_and_sets_retry_after() {
+    let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     let places = [at("aws/eu-central-1", "DE", 10_000, &[a.address])];
     server.payroll(&places);

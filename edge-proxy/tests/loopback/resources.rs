@@ -109,7 +109,7 @@ pub(crate) fn cluster(name: &str, permitted: &[&str]) -> Cluster {
 
 /// One region of an assignment.
 #[derive(Debug, Clone)]
-pub(crate) struct At {
+pub(crate) struct TestLocality {
     pub(crate) region: &'static str,
     pub(crate) jurisdiction: &'static str,
     /// 0: its endpoints are draining.
@@ -118,12 +118,17 @@ pub(crate) struct At {
     pub(crate) endpoints: Vec<SocketAddr>,
 }
 
-pub(crate) fn at(region: &'static str, jurisdiction: &'static str, weight: u32, endpoints: &[SocketAddr]) -> At {
-    At { region, jurisdiction, weight, priority: 0, endpoints: endpoints.to_vec() }
+pub(crate) fn at(
+    region: &'static str,
+    jurisdiction: &'static str,
+    weight: u32,
+    endpoints: &[SocketAddr],
+) -> TestLocality {
+    TestLocality { region, jurisdiction, weight, priority: 0, endpoints: endpoints.to_vec() }
 }
 
 /// An assignment that sheds `shed_bps`.
-pub(crate) fn assignment(name: &str, places: &[At], shed_bps: u32) -> ClusterLoadAssignment {
+pub(crate) fn assignment(name: &str, places: &[TestLocality], shed_bps: u32) -> ClusterLoadAssignment {
     let endpoints = places.iter().map(|place| {
         let jurisdiction = || (metadata::JURISDICTION, text(place.jurisdiction));
         let provider = place.region.split('/').next().unwrap_or_default();
@@ -192,13 +197,13 @@ pub(crate) fn listener(name: &str, address: SocketAddr) -> Listener {
 
 /// Timeouts and retries of one class's routes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Times {
+pub(crate) struct RouteTimeouts {
     pub(crate) timeout_ms: u64,
     pub(crate) per_try_ms: u64,
     pub(crate) retries: u32,
 }
 
-pub(crate) const TIMES: Times = Times { timeout_ms: 3_000, per_try_ms: 500, retries: 2 };
+pub(crate) const TIMES: RouteTimeouts = RouteTimeouts { timeout_ms: 3_000, per_try_ms: 500, retries: 2 };
 
 fn string_match(name: &str, pattern: MatchPattern) -> HeaderMatcher {
     let matcher = StringMatcher { match_pattern: Some(pattern), ..StringMatcher::default() };
@@ -237,9 +242,9 @@ fn websocket() -> UpgradeConfig {
     UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() }
 }
 
-fn forwards(class: &str, select: &[HeaderMatcher], times: Times) -> Vec<Route> {
+fn forwards(class: &str, select: &[HeaderMatcher], times: RouteTimeouts) -> Vec<Route> {
     let mut all = Vec::new();
-    let stream = Times { timeout_ms: 0, per_try_ms: 0, retries: 0 };
+    let stream = RouteTimeouts { timeout_ms: 0, per_try_ms: 0, retries: 0 };
     for (prefix, times) in [("/stream", stream), ("/", times)] {
         for (kind, retry_on) in [
             ("safe", "connect-failure,refused-stream,reset,gateway-error"),
@@ -287,7 +292,7 @@ pub(crate) fn refusal(class: Option<&str>, select: Vec<HeaderMatcher>, status: u
 
 /// Routes of one service at `payroll.example`. `served` classes are routed and `elsewhere` ones get 451. A request that
 /// claims none, or two, has no class.
-pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: Times) -> RouteConfiguration {
+pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: RouteTimeouts) -> RouteConfiguration {
     let classes: Vec<&str> = served.iter().chain(elsewhere).copied().collect();
     let mut routes = Vec::new();
     for class in served {

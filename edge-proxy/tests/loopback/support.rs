@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_identity::Access;
+use tidegate_identity::TlsArgs;
 use tidegate_process::log::LogFormat;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::lrs::{self, ClusterLoad, LoadConfig, LoadObserver};
@@ -43,7 +43,7 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl 
 
 /// How a backend handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Does {
+pub(crate) enum BackendBehavior {
     Answer,
     Status(u16),
     /// Reads the request and never answers.
@@ -59,12 +59,12 @@ pub(crate) struct Backend {
     pub(crate) gets: Arc<AtomicU64>,
     pub(crate) posts: Arc<AtomicU64>,
     pub(crate) last_headers: Arc<Mutex<hyper::HeaderMap>>,
-    does: Arc<Mutex<Does>>,
+    behavior: Arc<Mutex<BackendBehavior>>,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Backend {
-    pub(crate) async fn start(does: Does) -> Self {
+    pub(crate) async fn start(does: BackendBehavior) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut backend = Self {
@@ -72,10 +72,11 @@ impl Backend {
             gets: Arc::default(),
             posts: Arc::default(),
             last_headers: Arc::default(),
-            does: Arc::new(Mutex::new(does)),
+            behavior: Arc::new(Mutex::new(does)),
             task: tokio::spawn(async {}),
         };
-        let (gets, posts, does) = (Arc::clone(&backend.gets), Arc::clone(&backend.posts), Arc::clone(&backend.does));
+        let (gets, posts, does) =
+            (Arc::clone(&backend.gets), Arc::clone(&backend.posts), Arc::clone(&backend.behavior));
         let headers = Arc::clone(&backend.last_headers);
         let accept = async move {
             // Aborting this task also closes its connections, like a killed process.
@@ -104,8 +105,8 @@ impl Backend {
         self.gets.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn now_does(&self, does: Does) {
-        *self.does.lock().unwrap() = does;
+    pub(crate) fn set_behavior(&self, does: BackendBehavior) {
+        *self.behavior.lock().unwrap() = does;
     }
 
     /// Closes the listening socket and every connection.
@@ -122,7 +123,7 @@ impl Drop for Backend {
 
 async fn serve(
     request: Request<Incoming>,
-    does: Does,
+    does: BackendBehavior,
     me: SocketAddr,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
     let path = request.uri().path().to_owned();
@@ -132,11 +133,11 @@ async fn serve(
         Ok(Response::builder().status(status).body(Full::new(Bytes::from(text))).unwrap())
     };
     match does {
-        Does::Answer => answer(200),
-        Does::Status(status) => answer(status),
-        Does::Hang => std::future::pending().await,
-        Does::Close => Err(std::io::Error::other("closed on purpose")),
-        Does::Slow(ms) => {
+        BackendBehavior::Answer => answer(200),
+        BackendBehavior::Status(status) => answer(status),
+        BackendBehavior::Hang => std::future::pending().await,
+        BackendBehavior::Close => Err(std::io::Error::other("closed on purpose")),
+        BackendBehavior::Slow(ms) => {
             tokio::time::sleep(Duration::from_millis(ms)).await;
             answer(200)
         }
@@ -145,11 +146,11 @@ async fn serve(
 
 /// Sums of load reports.
 #[derive(Default)]
-pub(crate) struct Loads(Mutex<(BTreeMap<String, Told>, u64)>);
+pub(crate) struct Loads(Mutex<(BTreeMap<String, ReportedLoad>, u64)>);
 
 /// Summed load reports for one region.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ReportedLoad {
     pub(crate) issued: u64,
     pub(crate) successful: u64,
     pub(crate) errors: u64,
@@ -168,15 +169,15 @@ impl LoadObserver for Loads {
             assert_eq!(cluster.cluster, EU);
             all.1 += cluster.dropped;
             for of in cluster.localities {
-                let told = all.0.entry(of.region).or_default();
-                told.issued += of.issued;
-                told.successful += of.successful;
-                told.errors += of.errors;
-                told.open = of.in_progress;
+                let load = all.0.entry(of.region).or_default();
+                load.issued += of.issued;
+                load.successful += of.successful;
+                load.errors += of.errors;
+                load.open = of.in_progress;
                 for metric in of.metrics {
                     assert_eq!(metric.name, tidegate_proto::load::RESPONSE_MS);
-                    told.timed += metric.finished;
-                    told.took_ms += metric.total as u64;
+                    load.timed += metric.finished;
+                    load.took_ms += metric.total as u64;
                 }
             }
         }
@@ -184,7 +185,7 @@ impl LoadObserver for Loads {
 }
 
 impl Loads {
-    pub(crate) fn of(&self, region: &str) -> Told {
+    pub(crate) fn of(&self, region: &str) -> ReportedLoad {
         self.0.lock().unwrap().0.get(region).copied().unwrap_or_default()
     }
     pub(crate) fn dropped(&self) -> u64 {
@@ -265,7 +266,7 @@ impl Server {
     }
 
     /// The default fleet: class eu, permitted in DE and NL, across these localities.
-    pub(crate) fn payroll(&self, places: &[of::At]) {
+    pub(crate) fn payroll(&self, places: &[of::TestLocality]) {
         self.set(EU, &of::cluster(EU, &["DE", "NL"]));
         self.set(EU, &of::assignment(EU, places, 0));
         self.set("public", &of::listener("public", "127.0.0.1:9".parse().unwrap()));
@@ -281,7 +282,7 @@ pub(crate) fn args(server: SocketAddr, state: &Path) -> Args {
         accept_older: false,
         reuse_port: false,
         servers: vec![format!("http://{server}")],
-        tls: Access::default(),
+        tls: TlsArgs::default(),
         state_dir: state.to_owned(),
         admin: "127.0.0.1:0".parse().unwrap(),
         listen_overrides: vec![("public".into(), "127.0.0.1:0".parse().unwrap())],
@@ -304,24 +305,30 @@ pub(crate) fn public(edge: &Edge) -> SocketAddr {
 }
 
 #[derive(Debug)]
-pub(crate) struct Got {
+pub(crate) struct TestResponse {
     pub(crate) status: u16,
     pub(crate) headers: hyper::HeaderMap,
     pub(crate) body: String,
 }
 
-impl Got {
+impl TestResponse {
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |v| v.to_str().unwrap())
     }
 }
 
-pub(crate) async fn send(to: SocketAddr, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Got {
+pub(crate) async fn send(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> TestResponse {
     let socket = TcpStream::connect(to).await.unwrap();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await.unwrap();
-    let driver = tokio::spawn(connection);
-    let got = over(&mut sender, method, path, headers, body).await;
-    driver.abort();
+    let connection_task = tokio::spawn(connection);
+    let got = send_on(&mut sender, method, path, headers, body).await;
+    connection_task.abort();
     got
 }
 
@@ -335,7 +342,13 @@ pub(crate) async fn connect(to: SocketAddr) -> Sender {
     sender
 }
 
-pub(crate) async fn over(sender: &mut Sender, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Got {
+pub(crate) async fn send_on(
+    sender: &mut Sender,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> TestResponse {
     let mut request = Request::builder().method(method).uri(path);
     if !headers.iter().any(|(k, _)| *k == "host") {
         request = request.header("host", "payroll.example");
@@ -348,17 +361,21 @@ pub(crate) async fn over(sender: &mut Sender, method: &str, path: &str, headers:
     let response = timeout(SOON, sender.send_request(request)).await.expect("no answer").unwrap();
     let (head, body) = response.into_parts();
     let body = timeout(SOON, body.collect()).await.expect("no whole answer").unwrap().to_bytes();
-    Got { status: head.status.as_u16(), headers: head.headers, body: String::from_utf8_lossy(&body).into_owned() }
+    TestResponse {
+        status: head.status.as_u16(),
+        headers: head.headers,
+        body: String::from_utf8_lossy(&body).into_owned(),
+    }
 }
 
-pub(crate) async fn get(to: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Got {
+pub(crate) async fn get(to: SocketAddr, path: &str, headers: &[(&str, &str)]) -> TestResponse {
     send(to, "GET", path, headers, "").await
 }
 
 pub(crate) const CLAIM: (&str, &str) = ("x-residency-class", "eu");
 
 /// A GET of class eu.
-pub(crate) async fn get_eu(edge: &Edge) -> Got {
+pub(crate) async fn get_eu(edge: &Edge) -> TestResponse {
     get(public(edge), "/x", &[CLAIM]).await
 }
 

@@ -1,14 +1,14 @@
 //! Request handling when backends fail in various ways.
 
-use crate::resources::{self as of, At, at};
+use crate::resources::{self as of, TestLocality, at};
 use crate::support::*;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Two equally weighted localities at different providers, behind one edge.
-async fn two(first: Does) -> (Backend, Backend, Server, tempfile::TempDir, edge_proxy::Edge) {
-    let (a, b) = (Backend::start(first).await, Backend::start(Does::Answer).await);
+async fn two(first: BackendBehavior) -> (Backend, Backend, Server, tempfile::TempDir, edge_proxy::Edge) {
+    let (a, b) = (Backend::start(first).await, Backend::start(BackendBehavior::Answer).await);
     let server = Server::start().await;
     server.payroll(&[
         at("aws/eu-central-1", "DE", 5_000, &[a.address]),
@@ -21,8 +21,8 @@ async fn two(first: Does) -> (Backend, Backend, Server, tempfile::TempDir, edge_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_backend_costs_no_get_and_is_soon_left_alone() {
-    let (a, b, _server, _state, edge) = two(Does::Answer).await;
+async fn killed_backend_fails_no_get_and_is_ejected() {
+    let (a, b, _server, _state, edge) = two(BackendBehavior::Answer).await;
     for _ in 0..20 {
         assert_eq!(get_eu(&edge).await.status, 200);
     }
@@ -39,7 +39,7 @@ async fn a_killed_backend_costs_no_get_and_is_soon_left_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_post_that_may_have_been_executed_is_not_sent_again() {
-    for does in [Does::Close, Does::Status(503)] {
+    for does in [BackendBehavior::Close, BackendBehavior::Status(503)] {
         let (a, b, _server, _state, edge) = two(does).await;
         let mut failed = 0;
         for _ in 0..20 {
@@ -55,7 +55,7 @@ async fn a_post_that_may_have_been_executed_is_not_sent_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_post_goes_elsewhere_when_no_connection_was_made() {
-    let (a, b, _server, _state, edge) = two(Does::Answer).await;
+    let (a, b, _server, _state, edge) = two(BackendBehavior::Answer).await;
     a.kill();
     for _ in 0..20 {
         assert_eq!(send(public(&edge), "POST", "/x", &[CLAIM], "body").await.status, 200);
@@ -64,8 +64,12 @@ async fn a_post_goes_elsewhere_when_no_connection_was_made() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hung_erring_and_closing_backends_cost_no_get() {
-    for (does, kind) in [(Does::Hang, "per_try_timeout"), (Does::Status(503), "status"), (Does::Close, "reset")] {
+async fn hung_failing_and_closing_backends_fail_no_get() {
+    for (does, kind) in [
+        (BackendBehavior::Hang, "per_try_timeout"),
+        (BackendBehavior::Status(503), "status"),
+        (BackendBehavior::Close, "reset"),
+    ] {
         let (a, b, _server, _state, edge) = two(does).await;
         let began = Instant::now();
         for _ in 0..40 {
@@ -79,7 +83,7 @@ async fn hung_erring_and_closing_backends_cost_no_get() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_black_hole_costs_the_connect_time_and_no_request() {
+async fn black_hole_delays_by_the_connect_timeout_but_fails_no_request() {
     // A listening socket with a full queue ignores SYNs, which looks like dropped packets.
     let hole = tokio::net::TcpSocket::new_v4().unwrap();
     hole.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -91,7 +95,7 @@ async fn a_black_hole_costs_the_connect_time_and_no_request() {
     {
         fillers.push(filler);
     }
-    let b = Backend::start(Does::Answer).await;
+    let b = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
     server
         .payroll(&[at("aws/eu-central-1", "DE", 9_000, &[address]), at("azure/westeurope", "NL", 1_000, &[b.address])]);
@@ -108,20 +112,20 @@ async fn a_black_hole_costs_the_connect_time_and_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_leaves_the_failed_provider_and_the_spill_ring_takes_what_is_left() {
+async fn retry_avoids_the_failed_provider_and_uses_the_spill_ring() {
     let (a1, a2, b) = (
-        Backend::start(Does::Status(503)).await,
-        Backend::start(Does::Status(503)).await,
-        Backend::start(Does::Answer).await,
+        Backend::start(BackendBehavior::Status(503)).await,
+        Backend::start(BackendBehavior::Status(503)).await,
+        Backend::start(BackendBehavior::Answer).await,
     );
     let server = Server::start().await;
-    let ring = At { priority: 1, ..at("azure/westeurope", "NL", 10_000, &[b.address]) };
+    let ring = TestLocality { priority: 1, ..at("azure/westeurope", "NL", 10_000, &[b.address]) };
     server.payroll(&[
         at("aws/eu-central-1", "DE", 5_000, &[a1.address]),
         at("aws/eu-west-9", "NL", 5_000, &[a2.address]),
         ring,
     ]);
-    server.set("public", &of::routes("public", &[EU], &[], of::Times { retries: 1, ..of::TIMES }));
+    server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { retries: 1, ..of::TIMES }));
     server.publish();
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
@@ -133,26 +137,26 @@ async fn a_retry_leaves_the_failed_provider_and_the_spill_ring_takes_what_is_lef
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_everything_permitted_is_out_everything_permitted_is_tried() {
-    let (a, b, _server, _state, edge) = two(Does::Status(503)).await;
-    b.now_does(Does::Status(503));
+async fn fails_open_when_all_permitted_endpoints_are_ejected() {
+    let (a, b, _server, _state, edge) = two(BackendBehavior::Status(503)).await;
+    b.set_behavior(BackendBehavior::Status(503));
     for _ in 0..20 {
         assert_eq!(get_eu(&edge).await.status, 503);
     }
     assert_eq!(metric(&edge, &["ejected_endpoints"]).await, 2);
-    a.now_does(Does::Answer);
-    b.now_does(Does::Answer);
+    a.set_behavior(BackendBehavior::Answer);
+    b.set_behavior(BackendBehavior::Answer);
     assert_eq!(get_eu(&edge).await.status, 200, "they are tried although still ejected");
 }
 
 /// A backend stops reading in the middle of an upload, before any response timer has started.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upload_to_a_backend_that_does_not_read_ends_in_the_routes_time() {
+async fn stalled_upload_ends_at_the_route_timeout() {
     // Connections wait in its accept queue and take only what fits in their buffers.
     let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[mute.local_addr().unwrap()])]);
-    server.set("public", &of::routes("public", &[EU], &[], of::Times { timeout_ms: 1_000, ..of::TIMES }));
+    server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { timeout_ms: 1_000, ..of::TIMES }));
     server.publish();
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
@@ -177,11 +181,11 @@ async fn an_upload_to_a_backend_that_does_not_read_ends_in_the_routes_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_whole_request_has_a_time_and_a_stream_has_none() {
-    let a = Backend::start(Does::Slow(1_200)).await;
+async fn request_timeout_applies_except_to_streams() {
+    let a = Backend::start(BackendBehavior::Slow(1_200)).await;
     let server = Server::start().await;
     server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    let times = of::Times { timeout_ms: 400, per_try_ms: 0, retries: 1 };
+    let times = of::RouteTimeouts { timeout_ms: 400, per_try_ms: 0, retries: 1 };
     server.set("public", &of::routes("public", &[EU], &[], times));
     server.publish();
     let state = tempfile::tempdir().unwrap();
@@ -195,16 +199,16 @@ async fn the_whole_request_has_a_time_and_a_stream_has_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_place_that_goes_silent_is_passed_over_before_its_first_time_out() {
-    let (a, b, server, _state, edge) = two(Does::Answer).await;
+async fn silent_locality_is_skipped_before_its_first_timeout() {
+    let (a, b, server, _state, edge) = two(BackendBehavior::Answer).await;
     let split = [at("aws/eu-central-1", "DE", 6_000, &[a.address]), at("azure/westeurope", "NL", 4_000, &[b.address])];
     server.set(EU, &of::assignment(EU, &split, 0));
-    server.set("public", &of::routes("public", &[EU], &[], of::Times { per_try_ms: 1_000, ..of::TIMES }));
+    server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { per_try_ms: 1_000, ..of::TIMES }));
     server.publish_and_wait().await;
     for _ in 0..30 {
         assert_eq!(get_eu(&edge).await.status, 200);
     }
-    a.now_does(Does::Hang);
+    a.set_behavior(BackendBehavior::Hang);
     let before = a.count();
     let to = public(&edge);
     let mut every = tokio::time::interval(Duration::from_millis(5));

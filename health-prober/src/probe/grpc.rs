@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Rest, USER_AGENT};
+use super::{Cleanup, USER_AGENT};
 use http::Uri;
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
@@ -15,7 +15,7 @@ use std::error::Error;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_detector::probe::Ended;
+use tidegate_detector::probe::ProbeResult;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};
@@ -29,12 +29,12 @@ const ANSWER_MAX: usize = 1_024;
 
 /// The health check request for one target.
 #[derive(Debug)]
-pub(crate) struct Question {
+pub(crate) struct GrpcRequest {
     endpoint: Endpoint,
     service: String,
 }
 
-impl Question {
+impl GrpcRequest {
     /// Returns `None` if `authority` is invalid.
     pub(super) fn new(authority: &str, tls: bool, service: &str) -> Option<Self> {
         // The channel gets an established connection. An `https` scheme would make it look for its own TLS settings.
@@ -46,7 +46,7 @@ impl Question {
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs the connection's tasks. They hold references to it too, so only [`Owned`] can end them.
+/// Runs the connection's tasks. They hold references to it too, so only [`AbortOnDrop`] can end them.
 #[derive(Debug, Clone, Default)]
 struct Tasks(Arc<Mutex<JoinSet<()>>>);
 impl Tasks {
@@ -63,33 +63,35 @@ impl Executor<Task> for Tasks {
 }
 
 /// Aborts the tasks when the probe is dropped, for example on timeout.
-struct Owned(Tasks);
-impl Drop for Owned {
+struct AbortOnDrop(Tasks);
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.take().abort_all();
     }
 }
 
 /// Sends one check over `stream`. `limit` is passed to the server as the deadline; the caller enforces it.
-pub(super) async fn check<S>(stream: S, question: &Question, limit: Duration) -> (Ended, Option<Rest>)
+pub(super) async fn check<S>(stream: S, health_check: &GrpcRequest, limit: Duration) -> (ProbeResult, Option<Cleanup>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let owned = Owned(Tasks::default());
-    let Ok(channel) = channel(stream, question, owned.0.clone()).await else { return (Ended::Protocol, None) };
+    let owned = AbortOnDrop(Tasks::default());
+    let Ok(channel) = channel(stream, health_check, owned.0.clone()).await else {
+        return (ProbeResult::Protocol, None);
+    };
     let mut client = HealthClient::new(channel).max_decoding_message_size(ANSWER_MAX);
-    let mut request = Request::new(HealthCheckRequest { service: question.service.clone() });
+    let mut request = Request::new(HealthCheckRequest { service: health_check.service.clone() });
     request.set_timeout(limit);
     let ended = match client.check(request).await {
-        Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => Ended::Ok,
-        Ok(_) => Ended::NotServing,
+        Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => ProbeResult::Ok,
+        Ok(_) => ProbeResult::NotServing,
         Err(status) => failed(&status),
     };
     drop(client);
-    (ended, Some(Rest::Closing(owned.0.take())))
+    (ended, Some(Cleanup::Closing(owned.0.take())))
 }
 
-async fn channel<S>(stream: S, question: &Question, tasks: Tasks) -> Result<Channel, tonic::transport::Error>
+async fn channel<S>(stream: S, health_check: &GrpcRequest, tasks: Tasks) -> Result<Channel, tonic::transport::Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -99,14 +101,14 @@ where
         let stream = stream.take();
         async move { stream.ok_or_else(|| std::io::Error::other("a probe has one connection")) }
     });
-    question.endpoint.clone().executor(tasks).connect_with_connector(once).await
+    health_check.endpoint.clone().executor(tasks).connect_with_connector(once).await
 }
 
 /// A status sent by the server has no source; one the client derived from an error does.
-fn failed(status: &Status) -> Ended {
+fn failed(status: &Status) -> ProbeResult {
     let sources = || std::iter::successors(status.source(), |error| <dyn Error>::source(*error));
     if sources().any(|error| error.is::<TimeoutExpired>()) {
-        return Ended::Timeout;
+        return ProbeResult::Timeout;
     }
-    if sources().next().is_some() { Ended::Protocol } else { Ended::NotServing }
+    if sources().next().is_some() { ProbeResult::Protocol } else { ProbeResult::NotServing }
 }

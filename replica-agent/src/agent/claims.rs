@@ -6,31 +6,31 @@
 use tidegate_domain::{Millis, Mono};
 
 /// A claim unanswered for this long no longer blocks the next. Shorter than the normal heartbeat interval.
-const PATIENCE: Millis = Millis(400);
+const CLAIM_TIMEOUT: Millis = Millis(400);
 
 /// Claims are identified by the start time of their lease.
 #[derive(Debug)]
-pub(super) struct Claims<C> {
-    under_way: Option<Mono>,
+pub(super) struct ClaimThrottle<C> {
+    in_flight: Option<Mono>,
     next: Option<(C, Mono)>,
 }
 
-impl<C> Claims<C> {
-    pub(super) const NONE: Self = Self { under_way: None, next: None };
+impl<C> ClaimThrottle<C> {
+    pub(super) const NONE: Self = Self { in_flight: None, next: None };
 
     /// Queues a new claim and returns the claim to send now, if any.
-    pub(super) fn made(&mut self, claim: C, at: Mono) -> Option<(C, Mono)> {
+    pub(super) fn submit(&mut self, claim: C, at: Mono) -> Option<(C, Mono)> {
         self.next = Some((claim, at));
-        self.under_way.is_none_or(|since| at.since(since) >= PATIENCE).then(|| self.send())?
+        self.in_flight.is_none_or(|since| at.since(since) >= CLAIM_TIMEOUT).then(|| self.send())?
     }
 
     /// Records a response and returns the claim to send now, if any.
     pub(super) fn answered(&mut self, which: Mono) -> Option<(C, Mono)> {
-        (self.under_way == Some(which)).then(|| self.send())?
+        (self.in_flight == Some(which)).then(|| self.send())?
     }
 
     fn send(&mut self) -> Option<(C, Mono)> {
-        self.under_way = self.next.as_ref().map(|(_, at)| *at);
+        self.in_flight = self.next.as_ref().map(|(_, at)| *at);
         self.next.take()
     }
 }
@@ -41,12 +41,12 @@ mod tests {
 
     #[test]
     fn a_slow_store_gets_the_newest_claim_and_no_flood() {
-        let (mut claims, at) = (Claims::NONE, |ms| Mono(0) + Millis(ms));
-        let sent: Vec<u64> = (0..=1_000).step_by(25).filter_map(|ms| Some(claims.made(ms, at(ms))?.0)).collect();
+        let (mut claims, at) = (ClaimThrottle::NONE, |ms| Mono(0) + Millis(ms));
+        let sent: Vec<u64> = (0..=1_000).step_by(25).filter_map(|ms| Some(claims.submit(ms, at(ms))?.0)).collect();
         assert_eq!(sent, [0, 400, 800]);
         assert_eq!(claims.answered(at(400)), None, "a newer claim is in flight");
         assert_eq!(claims.answered(at(800)), Some((1_000, at(1_000))));
         assert_eq!(claims.answered(at(1_000)), None);
-        assert!(claims.made(1_025, at(1_025)).is_some(), "with a fast store, claims are sent immediately");
+        assert!(claims.submit(1_025, at(1_025)).is_some(), "with a fast store, claims are sent immediately");
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! Parses the output of `pg_rewind` and `pg_waldump` as printed by PostgreSQL 15.
 
-use super::folder::Folder;
-use super::seals::write;
+use super::folder::DataDir;
+use super::seals::write_atomic;
 use super::sql::lsn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
 use std::path::Path;
 use std::process::Stdio;
-use tidegate_domain::{Lsn, Position};
+use tidegate_domain::{Lsn, WalPosition};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// A segment's name without its timeline, for segments of `size` bytes.
@@ -24,7 +24,7 @@ fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 
 /// Contents of the WAL after the divergence point.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Tally {
+struct DivergenceTally {
     end: Lsn,
     /// Rows inserted, updated and deleted, by `tablespace/database/file`.
     rows: BTreeMap<String, [u64; 3]>,
@@ -33,9 +33,9 @@ struct Tally {
     commits: u64,
 }
 
-impl Tally {
+impl DivergenceTally {
     /// Counts one line of `pg_waldump`. `heartbeat` is `/database/file` of the agent's own table.
-    fn take(&mut self, line: &str, heartbeat: &str) -> Option<()> {
+    fn count_line(&mut self, line: &str, heartbeat: &str) -> Option<()> {
         let length: u64 = after(line.split_once("tot):")?.1, "/")?.parse().ok()?;
         self.end = Lsn(lsn(after(line, " lsn:")?)?.0.saturating_add(length));
         let transaction = after(line, " tx:")?;
@@ -61,7 +61,7 @@ impl Tally {
         self.rows.values().flatten().sum()
     }
 
-    fn text(&self, member: &str, fork: Position) -> String {
+    fn text(&self, member: &str, fork: WalPosition) -> String {
         let line = |(table, [inserted, updated, deleted]): (&String, &[u64; 3])| {
             format!("table {table}: {inserted} inserted, {updated} updated, {deleted} deleted\n")
         };
@@ -70,7 +70,7 @@ impl Tally {
              The primary has none of these changes. Row counts include uncommitted transactions and exclude heartbeats.\n\
              Tables are shown as TABLESPACE/DATABASE/FILE. To get a name, run `select pg_filenode_relation(TABLESPACE, FILE)` in that database.\n\
              The WAL segments are next to this file: pg_waldump -p . -t {} -s {}\n",
-            self.end.beyond(fork.lsn),
+            self.end.bytes_since(fork.lsn),
             self.commits,
             self.all_rows(),
             self.rows.iter().map(line).collect::<String>(),
@@ -85,44 +85,49 @@ impl Tally {
 ///
 /// Returns false without writing if the report would be incomplete: the WAL is unreadable, or continues on a timeline
 /// that only this member has.
-pub(super) async fn report(folder: &Folder, rewind: &str, heartbeat: &str) -> io::Result<bool> {
+pub(super) async fn report(folder: &DataDir, rewind: &str, heartbeat: &str) -> io::Result<bool> {
     let fork = || {
-        Some(Position {
+        Some(WalPosition {
             lsn: lsn(after(rewind, "diverged at WAL location")?)?,
             timeline: after(rewind, "on timeline")?.parse().ok()?,
         })
     };
-    let fork = fork().ok_or_else(|| Error::other(format!("pg_rewind did not report the divergence point: {rewind}")))?;
-    let (wal, mut dump, mut tally) = (folder.data.join("pg_wal"), folder.program("pg_waldump"), Tally::default());
+    let fork =
+        fork().ok_or_else(|| Error::other(format!("pg_rewind did not report the divergence point: {rewind}")))?;
+    let (wal, mut dump, mut tally) =
+        (folder.data.join("pg_wal"), folder.program("pg_waldump"), DivergenceTally::default());
     dump.arg("-p").arg(&wal).args(["-t", &fork.timeline.to_string(), "-s", &fork.lsn.to_string()]);
     // Ignore the exit status: `pg_waldump` always fails at the end of the WAL.
     let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut lines =
         BufReader::new(dump.stdout.take().ok_or_else(|| Error::other("pg_waldump has no output"))?).split(b'\n');
     while let Some(line) = lines.next_segment().await? {
-        tally.take(&String::from_utf8_lossy(&line), heartbeat.trim_start_matches("base"));
+        tally.count_line(&String::from_utf8_lossy(&line), heartbeat.trim_start_matches("base"));
     }
-    if tally.end <= fork.lsn || has_later(&wal, fork.timeline)? {
+    if tally.end <= fork.lsn || has_later_timeline(&wal, fork.timeline)? {
         return Ok(false);
     }
     let kept = folder.state.join("diverged").join(format!("{:08X}-{:016X}", fork.timeline, fork.lsn.0));
     let (to, end, text) = (kept.clone(), tally.end, tally.text(&folder.name, fork));
-    let keep = move || keep_segments(&wal, &to, fork, end).and_then(|()| write(&to.join("report.txt"), &text));
-    tokio::task::spawn_blocking(keep).await?.map_err(|error| {
-        Error::other(format!("cannot write the divergence report to {}, so the rewind was not started: {error}", kept.display()))
+    let save = move || save_segments(&wal, &to, fork, end).and_then(|()| write_atomic(&to.join("report.txt"), &text));
+    tokio::task::spawn_blocking(save).await?.map_err(|error| {
+        Error::other(format!(
+            "cannot write the divergence report to {}, so the rewind was not started: {error}",
+            kept.display()
+        ))
     })?;
-    let (bytes, rows) = (end.beyond(fork.lsn), tally.all_rows());
+    let (bytes, rows) = (end.bytes_since(fork.lsn), tally.all_rows());
     tracing::warn!(%fork, bytes, rows, kept = %kept.display(), "rewinding writes that only this member has");
     Ok(true)
 }
 
 /// Whether any segment belongs to a later timeline.
-fn has_later(wal: &Path, timeline: u32) -> io::Result<bool> {
+fn has_later_timeline(wal: &Path, timeline: u32) -> io::Result<bool> {
     let (files, next) = (std::fs::read_dir(wal)?.collect::<io::Result<Vec<_>>>()?, format!("{:08X}", timeline + 1));
     Ok(files.iter().map(std::fs::DirEntry::file_name).any(|name| name.len() == 24 && name > *next))
 }
 
-fn keep_segments(wal: &Path, to: &Path, fork: Position, end: Lsn) -> io::Result<()> {
+fn save_segments(wal: &Path, to: &Path, fork: WalPosition, end: Lsn) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for file in std::fs::read_dir(wal)? {
         let file = file?;
@@ -143,7 +148,7 @@ mod tests {
 
     #[test]
     fn rows_are_counted_by_table_and_heartbeats_are_not() {
-        let mut tally = Tally::default();
+        let mut tally = DivergenceTally::default();
         for (manager, transaction, what) in [
             ("Heap", 7, "INSERT+INIT off 1 flags 0x00, blkref #0: rel 1663/5/16386 blk 0"),
             ("Btree", 7, "INSERT_LEAF off 1, blkref #0: rel 1663/5/16389 blk 1"),
@@ -156,9 +161,9 @@ mod tests {
             let line = format!(
                 "rmgr: {manager:11} len (rec/tot):     34/    64, tx: {transaction:10}, lsn: 0/03000100, prev 0/030000C0, desc: {what}"
             );
-            assert_eq!(tally.take(&line, "/5/16392"), Some(()), "{line}");
+            assert_eq!(tally.count_line(&line, "/5/16392"), Some(()), "{line}");
         }
-        let text = tally.text("pg-a", Position { timeline: 1, lsn: Lsn(0x300_0000) });
+        let text = tally.text("pg-a", WalPosition { timeline: 1, lsn: Lsn(0x300_0000) });
         let counted = "bytes of log: 320\ncommitted transactions: 1\nrows: 42\ntable 1663/5/16386: 41 inserted, 0 updated, 1 deleted\n\n";
         assert!(text.contains(counted), "{text}");
     }

@@ -1,29 +1,29 @@
 //! Configures PostgreSQL through files in its data directory, mainly `tidegate.conf`, which `postgresql.conf` is made
 //! to include.
 
-use super::seals::write;
+use super::seals::write_atomic;
 use std::fs;
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};
 use tidegate_domain::Epoch;
 
-const OWN: &str = "tidegate.conf";
+const MANAGED_CONFIG: &str = "tidegate.conf";
 const INCLUDE: &str = "include_if_exists = 'tidegate.conf'";
 /// Marker that the directory may hold writes that no other member has. Created on becoming primary, and removed once it
 /// follows or is rewound.
-pub(super) const LED: &str = "tidegate.led";
+pub(super) const WAS_PRIMARY: &str = "tidegate.led";
 pub(super) const STANDBY: &str = "standby.signal";
 /// WAL that a primary retains for absent standbys. A standby that falls further behind needs a new base backup.
-const KEPT: &str = "1GB";
+const WAL_KEEP_SIZE: &str = "1GB";
 /// Placeholder standby name, used when writes must wait but there is no standby yet. No real standby has this name.
-const NOBODY: &str = "-";
+const PLACEHOLDER_STANDBY: &str = "-";
 
 /// Contents of the history file of a skipped timeline.
 const RESERVED: &str = "# never served\n";
 
 /// Credentials that standbys use to connect to the primary.
 #[derive(Debug, Clone)]
-pub struct Login {
+pub struct ReplicationLogin {
     /// Role with `REPLICATION`.
     pub user: String,
     /// A `.pgpass` file with its password.
@@ -36,7 +36,7 @@ pub struct Login {
 
 /// Addresses of the primary to follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leader {
+pub struct Upstream {
     /// `HOST:PORT` of its replication listener.
     pub replication: String,
     /// `HOST:PORT` of its writer listener.
@@ -45,7 +45,7 @@ pub struct Leader {
 
 /// A member's data directory.
 #[derive(Debug, Clone)]
-pub struct Folder {
+pub struct DataDir {
     /// `PGDATA`.
     pub data: PathBuf,
     /// The agent's state directory, for files that must survive a rewind.
@@ -55,7 +55,7 @@ pub struct Folder {
     /// This member's name, used as its `application_name` on the primary.
     pub name: String,
     /// Credentials for connecting to other members.
-    pub login: Login,
+    pub login: ReplicationLogin,
 }
 
 /// Quotes a value for a configuration file or connection string.
@@ -69,12 +69,12 @@ pub(super) fn standby_names(quorum: u8, names: &[&str]) -> String {
     if quorum == 0 {
         return String::new();
     }
-    let names = if names.is_empty() { &[NOBODY] } else { names };
+    let names = if names.is_empty() { &[PLACEHOLDER_STANDBY] } else { names };
     let names: Vec<String> = names.iter().map(|name| format!("\"{name}\"")).collect();
     format!("ANY {quorum} ({})", names.join(", "))
 }
 
-impl Folder {
+impl DataDir {
     /// Whether the directory contains a database.
     #[must_use]
     pub fn exists(&self) -> bool {
@@ -89,16 +89,16 @@ impl Folder {
 
     /// Whether it may hold writes that no other member has.
     #[must_use]
-    pub fn has_led(&self) -> bool {
-        self.data.join(LED).is_file()
+    pub fn was_primary(&self) -> bool {
+        self.data.join(WAS_PRIMARY).is_file()
     }
 
     /// Marks the directory as possibly holding writes that no other member has.
     ///
     /// # Errors
     /// If the marker cannot be written.
-    pub fn lead(&self) -> io::Result<()> {
-        write(&self.data.join(LED), "")
+    pub fn mark_was_primary(&self) -> io::Result<()> {
+        write_atomic(&self.data.join(WAS_PRIMARY), "")
     }
 
     /// Prepares the directory to start as a primary.
@@ -112,15 +112,15 @@ impl Folder {
                 "{shown} contains no database: run `initdb` before `replica-agent found`"
             )));
         }
-        self.is_whole()?;
-        self.lead()?;
+        self.ensure_complete()?;
+        self.mark_was_primary()?;
         remove(&self.data.join(STANDBY))
     }
 
     pub(super) fn conninfo(&self, address: &str, database: Option<&str>) -> String {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "5432"));
         let host = host.trim_matches(['[', ']']);
-        let Login { user, passfile, sslmode, sslrootcert } = &self.login;
+        let ReplicationLogin { user, passfile, sslmode, sslrootcert } = &self.login;
         // Detect a silently failed host within seconds.
         let mut all = format!(
             "host={} port={port} user={} application_name={} sslmode={sslmode} connect_timeout=3 keepalives_idle=2 \
@@ -140,30 +140,30 @@ impl Folder {
     ///
     /// # Errors
     /// If a write fails.
-    pub fn tell(&self, leader: Option<&Leader>, standbys: &str) -> io::Result<bool> {
+    pub fn write_config(&self, upstream: Option<&Upstream>, standbys: &str) -> io::Result<bool> {
         if !self.exists() {
             return Ok(false);
         }
-        let conninfo = leader.map_or_else(String::new, |leader| self.conninfo(&leader.replication, None));
+        let conninfo = upstream.map_or_else(String::new, |upstream| self.conninfo(&upstream.replication, None));
         let text = format!(
             "# Written by replica-agent at every change.\n\
              synchronous_standby_names = {}\n\
              primary_conninfo = {}\n\
              wal_retrieve_retry_interval = 100ms\n\
              wal_receiver_timeout = 5s\n\
-             wal_keep_size = {KEPT}\n",
+             wal_keep_size = {WAL_KEEP_SIZE}\n",
             quoted(standbys),
             quoted(&conninfo)
         );
-        let (own, main) = (self.data.join(OWN), self.data.join("postgresql.conf"));
+        let (own, main) = (self.data.join(MANAGED_CONFIG), self.data.join("postgresql.conf"));
         let before = fs::read_to_string(&main)?;
         if !before.lines().any(|line| line.trim() == INCLUDE) {
-            write(&main, &format!("{}\n{INCLUDE}\n", before.trim_end()))?;
+            write_atomic(&main, &format!("{}\n{INCLUDE}\n", before.trim_end()))?;
         }
         if fs::read_to_string(&own).is_ok_and(|there| there == text) {
             return Ok(false);
         }
-        write(&own, &text).map(|()| true)
+        write_atomic(&own, &text).map(|()| true)
     }
 
     /// Removes placeholder history files beyond the newest real one, left by an interrupted promotion. A standby would
@@ -201,7 +201,7 @@ impl Folder {
         for timeline in now + 1..next {
             let file = self.data.join("pg_wal").join(format!("{timeline:08X}.history"));
             if !file.exists() {
-                write(&file, RESERVED)?;
+                write_atomic(&file, RESERVED)?;
             }
         }
         Ok(())
@@ -219,31 +219,37 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn folder(data: &Path) -> Folder {
-        let login =
-            Login { user: "o'brien".to_owned(), passfile: None, sslmode: "disable".to_owned(), sslrootcert: None };
-        Folder { data: data.to_owned(), state: PathBuf::new(), bin: PathBuf::new(), name: "pg-a".to_owned(), login }
+    fn folder(data: &Path) -> DataDir {
+        let login = ReplicationLogin {
+            user: "o'brien".to_owned(),
+            passfile: None,
+            sslmode: "disable".to_owned(),
+            sslrootcert: None,
+        };
+        DataDir { data: data.to_owned(), state: PathBuf::new(), bin: PathBuf::new(), name: "pg-a".to_owned(), login }
     }
 
     #[test]
-    fn writes_that_must_wait_never_wait_for_nobody() {
+    fn synchronous_writes_block_when_there_is_no_standby() {
         assert_eq!(standby_names(1, &["pg-b", "pg-c"]), "ANY 1 (\"pg-b\", \"pg-c\")");
         assert_eq!(standby_names(1, &[]), "ANY 1 (\"-\")");
         assert_eq!(standby_names(0, &["pg-b"]), "");
     }
 
     #[test]
-    fn postgres_is_told_once_and_its_file_stays_the_owner_s() {
+    fn config_write_is_idempotent_and_preserves_postgresql_conf() {
         let dir = tempfile::tempdir().unwrap();
         let folder = folder(dir.path());
-        let leader = Leader { replication: "[::1]:5433".to_owned(), writer: "[::1]:5432".to_owned() };
-        assert!(!folder.tell(None, "").unwrap(), "there is no database yet");
+        let upstream = Upstream { replication: "[::1]:5433".to_owned(), writer: "[::1]:5432".to_owned() };
+        assert!(!folder.write_config(None, "").unwrap(), "there is no database yet");
         fs::write(dir.path().join("PG_VERSION"), "15").unwrap();
         fs::write(dir.path().join("postgresql.conf"), "shared_buffers = 1GB\n").unwrap();
-        assert!(folder.tell(Some(&leader), "").unwrap() && !folder.tell(Some(&leader), "").unwrap());
+        assert!(
+            folder.write_config(Some(&upstream), "").unwrap() && !folder.write_config(Some(&upstream), "").unwrap()
+        );
         let main = fs::read_to_string(dir.path().join("postgresql.conf")).unwrap();
         assert_eq!(main, "shared_buffers = 1GB\ninclude_if_exists = 'tidegate.conf'\n");
-        let own = fs::read_to_string(dir.path().join(OWN)).unwrap();
+        let own = fs::read_to_string(dir.path().join(MANAGED_CONFIG)).unwrap();
         assert!(own.contains(r"primary_conninfo = 'host=\'::1\' port=5433 user=\'o\\\'brien\'"), "{own}");
     }
 

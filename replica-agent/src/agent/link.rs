@@ -1,7 +1,7 @@
 //! The agent's connection to the watchdog. It reconnects automatically, and the watchdog's first message reports
 //! whether PostgreSQL is running.
 
-use crate::guard::{News, Order};
+use crate::guard::{WatchdogCommand, WatchdogStatus};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -9,58 +9,62 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 /// Delay between connection attempts.
-const AGAIN: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// Capacity of the command queue. A live watchdog reads immediately.
-const ORDERS_MAX: usize = 64;
+const COMMANDS_MAX: usize = 64;
 
 /// An event on the watchdog connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum LinkEvent {
     /// Connected to a watchdog, which reported this status.
-    Met(News),
+    Connected(WatchdogStatus),
     /// The status changed.
-    Said(News),
+    Changed(WatchdogStatus),
     /// The watchdog is gone, and PostgreSQL is shutting down.
     Lost,
 }
 
 /// Sends commands to the current watchdog. Commands issued while disconnected are dropped; the next watchdog's first
 /// message gives the resulting state.
-pub(super) struct Link {
-    orders: mpsc::Sender<Order>,
+pub(super) struct WatchdogLink {
+    commands: mpsc::Sender<WatchdogCommand>,
 }
 
-impl Link {
+impl WatchdogLink {
     /// Maintains a connection to the watchdog at `socket` until the sender or receiver is dropped.
-    pub(super) fn open(socket: PathBuf) -> (Self, mpsc::Receiver<Heard>, impl Future<Output = ()> + Send) {
-        let (orders, mut given) = mpsc::channel(ORDERS_MAX);
-        let (tell, heard) = mpsc::channel(ORDERS_MAX);
-        let keep = async move {
+    pub(super) fn open(socket: PathBuf) -> (Self, mpsc::Receiver<LinkEvent>, impl Future<Output = ()> + Send) {
+        let (commands, mut command_rx) = mpsc::channel(COMMANDS_MAX);
+        let (event_tx, event) = mpsc::channel(COMMANDS_MAX);
+        let task = async move {
             loop {
                 let Ok(stream) = UnixStream::connect(&socket).await else {
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                     continue;
                 };
-                while given.try_recv().is_ok() {}
-                if !speak(stream, &mut given, &tell).await || tell.send(Heard::Lost).await.is_err() {
+                while command_rx.try_recv().is_ok() {}
+                if !relay(stream, &mut command_rx, &event_tx).await || event_tx.send(LinkEvent::Lost).await.is_err() {
                     return;
                 }
             }
         };
-        (Self { orders }, heard, keep)
+        (Self { commands }, event, task)
     }
 
-    pub(super) fn order(&self, order: Order) {
-        if self.orders.try_send(order).is_err() {
+    pub(super) fn send(&self, order: WatchdogCommand) {
+        if self.commands.try_send(order).is_err() {
             tracing::error!(%order, "watchdog command dropped: queue full or closed");
         }
     }
 }
 
 /// Relays messages until the connection ends. Returns false if the agent is shutting down.
-async fn speak(stream: UnixStream, given: &mut mpsc::Receiver<Order>, tell: &mpsc::Sender<Heard>) -> bool {
-    let (says, mut hears) = stream.into_split();
-    let (mut lines, mut is_new) = (BufReader::new(says).lines(), true);
+async fn relay(
+    stream: UnixStream,
+    command_rx: &mut mpsc::Receiver<WatchdogCommand>,
+    event_tx: &mpsc::Sender<LinkEvent>,
+) -> bool {
+    let (reader, mut writer) = stream.into_split();
+    let (mut lines, mut is_new) = (BufReader::new(reader).lines(), true);
     loop {
         tokio::select! {
             line = lines.next_line() => {
@@ -69,14 +73,14 @@ async fn speak(stream: UnixStream, given: &mut mpsc::Receiver<Order>, tell: &mps
                     tracing::error!(line, "cannot parse the watchdog's message: it is probably another version");
                     return true;
                 };
-                let heard = if std::mem::take(&mut is_new) { Heard::Met(news) } else { Heard::Said(news) };
-                if tell.send(heard).await.is_err() {
+                let heard = if std::mem::take(&mut is_new) { LinkEvent::Connected(news) } else { LinkEvent::Changed(news) };
+                if event_tx.send(heard).await.is_err() {
                     return false;
                 }
             }
-            order = given.recv() => {
+            order = command_rx.recv() => {
                 let Some(order) = order else { return false };
-                if hears.write_all(format!("{order}\n").as_bytes()).await.is_err() {
+                if writer.write_all(format!("{order}\n").as_bytes()).await.is_err() {
                     return true;
                 }
             }

@@ -15,28 +15,30 @@ mod service;
 mod shell;
 mod sql;
 
-pub use folder::{Folder, Leader, Login};
-pub use seals::Seals;
-pub use service::Service;
-pub use sql::{Spare, Sql};
+pub use folder::{DataDir, ReplicationLogin, Upstream};
+pub use seals::StampFile;
+pub use service::AgentService;
+pub use sql::{CachedConnection, Sql};
 
 use crate::clock;
-use crate::gate::Desk;
-use crate::guard::News;
+use crate::gate::GateState;
+use crate::guard::WatchdogStatus;
 use folder::standby_names;
-use link::{Heard, Link};
-use pulse::pulse;
-use rejoin::Fate;
-use shell::Shell;
+use link::{LinkEvent, WatchdogLink};
+use pulse::run_heartbeat;
+use rejoin::RejoinAction;
+use shell::EventLoop;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_config::Database;
-use tidegate_domain::{MemberId, Members, Mono, Stamp, SyncMode};
-use tidegate_failover::core::Times;
-use tidegate_failover::core::agent::{Agent, Call, Event, Postgres, Settings, Word};
-use tidegate_failover::wire::Order;
-use tidegate_failover::{Agents, Kept, KeptError, Ledger};
+use tidegate_domain::{EpochStamp, MemberId, MemberSet, Mono, SyncMode};
+use tidegate_failover::core::LeaseTimes;
+use tidegate_failover::core::agent::{
+    Agent, AgentEvent, AgentReport, AgentSettings, ConfirmationRequest, PostgresRole,
+};
+use tidegate_failover::wire::AgentCommand;
+use tidegate_failover::{Agents, DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
 use tidegate_proto::v1::database_agent_server::DatabaseAgentServer;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -46,16 +48,16 @@ const INPUTS_MAX: usize = 256;
 
 /// This member's identity and its database's configuration.
 #[derive(Debug)]
-pub struct Me {
+pub struct MemberIdentity {
     /// The database, from the shared configuration file.
     pub database: Database,
     /// This member's number.
     pub id: MemberId,
     /// Timings shared by all members and coordinators.
-    pub times: Times,
+    pub times: LeaseTimes,
 }
 
-impl Me {
+impl MemberIdentity {
     fn address(&self) -> (&str, MemberId) {
         (self.database.name.as_str(), self.id)
     }
@@ -66,64 +68,64 @@ impl Me {
     }
     /// The `synchronous_standby_names` value for `sync`.
     fn names(&self, sync: SyncMode) -> String {
-        let of = self.database.members.iter().filter(|m| sync.of.has(m.id));
-        standby_names(sync.quorum, &of.map(|m| m.name.as_str()).collect::<Vec<_>>())
+        let standbys = self.database.members.iter().filter(|m| sync.standbys.contains(m.id));
+        standby_names(sync.quorum, &standbys.map(|m| m.name.as_str()).collect::<Vec<_>>())
     }
-    fn settings(&self) -> Settings {
-        let of: Members = self.database.members.iter().map(|m| m.id).collect();
-        Settings { me: self.id, times: self.times, sync: SyncMode { quorum: self.database.quorum, of } }
+    fn settings(&self) -> AgentSettings {
+        let standbys: MemberSet = self.database.members.iter().map(|m| m.id).collect();
+        AgentSettings { me: self.id, times: self.times, sync: SyncMode { quorum: self.database.quorum, standbys } }
     }
-    fn leader(&self, id: MemberId) -> Option<Leader> {
+    fn upstream(&self, id: MemberId) -> Option<Upstream> {
         let member = self.database.member(id).filter(|_| id != self.id)?;
-        Some(Leader { replication: member.replication.clone(), writer: member.writer.clone() })
+        Some(Upstream { replication: member.replication.clone(), writer: member.writer.clone() })
     }
 }
 
 /// The agent's dependencies.
 #[derive(Debug, Clone)]
-pub struct Parts {
-    pub me: Arc<Me>,
+pub struct AgentDeps {
+    pub me: Arc<MemberIdentity>,
     /// The database's record in the store.
-    pub ledger: Ledger,
+    pub ledger: DatabaseRecordStore,
     /// Clients for the other agents.
     pub agents: Arc<Agents>,
-    pub folder: Folder,
+    pub folder: DataDir,
     /// Connection to the local PostgreSQL.
     pub sql: Sql,
     /// The persisted newest stamp.
-    pub seals: Seals,
+    pub seals: StampFile,
     /// The watchdog's socket.
-    pub guard: PathBuf,
+    pub watchdog: PathBuf,
 }
 
 /// An input to the event loop.
 #[derive(Debug)]
-pub(super) enum Input {
+pub(super) enum AgentInput {
     /// Passed to the state machine unchanged.
-    Event(Event),
+    Event(AgentEvent),
     /// A coordinator's command. The reply is sent once all its effects are done.
-    Asked(Order, oneshot::Sender<Word>),
+    Command(AgentCommand, oneshot::Sender<AgentReport>),
     /// A hold request from a primary. Dropping the sender refuses it.
-    Called(Call, oneshot::Sender<()>),
+    HoldRequest(ConfirmationRequest, oneshot::Sender<()>),
     /// Result of reading the store's record.
-    Read(Result<Kept, KeptError>),
+    Read(Result<StoredDatabaseRecord, DatabaseRecordError>),
     /// Result of a lease renewal.
-    Claimed(Mono, Result<Kept, KeptError>),
+    Claimed(Mono, Result<StoredDatabaseRecord, DatabaseRecordError>),
     /// Result of preparing the data directory to start as a standby.
     Prepared(io::Result<()>),
     /// Whether the local standby can follow the primary with this stamp.
-    Compared(Stamp, Fate),
+    Compared(EpochStamp, RejoinAction),
 }
 
 /// A running agent. Dropping it stops all its tasks.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningAgent {
     /// State shared with the gate.
-    pub desk: Arc<Desk>,
+    pub gate_state: Arc<GateState>,
     /// gRPC service for coordinators and other agents.
-    pub service: DatabaseAgentServer<Service>,
+    pub service: DatabaseAgentServer<AgentService>,
     /// Background tasks. None is expected to finish.
-    pub work: JoinSet<()>,
+    pub tasks: JoinSet<()>,
 }
 
 /// Starts the agent. It waits for the watchdog, then stays passive until any promise made before the restart has
@@ -131,31 +133,31 @@ pub struct Running {
 ///
 /// # Errors
 /// If the persisted stamp cannot be read.
-pub async fn begin(parts: Parts) -> io::Result<Running> {
+pub async fn start(parts: AgentDeps) -> io::Result<RunningAgent> {
     let seen = parts.seals.read()?;
-    let (guard, mut heard, keep) = Link::open(parts.guard.clone());
-    let mut work = JoinSet::new();
-    work.spawn(keep);
+    let (watchdog, mut link_events, link_task) = WatchdogLink::open(parts.watchdog.clone());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(link_task);
     let runs = loop {
-        match heard.recv().await {
-            Some(Heard::Met(news)) => break news,
-            Some(Heard::Said(_) | Heard::Lost) => {}
+        match link_events.recv().await {
+            Some(LinkEvent::Connected(status)) => break status,
+            Some(LinkEvent::Changed(_) | LinkEvent::Lost) => {}
             None => return Err(io::Error::other("the watchdog connection ended")),
         }
     };
     let postgres = match runs {
-        News::Stopped => Postgres::Stopped,
-        News::Runs if parts.folder.is_standby() => Postgres::Standby,
-        News::Runs => Postgres::Primary(seen),
+        WatchdogStatus::Stopped => PostgresRole::Stopped,
+        WatchdogStatus::Running if parts.folder.is_standby() => PostgresRole::Standby,
+        WatchdogStatus::Running => PostgresRole::Primary(seen),
     };
     tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", parts.me.times.promise());
     let (machine, effects) = Agent::start(parts.me.settings(), seen, postgres, clock::now());
-    let desk = Arc::new(Desk::new(machine.clone()));
-    let (inputs, given) = mpsc::channel(INPUTS_MAX);
-    let service = Service { me: Arc::clone(&parts.me), sql: parts.sql.clone(), inputs: inputs.clone() };
+    let gate_state = Arc::new(GateState::new(machine.clone()));
+    let (inputs, input_rx) = mpsc::channel(INPUTS_MAX);
+    let service = AgentService { me: Arc::clone(&parts.me), sql: parts.sql.clone(), inputs: inputs.clone() };
     let awaited = watch::Sender::new(false);
-    work.spawn(pulse(parts.sql.clone(), awaited.subscribe(), inputs.clone()));
-    let shell = Shell::new(machine, Arc::clone(&desk), parts, guard, (inputs, awaited));
-    work.spawn(shell.run(effects, given, heard));
-    Ok(Running { desk, service: DatabaseAgentServer::new(service), work })
+    tasks.spawn(run_heartbeat(parts.sql.clone(), awaited.subscribe(), inputs.clone()));
+    let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), parts, watchdog, (inputs, awaited));
+    tasks.spawn(event_loop.run(effects, input_rx, link_events));
+    Ok(RunningAgent { gate_state, service: DatabaseAgentServer::new(service), tasks })
 }

@@ -1,40 +1,40 @@
 //! Promotes a standby to primary.
 
-use super::folder::Folder;
-use super::sql::{Sql, Trouble};
+use super::folder::DataDir;
+use super::sql::{Sql, SqlError};
 use std::time::Duration;
 use tidegate_domain::Epoch;
 use tokio::time::sleep;
 
 /// Polling interval.
-const SOON: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay after a failure.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Retries until PostgreSQL accepts writes. All received WAL is replayed first.
-pub(super) async fn promote(sql: Sql, folder: Folder, epoch: Epoch) {
+pub(super) async fn promote(sql: Sql, folder: DataDir, epoch: Epoch) {
     let mut last = None;
-    while let Err(why) = once(&sql, &folder, epoch).await {
+    while let Err(why) = try_promote(&sql, &folder, epoch).await {
         if last.as_ref() != Some(&why) {
             tracing::error!(why, "promotion failed; retrying");
         }
         last = Some(why);
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-async fn once(sql: &Sql, folder: &Folder, epoch: Epoch) -> Result<(), Trouble> {
-    let line = sql.line().await?;
-    if let Some(replica) = line.replica().await? {
-        let reserved = folder.reserve_timelines(replica.timeline, epoch).and_then(|()| folder.lead());
+async fn try_promote(sql: &Sql, folder: &DataDir, epoch: Epoch) -> Result<(), SqlError> {
+    let connection = sql.connection().await?;
+    if let Some(replica) = connection.replica().await? {
+        let reserved = folder.reserve_timelines(replica.timeline, epoch).and_then(|()| folder.mark_was_primary());
         reserved.map_err(|error| error.to_string())?;
         tracing::info!(%epoch, from = replica.timeline, "promoting: replaying received WAL");
-        line.ask("select pg_promote(false)").await?;
-        while line.replica().await?.is_some() {
-            sleep(SOON).await;
+        connection.query("select pg_promote(false)").await?;
+        while connection.replica().await?.is_some() {
+            sleep(POLL_INTERVAL).await;
         }
     }
     // Until this checkpoint completes, `pg_rewind` sees no divergence on the old primary. It may take longer than the
     // normal query timeout.
-    line.tell("checkpoint").await
+    connection.execute("checkpoint").await
 }

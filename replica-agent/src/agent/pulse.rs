@@ -2,44 +2,48 @@
 //!
 //! A PostgreSQL that accepts connections but cannot commit produces no heartbeat, so its lease expires.
 
-use super::Input;
-use super::sql::{Line, Reading, Sql, Trouble};
+use super::AgentInput;
+use super::sql::{PrimaryReading, Sql, SqlConnection, SqlError};
 use crate::clock;
 use std::time::Duration;
-use tidegate_failover::core::agent::{Event, HeartbeatClock, Senses};
+use tidegate_failover::core::agent::{AgentEvent, HeartbeatClock, PrimaryStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 /// Interval between heartbeats.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter interval, used while no write can be acknowledged until the next heartbeat.
-const SOON: Duration = Duration::from_millis(25);
+const AWAITED_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Connection and state from the previous heartbeat.
 #[derive(Default)]
-struct Heart {
-    line: Option<Line>,
+struct HeartbeatState {
+    connection: Option<SqlConnection>,
     /// The previous reading. Present only while PostgreSQL accepts writes.
-    before: Option<Reading>,
+    before: Option<PrimaryReading>,
     clock: HeartbeatClock,
 }
 
 /// Sends heartbeats until the event loop stops, faster while one is `awaited`.
-pub(super) async fn pulse(sql: Sql, mut awaited: watch::Receiver<bool>, inputs: mpsc::Sender<Input>) {
-    let (mut heart, mut trouble) = (Heart::default(), None);
+pub(super) async fn run_heartbeat(sql: Sql, mut awaited: watch::Receiver<bool>, inputs: mpsc::Sender<AgentInput>) {
+    let (mut state, mut last_error) = (HeartbeatState::default(), None);
     loop {
         let begun = Instant::now();
-        let beat = heart.beat(&sql).await;
-        let pause = if *awaited.borrow_and_update() { SOON } else { BEAT };
-        match beat {
-            Ok(Some(senses)) if inputs.send(Input::Event(Event::Beat(senses))).await.is_err() => return,
-            Ok(_) => trouble = None,
+        let result = state.tick(&sql).await;
+        let pause = if *awaited.borrow_and_update() { AWAITED_INTERVAL } else { HEARTBEAT_INTERVAL };
+        match result {
+            Ok(Some(observations))
+                if inputs.send(AgentInput::Event(AgentEvent::Heartbeat(observations))).await.is_err() =>
+            {
+                return;
+            }
+            Ok(_) => last_error = None,
             Err(why) => {
-                heart = Heart { clock: heart.clock, ..Heart::default() };
-                if trouble.as_ref() != Some(&why) {
+                state = HeartbeatState { clock: state.clock, ..HeartbeatState::default() };
+                if last_error.as_ref() != Some(&why) {
                     tracing::info!(why, "no heartbeat");
                 }
-                trouble = Some(why);
+                last_error = Some(why);
             }
         }
         tokio::select! {
@@ -49,20 +53,22 @@ pub(super) async fn pulse(sql: Sql, mut awaited: watch::Receiver<bool>, inputs: 
     }
 }
 
-impl Heart {
+impl HeartbeatState {
     /// Returns `None` on a standby, or on a primary that is not ready.
-    async fn beat(&mut self, sql: &Sql) -> Result<Option<Senses>, Trouble> {
-        let line = match &mut self.line {
-            Some(line) => line,
-            None => self.line.insert(sql.connect().await?),
+    async fn tick(&mut self, sql: &Sql) -> Result<Option<PrimaryStatus>, SqlError> {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            None => self.connection.insert(sql.connect().await?),
         };
-        if self.before.is_none() && !line.prepare().await? {
+        if self.before.is_none() && !connection.prepare().await? {
             self.clock = HeartbeatClock::default();
             return Ok(None);
         }
-        let Some(now) = sql.beat(line, self.clock.read(clock::wall(), clock::now())).await? else { return Ok(None) };
-        let senses = self.before.as_ref().map_or_else(|| now.alone(), |before| now.since(before));
+        let Some(now) = sql.heartbeat(connection, self.clock.read(clock::wall(), clock::now())).await? else {
+            return Ok(None);
+        };
+        let observations = self.before.as_ref().map_or_else(|| now.first(), |before| now.since(before));
         self.before = Some(now);
-        Ok(Some(senses))
+        Ok(Some(observations))
     }
 }

@@ -4,13 +4,13 @@
 //! aside.
 
 use super::diverged;
-use super::folder::{Folder, LED, Leader, STANDBY, remove};
-use super::seals::write;
+use super::folder::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
+use super::seals::write_atomic;
 use super::sql::{Recovery, Sql, lsn};
 use crate::clock;
-use crate::guard::{LOCK, free_dead_lock};
+use crate::guard::{LOCK, remove_stale_lock};
 use std::io::{self, Error};
-use tidegate_domain::Position;
+use tidegate_domain::WalPosition;
 use tokio::process::Command;
 
 /// Marker in the state directory while the data is unusable: half rewound, half copied, or older than the primary's
@@ -24,11 +24,11 @@ const HISTORY: &str = "select system_identifier, newest, (select min(substr(name
 
 /// The action needed for a standby to follow the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum RejoinAction {
     /// It is already streaming.
-    Follows,
+    Streaming,
     /// Nothing can be done locally.
-    Waits,
+    Wait,
     /// It has WAL that the primary lacks.
     Rewind,
     /// The primary no longer has the WAL that it needs.
@@ -37,50 +37,50 @@ pub(crate) enum Fate {
 
 /// Chooses the action from the primary's response to [`HISTORY`]. Each history line names a timeline and where it ended
 /// (PostgreSQL manual, section 26.3.5).
-fn fate(answer: &str, system: u64, has: Position) -> Option<Fate> {
+fn choose_action(answer: &str, system: u64, has: WalPosition) -> Option<RejoinAction> {
     let [theirs, newest, oldest, size, history] = answer.splitn(5, '|').collect::<Vec<_>>()[..] else { return None };
     if theirs.parse() != Ok(system) {
         // The wrong volume was mounted, which an operator must fix.
-        return Some(Fate::Waits);
+        return Some(RejoinAction::Wait);
     }
     let ended = history.lines().find_map(|line| {
-        let mut words = line.split_whitespace();
-        (words.next()?.parse() == Ok(has.timeline)).then(|| lsn(words.next()?))?
+        let mut text = line.split_whitespace();
+        (text.next()?.parse() == Ok(has.timeline)).then(|| lsn(text.next()?))?
     });
     let current = u32::from_str_radix(newest.get(..8)?, 16).ok()? == has.timeline;
     Some(match ended {
-        _ if !current && ended.is_none_or(|ended| ended < has.lsn) => Fate::Rewind,
-        _ if diverged::segment(has.lsn, size.parse().ok()?)?.as_str() < oldest => Fate::Copy,
-        _ => Fate::Waits,
+        _ if !current && ended.is_none_or(|ended| ended < has.lsn) => RejoinAction::Rewind,
+        _ if diverged::segment(has.lsn, size.parse().ok()?)?.as_str() < oldest => RejoinAction::Copy,
+        _ => RejoinAction::Wait,
     })
 }
 
-impl Folder {
+impl DataDir {
     /// Compares the local standby with `leader`. A rewind or copy is chosen only on the primary's own response.
-    pub(super) async fn compare(&self, sql: &Sql, leader: &Leader) -> Option<Fate> {
+    pub(super) async fn compare(&self, sql: &Sql, upstream: &Upstream) -> Option<RejoinAction> {
         let line = sql.connect().await.ok()?;
         match line.recovery().await.ok()? {
-            Recovery::Streams => Some(Fate::Follows),
-            Recovery::Replays => None,
-            Recovery::Starves => {
+            Recovery::Streaming => Some(RejoinAction::Streaming),
+            Recovery::Replaying => None,
+            Recovery::Starved => {
                 let replica = line.replica().await.ok()??;
-                let has = Position { timeline: replica.timeline, lsn: replica.replayed? };
-                fate(&self.ask(leader, &[HISTORY]).await.ok()?, replica.system, has)
+                let has = WalPosition { timeline: replica.timeline, lsn: replica.replayed? };
+                choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, has)
             }
         }
     }
 
     /// Persists the action for the next start as a standby.
-    pub(super) fn mark(&self, fate: Fate) -> io::Result<()> {
-        match fate {
-            Fate::Follows => remove(&self.data.join(LED)),
-            Fate::Waits => Ok(()),
-            Fate::Rewind => self.lead(),
-            Fate::Copy => write(&self.state.join(UNFIT), ""),
+    pub(super) fn mark(&self, action: RejoinAction) -> io::Result<()> {
+        match action {
+            RejoinAction::Streaming => remove(&self.data.join(WAS_PRIMARY)),
+            RejoinAction::Wait => Ok(()),
+            RejoinAction::Rewind => self.mark_was_primary(),
+            RejoinAction::Copy => write_atomic(&self.state.join(UNFIT), ""),
         }
     }
 
-    pub(super) fn is_whole(&self) -> io::Result<()> {
+    pub(super) fn ensure_complete(&self) -> io::Result<()> {
         if self.exists() && !self.state.join(UNFIT).exists() {
             return Ok(());
         }
@@ -92,18 +92,18 @@ impl Folder {
     ///
     /// # Errors
     /// Returns a message for the operator. The call may be retried.
-    pub async fn to_standby(&self, leader: Option<&Leader>) -> io::Result<()> {
-        match leader {
-            Some(leader) if self.is_whole().is_err() => self.copy(leader).await?,
-            Some(leader) if self.has_led() => self.rewind(leader).await?,
-            Some(_) | None => self.is_whole()?,
+    pub async fn to_standby(&self, upstream: Option<&Upstream>) -> io::Result<()> {
+        match upstream {
+            Some(upstream) if self.ensure_complete().is_err() => self.copy(upstream).await?,
+            Some(upstream) if self.was_primary() => self.rewind(upstream).await?,
+            Some(_) | None => self.ensure_complete()?,
         }
         self.release_timelines()?;
-        write(&self.data.join(STANDBY), "")
+        write_atomic(&self.data.join(STANDBY), "")
     }
 
-    async fn copy(&self, leader: &Leader) -> io::Result<()> {
-        self.mark(Fate::Copy)?;
+    async fn copy(&self, upstream: &Upstream) -> io::Result<()> {
+        self.mark(RejoinAction::Copy)?;
         if std::fs::read_dir(&self.data).is_ok_and(|mut files| files.next().is_some()) {
             let aside = self.data.with_extension(format!("before-{}", clock::wall().0));
             std::fs::rename(&self.data, &aside).map_err(|error| {
@@ -114,47 +114,48 @@ impl Folder {
             })?;
             tracing::warn!(kept = %aside.display(), "the data cannot follow the primary and was moved aside: delete it when it is no longer needed");
         }
-        tracing::info!(from = leader.replication, "copying the database from the primary");
+        tracing::info!(from = upstream.replication, "copying the database from the primary");
         let mut command = self.program("pg_basebackup");
         command.arg("-D").arg(&self.data).args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
-        run(command.arg(self.conninfo(&leader.replication, None))).await?;
-        self.made()
+        run(command.arg(self.conninfo(&upstream.replication, None))).await?;
+        self.clear_markers()
     }
 
-    async fn rewind(&self, leader: &Leader) -> io::Result<()> {
+    async fn rewind(&self, upstream: &Upstream) -> io::Result<()> {
         // Until a new primary's first checkpoint, `pg_rewind` believes it is still on the old timeline.
-        let heartbeat = self.ask(leader, &["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"]).await?;
+        let heartbeat =
+            self.query_primary(upstream, &["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"]).await?;
         let rewind = || {
             let mut command = self.program("pg_rewind");
             command
                 .arg("-D")
                 .arg(&self.data)
                 .arg("--source-server")
-                .arg(self.conninfo(&leader.writer, Some("postgres")));
+                .arg(self.conninfo(&upstream.writer, Some("postgres")));
             command
         };
         let tried = async {
             self.recover().await?;
             run(rewind().arg("--dry-run")).await
         };
-        let words = match tried.await {
-            Ok(words) => words.stderr,
+        let text = match tried.await {
+            Ok(text) => text.stderr,
             Err(error) => {
                 // If the primary still responds, the problem is local.
-                self.ask(leader, &["select"]).await?;
+                self.query_primary(upstream, &["select"]).await?;
                 tracing::warn!("this member cannot be rewound: {error}");
-                return self.copy(leader).await;
+                return self.copy(upstream).await;
             }
         };
-        if !words.contains("no rewind required") {
-            if !diverged::report(self, &words, heartbeat.trim()).await? {
+        if !text.contains("no rewind required") {
+            if !diverged::report(self, &text, heartbeat.trim()).await? {
                 tracing::warn!("cannot determine this member's divergent writes from its WAL: keeping all its data");
-                return self.copy(leader).await;
+                return self.copy(upstream).await;
             }
-            self.mark(Fate::Copy)?;
+            self.mark(RejoinAction::Copy)?;
             run(&mut rewind()).await?;
         }
-        self.made()
+        self.clear_markers()
     }
 
     /// Completes crash recovery, which `pg_rewind` requires.
@@ -170,21 +171,21 @@ impl Folder {
         }
         // Single-user mode cannot run as a standby. Anything it writes is rewound with the rest.
         remove(&self.data.join(STANDBY))?;
-        free_dead_lock(&self.data.join(LOCK));
+        remove_stale_lock(&self.data.join(LOCK));
         run(self.program("postgres").args(["--single", "-D"]).arg(&self.data).arg("template1")).await.map(drop)
     }
 
-    fn made(&self) -> io::Result<()> {
+    fn clear_markers(&self) -> io::Result<()> {
         // A marker here was copied from the primary.
-        remove(&self.data.join(LED))?;
+        remove(&self.data.join(WAS_PRIMARY))?;
         remove(&self.state.join(UNFIT))
     }
 
     /// Runs statements on the primary through `psql`, so that the password file and `sslmode` behave as they do for the
     /// standby.
-    async fn ask(&self, leader: &Leader, statements: &[&str]) -> io::Result<String> {
+    async fn query_primary(&self, upstream: &Upstream, statements: &[&str]) -> io::Result<String> {
         let mut command = self.program("psql");
-        command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(&leader.writer, Some("postgres")));
+        command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(&upstream.writer, Some("postgres")));
         Ok(run(command.args(statements.iter().flat_map(|statement| ["-c", statement]))).await?.stdout)
     }
 
@@ -196,16 +197,16 @@ impl Folder {
     }
 }
 
-struct Words {
+struct ProgramOutput {
     stdout: String,
     stderr: String,
 }
 
-async fn run(command: &mut Command) -> io::Result<Words> {
+async fn run(command: &mut Command) -> io::Result<ProgramOutput> {
     let output = command.output().await?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     if output.status.success() {
-        return Ok(Words { stdout, stderr });
+        return Ok(ProgramOutput { stdout, stderr });
     }
     Err(Error::other(format!("{}: {}", command.as_std().get_program().display(), stderr.trim().replace('\n', "; "))))
 }
@@ -216,15 +217,15 @@ mod tests {
     use tidegate_domain::Lsn;
 
     #[test]
-    fn the_primary_s_history_says_who_can_follow() {
+    fn primary_history_determines_rejoin_action() {
         let answer =
             "7|000000040000000000000009|0000000000000003|16777216|1\t0/4000100\tno target\n\n3\t0/5000000\tno target\n";
-        let of = |system, timeline, at| fate(answer, system, Position { timeline, lsn: Lsn(at) });
-        assert_eq!(of(7, 1, 0x400_0100), Some(Fate::Waits), "exactly at the fork");
-        assert_eq!(of(7, 1, 0x400_0108), Some(Fate::Rewind));
-        assert_eq!(of(7, 2, 0x400_0000), Some(Fate::Rewind), "a timeline that never served");
-        assert_eq!(of(7, 4, 0x800_0000), Some(Fate::Waits));
-        assert_eq!(of(7, 1, 0x2ff_ffff), Some(Fate::Copy));
-        assert_eq!(of(8, 1, 0x900_0000), Some(Fate::Waits), "another database is left alone");
+        let of = |system, timeline, at| choose_action(answer, system, WalPosition { timeline, lsn: Lsn(at) });
+        assert_eq!(of(7, 1, 0x400_0100), Some(RejoinAction::Wait), "exactly at the fork");
+        assert_eq!(of(7, 1, 0x400_0108), Some(RejoinAction::Rewind));
+        assert_eq!(of(7, 2, 0x400_0000), Some(RejoinAction::Rewind), "a timeline that never served");
+        assert_eq!(of(7, 4, 0x800_0000), Some(RejoinAction::Wait));
+        assert_eq!(of(7, 1, 0x2ff_ffff), Some(RejoinAction::Copy));
+        assert_eq!(of(8, 1, 0x900_0000), Some(RejoinAction::Wait), "another database is left alone");
     }
 }

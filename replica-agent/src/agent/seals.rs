@@ -3,15 +3,15 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use tidegate_domain::{Epoch, Incarnation, Stamp};
+use tidegate_domain::{Epoch, EpochStamp, Incarnation};
 
 /// A file with two numbers, incarnation and epoch.
 #[derive(Debug, Clone)]
-pub struct Seals {
+pub struct StampFile {
     file: PathBuf,
 }
 
-impl Seals {
+impl StampFile {
     /// Stores the file in `folder`, which must exist.
     #[must_use]
     pub fn new(folder: &Path) -> Self {
@@ -22,15 +22,15 @@ impl Seals {
     ///
     /// # Errors
     /// If the file is unreadable or malformed. Refusing to start is safer than forgetting a stamp.
-    pub fn read(&self) -> io::Result<Stamp> {
+    pub fn read(&self) -> io::Result<EpochStamp> {
         let text = match fs::read_to_string(&self.file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Stamp::default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(EpochStamp::default()),
             text => text?,
         };
         let mut numbers = text.split_whitespace().map(str::parse::<u64>);
         match (numbers.next(), numbers.next(), numbers.next()) {
-            (Some(Ok(life)), Some(Ok(epoch)), None) => {
-                Ok(Stamp { incarnation: Incarnation(life), epoch: Epoch(epoch) })
+            (Some(Ok(incarnation)), Some(Ok(epoch)), None) => {
+                Ok(EpochStamp { incarnation: Incarnation(incarnation), epoch: Epoch(epoch) })
             }
             _ => Err(io::Error::other(format!("{} does not contain two numbers", self.file.display()))),
         }
@@ -40,13 +40,13 @@ impl Seals {
     ///
     /// # Errors
     /// If the write fails, in which case the previous stamp remains.
-    pub fn keep(&self, stamp: Stamp) -> io::Result<()> {
-        write(&self.file, &format!("{} {}\n", stamp.incarnation.0, stamp.epoch))
+    pub fn persist(&self, stamp: EpochStamp) -> io::Result<()> {
+        write_atomic(&self.file, &format!("{} {}\n", stamp.incarnation.0, stamp.epoch))
     }
 }
 
 /// Replaces a file atomically and durably.
-pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let beside = path.with_extension("new");
     let mut file = File::create(&beside)?;
@@ -61,12 +61,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_kept_is_read_and_nothing_else_is() {
+    fn stamp_round_trips_and_malformed_files_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
-        let seals = Seals::new(folder.path());
-        assert_eq!(seals.read().unwrap(), Stamp::default());
-        let stamp = Stamp { incarnation: Incarnation(17), epoch: Epoch(4) };
-        seals.keep(stamp).unwrap();
+        let seals = StampFile::new(folder.path());
+        assert_eq!(seals.read().unwrap(), EpochStamp::default());
+        let stamp = EpochStamp { incarnation: Incarnation(17), epoch: Epoch(4) };
+        seals.persist(stamp).unwrap();
         assert_eq!(seals.read().unwrap(), stamp);
         assert_eq!(fs::read_to_string(folder.path().join("seen")).unwrap(), "17 4\n", "other versions read it");
         for wrong in ["", "17", "17 4 1", "17 x"] {

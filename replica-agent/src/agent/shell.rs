@@ -3,61 +3,61 @@
 //! INVARIANT: the new state is published to the gate before any effect runs, and after a stamp fails to persist, no
 //! effect other than a stop runs.
 
-use super::claims::Claims;
-use super::folder::Leader;
-use super::link::{Heard, Link};
+use super::claims::ClaimThrottle;
+use super::folder::Upstream;
+use super::link::{LinkEvent, WatchdogLink};
 use super::promote::promote;
-use super::rejoin::Fate;
-use super::{Input, Parts};
+use super::rejoin::RejoinAction;
+use super::{AgentDeps, AgentInput};
 use crate::clock;
-use crate::gate::Desk;
-use crate::guard::{News, Order as ToGuard, reload};
+use crate::gate::GateState;
+use crate::guard::{WatchdogCommand as ToGuard, WatchdogStatus, reload};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{Members, Mono, Phase, Stamp, SyncMode};
-use tidegate_failover::core::agent::{Agent, Call, Effect, Event, Postgres, Word};
-use tidegate_failover::core::{Claim, Denied};
-use tidegate_failover::wire::Order;
-use tidegate_failover::{Kept, KeptError, Ledger};
+use tidegate_domain::{EpochStamp, FailoverPhase, MemberSet, Mono, SyncMode};
+use tidegate_failover::core::agent::{Agent, AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, PostgresRole};
+use tidegate_failover::core::{LeaseClaim, LeaseDeniedError};
+use tidegate_failover::wire::AgentCommand;
+use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Maximum time between clock checks, because timers do not advance while the host is suspended.
-const LOOK: Duration = Duration::from_millis(100);
-/// Interval between unprompted reads of the record. `READ_SOON` applies during a failover.
-const READ: Duration = Duration::from_secs(1);
-const READ_SOON: Duration = Duration::from_millis(100);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between unprompted reads of the record. `READ_INTERVAL_FAILOVER` applies during a failover.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+const READ_INTERVAL_FAILOVER: Duration = Duration::from_millis(100);
 /// Read interval while a new primary is about to serve, since its writes may be waiting for this member.
-const READ_NOW: Duration = Duration::from_millis(20);
+const READ_INTERVAL_PROMOTING: Duration = Duration::from_millis(20);
 /// Interval between comparisons of the local standby with its primary.
-const COMPARE: Duration = Duration::from_secs(1);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after PostgreSQL fails to start.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub(super) struct Shell {
+pub(super) struct EventLoop {
     machine: Agent,
-    desk: Arc<Desk>,
-    parts: Parts,
-    guard: Link,
-    inputs: mpsc::Sender<Input>,
+    gate_state: Arc<GateState>,
+    deps: AgentDeps,
+    watchdog: WatchdogLink,
+    inputs: mpsc::Sender<AgentInput>,
     /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat.
     awaited: watch::Sender<bool>,
     /// Effects not yet executed.
-    todo: VecDeque<Effect>,
+    pending: VecDeque<AgentEffect>,
     /// Coordinators waiting for all pending effects to finish.
-    askers: Vec<oneshot::Sender<Word>>,
-    callers: Vec<(Call, oneshot::Sender<()>)>,
+    waiters: Vec<oneshot::Sender<AgentReport>>,
+    callers: Vec<(ConfirmationRequest, oneshot::Sender<()>)>,
     /// The most recently seen record.
-    known: Option<Kept>,
-    claims: Claims<Claim>,
+    last_record: Option<StoredDatabaseRecord>,
+    claims: ClaimThrottle<LeaseClaim>,
     read_at: Instant,
     /// While a read is in flight, the newest stamp seen before it started.
-    reading: Option<Stamp>,
+    reading: Option<EpochStamp>,
     /// The last record read was older than that stamp, and this has been logged.
-    is_forgotten: bool,
+    record_is_stale: bool,
     /// A stop was requested, and PostgreSQL has not exited yet.
     is_stopping: bool,
     /// The data directory is being prepared for a standby.
@@ -69,40 +69,40 @@ pub(super) struct Shell {
     /// The synchronous standbys that PostgreSQL was configured to wait for.
     sync: SyncMode,
     /// Writing that setting or the upstream failed. It is retried, because commits may depend on it.
-    is_untold: bool,
+    config_write_failed: bool,
     promotion: Option<AbortHandle>,
     jobs: JoinSet<()>,
 }
 
-impl Shell {
+impl EventLoop {
     pub(super) fn new(
         machine: Agent,
-        desk: Arc<Desk>,
-        parts: Parts,
-        guard: Link,
-        (inputs, awaited): (mpsc::Sender<Input>, watch::Sender<bool>),
+        gate_state: Arc<GateState>,
+        deps: AgentDeps,
+        watchdog: WatchdogLink,
+        (inputs, awaited): (mpsc::Sender<AgentInput>, watch::Sender<bool>),
     ) -> Self {
         Self {
-            sync: SyncMode { quorum: machine.settings.sync.quorum, of: Members::NONE },
+            sync: SyncMode { quorum: machine.settings.sync.quorum, standbys: MemberSet::NONE },
             machine,
-            desk,
-            parts,
-            guard,
+            gate_state,
+            deps,
+            watchdog,
             inputs,
             awaited,
-            todo: VecDeque::new(),
-            askers: Vec::new(),
+            pending: VecDeque::new(),
+            waiters: Vec::new(),
             callers: Vec::new(),
-            known: None,
-            claims: Claims::NONE,
+            last_record: None,
+            claims: ClaimThrottle::NONE,
             read_at: Instant::now(),
             reading: None,
-            is_forgotten: false,
+            record_is_stale: false,
             is_stopping: false,
             is_preparing: false,
             compare_at: Some(Instant::now()),
             until: Mono(0),
-            is_untold: false,
+            config_write_failed: false,
             promotion: None,
             jobs: JoinSet::new(),
         }
@@ -111,24 +111,27 @@ impl Shell {
     /// Runs until the watchdog link closes.
     pub(super) async fn run(
         mut self,
-        effects: Vec<Effect>,
-        mut given: mpsc::Receiver<Input>,
-        mut heard: mpsc::Receiver<Heard>,
+        effects: Vec<AgentEffect>,
+        mut input_rx: mpsc::Receiver<AgentInput>,
+        mut link_events: mpsc::Receiver<LinkEvent>,
     ) {
-        self.todo.extend(effects);
-        self.work().await;
+        self.pending.extend(effects);
+        self.run_effects().await;
         let mut ticked = Instant::now();
         loop {
             let now = clock::now();
-            let left = self.machine.deadline(now).map_or(LOOK, |at| Duration::from_nanos(at.0.saturating_sub(now.0)));
+            let left = self
+                .machine
+                .deadline(now)
+                .map_or(CLOCK_CHECK_INTERVAL, |at| Duration::from_nanos(at.0.saturating_sub(now.0)));
             // Measured from the last tick, so that frequent requests cannot postpone it.
-            let due = (Instant::now() + left).min(ticked + LOOK.min(self.reads_every()));
+            let due = (Instant::now() + left).min(ticked + CLOCK_CHECK_INTERVAL.min(self.read_interval()));
             tokio::select! {
-                news = heard.recv() => match news {
-                    Some(news) => self.hear(news).await,
+                news = link_events.recv() => match news {
+                    Some(news) => self.on_link_event(news).await,
                     None => return,
                 },
-                Some(input) = given.recv() => self.take(input).await,
+                Some(input) = input_rx.recv() => self.on_input(input).await,
                 Some(_) = self.jobs.join_next() => {}
                 () = sleep_until(due) => {
                     ticked = Instant::now();
@@ -138,216 +141,234 @@ impl Shell {
         }
     }
 
-    async fn handle(&mut self, event: Event) {
+    async fn handle(&mut self, event: AgentEvent) {
         let effects = self.machine.handle(event, clock::now());
-        self.desk.show(&self.machine);
-        self.todo.extend(effects);
-        self.work().await;
+        self.gate_state.publish(&self.machine);
+        self.pending.extend(effects);
+        self.run_effects().await;
     }
 
     async fn tick(&mut self) {
-        self.handle(Event::Tick).await;
-        let comes = self.machine.postgres == Postgres::Primary(self.machine.seen) && self.machine.lease.is_none();
-        if comes && !self.is_stopping {
+        self.handle(AgentEvent::Tick).await;
+        let is_starting =
+            self.machine.postgres == PostgresRole::Primary(self.machine.seen) && self.machine.lease.is_none();
+        if is_starting && !self.is_stopping {
             // There is no heartbeat until it accepts writes. Replay may take long, which is safe while the gate is
             // closed and the agent is alive.
-            self.allow(clock::now() + self.parts.me.times.lease);
+            self.allow(clock::now() + self.deps.me.times.lease);
         }
-        let alone = self.machine.lease.is_some() && self.sync.of.len() < u32::from(self.sync.quorum);
-        let awaited = comes || alone;
+        let alone = self.machine.lease.is_some() && self.sync.standbys.len() < u32::from(self.sync.quorum);
+        let awaited = is_starting || alone;
         self.awaited.send_if_modified(|before| std::mem::replace(before, awaited) != awaited);
-        if self.is_untold && !self.is_preparing {
-            self.tell();
+        if self.config_write_failed && !self.is_preparing {
+            self.write_config();
         }
-        if self.read_at.elapsed() >= self.reads_every() {
+        if self.read_at.elapsed() >= self.read_interval() {
             self.read();
         }
     }
 
     /// Reads more often during a failover, so that standbys follow a new primary as soon as it exists.
-    fn reads_every(&self) -> Duration {
-        let Some(Kept { record, .. }) = &self.known else { return READ_SOON };
+    fn read_interval(&self) -> Duration {
+        let Some(StoredDatabaseRecord { record, .. }) = &self.last_record else { return READ_INTERVAL_FAILOVER };
         match record.phase {
-            Phase::Promoting(_) => READ_NOW,
-            Phase::Fencing if record.heir.is_some() => READ_NOW,
-            Phase::Steady | Phase::Routing | Phase::Rebuilding if record.stamp == self.machine.seen => READ,
-            Phase::Steady | Phase::Routing | Phase::Rebuilding | Phase::Fencing | Phase::Blocked(_) => READ_SOON,
+            FailoverPhase::Promoting(_) => READ_INTERVAL_PROMOTING,
+            FailoverPhase::Fencing if record.switchover_target.is_some() => READ_INTERVAL_PROMOTING,
+            FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding
+                if record.stamp == self.machine.seen =>
+            {
+                READ_INTERVAL
+            }
+            FailoverPhase::Steady
+            | FailoverPhase::Routing
+            | FailoverPhase::Rebuilding
+            | FailoverPhase::Fencing
+            | FailoverPhase::Blocked(_) => READ_INTERVAL_FAILOVER,
         }
     }
 
-    async fn hear(&mut self, news: Heard) {
-        match news {
-            Heard::Lost => tracing::error!("the watchdog is gone, so PostgreSQL is shutting down"),
-            Heard::Met(News::Runs) if self.machine.postgres == Postgres::Stopped => self.stop(),
-            Heard::Met(News::Runs) => self.guard.order(ToGuard::Allow(self.until)),
-            Heard::Said(News::Runs) => {}
-            Heard::Met(News::Stopped) | Heard::Said(News::Stopped) => {
+    async fn on_link_event(&mut self, link_event: LinkEvent) {
+        match link_event {
+            LinkEvent::Lost => tracing::error!("the watchdog is gone, so PostgreSQL is shutting down"),
+            LinkEvent::Connected(WatchdogStatus::Running) if self.machine.postgres == PostgresRole::Stopped => {
+                self.stop()
+            }
+            LinkEvent::Connected(WatchdogStatus::Running) => self.watchdog.send(ToGuard::Allow(self.until)),
+            LinkEvent::Changed(WatchdogStatus::Running) => {}
+            LinkEvent::Connected(WatchdogStatus::Stopped) | LinkEvent::Changed(WatchdogStatus::Stopped) => {
                 self.is_stopping = false;
                 self.promotion.take().iter().for_each(AbortHandle::abort);
                 // PostgreSQL is expected to be stopped while the data directory is being prepared.
                 if !self.is_preparing {
-                    self.handle(Event::Stopped).await;
+                    self.handle(AgentEvent::Stopped).await;
                 }
             }
         }
     }
 
-    async fn take(&mut self, input: Input) {
+    async fn on_input(&mut self, input: AgentInput) {
         match input {
-            Input::Event(Event::Beat(mut senses)) => {
+            AgentInput::Event(AgentEvent::Heartbeat(mut observations)) => {
                 if self.sync.quorum == 0 {
                     // In asynchronous mode it waits for no standby, whatever it was configured with.
-                    senses.waits_for = self.sync.of;
+                    observations.waits_for = self.sync.standbys;
                 }
-                self.handle(Event::Beat(senses)).await;
+                self.handle(AgentEvent::Heartbeat(observations)).await;
             }
-            Input::Event(event) => self.handle(event).await,
-            Input::Asked(order, reply) => {
-                self.askers.push(reply);
+            AgentInput::Event(event) => self.handle(event).await,
+            AgentInput::Command(order, reply) => {
+                self.waiters.push(reply);
                 match order {
-                    Order::Hear | Order::Checkpoint => self.work().await,
-                    Order::HandOver(stamp) => self.handle(Event::HandOver(stamp)).await,
-                    Order::Seal(stamp) => self.handle(Event::Seal(stamp)).await,
-                    Order::Promote(stamp) => self.handle(Event::Promote(stamp)).await,
+                    AgentCommand::Status | AgentCommand::Checkpoint => self.run_effects().await,
+                    AgentCommand::HandOver(stamp) => self.handle(AgentEvent::HandOver(stamp)).await,
+                    AgentCommand::Seal(stamp) => self.handle(AgentEvent::Seal(stamp)).await,
+                    AgentCommand::Promote(stamp) => self.handle(AgentEvent::Promote(stamp)).await,
                 }
             }
-            Input::Called(call, reply) => {
+            AgentInput::HoldRequest(call, reply) => {
                 self.callers.push((call, reply));
-                self.handle(Event::Called(call)).await;
+                self.handle(AgentEvent::ConfirmationRequested(call)).await;
             }
-            Input::Read(read) => self.learn(read).await,
-            Input::Claimed(sent, answer) => {
-                self.claimed(sent, answer).await;
+            AgentInput::Read(read) => self.on_record_read(read).await,
+            AgentInput::Claimed(sent, answer) => {
+                self.on_claim_result(sent, answer).await;
                 let due = self.claims.answered(sent);
                 self.claim(due);
             }
-            Input::Compared(stamp, fate) => self.rejoin(stamp, fate),
-            Input::Prepared(done) => {
+            AgentInput::Compared(stamp, action) => self.rejoin(stamp, action),
+            AgentInput::Prepared(done) => {
                 self.is_preparing = false;
                 match done {
-                    Ok(()) if self.machine.postgres == Postgres::Stopped => {}
-                    Ok(()) => self.guard.order(ToGuard::Start(None)),
+                    Ok(()) if self.machine.postgres == PostgresRole::Stopped => {}
+                    Ok(()) => self.watchdog.send(ToGuard::Start(None)),
                     Err(error) => {
                         tracing::error!("cannot start PostgreSQL as a standby: {error}");
-                        self.handle(Event::Stopped).await;
+                        self.handle(AgentEvent::Stopped).await;
                     }
                 }
             }
         }
     }
 
-    fn claim(&mut self, due: Option<(Claim, Mono)>) {
+    fn claim(&mut self, due: Option<(LeaseClaim, Mono)>) {
         let Some((claim, sent)) = due else { return };
-        let (ledger, known, inputs) = (self.parts.ledger.clone(), self.known.clone(), self.inputs.clone());
+        let (ledger, known, inputs) = (self.deps.ledger.clone(), self.last_record.clone(), self.inputs.clone());
         self.jobs.spawn(async move {
             let claimed = ledger.with(move |ledger| ledger.renew(known, &claim)).await;
-            let _ = inputs.send(Input::Claimed(sent, claimed)).await;
+            let _ = inputs.send(AgentInput::Claimed(sent, claimed)).await;
         });
     }
 
-    async fn claimed(&mut self, sent: Mono, answer: Result<Kept, KeptError>) {
+    async fn on_claim_result(&mut self, sent: Mono, answer: Result<StoredDatabaseRecord, DatabaseRecordError>) {
         match answer {
-            Ok(kept) => {
-                let standing = kept.standing();
-                self.known = Some(kept);
+            Ok(stored) => {
+                let standing = stored.standing();
+                self.last_record = Some(stored);
                 if let Some(standing) = standing {
-                    self.handle(Event::Renewed { sent, standing }).await;
+                    self.handle(AgentEvent::Renewed { sent, summary: standing }).await;
                 }
             }
-            Err(KeptError::Denied(why @ (Denied::OtherSystem | Denied::WentBack))) => {
+            Err(DatabaseRecordError::Denied(
+                why @ (LeaseDeniedError::OtherSystem | LeaseDeniedError::WalRegressed),
+            )) => {
                 tracing::error!("lease denied: {why}");
                 // Its heartbeats would soon advance it past the recorded position, on divergent WAL.
-                let comes = matches!(self.machine.postgres, Postgres::Primary(_)) && self.machine.lease.is_none();
-                if why == Denied::WentBack && comes {
-                    if let Err(error) = self.parts.folder.mark(Fate::Copy) {
+                let is_starting =
+                    matches!(self.machine.postgres, PostgresRole::Primary(_)) && self.machine.lease.is_none();
+                if why == LeaseDeniedError::WalRegressed && is_starting {
+                    if let Err(error) = self.deps.folder.mark(RejoinAction::Copy) {
                         tracing::error!("cannot mark the data directory as unusable: {error}");
                     }
                     self.stop();
                 }
             }
             // Its members would keep confirming it alongside the primary that the old record names.
-            Err(KeptError::Denied(why @ Denied::Forgotten(_))) => {
+            Err(DatabaseRecordError::Denied(why @ LeaseDeniedError::StoreRolledBack(_))) => {
                 tracing::error!("stopping this primary: {why}");
                 self.stop();
             }
             // The record has more detail than the refusal.
-            Err(KeptError::Denied(_) | KeptError::Overtaken) => self.read(),
+            Err(DatabaseRecordError::Denied(_) | DatabaseRecordError::Conflict) => self.read(),
             Err(error) => tracing::warn!("lease renewal failed: {error}"),
         }
     }
 
-    async fn learn(&mut self, read: Result<Kept, KeptError>) {
+    async fn on_record_read(&mut self, read: Result<StoredDatabaseRecord, DatabaseRecordError>) {
         let seen = self.reading.take();
-        let kept = match read {
-            Ok(kept) => kept,
+        let stored = match read {
+            Ok(stored) => stored,
             Err(error) => return tracing::warn!("cannot read the record: {error}"),
         };
-        let standing = kept.standing();
+        let standing = stored.standing();
         if let Some((standing, seen)) = standing.zip(seen).filter(|(standing, seen)| !standing.stamp.follows(*seen)) {
-            if !std::mem::replace(&mut self.is_forgotten, true) {
-                let why = Denied::Forgotten(standing.stamp);
+            if !std::mem::replace(&mut self.record_is_stale, true) {
+                let why = LeaseDeniedError::StoreRolledBack(standing.stamp);
                 tracing::error!("this member has seen epoch {} and ignores the older record: {why}", seen.epoch);
             }
             return;
         }
-        (self.known, self.is_forgotten) = (Some(kept), false);
+        (self.last_record, self.record_is_stale) = (Some(stored), false);
         let Some(standing) = standing else { return };
-        self.handle(Event::Recorded(standing)).await;
-        let primary = standing.primary.and_then(|id| self.parts.me.database.member(id));
-        self.desk.name_primary(primary.map(|member| format!("{} at {}", member.name, member.writer)));
+        self.handle(AgentEvent::Recorded(standing)).await;
+        let primary = standing.primary.and_then(|id| self.deps.me.database.member(id));
+        self.gate_state.set_primary_hint(primary.map(|member| format!("{} at {}", member.name, member.writer)));
         // During a switchover, stay with the old primary, which is still sending WAL.
         if self.is_standby() && !standing.handover {
-            self.tell();
+            self.write_config();
             self.compare(standing.stamp);
         }
     }
 
     fn is_standby(&self) -> bool {
-        self.machine.postgres == Postgres::Standby && !self.is_preparing && !self.is_stopping
+        self.machine.postgres == PostgresRole::Standby && !self.is_preparing && !self.is_stopping
     }
 
-    fn compare(&mut self, stamp: Stamp) {
-        let Some(leader) = self.leader() else { return };
+    fn compare(&mut self, stamp: EpochStamp) {
+        let Some(upstream) = self.upstream() else { return };
         if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
-            let (folder, sql, inputs) = (self.parts.folder.clone(), self.parts.sql.clone(), self.inputs.clone());
+            let (folder, sql, inputs) = (self.deps.folder.clone(), self.deps.sql.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
                 // It may have just been pointed at this primary, and usually follows on its own.
-                sleep(COMPARE / 2).await;
-                let fate = tokio::time::timeout(COMPARE * 10, folder.compare(&sql, &leader)).await;
-                let _ = inputs.send(Input::Compared(stamp, fate.ok().flatten().unwrap_or(Fate::Waits))).await;
+                sleep(COMPARE_INTERVAL / 2).await;
+                let action = tokio::time::timeout(COMPARE_INTERVAL * 10, folder.compare(&sql, &upstream)).await;
+                let _ =
+                    inputs.send(AgentInput::Compared(stamp, action.ok().flatten().unwrap_or(RejoinAction::Wait))).await;
             });
         }
     }
 
-    fn rejoin(&mut self, stamp: Stamp, fate: Fate) {
-        self.compare_at = Some(Instant::now() + COMPARE);
+    fn rejoin(&mut self, stamp: EpochStamp, action: RejoinAction) {
+        self.compare_at = Some(Instant::now() + COMPARE_INTERVAL);
         if stamp != self.machine.seen || !self.is_standby() {
             return;
         }
-        match (self.parts.folder.mark(fate), fate) {
+        match (self.deps.folder.mark(action), action) {
             (Err(error), _) => {
-                tracing::error!(?fate, "cannot persist this standby's rejoin action: {error}")
+                tracing::error!(?action, "cannot persist this standby's rejoin action: {error}")
             }
-            (Ok(()), Fate::Follows | Fate::Waits) => {}
-            (Ok(()), Fate::Rewind | Fate::Copy) => {
-                tracing::warn!(?fate, "stopping this standby: it cannot follow the primary without a rewind or a new copy");
+            (Ok(()), RejoinAction::Streaming | RejoinAction::Wait) => {}
+            (Ok(()), RejoinAction::Rewind | RejoinAction::Copy) => {
+                tracing::warn!(
+                    ?action,
+                    "stopping this standby: it cannot follow the primary without a rewind or a new copy"
+                );
                 self.shut_down();
             }
         }
     }
 
     /// The primary to follow, according to the record.
-    fn leader(&self) -> Option<Leader> {
-        self.parts.me.leader(self.known.as_ref()?.standing()?.primary?)
+    fn upstream(&self) -> Option<Upstream> {
+        self.deps.me.upstream(self.last_record.as_ref()?.standing()?.primary?)
     }
 
     /// Configures PostgreSQL's upstream and synchronous standbys.
-    fn tell(&mut self) {
-        let (leader, names) = (self.leader(), self.parts.me.names(self.sync));
-        let told = self.parts.folder.tell(leader.as_ref(), &names);
-        let again = std::mem::replace(&mut self.is_untold, told.is_err());
-        match told {
-            Ok(changed) if changed || again => reload(&self.parts.folder.data),
+    fn write_config(&mut self) {
+        let (upstream, names) = (self.upstream(), self.deps.me.names(self.sync));
+        let written = self.deps.folder.write_config(upstream.as_ref(), &names);
+        let again = std::mem::replace(&mut self.config_write_failed, written.is_err());
+        match written {
+            Ok(changed) if changed || again => reload(&self.deps.folder.data),
             Err(error) if !again => tracing::error!("cannot write PostgreSQL's replication settings: {error}"),
             Ok(_) | Err(_) => {}
         }
@@ -356,100 +377,100 @@ impl Shell {
     fn read(&mut self) {
         if self.reading.is_none() {
             (self.reading, self.read_at) = (Some(self.machine.seen), Instant::now());
-            let (ledger, inputs) = (self.parts.ledger.clone(), self.inputs.clone());
+            let (ledger, inputs) = (self.deps.ledger.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
-                let read = ledger.with(Ledger::read).await;
+                let read = ledger.with(DatabaseRecordStore::read).await;
                 // Sending fails only if the loop has ended.
-                let _ = inputs.send(Input::Read(read)).await;
+                let _ = inputs.send(AgentInput::Read(read)).await;
             });
         }
     }
 
     fn stop(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
-            self.guard.order(ToGuard::Stop);
+            self.watchdog.send(ToGuard::Stop);
         }
     }
 
     fn shut_down(&mut self) {
         self.is_stopping = true;
-        self.guard.order(ToGuard::ShutDown);
+        self.watchdog.send(ToGuard::ShutDown);
     }
 
     fn allow(&mut self, until: Mono) {
         self.until = self.until.max(until);
-        self.guard.order(ToGuard::Allow(until));
+        self.watchdog.send(ToGuard::Allow(until));
     }
 
     /// Executes pending effects in order, then replies to the waiting callers.
-    async fn work(&mut self) {
-        while let Some(effect) = self.todo.front().copied() {
+    async fn run_effects(&mut self) {
+        while let Some(effect) = self.pending.front().copied() {
             if let Err(error) = self.run_one(effect).await {
                 tracing::error!("cannot persist the newest epoch; the agent is blocked until it can: {error}");
-                if matches!(self.machine.postgres, Postgres::Primary(mine) if mine != self.machine.seen) {
+                if matches!(self.machine.postgres, PostgresRole::Primary(mine) if mine != self.machine.seen) {
                     // The gate is closed, but local jobs would keep committing (rule 6).
                     self.stop();
                 }
                 return;
             }
-            self.todo.pop_front();
+            self.pending.pop_front();
         }
-        let word = self.machine.word(clock::now());
-        for asker in self.askers.drain(..) {
+        let word = self.machine.status(clock::now());
+        for waiter in self.waiters.drain(..) {
             // The caller may have stopped waiting.
-            let _ = asker.send(word);
+            let _ = waiter.send(word);
         }
         // Dropping the senders refuses every hold request that was not confirmed.
         self.callers.clear();
     }
 
-    async fn run_one(&mut self, effect: Effect) -> io::Result<()> {
+    async fn run_one(&mut self, effect: AgentEffect) -> io::Result<()> {
         match effect {
-            Effect::Keep(stamp) => {
-                let seals = self.parts.seals.clone();
-                let kept = tokio::task::spawn_blocking(move || seals.keep(stamp)).await;
-                return kept.unwrap_or_else(|error| Err(io::Error::other(error)));
+            AgentEffect::Persist(stamp) => {
+                let seals = self.deps.seals.clone();
+                let stored = tokio::task::spawn_blocking(move || seals.persist(stamp)).await;
+                return stored.unwrap_or_else(|error| Err(io::Error::other(error)));
             }
             // Already done by publishing the state to the gate.
-            Effect::Cut => {}
-            Effect::Stop => self.stop(),
-            Effect::ShutDown => self.shut_down(),
-            Effect::Read => self.read(),
-            Effect::StartStandby => self.start_standby(),
-            Effect::StartPrimary => match self.parts.folder.to_primary() {
-                Ok(()) => self.guard.order(ToGuard::Start(Some(self.until))),
+            AgentEffect::Cut => {}
+            AgentEffect::Stop => self.stop(),
+            AgentEffect::ShutDown => self.shut_down(),
+            AgentEffect::Read => self.read(),
+            AgentEffect::StartStandby => self.start_standby(),
+            AgentEffect::StartPrimary => match self.deps.folder.to_primary() {
+                Ok(()) => self.watchdog.send(ToGuard::Start(Some(self.until))),
                 Err(error) => {
                     tracing::error!("cannot start PostgreSQL as primary: {error}");
-                    self.later(Input::Event(Event::Stopped));
+                    self.later(AgentInput::Event(AgentEvent::Stopped));
                 }
             },
-            Effect::Promote => {
-                let (sql, folder, epoch) = (self.parts.sql.clone(), self.parts.folder.clone(), self.machine.seen.epoch);
+            AgentEffect::Promote => {
+                let (sql, folder, epoch) = (self.deps.sql.clone(), self.deps.folder.clone(), self.machine.seen.epoch);
                 self.promotion = Some(self.jobs.spawn(promote(sql, folder, epoch)));
             }
-            Effect::WaitFor(sync) => {
+            AgentEffect::WaitFor(sync) => {
                 self.sync = sync;
-                self.tell();
+                self.write_config();
             }
-            Effect::Guard(until) => self.allow(until),
-            Effect::Claim { claim, sent } => {
-                let due = self.claims.made(claim, sent);
+            AgentEffect::ExtendWatchdog(until) => self.allow(until),
+            AgentEffect::Claim { claim, sent } => {
+                let due = self.claims.submit(claim, sent);
                 self.claim(due);
             }
-            Effect::Call(call, members) => members.iter().for_each(|member| {
-                let (agents, inputs) = (Arc::clone(&self.parts.agents), self.inputs.clone());
+            AgentEffect::RequestConfirmation(call, members) => members.iter().for_each(|member| {
+                let (agents, inputs) = (Arc::clone(&self.deps.agents), self.inputs.clone());
                 self.jobs.spawn(async move {
                     match agents.call(member, call).await {
                         Ok(()) => {
                             let (stamp, sent) = (call.stamp, call.sent);
-                            let _ = inputs.send(Input::Event(Event::Confirmed { from: member, stamp, sent })).await;
+                            let _ = inputs.send(AgentInput::Event(AgentEvent::Confirmed { from: member, stamp, sent })).await;
                         }
                         Err(why) => tracing::warn!(%member, why, "a member did not confirm this primary while the store is unavailable"),
                     }
                 });
             }),
-            Effect::Confirm(call) => {
-                if let Some(at) = self.callers.iter().position(|(asked, _)| *asked == call) {
+            AgentEffect::Confirm(call) => {
+                if let Some(at) = self.callers.iter().position(|(pending_call, _)| *pending_call == call) {
                     let _ = self.callers.swap_remove(at).1.send(());
                 }
             }
@@ -461,22 +482,22 @@ impl Shell {
         if std::mem::replace(&mut self.is_preparing, true) {
             return;
         }
-        let (folder, leader, inputs) = (self.parts.folder.clone(), self.leader(), self.inputs.clone());
-        let names = self.parts.me.names(SyncMode { of: Members::NONE, ..self.sync });
+        let (folder, upstream, inputs) = (self.deps.folder.clone(), self.upstream(), self.inputs.clone());
+        let names = self.deps.me.names(SyncMode { standbys: MemberSet::NONE, ..self.sync });
         self.jobs.spawn(async move {
-            let done = folder.to_standby(leader.as_ref()).await;
-            let done = done.and_then(|()| folder.tell(leader.as_ref(), &names).map(drop));
+            let done = folder.to_standby(upstream.as_ref()).await;
+            let done = done.and_then(|()| folder.write_config(upstream.as_ref(), &names).map(drop));
             if done.is_err() {
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
-            let _ = inputs.send(Input::Prepared(done)).await;
+            let _ = inputs.send(AgentInput::Prepared(done)).await;
         });
     }
 
-    fn later(&mut self, input: Input) {
+    fn later(&mut self, input: AgentInput) {
         let inputs = self.inputs.clone();
         self.jobs.spawn(async move {
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
             let _ = inputs.send(input).await;
         });
     }

@@ -5,21 +5,21 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tidegate_domain::{Lsn, MemberId, Members, Position, Sample, Wall};
-use tidegate_failover::core::Replica;
-use tidegate_failover::core::agent::Senses;
+use tidegate_domain::{Lsn, MemberId, MemberSet, PrimarySample, WalPosition, Wall};
+use tidegate_failover::core::ReplicaStatus;
+use tidegate_failover::core::agent::PrimaryStatus;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 /// Query timeout. It equals a lease, which is how long a PostgreSQL with a stalled disk is given.
-const ANSWER: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between readings of a standby's position.
-const READING: Duration = Duration::from_millis(20);
+const READING_INTERVAL: Duration = Duration::from_millis(20);
 /// This many equal readings show that the WAL receiver has drained its socket.
-const SETTLED: usize = 5;
+const SETTLED_READINGS: usize = 5;
 /// Maximum number of readings before a position is accepted although it is still advancing.
-const READINGS: usize = 20;
+const READINGS_MAX: usize = 20;
 
 /// Heartbeats commit locally, because a primary without standbys must still prove that it is alive.
 const PREPARE: &str = "set synchronous_commit = local; set client_min_messages = warning; \
@@ -43,17 +43,17 @@ const RECOVERY: &str = "select exists (select from pg_stat_wal_receiver where st
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recovery {
     /// Receiving WAL from a primary.
-    Streams,
+    Streaming,
     /// Replaying WAL that it already has.
-    Replays,
+    Replaying,
     /// Has replayed everything and is receiving nothing.
-    Starves,
+    Starved,
 }
 
 /// An error message for the operator.
-pub(super) type Trouble = String;
+pub(super) type SqlError = String;
 
-fn trouble(error: &tokio_postgres::Error) -> Trouble {
+fn describe_error(error: &tokio_postgres::Error) -> SqlError {
     // A database error displays only as `db error`, so format its code and message.
     error
         .as_db_error()
@@ -72,35 +72,35 @@ pub struct Sql {
     /// Number of standbys that a write should wait for.
     pub quorum: u8,
     /// The idle connection left by the last query.
-    pub spare: Spare,
+    pub spare: CachedConnection,
 }
 
 /// A cached connection. Reconnecting forks a process with cold caches, and during a failover writers wait for several
 /// queries in a row.
 #[derive(Debug, Clone, Default)]
-pub struct Spare(Arc<Mutex<Option<Line>>>);
+pub struct CachedConnection(Arc<Mutex<Option<SqlConnection>>>);
 
-impl Spare {
-    fn swap(&self, line: Option<Line>) -> Option<Line> {
-        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), line)
+impl CachedConnection {
+    fn swap(&self, conn: Option<SqlConnection>) -> Option<SqlConnection> {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), conn)
     }
 }
 
 /// A connection, closed on drop.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct SqlConnection {
     client: Client,
     /// A query timed out, so the next one would queue behind it.
-    hangs: AtomicBool,
+    timed_out: AtomicBool,
     _connection: JoinSet<()>,
 }
 
 /// One reading of a primary's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Reading {
-    sample: Sample,
+pub(super) struct PrimaryReading {
+    sample: PrimarySample,
     /// Standbys that writes may wait for, under the current configuration or one that some backends still have.
-    waits_for: Members,
+    waits_for: MemberSet,
     /// Flush positions of the streaming standbys.
     standbys: [Option<Lsn>; 64],
     /// The synchronous settings are not in effect: `ALTER SYSTEM` overrides the agent's file, and the owner controls
@@ -108,103 +108,103 @@ pub(super) struct Reading {
     overridden: bool,
 }
 
-impl Reading {
+impl PrimaryReading {
     /// Observations from a first reading: the position, but nothing about standbys.
-    pub(super) fn alone(&self) -> Senses {
-        Senses { sample: Some(self.sample), overridden: self.overridden, ..Senses::default() }
+    pub(super) fn first(&self) -> PrimaryStatus {
+        PrimaryStatus { sample: Some(self.sample), overridden: self.overridden, ..PrimaryStatus::default() }
     }
 
     /// Observations from this reading and the previous one. A standby has caught up if it now has everything written at
     /// `before`, and so every write acknowledged under the settings of that time.
-    pub(super) fn since(&self, before: &Self) -> Senses {
+    pub(super) fn since(&self, before: &Self) -> PrimaryStatus {
         let written = before.sample.position.lsn;
         let has = |m: &u8| self.standbys[usize::from(*m)].is_some_and(|lsn| lsn >= written);
-        Senses {
+        PrimaryStatus {
             sample: Some(self.sample),
             overridden: before.overridden || self.overridden,
-            waits_for: before.waits_for.and(self.waits_for),
+            waits_for: before.waits_for.union(self.waits_for),
             caught_up: (0..64).filter(has).map(MemberId).collect(),
         }
     }
 }
 
 impl Sql {
-    pub(super) async fn connect(&self) -> Result<Line, Trouble> {
+    pub(super) async fn connect(&self) -> Result<SqlConnection, SqlError> {
         self.connect_to("postgres").await
     }
 
     /// Takes the cached connection or opens a new one. Callers return it only if all its queries completed.
-    pub(super) async fn line(&self) -> Result<Line, Trouble> {
-        match self.spare.swap(None).filter(|line| !line.client.is_closed() && !line.hangs.load(Ordering::Relaxed)) {
-            Some(line) => Ok(line),
+    pub(super) async fn connection(&self) -> Result<SqlConnection, SqlError> {
+        match self.spare.swap(None).filter(|conn| !conn.client.is_closed() && !conn.timed_out.load(Ordering::Relaxed)) {
+            Some(conn) => Ok(conn),
             None => self.connect().await,
         }
     }
 
     /// The local standby's position.
-    pub(super) async fn replica(&self) -> Result<Option<Replica>, Trouble> {
-        let line = self.line().await?;
-        let replica = line.replica().await?;
-        self.spare.swap(Some(line));
+    pub(super) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
+        let conn = self.connection().await?;
+        let replica = conn.replica().await?;
+        self.spare.swap(Some(conn));
         Ok(replica)
     }
 
     /// Runs statements in one transaction in `database`.
-    pub(crate) async fn run_in(&self, database: &str, statements: &str) -> Result<(), Trouble> {
-        self.connect_to(database).await?.tell(statements).await
+    pub(crate) async fn run_in(&self, database: &str, statements: &str) -> Result<(), SqlError> {
+        self.connect_to(database).await?.execute(statements).await
     }
 
-    async fn connect_to(&self, database: &str) -> Result<Line, Trouble> {
+    async fn connect_to(&self, database: &str) -> Result<SqlConnection, SqlError> {
         let mut config = Config::new();
         config.host_path(&self.run).user(&self.role).dbname(database).application_name("replica-agent");
-        config.connect_timeout(ANSWER);
-        let (client, connection) = config.connect(NoTls).await.map_err(|error| trouble(&error))?;
+        config.connect_timeout(QUERY_TIMEOUT);
+        let (client, connection) = config.connect(NoTls).await.map_err(|error| describe_error(&error))?;
         let mut task = JoinSet::new();
         task.spawn(async move {
             // A pending query reports the error.
             let _ = connection.await;
         });
-        Ok(Line { client, hangs: AtomicBool::new(false), _connection: task })
+        Ok(SqlConnection { client, timed_out: AtomicBool::new(false), _connection: task })
     }
 
     /// The local standby's position, once it has stopped advancing.
-    pub(super) async fn settled(&self) -> Result<Option<Replica>, Trouble> {
-        let line = self.line().await?;
+    pub(super) async fn settled(&self) -> Result<Option<ReplicaStatus>, SqlError> {
+        let conn = self.connection().await?;
         let (mut last, mut equal) = (None, 0);
-        for _ in 0..READINGS {
-            let recovery = line.recovery().await?;
-            let next = line.replica().await?;
-            if recovery == Recovery::Starves {
-                self.spare.swap(Some(line));
+        for _ in 0..READINGS_MAX {
+            let recovery = conn.recovery().await?;
+            let next = conn.replica().await?;
+            if recovery == Recovery::Starved {
+                self.spare.swap(Some(conn));
                 return Ok(next);
             }
             equal = if next == last { equal + 1 } else { 0 };
             last = next;
-            if equal == SETTLED {
+            if equal == SETTLED_READINGS {
                 break;
             }
-            sleep(READING).await;
+            sleep(READING_INTERVAL).await;
         }
-        self.spare.swap(Some(line));
+        self.spare.swap(Some(conn));
         // A restarted standby knows how much WAL it has only after replaying it. Reporting too little could elect
         // another member.
         Ok(last.filter(|replica| replica.received >= replica.replayed))
     }
 
-    fn members(&self, standby_names: &str) -> Members {
+    fn members(&self, standby_names: &str) -> MemberSet {
         let names = standby_names.split('"').skip(1).step_by(2);
         names.filter_map(|name| self.names.get(name)).copied().collect()
     }
 
     /// Writes a heartbeat and reads the replication state. Returns `None` if PostgreSQL is in recovery.
-    pub(super) async fn beat(&self, line: &Line, now: Wall) -> Result<Option<Reading>, Trouble> {
+    pub(super) async fn heartbeat(&self, conn: &SqlConnection, now: Wall) -> Result<Option<PrimaryReading>, SqlError> {
         let heartbeat = format!(
             "insert into tidegate.heartbeat (at) values ({}) on conflict (one) do update set at = excluded.at",
             now.0
         );
         // Use separate transactions, or the second would not see the first one flushed.
-        line.ask(&heartbeat).await?;
-        let row = line.ask(STANDBYS).await?.ok_or("the query returned no row")?;
+        conn.query(&heartbeat).await?;
+        let row = conn.query(STANDBYS).await?.ok_or("the query returned no row")?;
         if row.get(0) != Some("false") {
             return Ok(None);
         }
@@ -212,9 +212,9 @@ impl Sql {
         let lsn = lsn(text(1)?).ok_or("no position")?;
         let timeline =
             text(2)?.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
-        let system = text(3)?.parse::<u64>().map_err(|_| "no system identifier")?;
-        let mut reading = Reading {
-            sample: Sample { position: Position { timeline, lsn }, system, taken: now },
+        let system_id = text(3)?.parse::<u64>().map_err(|_| "no system identifier")?;
+        let mut reading = PrimaryReading {
+            sample: PrimarySample { position: WalPosition { timeline, lsn }, system_id, taken_at: now },
             waits_for: self.members(text(4)?),
             standbys: [None; 64],
             overridden: self.quorum > 0
@@ -225,7 +225,7 @@ impl Sql {
             let Some(member) = parts.next().and_then(|name| self.names.get(name)) else { continue };
             reading.standbys[usize::from(member.0) % 64] = parts.next().and_then(self::lsn);
             if parts.next() != Some("0") {
-                reading.waits_for = reading.waits_for.and(Members::only(*member));
+                reading.waits_for = reading.waits_for.union(MemberSet::only(*member));
             }
         }
         Ok(Some(reading))
@@ -239,12 +239,14 @@ pub(super) fn lsn(text: &str) -> Option<Lsn> {
     Some(Lsn((part(high)? << 32) | part(low)?))
 }
 
-impl Line {
+impl SqlConnection {
     /// Runs a statement and returns its first row.
-    pub(super) async fn ask(&self, statement: &str) -> Result<Option<SimpleQueryRow>, Trouble> {
-        let answer = timeout(ANSWER, self.client.simple_query(statement)).await;
-        self.hangs.fetch_or(answer.is_err(), Ordering::Relaxed);
-        let answer = answer.map_err(|_| format!("no response within {ANSWER:?}"))?.map_err(|error| trouble(&error))?;
+    pub(super) async fn query(&self, statement: &str) -> Result<Option<SimpleQueryRow>, SqlError> {
+        let answer = timeout(QUERY_TIMEOUT, self.client.simple_query(statement)).await;
+        self.timed_out.fetch_or(answer.is_err(), Ordering::Relaxed);
+        let answer = answer
+            .map_err(|_| format!("no response within {QUERY_TIMEOUT:?}"))?
+            .map_err(|error| describe_error(&error))?;
         Ok(answer.into_iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
@@ -252,37 +254,37 @@ impl Line {
     }
 
     /// Runs a statement without a timeout.
-    pub(super) async fn tell(&self, statement: &str) -> Result<(), Trouble> {
-        self.client.batch_execute(statement).await.map_err(|error| trouble(&error))
+    pub(super) async fn execute(&self, statement: &str) -> Result<(), SqlError> {
+        self.client.batch_execute(statement).await.map_err(|error| describe_error(&error))
     }
 
     /// Returns whether PostgreSQL accepts writes, and if so creates the heartbeat table.
-    pub(super) async fn prepare(&self) -> Result<bool, Trouble> {
-        let row = self.ask("select pg_is_in_recovery()::text").await?;
+    pub(super) async fn prepare(&self) -> Result<bool, SqlError> {
+        let row = self.query("select pg_is_in_recovery()::text").await?;
         if row.is_none_or(|row| row.get(0) != Some("false")) {
             return Ok(false);
         }
-        self.ask(PREPARE).await.map(|_| true)
+        self.query(PREPARE).await.map(|_| true)
     }
 
-    pub(super) async fn recovery(&self) -> Result<Recovery, Trouble> {
-        let row = self.ask(RECOVERY).await?.ok_or("the query returned no row")?;
+    pub(super) async fn recovery(&self) -> Result<Recovery, SqlError> {
+        let row = self.query(RECOVERY).await?.ok_or("the query returned no row")?;
         Ok(match (row.get(0), row.get(1)) {
-            (Some("t"), _) => Recovery::Streams,
-            (_, Some("t")) => Recovery::Starves,
-            _ => Recovery::Replays,
+            (Some("t"), _) => Recovery::Streaming,
+            (_, Some("t")) => Recovery::Starved,
+            _ => Recovery::Replaying,
         })
     }
 
-    pub(super) async fn replica(&self) -> Result<Option<Replica>, Trouble> {
-        let Some(row) = self.ask(REPLICA).await? else { return Ok(None) };
+    pub(super) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
+        let Some(row) = self.query(REPLICA).await? else { return Ok(None) };
         // A copy taken before the first heartbeat lacks the table.
-        let beat = self.ask("select at::text from tidegate.heartbeat").await.ok().flatten();
+        let beat = self.query("select at::text from tidegate.heartbeat").await.ok().flatten();
         let heartbeat = beat.and_then(|row| row.get(0)?.parse().ok()).map(Wall);
         let timeline = row.get(3).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
-        let system = row.get(2).and_then(|number| number.parse().ok()).ok_or("no system identifier")?;
+        let system_id = row.get(2).and_then(|number| number.parse().ok()).ok_or("no system identifier")?;
         let (received, replayed) = (row.get(0).and_then(lsn), row.get(1).and_then(lsn));
-        Ok(Some(Replica { system, timeline, received, replayed, heartbeat }))
+        Ok(Some(ReplicaStatus { system_id, timeline, received, replayed, heartbeat }))
     }
 }
 
@@ -292,19 +294,28 @@ mod tests {
 
     const B: MemberId = MemberId(1);
 
-    fn reading(lsn: u64, waits_for: Members, standby: u64) -> Reading {
-        let position = Position { timeline: 1, lsn: Lsn(lsn) };
+    fn reading(lsn: u64, waits_for: MemberSet, standby: u64) -> PrimaryReading {
+        let position = WalPosition { timeline: 1, lsn: Lsn(lsn) };
         let mut standbys = [None; 64];
         standbys[1] = Some(Lsn(standby));
-        Reading { sample: Sample { position, system: 7, taken: Wall(0) }, waits_for, standbys, overridden: false }
+        PrimaryReading {
+            sample: PrimarySample { position, system_id: 7, taken_at: Wall(0) },
+            waits_for,
+            standbys,
+            overridden: false,
+        }
     }
 
     #[test]
-    fn who_has_caught_up_holds_what_was_written_at_the_look_before() {
-        let both: Members = [B, MemberId(2)].into_iter().collect();
+    fn caught_up_means_having_the_previous_readings_position() {
+        let both: MemberSet = [B, MemberId(2)].into_iter().collect();
         let before = reading(100, both, 90);
-        let senses = reading(200, Members::only(B), 100).since(&before);
-        assert_eq!((senses.caught_up, senses.waits_for), (Members::only(B), both), "at the earlier reading it still waited for both");
+        let observations = reading(200, MemberSet::only(B), 100).since(&before);
+        assert_eq!(
+            (observations.caught_up, observations.waits_for),
+            (MemberSet::only(B), both),
+            "at the earlier reading it still waited for both"
+        );
         assert!(reading(200, both, 99).since(&before).caught_up.is_empty());
     }
 
@@ -313,8 +324,9 @@ mod tests {
         assert_eq!(lsn("1/65B8A90"), Some(Lsn(0x1_065B_8A90)));
         assert_eq!(lsn("x"), None);
         let names = BTreeMap::from([("pg-b".to_owned(), B)]);
-        let sql = Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1, spare: Spare::default() };
-        assert_eq!(sql.members(&super::super::folder::standby_names(1, &["pg-b", "else"])), Members::only(B));
+        let sql =
+            Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1, spare: CachedConnection::default() };
+        assert_eq!(sql.members(&super::super::folder::standby_names(1, &["pg-b", "else"])), MemberSet::only(B));
         assert!(sql.members("ANY 1 (\"-\")").is_empty() && sql.members("").is_empty());
     }
 }

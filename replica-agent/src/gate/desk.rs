@@ -1,16 +1,16 @@
 //! The agent's state as seen by the gate, with change notifications for sessions.
 
-use super::wire::Refused;
+use super::wire::FatalError;
 use crate::clock;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
-use tidegate_failover::core::agent::{Agent, Closed, Door, Session};
+use tidegate_failover::core::agent::{Agent, GateAccess, GateClosedError, GateSession};
 use tokio::sync::watch;
 
 /// Written only by the agent, and read by every session before each reply. The agent updates it before reporting a
 /// change to anyone else, so no reply is relayed after a coordinator learns that the lease was dropped.
 #[derive(Debug)]
-pub struct Desk {
+pub struct GateState {
     agent: ArcSwap<Agent>,
     /// Name and address of the current primary, for error hints.
     primary: ArcSwap<Option<String>>,
@@ -18,16 +18,22 @@ pub struct Desk {
     changes: watch::Sender<u64>,
 }
 
-impl Desk {
+impl GateState {
     #[must_use]
     pub fn new(agent: Agent) -> Self {
         Self { agent: ArcSwap::from_pointee(agent), primary: ArcSwap::default(), changes: watch::Sender::new(0) }
     }
 
     /// Publishes the agent's new state. Sessions that it no longer permits are closed.
-    pub fn show(&self, agent: &Agent) {
-        let whom = |agent: &Agent| {
-            (agent.postgres, agent.seen, agent.led, agent.hands_over, agent.lease.map(|lease| lease.stamp))
+    pub fn publish(&self, agent: &Agent) {
+        let admission_key = |agent: &Agent| {
+            (
+                agent.postgres,
+                agent.seen,
+                agent.last_primary_stamp,
+                agent.handing_over,
+                agent.lease.map(|lease| lease.stamp),
+            )
         };
         let begun = clock::now();
         let before = self.agent.swap(Arc::new(agent.clone()));
@@ -40,7 +46,7 @@ impl Desk {
                 tracing::info!(epoch = %lease.stamp.epoch, boottime_ns = begun.0, "the gate opens");
             }
         }
-        if whom(&before) != whom(agent) {
+        if admission_key(&before) != admission_key(agent) {
             self.changes.send_modify(|changes| *changes += 1);
         }
     }
@@ -52,22 +58,22 @@ impl Desk {
     }
 
     /// Sets the primary that error hints name.
-    pub fn name_primary(&self, primary: Option<String>) {
+    pub fn set_primary_hint(&self, primary: Option<String>) {
         self.primary.store(Arc::new(primary));
     }
 
-    pub(super) fn admit(&self, door: Door) -> Result<Session, Refused> {
-        self.agent.load().admit(door, clock::now()).map_err(|closed| self.closed(closed))
+    pub(super) fn admit(&self, port: GateAccess) -> Result<GateSession, FatalError> {
+        self.agent.load().admit(port, clock::now()).map_err(|closed| self.closed(closed))
     }
 
-    pub(super) fn passes(&self, session: &Session) -> bool {
+    pub(super) fn permits(&self, session: &GateSession) -> bool {
         self.agent.load().passes(session, clock::now())
     }
 
     /// Completes once a published state no longer permits `session`.
-    pub(super) async fn cut(&self, session: &Session) {
+    pub(super) async fn revoked(&self, session: &GateSession) {
         let mut changes = self.changes.subscribe();
-        while self.passes(session) {
+        while self.permits(session) {
             if changes.changed().await.is_err() {
                 return;
             }
@@ -75,16 +81,19 @@ impl Desk {
     }
 
     /// The error for a new connection to a closed gate. Client libraries respond by trying their next host.
-    fn closed(&self, closed: Closed) -> Refused {
-        self.led(Refused::new("57P03", format!("the gate is closed: {closed}")))
+    fn closed(&self, closed: GateClosedError) -> FatalError {
+        self.with_primary_hint(FatalError::new("57P03", format!("the gate is closed: {closed}")))
     }
 
     /// The error for an established session. The outcome of any unanswered statement is unknown.
-    pub(super) fn sent_away(&self) -> Refused {
-        self.led(Refused::new("57P01", "terminating connection: this member may no longer serve writers"))
+    pub(super) fn terminated(&self) -> FatalError {
+        self.with_primary_hint(FatalError::new(
+            "57P01",
+            "terminating connection: this member may no longer serve writers",
+        ))
     }
 
-    fn led(&self, refused: Refused) -> Refused {
+    fn with_primary_hint(&self, refused: FatalError) -> FatalError {
         match &**self.primary.load() {
             Some(primary) => refused.hint(format!("The primary is {primary}.")),
             None => refused.hint("There is currently no primary. One is elected within seconds if that is safe."),

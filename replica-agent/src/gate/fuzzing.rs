@@ -9,8 +9,8 @@ use super::wire::{self, Frames, Opening};
 pub fn opening(data: &[u8]) -> bool {
     let Some((length, rest)) = data.split_first_chunk::<4>() else { return false };
     match wire::rest_of(*length).and_then(|length| rest.get(..length).map(wire::opening).transpose()) {
-        Ok(Some(Opening::Session(asked))) => {
-            assert!(!asked.user.contains(&0), "PostgreSQL would read a different role than {:?}", asked.user);
+        Ok(Some(Opening::Session(startup))) => {
+            assert!(!startup.user.contains(&0), "PostgreSQL would read a different role than {:?}", startup.user);
             true
         }
         Ok(other) => other.is_some(),
@@ -26,13 +26,13 @@ pub fn opening(data: &[u8]) -> bool {
 pub fn frames(data: &[u8]) -> bool {
     let read = |size: usize| {
         let mut frames = Frames::default();
-        data.chunks(size).try_for_each(|chunk| frames.take(chunk)).map(|()| frames)
+        data.chunks(size).try_for_each(|chunk| frames.feed(chunk)).map(|()| frames)
     };
     let whole = read(data.len().max(1));
     for size in [1, 3, 7] {
         assert_eq!(read(size), whole, "pieces of {size}");
     }
-    whole.is_ok_and(|frames| frames.is_between())
+    whole.is_ok_and(|frames| frames.at_boundary())
 }
 
 #[cfg(test)]
@@ -40,7 +40,7 @@ pub fn frames(data: &[u8]) -> bool {
 mod replay;
 
 #[test]
-fn the_corpus_is_taken_or_refused_as_its_names_say() {
+fn corpus_is_accepted_or_rejected_as_named() {
     replay::replay("gate_opening", opening);
     replay::replay("gate_frames", frames);
 }

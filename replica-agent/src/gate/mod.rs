@@ -1,6 +1,6 @@
 //! The gate: a proxy with three ports in front of a PostgreSQL that listens only on a Unix socket.
 //!
-//! It enforces connection limits and checks the agent's state ([`Desk`]) before forwarding each request and again
+//! It enforces connection limits and checks the agent's state ([`GateState`]) before forwarding each request and again
 //! before relaying each reply. It never inspects statements.
 
 mod desk;
@@ -12,12 +12,12 @@ mod tests;
 mod tls;
 pub mod wire;
 
-pub use desk::Desk;
+pub use desk::GateState;
 pub use tls::certificate;
 
 use arc_swap::ArcSwapOption;
 use rustls::ServerConfig;
-use session::Visit;
+use session::ClientConnection;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
@@ -25,18 +25,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tidegate_failover::core::agent::Door;
+use tidegate_failover::core::agent::GateAccess;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use wire::Refused;
+use wire::FatalError;
 
 /// Delay after `accept` fails for lack of file descriptors or memory.
-const SPENT: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Gate configuration.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct GateSettings {
     /// PostgreSQL's unix socket.
     pub socket: PathBuf,
     /// Maximum concurrent writer and reader sessions. PostgreSQL has its own limit.
@@ -54,7 +54,7 @@ pub struct Settings {
 
 /// Gate counters since startup.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct GateCounters {
     /// Sessions admitted.
     pub admitted: AtomicU64,
     /// Connections refused before reaching PostgreSQL.
@@ -70,16 +70,16 @@ const STANDBYS_MAX: usize = 128;
 
 /// Handle to the open ports. Dropping it closes them and ends their sessions.
 #[derive(Debug)]
-pub struct Open(watch::Sender<()>);
+pub struct OpenPorts(watch::Sender<()>);
 
 /// One member's gate.
 pub struct Gate {
-    settings: Settings,
-    desk: Arc<Desk>,
-    counts: Counts,
-    room: Semaphore,
+    settings: GateSettings,
+    state: Arc<GateState>,
+    counts: GateCounters,
+    client_permits: Semaphore,
     /// A separate limit, so that clients cannot lock out the standbys that their own commits wait for.
-    standbys: Semaphore,
+    standby_permits: Semaphore,
     /// The current TLS configuration, which reloads may replace.
     tls: ArcSwapOption<ServerConfig>,
 }
@@ -92,26 +92,34 @@ impl std::fmt::Debug for Gate {
 impl Gate {
     /// Creates a gate with no open ports.
     #[must_use]
-    pub fn new(settings: Settings, desk: Arc<Desk>) -> Self {
-        let room = Semaphore::new(settings.sessions_max.min(Semaphore::MAX_PERMITS));
+    pub fn new(settings: GateSettings, state: Arc<GateState>) -> Self {
+        let client_permits = Semaphore::new(settings.sessions_max.min(Semaphore::MAX_PERMITS));
         let tls = ArcSwapOption::new(settings.tls.clone());
-        Self { settings, desk, counts: Counts::default(), room, standbys: Semaphore::new(STANDBYS_MAX), tls }
+        Self {
+            settings,
+            state,
+            counts: GateCounters::default(),
+            client_permits,
+            standby_permits: Semaphore::new(STANDBYS_MAX),
+            tls,
+        }
     }
 
     /// Reloads the certificate for new clients whenever `file` changes. Never returns.
-    pub async fn follow(self: Arc<Self>, file: PathBuf) {
-        tidegate_identity::follow(file, move |text| tls::of_pem(text).map(|config| self.tls.store(Some(config)))).await;
+    pub async fn watch_certificate(self: Arc<Self>, file: PathBuf) {
+        tidegate_identity::follow(file, move |text| tls::from_pem(text).map(|config| self.tls.store(Some(config))))
+            .await;
     }
 
     #[must_use]
-    pub fn counts(&self) -> &Counts {
+    pub fn counts(&self) -> &GateCounters {
         &self.counts
     }
 
     /// Number of open writer and reader sessions.
     #[must_use]
     pub fn sessions(&self) -> usize {
-        self.settings.sessions_max.saturating_sub(self.room.available_permits())
+        self.settings.sessions_max.saturating_sub(self.client_permits.available_permits())
     }
 
     /// Serves these ports until the returned handle is dropped. They get their own threads, so that traffic and the
@@ -119,10 +127,10 @@ impl Gate {
     ///
     /// # Errors
     /// If no thread or file descriptor is available.
-    pub fn open(self: &Arc<Self>, doors: &BTreeMap<Door, StdListener>) -> io::Result<Open> {
-        let open = Open(watch::Sender::new(()));
+    pub fn open(self: &Arc<Self>, ports: &BTreeMap<GateAccess, StdListener>) -> io::Result<OpenPorts> {
+        let open = OpenPorts(watch::Sender::new(()));
         for _ in 0..self.settings.threads.max(1) {
-            let mine = doors.iter().map(|(door, listener)| Ok((*door, listener.try_clone()?)));
+            let mine = ports.iter().map(|(port, listener)| Ok((*port, listener.try_clone()?)));
             let mine = mine.collect::<io::Result<BTreeMap<_, _>>>()?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (gate, mut until) = (Arc::clone(self), open.0.subscribe());
@@ -140,65 +148,68 @@ impl Gate {
         Ok(open)
     }
 
-    async fn serve(self: Arc<Self>, doors: BTreeMap<Door, StdListener>) -> io::Result<()> {
+    async fn serve(self: Arc<Self>, ports: BTreeMap<GateAccess, StdListener>) -> io::Result<()> {
         let mut open = JoinSet::new();
-        for (door, listener) in doors {
+        for (port, listener) in ports {
             listener.set_nonblocking(true)?;
-            open.spawn(Arc::clone(&self).attend(door, TcpListener::from_std(listener)?));
+            open.spawn(Arc::clone(&self).accept_loop(port, TcpListener::from_std(listener)?));
         }
         while open.join_next().await.is_some() {}
         Ok(())
     }
 
-    async fn attend(self: Arc<Self>, door: Door, listener: TcpListener) {
+    async fn accept_loop(self: Arc<Self>, port: GateAccess, listener: TcpListener) {
         let mut sessions = JoinSet::new();
         loop {
             match listener.accept().await {
                 Ok((client, from)) => {
                     let gate = Arc::clone(&self);
-                    sessions.spawn(async move { gate.visit(door, client, from).await });
+                    sessions.spawn(async move { gate.handle_connection(port, client, from).await });
                 }
                 Err(error) => {
-                    tracing::warn!(?door, %error, "cannot accept a connection");
-                    tokio::time::sleep(SPENT).await;
+                    tracing::warn!(?port, %error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
             while sessions.try_join_next().is_some() {}
         }
     }
 
-    async fn visit(&self, door: Door, client: TcpStream, from: SocketAddr) {
-        let place = if door == Door::Replication { &self.standbys } else { &self.room }.try_acquire();
-        let visit = Visit { gate: self, door, from, is_full: place.is_err() };
-        match visit.run(client).await {
+    async fn handle_connection(&self, port: GateAccess, client: TcpStream, from: SocketAddr) {
+        let permit =
+            if port == GateAccess::Replication { &self.standby_permits } else { &self.client_permits }.try_acquire();
+        let connection = ClientConnection { gate: self, port, from, is_full: permit.is_err() };
+        match connection.run(client).await {
             Ok(()) => {}
-            Err(Left::Refused(refused)) => {
+            Err(SessionError::Refused(refused)) => {
                 self.counts.refused.fetch_add(1, Ordering::Relaxed);
-                tracing::debug!(?door, %from, %refused, "refused");
+                tracing::debug!(?port, %from, %refused, "refused");
             }
-            Err(Left::Cut) => tracing::info!(?door, %from, "session terminated: this member may no longer serve it"),
-            Err(Left::Gone(error)) => tracing::debug!(?door, %from, %error, "connection lost"),
+            Err(SessionError::Cut) => {
+                tracing::info!(?port, %from, "session terminated: this member may no longer serve it")
+            }
+            Err(SessionError::Io(error)) => tracing::debug!(?port, %from, %error, "connection lost"),
         }
     }
 }
 
 /// Reason that a session ended other than by a normal close.
 #[derive(Debug)]
-enum Left {
+enum SessionError {
     /// The client was sent this error.
-    Refused(Refused),
+    Refused(FatalError),
     /// This member may no longer serve the session.
     Cut,
     /// The connection failed at either end.
-    Gone(io::Error),
+    Io(io::Error),
 }
-impl From<io::Error> for Left {
+impl From<io::Error> for SessionError {
     fn from(error: io::Error) -> Self {
-        Self::Gone(error)
+        Self::Io(error)
     }
 }
-impl From<Refused> for Left {
-    fn from(refused: Refused) -> Self {
+impl From<FatalError> for SessionError {
+    fn from(refused: FatalError) -> Self {
         Self::Refused(refused)
     }
 }

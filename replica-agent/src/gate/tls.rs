@@ -18,11 +18,11 @@ const RECORD_MAX: usize = 8 * 1024;
 /// Returns a message with the file name and a hint.
 pub fn certificate(file: &Path) -> Result<Arc<ServerConfig>, String> {
     let text = secret::read(file).map_err(|fault| fault.to_string())?;
-    of_pem(&text).map_err(|why| format!("{}: {why}", file.display()))
+    from_pem(&text).map_err(|why| format!("{}: {why}", file.display()))
 }
 
 /// Parses the contents of such a file.
-pub(super) fn of_pem(text: &str) -> Result<Arc<ServerConfig>, String> {
+pub(super) fn from_pem(text: &str) -> Result<Arc<ServerConfig>, String> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let chain = chain.map_err(|e| format!("invalid PEM file ({e})"))?;
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes());

@@ -5,7 +5,7 @@
 //! own parsing of startup packets.
 
 use std::fmt;
-use tidegate_failover::core::agent::Door;
+use tidegate_failover::core::agent::GateAccess;
 
 /// PostgreSQL's maximum startup packet size, excluding the length field.
 const STARTUP_MAX: usize = 10_000;
@@ -26,43 +26,44 @@ pub enum Opening {
     /// A request to cancel another connection's statement.
     Cancel,
     /// A startup message.
-    Session(Asked),
+    Session(StartupParams),
 }
 
 /// The startup parameters that the gate needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct StartupParams {
     /// Kind of session.
-    pub wants: Wants,
+    pub kind: SessionKind,
     /// The role. If empty, none was given, and PostgreSQL reports the error.
     pub user: Vec<u8>,
 }
 
 /// Kind of session, from its `replication` parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wants {
+pub enum SessionKind {
     /// An ordinary SQL session.
     Statements,
     /// Physical replication, as used by standbys. It cannot run SQL.
-    Log,
+    PhysicalReplication,
     /// Logical replication. It can also run SQL.
-    Changes,
+    LogicalReplication,
 }
 
-impl Wants {
+impl SessionKind {
     /// Checks that this kind of session may use the port.
     ///
     /// # Errors
-    /// [`Refused`] names the correct port.
-    pub fn may_use(self, door: Door) -> Result<(), Refused> {
-        match (self, door) {
-            (Self::Log, Door::Replication) | (Self::Statements | Self::Changes, Door::Writer | Door::Reader) => Ok(()),
-            (Self::Log, Door::Writer | Door::Reader) => {
-                let refused = Refused::new("0A000", "standbys are not served on this port");
+    /// [`FatalError`] names the correct port.
+    pub fn may_use(self, port: GateAccess) -> Result<(), FatalError> {
+        match (self, port) {
+            (Self::PhysicalReplication, GateAccess::Replication)
+            | (Self::Statements | Self::LogicalReplication, GateAccess::Writer | GateAccess::Reader) => Ok(()),
+            (Self::PhysicalReplication, GateAccess::Writer | GateAccess::Reader) => {
+                let refused = FatalError::new("0A000", "standbys are not served on this port");
                 Err(refused.hint("set primary_conninfo to the agent's --replication address"))
             }
-            (Self::Statements | Self::Changes, Door::Replication) => {
-                let refused = Refused::new("0A000", "only standbys are served on this port");
+            (Self::Statements | Self::LogicalReplication, GateAccess::Replication) => {
+                let refused = FatalError::new("0A000", "only standbys are served on this port");
                 Err(refused.hint("connect to the agent's --writer or --reader address"))
             }
         }
@@ -71,14 +72,14 @@ impl Wants {
 
 /// A fatal error, sent in PostgreSQL's own format.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
+pub struct FatalError {
     /// SQLSTATE.
     pub code: &'static str,
     pub message: String,
     pub hint: Option<String>,
 }
 
-impl Refused {
+impl FatalError {
     /// Creates an error without a hint.
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), hint: None }
@@ -104,23 +105,23 @@ impl Refused {
         [&b"E"[..], &length.to_be_bytes(), &fields].concat()
     }
 }
-impl fmt::Display for Refused {
+impl fmt::Display for FatalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.message, self.code)?;
         self.hint.iter().try_for_each(|hint| write!(f, "; {hint}"))
     }
 }
-impl std::error::Error for Refused {}
+impl std::error::Error for FatalError {}
 
-fn malformed(what: impl Into<String>) -> Refused {
-    Refused::new("08P01", what).hint("this port is a PostgreSQL gate and expects protocol version 3")
+fn malformed(what: impl Into<String>) -> FatalError {
+    FatalError::new("08P01", what).hint("this port is a PostgreSQL gate and expects protocol version 3")
 }
 
 /// Returns the number of bytes that follow an opening packet's length field.
 ///
 /// # Errors
-/// [`Refused`] if the length is out of range.
-pub fn rest_of(length: [u8; 4]) -> Result<usize, Refused> {
+/// [`FatalError`] if the length is out of range.
+pub fn rest_of(length: [u8; 4]) -> Result<usize, FatalError> {
     let length = u32::from_be_bytes(length) as usize;
     let rest = length.checked_sub(4).filter(|rest| (4..=STARTUP_MAX).contains(rest));
     rest.ok_or_else(|| malformed("invalid length of startup packet"))
@@ -129,8 +130,8 @@ pub fn rest_of(length: [u8; 4]) -> Result<usize, Refused> {
 /// Parses an opening packet, excluding its length field.
 ///
 /// # Errors
-/// [`Refused`] if PostgreSQL would reject it or interpret it differently from the gate.
-pub fn opening(packet: &[u8]) -> Result<Opening, Refused> {
+/// [`FatalError`] if PostgreSQL would reject it or interpret it differently from the gate.
+pub fn opening(packet: &[u8]) -> Result<Opening, FatalError> {
     let Some((code, rest)) = packet.split_first_chunk::<4>() else {
         return Err(malformed("invalid length of startup packet"));
     };
@@ -140,18 +141,18 @@ pub fn opening(packet: &[u8]) -> Result<Opening, Refused> {
         TLS => Ok(Opening::Tls),
         GSS => Ok(Opening::Gss),
         CANCEL => Ok(Opening::Cancel),
-        _ if code >> 16 == VERSION => Ok(Opening::Session(asked(rest)?)),
+        _ if code >> 16 == VERSION => Ok(Opening::Session(parse_startup(rest)?)),
         _ => {
             let (major, minor) = (code >> 16, code & 0xFFFF);
             let message = format!("unsupported frontend protocol {major}.{minor}: server supports 3.0 and later");
-            Err(Refused::new("0A000", message))
+            Err(FatalError::new("0A000", message))
         }
     }
 }
 
 /// Parses NUL-terminated names and values, followed by a final NUL.
-fn asked(mut rest: &[u8]) -> Result<Asked, Refused> {
-    let (mut wants, mut user) = (None, None);
+fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
+    let (mut kind, mut user) = (None, None);
     // PostgreSQL would use the last value, or mix them.
     let twice = |name| malformed(format!("the parameter `{name}` appears twice in the startup packet"));
     loop {
@@ -161,17 +162,17 @@ fn asked(mut rest: &[u8]) -> Result<Asked, Refused> {
                 // Trailing data would be ignored or misinterpreted.
                 return Err(layout());
             }
-            return Ok(Asked { wants: wants.unwrap_or(Wants::Statements), user: user.unwrap_or_default() });
+            return Ok(StartupParams { kind: kind.unwrap_or(SessionKind::Statements), user: user.unwrap_or_default() });
         }
         let (value, after) = text(after)?;
         match name {
             b"replication" => {
                 let found = match value {
-                    b"database" => Wants::Changes,
-                    _ if is_true(value)? => Wants::Log,
-                    _ => Wants::Statements,
+                    b"database" => SessionKind::LogicalReplication,
+                    _ if is_true(value)? => SessionKind::PhysicalReplication,
+                    _ => SessionKind::Statements,
                 };
-                if wants.replace(found).is_some() {
+                if kind.replace(found).is_some() {
                     return Err(twice("replication"));
                 }
             }
@@ -182,17 +183,17 @@ fn asked(mut rest: &[u8]) -> Result<Asked, Refused> {
     }
 }
 
-fn text(bytes: &[u8]) -> Result<(&[u8], &[u8]), Refused> {
+fn text(bytes: &[u8]) -> Result<(&[u8], &[u8]), FatalError> {
     let end = bytes.iter().position(|byte| *byte == 0).ok_or_else(layout)?;
     Ok((&bytes[..end], &bytes[end + 1..]))
 }
 
-fn layout() -> Refused {
+fn layout() -> FatalError {
     malformed("invalid startup packet layout: expected terminator as last byte")
 }
 
 /// Parses a boolean as PostgreSQL does, accepting any unambiguous prefix.
-fn is_true(value: &[u8]) -> Result<bool, Refused> {
+fn is_true(value: &[u8]) -> Result<bool, FatalError> {
     let value = value.to_ascii_lowercase();
     let begins = |word: &[u8], least: usize| value.len() >= least && word.starts_with(&value);
     if begins(b"true", 1) || begins(b"yes", 1) || begins(b"on", 2) || value == b"1" {
@@ -202,13 +203,13 @@ fn is_true(value: &[u8]) -> Result<bool, Refused> {
         return Ok(false);
     }
     let value = String::from_utf8_lossy(&value).into_owned();
-    Err(Refused::new("22023", format!("invalid value for parameter \"replication\": \"{value}\""))
+    Err(FatalError::new("22023", format!("invalid value for parameter \"replication\": \"{value}\""))
         .hint("Valid values are: \"false\", 0, \"true\", 1, \"database\"."))
 }
 
 /// The notice field that identifies the synchronous replication wait as its source, regardless of locale (protocol,
 /// section 55.8).
-const WAIT_GIVEN_UP: &[u8] = b"\0RSyncRepWaitForLSN";
+const SYNC_WAIT_CANCELLED: &[u8] = b"\0RSyncRepWaitForLSN";
 
 /// `AuthenticationOk`. As the server's first message, it means that no password was required.
 pub const TRUSTED: &[u8] = b"R\0\0\0\x08\0\0\0\0";
@@ -221,7 +222,7 @@ pub struct Frames {
     have: usize,
     /// Body bytes remaining.
     left: usize,
-    /// Length of the prefix of [`WAIT_GIVEN_UP`] matched at the end of the current notice.
+    /// Length of the prefix of [`SYNC_WAIT_CANCELLED`] matched at the end of the current notice.
     matched: usize,
 }
 
@@ -229,9 +230,9 @@ impl Frames {
     /// Consumes the next bytes of the stream.
     ///
     /// # Errors
-    /// [`Refused`] if they are malformed, or report a commit whose wait for standbys was cancelled, which PostgreSQL
+    /// [`FatalError`] if they are malformed, or report a commit whose wait for standbys was cancelled, which PostgreSQL
     /// would then report as a success. Nothing more may be relayed after an error.
-    pub fn take(&mut self, mut bytes: &[u8]) -> Result<(), Refused> {
+    pub fn feed(&mut self, mut bytes: &[u8]) -> Result<(), FatalError> {
         while !bytes.is_empty() {
             let body = self.left.min(bytes.len());
             if self.head[0] == b'N' {
@@ -254,12 +255,15 @@ impl Frames {
         Ok(())
     }
 
-    fn notice(&mut self, bytes: &[u8]) -> Result<(), Refused> {
+    fn notice(&mut self, bytes: &[u8]) -> Result<(), FatalError> {
         for byte in bytes {
-            self.matched =
-                if WAIT_GIVEN_UP.get(self.matched) == Some(byte) { self.matched + 1 } else { usize::from(*byte == 0) };
-            if self.matched == WAIT_GIVEN_UP.len() {
-                return Err(Refused::new(
+            self.matched = if SYNC_WAIT_CANCELLED.get(self.matched) == Some(byte) {
+                self.matched + 1
+            } else {
+                usize::from(*byte == 0)
+            };
+            if self.matched == SYNC_WAIT_CANCELLED.len() {
+                return Err(FatalError::new(
                     "08007",
                     "a commit's wait for standbys was cancelled: a failover may lose it",
                 ));
@@ -270,7 +274,7 @@ impl Frames {
 
     /// Whether the stream is at a message boundary.
     #[must_use]
-    pub fn is_between(&self) -> bool {
+    pub fn at_boundary(&self) -> bool {
         self.have == 0 && self.left == 0
     }
 }

@@ -8,15 +8,15 @@ mod processes;
 mod tests;
 mod words;
 
-pub use processes::{Cluster, exec, reload};
-pub(crate) use processes::{LOCK, free_dead_lock};
-pub use words::{News, Order};
+pub(crate) use processes::{LOCK, remove_stale_lock};
+pub use processes::{PostgresInstance, exec, reload};
+pub use words::{WatchdogCommand, WatchdogStatus};
 
 use crate::clock;
 use std::io;
 use std::time::Duration;
 use tidegate_domain::Millis;
-use tidegate_failover::core::agent::Guard;
+use tidegate_failover::core::agent::Watchdog;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
@@ -24,31 +24,31 @@ use tokio::process::Child;
 
 /// Maximum time between clock checks while there is a deadline, because timers do not advance while the host is
 /// suspended.
-const LOOK: Duration = Duration::from_millis(100);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time allowed for reading a command that is already in the socket.
-const UNREAD: Duration = Duration::from_millis(10);
+const PENDING_READ_TIMEOUT: Duration = Duration::from_millis(10);
 /// Time between SIGQUIT and SIGKILL. The whole stop takes less than the half second that coordinators wait.
-const QUIT: Duration = Duration::from_millis(250);
+const SIGQUIT_GRACE: Duration = Duration::from_millis(250);
 
 /// Connection to the agent.
-struct Agent {
-    says: Lines<BufReader<OwnedReadHalf>>,
-    hears: OwnedWriteHalf,
+struct AgentConnection {
+    reader: Lines<BufReader<OwnedReadHalf>>,
+    writer: OwnedWriteHalf,
 }
 
 /// The watchdog. It must run on the main thread, because PostgreSQL exits when the thread that started it does.
 #[derive(Debug)]
-pub struct Watchman {
-    cluster: Cluster,
-    rule: Guard,
+pub struct WatchdogProcess {
+    cluster: PostgresInstance,
+    rule: Watchdog,
     postgres: Option<Child>,
 }
 
-impl Watchman {
+impl WatchdogProcess {
     /// Creates an idle watchdog, after stopping any PostgreSQL left by a previous one.
-    pub async fn new(cluster: Cluster) -> Self {
-        cluster.end(QUIT).await;
-        Self { cluster, rule: Guard::default(), postgres: None }
+    pub async fn new(cluster: PostgresInstance) -> Self {
+        cluster.stop(SIGQUIT_GRACE).await;
+        Self { cluster, rule: Watchdog::default(), postgres: None }
     }
 
     /// Executes commands from the most recent connection on `agents`, until dropped or until `until` completes. Then
@@ -57,37 +57,37 @@ impl Watchman {
     /// # Errors
     /// If accepting a connection fails.
     pub async fn run(mut self, agents: UnixListener, until: impl Future<Output = ()>) -> io::Result<()> {
-        let mut agent: Option<Agent> = None;
+        let mut agent: Option<AgentConnection> = None;
         tokio::pin!(until);
         loop {
             let order = tokio::select! {
                 () = &mut until => break,
                 came = agents.accept() => {
-                    agent = Some(self.greet(came?.0).await);
+                    agent = Some(self.accept_agent(came?.0).await);
                     continue;
                 }
-                () = ended(&mut self.postgres) => Happened::Ended,
+                () = ended(&mut self.postgres) => WatchdogEvent::PostgresExited,
                 // After a pause of the watchdog itself, first read any commands that the agent sent meanwhile.
-                () = due(self.rule) => tokio::time::timeout(UNREAD, next(&mut agent)).await.unwrap_or(Happened::Due),
+                () = due(self.rule) => tokio::time::timeout(PENDING_READ_TIMEOUT, next(&mut agent)).await.unwrap_or(WatchdogEvent::DeadlinePassed),
                 order = next(&mut agent) => order,
             };
-            let news = match order {
-                Happened::Said(order) => self.obey(order).await,
-                Happened::Due => {
+            let status = match order {
+                WatchdogEvent::Command(order) => self.execute(order).await,
+                WatchdogEvent::DeadlinePassed => {
                     tracing::error!("the agent did not extend the primary's deadline in time: stopping PostgreSQL");
                     self.stop().await
                 }
-                Happened::Ended => {
+                WatchdogEvent::PostgresExited => {
                     tracing::warn!("PostgreSQL exited unexpectedly");
                     self.stop().await
                 }
-                Happened::Left => {
+                WatchdogEvent::Disconnected => {
                     agent = None;
                     None
                 }
             };
-            if let (Some(news), Some(there)) = (news, &mut agent)
-                && there.hears.write_all(format!("{news}\n").as_bytes()).await.is_err()
+            if let (Some(status), Some(connection)) = (status, &mut agent)
+                && connection.writer.write_all(format!("{status}\n").as_bytes()).await.is_err()
             {
                 agent = None;
             }
@@ -96,40 +96,40 @@ impl Watchman {
         Ok(())
     }
 
-    async fn greet(&self, stream: UnixStream) -> Agent {
-        let (says, mut hears) = stream.into_split();
-        let news = if self.postgres.is_some() { News::Runs } else { News::Stopped };
+    async fn accept_agent(&self, stream: UnixStream) -> AgentConnection {
+        let (reader, mut writer) = stream.into_split();
+        let status = if self.postgres.is_some() { WatchdogStatus::Running } else { WatchdogStatus::Stopped };
         // If this fails, the next read detects the disconnect.
-        let _ = hears.write_all(format!("{news}\n").as_bytes()).await;
-        Agent { says: BufReader::new(says).lines(), hears }
+        let _ = writer.write_all(format!("{status}\n").as_bytes()).await;
+        AgentConnection { reader: BufReader::new(reader).lines(), writer }
     }
 
-    async fn obey(&mut self, order: Order) -> Option<News> {
+    async fn execute(&mut self, order: WatchdogCommand) -> Option<WatchdogStatus> {
         match order {
-            Order::Start(_) if self.postgres.is_some() => Some(News::Runs),
-            Order::Start(until) => {
-                self.rule.rest();
+            WatchdogCommand::Start(_) if self.postgres.is_some() => Some(WatchdogStatus::Running),
+            WatchdogCommand::Start(until) => {
+                self.rule.disarm();
                 until.into_iter().for_each(|until| self.rule.allow(until));
                 match self.cluster.start() {
                     Ok(postgres) => self.postgres = Some(postgres),
                     Err(error) => {
                         tracing::error!(%error, "cannot start PostgreSQL");
-                        return Some(News::Stopped);
+                        return Some(WatchdogStatus::Stopped);
                     }
                 }
-                Some(News::Runs)
+                Some(WatchdogStatus::Running)
             }
-            Order::Allow(until) => {
+            WatchdogCommand::Allow(until) => {
                 self.rule.allow(until);
                 None
             }
-            Order::ShutDown => self.shut_down().await,
-            Order::Stop => self.stop().await,
+            WatchdogCommand::ShutDown => self.shut_down().await,
+            WatchdogCommand::Stop => self.stop().await,
         }
     }
 
     /// Shuts down cleanly, but only until the primary's deadline, since a stalled standby would keep it running.
-    async fn shut_down(&mut self) -> Option<News> {
+    async fn shut_down(&mut self) -> Option<WatchdogStatus> {
         tokio::select! {
             () = self.cluster.shut_down() => {}
             () = due(self.rule) => tracing::warn!("PostgreSQL did not shut down cleanly within its lease"),
@@ -138,41 +138,41 @@ impl Watchman {
     }
 
     /// Stops every PostgreSQL process, and reports only once all are gone.
-    async fn stop(&mut self) -> Option<News> {
+    async fn stop(&mut self) -> Option<WatchdogStatus> {
         let begun = clock::now();
-        self.cluster.end(QUIT).await;
-        self.rule.rest();
+        self.cluster.stop(SIGQUIT_GRACE).await;
+        self.rule.disarm();
         if let Some(mut postgres) = self.postgres.take() {
             // A just-started process has not entered the data directory yet, so the scan missed it. It may have
             // children by now.
             let _ = postgres.kill().await;
-            self.cluster.end(Duration::ZERO).await;
+            self.cluster.stop(Duration::ZERO).await;
             let took: Millis = clock::now().since(begun);
             tracing::info!(%took, "PostgreSQL stopped");
         }
-        Some(News::Stopped)
+        Some(WatchdogStatus::Stopped)
     }
 }
 
-enum Happened {
-    Said(Order),
+enum WatchdogEvent {
+    Command(WatchdogCommand),
     /// The agent disconnected. Its last deadline still applies.
-    Left,
-    Due,
-    Ended,
+    Disconnected,
+    DeadlinePassed,
+    PostgresExited,
 }
 
-async fn next(agent: &mut Option<Agent>) -> Happened {
+async fn next(agent: &mut Option<AgentConnection>) -> WatchdogEvent {
     let Some(agent) = agent else { return std::future::pending().await };
-    match agent.says.next_line().await {
+    match agent.reader.next_line().await {
         Ok(Some(line)) => match line.parse() {
-            Ok(order) => Happened::Said(order),
+            Ok(order) => WatchdogEvent::Command(order),
             Err(error) => {
                 tracing::error!(%error, "unknown command: the agent is probably another version");
-                Happened::Left
+                WatchdogEvent::Disconnected
             }
         },
-        Ok(None) | Err(_) => Happened::Left,
+        Ok(None) | Err(_) => WatchdogEvent::Disconnected,
     }
 }
 
@@ -184,10 +184,10 @@ async fn ended(postgres: &mut Option<Child>) {
 }
 
 /// Completes when PostgreSQL must be stopped.
-async fn due(rule: Guard) {
+async fn due(rule: Watchdog) {
     while !rule.must_stop(clock::now()) {
         let Some(deadline) = rule.deadline() else { return std::future::pending().await };
         let left = Duration::from_nanos(deadline.0.saturating_sub(clock::now().0));
-        tokio::time::sleep(left.min(LOOK)).await;
+        tokio::time::sleep(left.min(CLOCK_CHECK_INTERVAL)).await;
     }
 }

@@ -17,13 +17,13 @@ use tokio::time::{Instant, sleep};
 /// File in the data directory that contains the postmaster's pid.
 pub(crate) const LOCK: &str = "postmaster.pid";
 /// Interval between scans for remaining processes.
-const LOOK: Duration = Duration::from_millis(5);
+const SCAN_INTERVAL: Duration = Duration::from_millis(5);
 /// Time allowed for a clean shutdown when an operator stops the watchdog.
-const SHUT_DOWN: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A local PostgreSQL instance.
 #[derive(Debug, Clone)]
-pub struct Cluster {
+pub struct PostgresInstance {
     /// Directory of its binaries.
     pub bin: PathBuf,
     /// Data directory.
@@ -34,11 +34,11 @@ pub struct Cluster {
     pub own: PathBuf,
 }
 
-impl Cluster {
+impl PostgresInstance {
     /// Starts PostgreSQL on its Unix socket only, regardless of its configuration.
     pub(super) fn start(&self) -> io::Result<Child> {
-        free_dead_lock(&self.data.join(LOCK));
-        free_dead_lock(&self.run.join(".s.PGSQL.5432.lock"));
+        remove_stale_lock(&self.data.join(LOCK));
+        remove_stale_lock(&self.run.join(".s.PGSQL.5432.lock"));
         let mut command = Command::new(&self.own);
         command
             .arg("exec")
@@ -51,7 +51,7 @@ impl Cluster {
     }
 
     /// Requests an immediate shutdown, and sends SIGKILL after `patience`. Returns when no process is left.
-    pub(super) async fn end(&self, patience: Duration) {
+    pub(super) async fn stop(&self, grace: Duration) {
         signal(&self.data, Signal::SIGQUIT);
         let begun = Instant::now();
         loop {
@@ -59,12 +59,12 @@ impl Cluster {
             if left.is_empty() {
                 return;
             }
-            if begun.elapsed() >= patience {
+            if begun.elapsed() >= grace {
                 for pid in left {
                     let _ = kill(pid, Signal::SIGKILL);
                 }
             }
-            sleep(LOOK).await;
+            sleep(SCAN_INTERVAL).await;
         }
     }
 
@@ -72,8 +72,8 @@ impl Cluster {
     pub(super) async fn shut_down(&self) {
         signal(&self.data, Signal::SIGINT);
         let begun = Instant::now();
-        while begun.elapsed() < SHUT_DOWN && !processes(&self.data).is_empty() {
-            sleep(LOOK).await;
+        while begun.elapsed() < SHUTDOWN_TIMEOUT && !processes(&self.data).is_empty() {
+            sleep(SCAN_INTERVAL).await;
         }
     }
 }
@@ -83,7 +83,7 @@ fn processes(data: &Path) -> Vec<Pid> {
     let data = data.canonicalize().unwrap_or_else(|_| data.to_owned());
     let Ok(all) = std::fs::read_dir("/proc") else { return Vec::new() };
     let pids = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
-    pids.filter(|pid| is_of(*pid, &data)).map(Pid::from_raw).collect()
+    pids.filter(|pid| runs_in(*pid, &data)).map(Pid::from_raw).collect()
 }
 
 /// The pid in a PostgreSQL lock file.
@@ -94,8 +94,8 @@ fn holder(lock: &Path) -> Option<Pid> {
 /// Removes a lock file whose pid is no longer a PostgreSQL process. PostgreSQL checks only whether its user has a
 /// process with that pid, so it would never start in a container without an init, or after a reboot that gave the pid
 /// to the agent.
-pub(crate) fn free_dead_lock(lock: &Path) {
-    if holder(lock).is_some_and(is_no_postgres) {
+pub(crate) fn remove_stale_lock(lock: &Path) {
+    if holder(lock).is_some_and(is_not_postgres) {
         tracing::info!(lock = %lock.display(), "removing a stale lock file: its process is no longer PostgreSQL");
         // If this fails, PostgreSQL reports it.
         let _ = std::fs::remove_file(lock);
@@ -103,11 +103,11 @@ pub(crate) fn free_dead_lock(lock: &Path) {
 }
 
 /// Whether the process is a zombie, or its pid now belongs to another program.
-fn is_no_postgres(pid: Pid) -> bool {
+fn is_not_postgres(pid: Pid) -> bool {
     // The format is `PID (NAME) STATE …`; see proc(5).
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let told = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(") "));
-    told.is_some_and(|(name, state)| state.starts_with('Z') || !["postgres", "postmaster"].contains(&name))
+    let fields = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(") "));
+    fields.is_some_and(|(name, state)| state.starts_with('Z') || !["postgres", "postmaster"].contains(&name))
 }
 
 /// Signals the postmaster.
@@ -126,7 +126,7 @@ pub fn reload(data: &Path) {
 }
 
 /// Whether `pid` runs `postgres` in `data`. Zombies do not count.
-fn is_of(pid: i32, data: &Path) -> bool {
+fn runs_in(pid: i32, data: &Path) -> bool {
     let link = |name: &str| std::fs::read_link(format!("/proc/{pid}/{name}")).ok();
     // If an upgrade replaced the binary, the kernel appends ` (deleted)` to its name.
     let runs = |exe: PathBuf| exe.file_name().is_some_and(|name| name.to_string_lossy().starts_with("postgres"));
@@ -138,12 +138,12 @@ fn is_of(pid: i32, data: &Path) -> bool {
 ///
 /// # Errors
 /// Returns only if that cannot be arranged or the program cannot be started.
-pub fn exec(guard: u32, program: &Path, args: &[String]) -> io::Error {
+pub fn exec(watchdog_pid: u32, program: &Path, args: &[String]) -> io::Error {
     if let Err(error) = set_pdeathsig(Signal::SIGQUIT) {
         return error.into();
     }
     // If the parent died before that call, the signal would never come.
-    if u32::try_from(getppid().as_raw()) != Ok(guard) {
+    if u32::try_from(getppid().as_raw()) != Ok(watchdog_pid) {
         return io::Error::other("the watchdog has already exited");
     }
     std::process::Command::new(program).args(args).exec()

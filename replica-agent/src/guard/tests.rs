@@ -5,21 +5,21 @@ use super::*;
 use tidegate_domain::Mono;
 
 #[test]
-fn words_are_read_as_they_are_written() {
+fn messages_round_trip() {
     // An upgraded agent talks to the already running watchdog, so these strings must not change.
-    for (order, words) in [
-        (Order::Start(None), "start"),
-        (Order::Start(Some(Mono(7))), "start 7"),
-        (Order::Allow(Mono(u64::MAX)), "allow 18446744073709551615"),
-        (Order::ShutDown, "shut-down"),
-        (Order::Stop, "stop"),
+    for (command, line) in [
+        (WatchdogCommand::Start(None), "start"),
+        (WatchdogCommand::Start(Some(Mono(7))), "start 7"),
+        (WatchdogCommand::Allow(Mono(u64::MAX)), "allow 18446744073709551615"),
+        (WatchdogCommand::ShutDown, "shut-down"),
+        (WatchdogCommand::Stop, "stop"),
     ] {
-        assert_eq!((order.to_string().as_str(), words.parse()), (words, Ok(order)));
+        assert_eq!((command.to_string().as_str(), line.parse()), (line, Ok(command)));
     }
-    for (news, words) in [(News::Runs, "runs"), (News::Stopped, "stopped")] {
-        assert_eq!((news.to_string().as_str(), words.parse()), (words, Ok(news)));
+    for (status, line) in [(WatchdogStatus::Running, "runs"), (WatchdogStatus::Stopped, "stopped")] {
+        assert_eq!((status.to_string().as_str(), line.parse()), (line, Ok(status)));
     }
     for wrong in ["", "allow", "allow -1", "start  7", "stop 7", "Stop"] {
-        assert!(wrong.parse::<Order>().is_err(), "{wrong}");
+        assert!(wrong.parse::<WatchdogCommand>().is_err(), "{wrong}");
     }
 }

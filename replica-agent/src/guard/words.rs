@@ -6,7 +6,7 @@ use tidegate_domain::Mono;
 
 /// A command from the agent. Times are on `CLOCK_BOOTTIME`, which both processes share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum WatchdogCommand {
     /// Starts PostgreSQL as configured in its data directory. A primary may run until the given deadline.
     Start(Option<Mono>),
     /// Extends the primary's deadline. Only [`Self::Stop`] revokes it.
@@ -16,7 +16,7 @@ pub enum Order {
     /// Stops immediately.
     Stop,
 }
-impl fmt::Display for Order {
+impl fmt::Display for WatchdogCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Start(None) => f.write_str("start"),
@@ -27,7 +27,7 @@ impl fmt::Display for Order {
         }
     }
 }
-impl FromStr for Order {
+impl FromStr for WatchdogCommand {
     type Err = String;
     fn from_str(line: &str) -> Result<Self, String> {
         let unknown = || format!("unknown command `{line}`");
@@ -45,25 +45,25 @@ impl FromStr for Order {
 
 /// The watchdog's status, sent on connect and after every change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum News {
+pub enum WatchdogStatus {
     /// PostgreSQL was started. It may still refuse clients.
-    Runs,
+    Running,
     /// No PostgreSQL process is left.
     Stopped,
 }
-impl fmt::Display for News {
+impl fmt::Display for WatchdogStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Runs => "runs",
+            Self::Running => "runs",
             Self::Stopped => "stopped",
         })
     }
 }
-impl FromStr for News {
+impl FromStr for WatchdogStatus {
     type Err = String;
     fn from_str(line: &str) -> Result<Self, String> {
         match line {
-            "runs" => Ok(Self::Runs),
+            "runs" => Ok(Self::Running),
             "stopped" => Ok(Self::Stopped),
             _ => Err(format!("unknown status `{line}`")),
         }

@@ -2,40 +2,40 @@
 
 use anyhow::{Context, Result};
 use replica_agent::clock;
-use replica_agent::gate::{Desk, Gate, Open, Settings};
+use replica_agent::gate::{Gate, GateSettings, GateState, OpenPorts};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Instant;
-use tidegate_domain::{Epoch, Incarnation, MemberId, Members, Millis, Stamp, SyncMode};
-use tidegate_failover::core::Times;
-use tidegate_failover::core::agent::{self, Agent, Door, Lease};
+use tidegate_domain::{Epoch, EpochStamp, Incarnation, MemberId, MemberSet, Millis, SyncMode};
+use tidegate_failover::core::LeaseTimes;
+use tidegate_failover::core::agent::{self, Agent, GateAccess, Lease};
 use tidegate_harness::databases::postgres::connect;
-use tidegate_harness::databases::{PATIENCE, Postgres, bin, left_out};
+use tidegate_harness::databases::{Postgres, TIMEOUT, bin, skip};
 use tokio_postgres::{Client, Config, NoTls};
 
-struct Stand {
+struct GateFixture {
     postgres: Postgres,
     agent: Agent,
-    desk: Arc<Desk>,
+    state: Arc<GateState>,
     port: u16,
-    _open: Open,
+    _open: OpenPorts,
 }
-impl Stand {
+impl GateFixture {
     /// Starts a primary with a ten-minute lease. Returns `None` if PostgreSQL is not installed.
     async fn new() -> Result<Option<Self>> {
         if bin().is_none() {
-            left_out("no PostgreSQL in /usr/lib/postgresql: run `cargo xtask setup`")?;
+            skip("no PostgreSQL in /usr/lib/postgresql: run `cargo xtask setup`")?;
             return Ok(None);
         }
         let postgres = Postgres::start().await?;
-        let stamp = Stamp { incarnation: Incarnation(1), epoch: Epoch(5) };
-        let sync = SyncMode { quorum: 0, of: Members::NONE };
-        let set = agent::Settings { me: MemberId(0), times: Times::DEFAULT, sync };
-        let (mut agent, _) = Agent::start(set, stamp, agent::Postgres::Primary(stamp), clock::now());
+        let stamp = EpochStamp { incarnation: Incarnation(1), epoch: Epoch(5) };
+        let sync = SyncMode { quorum: 0, standbys: MemberSet::NONE };
+        let set = agent::AgentSettings { me: MemberId(0), times: LeaseTimes::DEFAULT, sync };
+        let (mut agent, _) = Agent::start(set, stamp, agent::PostgresRole::Primary(stamp), clock::now());
         agent.lease = Some(Lease { stamp, until: clock::now() + Millis(600_000) });
-        let desk = Arc::new(Desk::new(agent.clone()));
-        let set = Settings {
+        let state = Arc::new(GateState::new(agent.clone()));
+        let set = GateSettings {
             socket: postgres.socket(),
             sessions_max: 10,
             threads: 1,
@@ -45,9 +45,9 @@ impl Stand {
         };
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();
-        let gate = Arc::new(Gate::new(set, Arc::clone(&desk)));
-        let open = gate.open(&BTreeMap::from([(Door::Writer, listener)]))?;
-        Ok(Some(Self { postgres, agent, desk, port, _open: open }))
+        let gate = Arc::new(Gate::new(set, Arc::clone(&state)));
+        let open = gate.open(&BTreeMap::from([(GateAccess::Writer, listener)]))?;
+        Ok(Some(Self { postgres, agent, state, port, _open: open }))
     }
     async fn client(&self) -> Result<Client> {
         connect(Config::new().host("127.0.0.1").port(self.port)).await
@@ -56,8 +56,8 @@ impl Stand {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
-    let Some(mut stand) = Stand::new().await? else { return Ok(()) };
-    let client = stand.client().await?;
+    let Some(mut fixture) = GateFixture::new().await? else { return Ok(()) };
+    let client = fixture.client().await?;
     client.batch_execute("create table t (n int, filling text)").await?;
     let filled = "insert into t select n, repeat('x', 1000) from generate_series(1, 20000) n";
     assert_eq!(client.execute(filled, &[]).await?, 20_000);
@@ -65,7 +65,7 @@ async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
     assert_eq!((rows.len(), rows[19_999].get::<_, i32>(0)), (20_000, 20_000), "20 MB in order");
     let cancel = client.cancel_token();
     let asleep = tokio::spawn(async move { client.batch_execute("select pg_sleep(60)").await });
-    let watcher = stand.postgres.client().await?;
+    let watcher = fixture.postgres.client().await?;
     let sleeps = "select 1 from pg_stat_activity where wait_event = 'PgSleep'";
     while watcher.query(sleeps, &[]).await?.is_empty() {
         tokio::task::yield_now().await;
@@ -73,27 +73,27 @@ async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
     cancel.cancel_query(NoTls).await?;
     assert_eq!(asleep.await?.unwrap_err().code().context("a code")?.code(), "57014");
     // A cancel sends two signals and the second may arrive late, so use a new session.
-    let client = stand.client().await?;
+    let client = fixture.client().await?;
     // The lease is dropped while a statement is running. Its client must not be told that it committed.
-    stand.agent.lease = None;
+    fixture.agent.lease = None;
     let write = client.batch_execute("insert into t values (0); select pg_sleep(60)");
     let cut = async {
         while watcher.query(sleeps, &[]).await?.is_empty() {
             tokio::task::yield_now().await;
         }
-        stand.desk.show(&stand.agent);
+        fixture.state.publish(&fixture.agent);
         anyhow::Ok(())
     };
-    let (write, cut) = tokio::time::timeout(PATIENCE, async { tokio::join!(write, cut) }).await?;
+    let (write, cut) = tokio::time::timeout(TIMEOUT, async { tokio::join!(write, cut) }).await?;
     cut?;
     assert_eq!(write.unwrap_err().code().context("a code")?.code(), "57P01");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_whose_wait_for_standbys_is_cancelled_is_no_success() -> Result<()> {
-    let Some(stand) = Stand::new().await? else { return Ok(()) };
-    let (client, watcher) = (stand.client().await?, stand.postgres.client().await?);
+async fn commit_with_cancelled_sync_wait_is_not_reported_as_success() -> Result<()> {
+    let Some(fixture) = GateFixture::new().await? else { return Ok(()) };
+    let (client, watcher) = (fixture.client().await?, fixture.postgres.client().await?);
     watcher.batch_execute("create table t (n int)").await?;
     watcher.batch_execute("alter system set synchronous_standby_names = 'nobody'").await?;
     // The checkpointer propagates the synchronous standby setting to the backends.
@@ -111,7 +111,7 @@ async fn a_commit_whose_wait_for_standbys_is_cancelled_is_no_success() -> Result
         client.cancel_token().cancel_query(NoTls).await
     };
     let both = async { tokio::join!(write, cancel) };
-    let (write, cancel) = tokio::time::timeout(PATIENCE, both).await?;
+    let (write, cancel) = tokio::time::timeout(TIMEOUT, both).await?;
     cancel?;
     assert_eq!(write.unwrap_err().code().context("a code")?.code(), "08007");
     Ok(())
@@ -120,11 +120,11 @@ async fn a_commit_whose_wait_for_standbys_is_cancelled_is_no_success() -> Result
 /// Prints query latency with and without the gate. The two alternate so that background load affects both equally.
 #[tokio::test]
 #[ignore = "a measurement: `cargo test --release -p tidegate-databases -- --ignored --nocapture the_gate_costs`"]
-async fn the_gate_costs_less_than_it_may() -> Result<()> {
+async fn the_gate_costs_at_most_60_us() -> Result<()> {
     const QUERIES: usize = 20_000;
     const WARM: usize = 2_000;
-    let stand = Stand::new().await?.context("PostgreSQL is required")?;
-    let ways = [("bare socket", stand.postgres.client().await?), ("through the gate", stand.client().await?)];
+    let fixture = GateFixture::new().await?.context("PostgreSQL is required")?;
+    let ways = [("bare socket", fixture.postgres.client().await?), ("through the gate", fixture.client().await?)];
     let select = [ways[0].1.prepare("select 1").await?, ways[1].1.prepare("select 1").await?];
     let mut took = [Vec::with_capacity(QUERIES), Vec::with_capacity(QUERIES)];
     for round in 0..QUERIES * 2 + WARM {

@@ -1,10 +1,12 @@
 //! Operator procedures: switchover, upgrade, store restore, and the demo's scenarios.
 
-use crate::databases::trial::{CELLS, MISSING, SECOND, Trial};
+use crate::databases::trial::{DATABASE_PERMITS, FaultTest, MISSING, SECOND};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tidegate_harness::databases::postgres::give;
-use tidegate_harness::databases::{Cell, DATABASE, Ground, MACHINE, PATIENCE, Plan, left_out, output, until};
+use tidegate_harness::databases::postgres::chown_to_postgres;
+use tidegate_harness::databases::{
+    ALL_PROCESSES, DATABASE, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, output, skip, until,
+};
 use tokio::process::Command;
 
 async fn shell(line: &str) -> Result<String> {
@@ -13,51 +15,51 @@ async fn shell(line: &str) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
-    Trial::run(Plan::default(), async |t| {
-        let (backup, first) = (t.cell.ground.folder().join("store.backup"), t.primary);
-        t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
+    FaultTest::run(TestDatabaseSpec::default(), async |t| {
+        let (backup, first) = (t.db.testbed.folder().join("store.backup"), t.primary);
+        t.db.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
         let (key, record) = (format!("/tidegate/k/databases/of/{DATABASE}"), backup.with_extension("record"));
-        let mut etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints {}", t.cell.store.clients()[0]);
+        let mut etcdctl = format!("ETCDCTL_API=3 etcdctl --endpoints {}", t.db.store.clients()[0]);
         // etcdctl appends a newline to its output.
         shell(&format!("{etcdctl} get {key} --print-value-only | head -c -1 > {}", record.display())).await?;
-        let heir = &t.cell.members[t.standbys()[0]].name;
-        t.cell.tidegate(&["switchover", DATABASE, "--to", heir, "--reason", "upgrade"]).await?;
+        let target = &t.db.members[t.standbys()[0]].name;
+        t.db.tidegate(&["switchover", DATABASE, "--to", target, "--reason", "upgrade"]).await?;
         t.recover("a switchover").await?;
-        t.cell.members[first].stop().await;
-        t.cell.members[first].start()?;
-        t.cell.steady().await?;
+        t.db.members[first].stop().await;
+        t.db.members[first].start()?;
+        t.db.steady().await?;
         t.undisturbed(SECOND).await?;
 
         // Mimic restoring an etcd snapshot, where the store does not know that it lost an epoch.
-        let epoch = t.cell.driver().await?.1.epoch;
-        t.cell.servers[0].kill().await;
+        let epoch = t.db.coordinator().await?.1.epoch;
+        t.db.servers[0].kill().await;
         etcdctl += &format!(" put {key} < {}", record.display());
         shell(&etcdctl).await?;
-        until("the primary stops, and nobody follows the old record", PATIENCE, || async {
-            let refuses = |name: &str| t.cell.ground.log(&format!("{name} agent")).contains("ignores the older record");
-            ensure!(t.cell.members[t.primary].postgres().is_empty(), "it runs");
-            ensure!(t.cell.members.iter().all(|member| refuses(&member.name)), "not all have read it");
+        until("the primary stops, and nobody follows the old record", TIMEOUT, || async {
+            let refuses = |name: &str| t.db.testbed.log(&format!("{name} agent")).contains("ignores the older record");
+            ensure!(t.db.members[t.primary].postgres().is_empty(), "it runs");
+            ensure!(t.db.members.iter().all(|member| refuses(&member.name)), "not all have read it");
             Ok(())
         })
         .await?;
 
         // The backup has an old epoch and the wrong primary.
-        t.cell.restore_store(&backup).await?;
+        t.db.restore_store(&backup).await?;
         t.recover("a restore").await?;
-        ensure!(t.cell.driver().await?.1.epoch > epoch, "an epoch was reused");
+        ensure!(t.db.coordinator().await?.1.epoch > epoch, "an epoch was reused");
 
         let backup = backup.with_extension("newer");
-        t.cell.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
-        t.old().kill(MACHINE).await;
-        t.cell.restore_store(&backup).await?;
-        t.standbys().into_iter().try_for_each(|i| t.cell.members[i].start())?;
-        t.cell.servers[0].start()?;
+        t.db.tidegate(&["store", "backup", &backup.to_string_lossy()]).await?;
+        t.old().kill(ALL_PROCESSES).await;
+        t.db.restore_store(&backup).await?;
+        t.standbys().into_iter().try_for_each(|i| t.db.members[i].start())?;
+        t.db.servers[0].start()?;
         let destroyed = t.old().name.clone();
         t.blocked(&format!("restored, and {destroyed} ha")).await?;
-        let vouched =
-            t.cell.tidegate(&["promote", DATABASE, "--destroyed", &destroyed, "--reason", "burnt down"]).await;
+        let attested = t.db.tidegate(&["promote", DATABASE, "--destroyed", &destroyed, "--reason", "burnt down"]).await;
         // The new server may still be waiting for its probers, and then continues on its own.
-        vouched.or_else(|said| if said.to_string().contains("is fenced") { Ok(String::new()) } else { Err(said) })?;
+        attested
+            .or_else(|error| if error.to_string().contains("is fenced") { Ok(String::new()) } else { Err(error) })?;
         t.fails_over().await?;
         // A new instance replaces it.
         std::fs::remove_dir_all(t.old().data())?;
@@ -67,21 +69,22 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_door_shows_a_renewed_certificate_and_no_write_fails() -> Result<()> {
-    Trial::run(Plan::default(), async |t| {
-        let (member, authority) = (&t.cell.members[t.primary], t.cell.ground.folder());
-        let (file, door) = (member.file("own.pem"), member.writer);
+async fn gate_presents_renewed_certificate_without_failed_writes() -> Result<()> {
+    FaultTest::run(TestDatabaseSpec::default(), async |t| {
+        let (member, ca_dir) = (&t.db.members[t.primary], t.db.testbed.folder());
+        let (file, listener) = (member.file("own.pem"), member.writer);
         let new = file.with_extension("new");
         std::fs::copy(&file, &new)?;
-        let mut rotate = Command::new(t.cell.ground.program("tidegate")?);
-        output(rotate.args(["pki", "rotate", "--dir"]).arg(authority).arg(&new)).await?;
+        let mut rotate = Command::new(t.db.testbed.program("tidegate")?);
+        output(rotate.args(["pki", "rotate", "--dir"]).arg(ca_dir).arg(&new)).await?;
         let wanted = shell(&format!("openssl x509 -serial -noout < {}", new.display())).await?;
-        let shown =
-            format!("openssl s_client -starttls postgres -connect {door} < /dev/null | openssl x509 -serial -noout");
+        let shown = format!(
+            "openssl s_client -starttls postgres -connect {listener} < /dev/null | openssl x509 -serial -noout"
+        );
         ensure!(shell(&shown).await? != wanted);
-        give(&new)?;
+        chown_to_postgres(&new)?;
         std::fs::rename(new, file)?;
-        until("the listener presents it", PATIENCE, || async {
+        until("the listener presents it", TIMEOUT, || async {
             (shell(&shown).await? == wanted).then_some(()).context("the old one")
         })
         .await?;
@@ -91,15 +94,15 @@ async fn a_door_shows_a_renewed_certificate_and_no_write_fails() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_driver_s_questions_start_no_process_at_a_standby() -> Result<()> {
-    Trial::run(Plan::default(), async |t| {
-        let standby = t.cell.members[t.standbys()[0]].superuser().await?;
+async fn coordinator_queries_reuse_the_standby_connection() -> Result<()> {
+    FaultTest::run(TestDatabaseSpec::default(), async |t| {
+        let standby = t.db.members[t.standbys()[0]].superuser().await?;
         t.undisturbed(3 * SECOND).await?;
-        let kept = "select 1 from pg_stat_activity where application_name = 'replica-agent' \
+        let reused = "select 1 from pg_stat_activity where application_name = 'replica-agent' \
             and query like '%from tidegate.heartbeat' and query_start > backend_start + interval '1 s'";
         // During a query, the session's last statement is a different one, so retry.
         for _ in 0..20 {
-            if !standby.query(kept, &[]).await?.is_empty() {
+            if !standby.query(reused, &[]).await?.is_empty() {
                 return Ok(());
             }
             tokio::time::sleep(SECOND / 10).await;
@@ -110,16 +113,16 @@ async fn a_driver_s_questions_start_no_process_at_a_standby() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_demo_s_stories_hold_and_their_files_give_the_same_summary() -> Result<()> {
-    if !Cell::is_possible() {
-        return left_out(MISSING);
+async fn demo_scenarios_pass_and_raw_files_reproduce_summary() -> Result<()> {
+    if !TestDatabase::is_available() {
+        return skip(MISSING);
     }
-    let _turn = CELLS.acquire().await?;
-    let ground = Ground::on_loopback()?;
-    let stage = async |args: &[&str]| {
-        let mut command = Command::new(ground.program("tidegate-stage")?);
-        output(command.current_dir(ground.folder()).args(args).args(["--json", "summary.json"])).await?;
-        anyhow::Ok(serde_json::from_slice::<Value>(&std::fs::read(ground.folder().join("summary.json"))?)?)
+    let _permit = DATABASE_PERMITS.acquire().await?;
+    let testbed = DatabaseTestbed::on_loopback()?;
+    let harness = async |args: &[&str]| {
+        let mut command = Command::new(testbed.program("tidegate-stage")?);
+        output(command.current_dir(testbed.folder()).args(args).args(["--json", "summary.json"])).await?;
+        anyhow::Ok(serde_json::from_slice::<Value>(&std::fs::read(testbed.folder().join("summary.json"))?)?)
     };
     for (name, loses) in [
         ("database-failover", false),
@@ -127,22 +130,26 @@ async fn the_demo_s_stories_hold_and_their_files_give_the_same_summary() -> Resu
         ("lag-refused", true),
         ("forbidden-candidate", true),
     ] {
-        let summary = stage(&["demo", "--story", name, "--runs", name]).await?;
-        ensure!(summary == stage(&["verify-run", name]).await?, "the raw files give another summary than {summary:#}");
-        let story = &summary["stories"][0];
-        let some = |key: &str| story[key].as_u64().map(|n| n > 0).with_context(|| format!("no {key} in {story:#}"));
+        let summary = harness(&["demo", "--story", name, "--runs", name]).await?;
         ensure!(
-            some("kill_to_first_commit_ms")? && some("acked_rows")? && story["fence_proof"].is_string(),
-            "{story:#}"
+            summary == harness(&["verify-run", name]).await?,
+            "the raw files give another summary than {summary:#}"
         );
-        ensure!(some("lost_rows")? == loses && some("bound_bytes")? == loses, "{story:#}");
+        let scenario = &summary["stories"][0];
+        let some =
+            |key: &str| scenario[key].as_u64().map(|n| n > 0).with_context(|| format!("no {key} in {scenario:#}"));
+        ensure!(
+            some("kill_to_first_commit_ms")? && some("acked_rows")? && scenario["fence_proof"].is_string(),
+            "{scenario:#}"
+        );
+        ensure!(some("lost_rows")? == loses && some("bound_bytes")? == loses, "{scenario:#}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_follows_its_class_to_where_it_is_cheap_and_stays_where_a_person_puts_it() -> Result<()> {
-    Trial::run(Plan::default(), async |t| {
+async fn primary_follows_cost_moves_and_respects_manual_placement() -> Result<()> {
+    FaultTest::run(TestDatabaseSpec::default(), async |t| {
         let documents = [
             ("Economics", "economics", "tariffs: none, tick: 200ms"),
             ("Rules", "rules", "minResidency: 1s, settle: 1s, shareCap: 100 %"),
@@ -155,17 +162,16 @@ async fn a_primary_follows_its_class_to_where_it_is_cheap_and_stays_where_a_pers
         let text = documents.map(|(kind, name, spec)| {
             format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n")
         });
-        let fleet = t.cell.ground.folder().join("fleet");
+        let fleet = t.db.testbed.folder().join("fleet");
         std::fs::write(fleet.join("prices.yaml"), text.concat())?;
-        t.cell
-            .tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--yes", "--reason", "prices"])
+        t.db.tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--yes", "--reason", "prices"])
             .await?;
-        t.cell.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
+        t.db.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
         t.recover("an economic move").await?;
-        t.cell.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "maintenance"]).await?;
+        t.db.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "maintenance"]).await?;
         t.recover("a switchover").await?;
         t.undisturbed(2 * SECOND).await?;
-        let status = t.cell.tidegate(&["status"]).await.unwrap_or_else(|alarmed| format!("{alarmed:#}"));
+        let status = t.db.tidegate(&["status"]).await.unwrap_or_else(|alarmed| format!("{alarmed:#}"));
         ensure!(status.contains("its primary is in azure/westeurope, and its class in gcp/europe-west3"), "{status}");
         Ok(())
     })

@@ -7,19 +7,25 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_harness::kubernetes::FakeNodes;
-use tidegate_identity::authority::{Authority, CA};
-use tidegate_identity::{Access, Identity, Part, Who};
+use tidegate_identity::authority::{CA, CertificateAuthority};
+use tidegate_identity::{ComponentId, ComponentRole, Identity, TlsArgs};
 use tidegate_proto::v1::workload_problem::Kind;
 use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort};
 
 pub(crate) async fn pod_addresses_reach_every_server_over_mtls(cluster: &Cluster) -> Result<()> {
     let (pki, now) = (cluster.dir.path().join("pki"), SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as i64);
-    let authority = Authority::init(&pki, "test.example", now, 2)?;
+    let authority = CertificateAuthority::init(&pki, "test.example", now, 2)?;
     let (server_pem, agent_pem, ca) = (pki.join("server.pem"), pki.join("agent.pem"), pki.join(CA));
-    authority.issue(&Who { part: Part::Server, name: "s".into() }, &["127.0.0.1".into()], now, 1, &server_pem)?;
-    authority.issue(&Who { part: Part::Cluster, name: "test".into() }, &[], now, 1, &agent_pem)?;
-    let access = Access { tls_cert: Some(server_pem), tls_ca: Some(ca.clone()), ..Access::default() };
-    let identity = Identity::open(&access, Part::Server, None)?;
+    authority.issue(
+        &ComponentId { role: ComponentRole::Server, name: "s".into() },
+        &["127.0.0.1".into()],
+        now,
+        1,
+        &server_pem,
+    )?;
+    authority.issue(&ComponentId { role: ComponentRole::Cluster, name: "test".into() }, &[], now, 1, &agent_pem)?;
+    let access = TlsArgs { tls_cert: Some(server_pem), tls_ca: Some(ca.clone()), ..TlsArgs::default() };
+    let identity = Identity::open(&access, ComponentRole::Server, None)?;
     let (leader, follower) = (FakeServer::start(identity.as_ref()).await?, FakeServer::start(identity.as_ref()).await?);
     let (cert, ca) = (format!("--tls-cert={}", agent_pem.display()), format!("--tls-ca={}", ca.display()));
     let mut agent = cluster.agent_with(&["--server", &leader.url, "--server", &follower.url, &cert, &ca])?;

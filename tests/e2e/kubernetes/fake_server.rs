@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_identity::{Identity, Listener, Peer, Spoken};
+use tidegate_identity::{Identity, Listener, Peer, PortProtocol};
 use tidegate_proto::v1::cluster_agents_server::{ClusterAgents, ClusterAgentsServer};
 use tidegate_proto::v1::workload_problem::Kind;
 use tidegate_proto::v1::{ClusterReport, DesiredState, DesiredWorkload, WorkloadReport};
@@ -114,7 +114,7 @@ pub(crate) struct FakeServer {
 impl FakeServer {
     /// It refuses streams until the first [`Self::send`].
     pub(crate) async fn start(identity: Option<&Arc<Identity>>) -> Result<Self> {
-        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), Spoken::Grpc, identity, false).await?;
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), PortProtocol::Grpc, identity, false).await?;
         let url = format!("{}://{}", if identity.is_some() { "https" } else { "http" }, listener.local_addr()?.address);
         let (shared, mut tasks) = (Shared::default(), JoinSet::new());
         let service = ClusterAgentsServer::new(shared.clone()).max_decoding_message_size(3_000_000);

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
-use tidegate_e2e::stand::{HOME, free};
+use tidegate_e2e::stand::{LISTEN_IP, free};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeNodes, NodeOptions, Rates};
 use tidegate_proto::v1::{DesiredWorkload, Scaler};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -91,7 +91,7 @@ impl Cluster {
 
     pub(crate) fn agent_with(&self, args: &[&str]) -> Result<Agent> {
         let program = tidegate_e2e::program("cluster-agent")?;
-        let metrics = free(HOME)?;
+        let metrics = free(LISTEN_IP)?;
         let log = tempfile::NamedTempFile::new_in(self.dir.path())?;
         let mut command = Command::new(&program);
         command.args(["--cluster", "test", "--metrics", &metrics.to_string()]).args(args);

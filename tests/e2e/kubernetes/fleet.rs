@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use tidegate_api::{ClusterLine, Clusters, EventLine, Status};
 use tidegate_e2e::fleet::Addresses;
-use tidegate_e2e::{Process, Stand, pki, program};
+use tidegate_e2e::{Process, Testbed, pki, program};
 use workload::{Spec, TOLERANT, Workload};
 
 const A: usize = 0;
@@ -53,7 +53,7 @@ struct Fleet {
     /// The API of the server that is read.
     api: SocketAddr,
     http: reqwest::Client,
-    stand: Stand,
+    stand: Testbed,
 }
 
 impl Options<'_> {
@@ -82,7 +82,8 @@ impl Fleet {
             clusters[A].namespaces(specs().map(|spec| spec.name)),
             clusters[B].namespaces(specs().filter(|spec| spec.namespace_in_b).map(|spec| spec.name)),
         )?;
-        let mut stand = Stand::edited(options.tls, options.etcd.clone(), |dir, at| options.configure(dir, at)).await?;
+        let mut stand =
+            Testbed::edited(options.tls, options.etcd.clone(), |dir, at| options.configure(dir, at)).await?;
         if options.etcd.is_some() {
             stand.add_server(2)?;
         }
@@ -140,7 +141,7 @@ impl Fleet {
     async fn check_journal(&self) -> Result<()> {
         let refused = self.journal("from=0").await?.into_iter().find(|entry| entry.text.contains("plan was refused"));
         ensure!(refused.is_none(), "{refused:?}");
-        self.stand.records_hold()
+        self.stand.verify_records()
     }
 
     /// Runs `tidegate` until it succeeds. Arguments are separated by spaces.
@@ -186,7 +187,7 @@ impl Fleet {
     }
 }
 
-fn agent(stand: &Stand, cluster: usize, kubeconfig: &Path) -> Result<Process> {
+fn agent(stand: &Testbed, cluster: usize, kubeconfig: &Path) -> Result<Process> {
     let name = NAMES[cluster];
     let mut args = pki::flags(&stand.file(""), name);
     let scheme = if args.is_empty() { "http" } else { "https" };

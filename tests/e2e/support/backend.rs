@@ -15,8 +15,8 @@ pub struct Backend {
     pub address: SocketAddr,
     /// Requests answered, excluding health checks.
     pub served: Arc<AtomicU64>,
-    holding: Arc<AtomicBool>,
-    lying: Arc<AtomicBool>,
+    hanging: Arc<AtomicBool>,
+    failing: Arc<AtomicBool>,
     task: JoinHandle<()>,
 }
 
@@ -29,33 +29,33 @@ impl Backend {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         let served = Arc::new(AtomicU64::new(0));
-        let holding = Arc::new(AtomicBool::new(false));
-        let lying = Arc::new(AtomicBool::new(false));
+        let hanging = Arc::new(AtomicBool::new(false));
+        let failing = Arc::new(AtomicBool::new(false));
         let (region, count) = (region.to_owned(), Arc::clone(&served));
-        let (hold, lie) = (Arc::clone(&holding), Arc::clone(&lying));
+        let (hold, fail) = (Arc::clone(&hanging), Arc::clone(&failing));
         let task = tokio::spawn(async move {
             let mut open = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 let (region, count) = (region.clone(), Arc::clone(&count));
-                let (hold, lie) = (Arc::clone(&hold), Arc::clone(&lie));
+                let (hold, fail) = (Arc::clone(&hold), Arc::clone(&fail));
                 open.spawn(async move {
                     // A client disconnect affects only its own connection.
-                    let _ = answer(stream, &region, &count, (&hold, &lie)).await;
+                    let _ = answer(stream, &region, &count, (&hold, &fail)).await;
                 });
                 while open.try_join_next().is_some() {}
             }
         });
-        Ok(Self { address, served, holding, lying, task })
+        Ok(Self { address, served, hanging, failing, task })
     }
 
     /// Makes the backend accept connections and requests but never respond.
-    pub fn hold(&self) {
-        self.holding.store(true, Ordering::Relaxed);
+    pub fn hang(&self) {
+        self.hanging.store(true, Ordering::Relaxed);
     }
 
     /// Makes the backend return 503 for everything except health checks.
-    pub fn lie(&self) {
-        self.lying.store(true, Ordering::Relaxed);
+    pub fn fail_requests(&self) {
+        self.failing.store(true, Ordering::Relaxed);
     }
 
     /// Requests answered so far.
@@ -75,7 +75,7 @@ async fn answer(
     mut stream: TcpStream,
     region: &str,
     served: &AtomicU64,
-    (holding, lying): (&AtomicBool, &AtomicBool),
+    (hanging, failing): (&AtomicBool, &AtomicBool),
 ) -> Result<()> {
     let mut buffer = Vec::new();
     let mut part = [0_u8; 4096];
@@ -89,13 +89,13 @@ async fn answer(
         }
         let health = buffer.starts_with(b"GET /healthz");
         buffer.clear();
-        if holding.load(Ordering::Relaxed) {
+        if hanging.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
         if !health {
             served.fetch_add(1, Ordering::Relaxed);
         }
-        let status = if !health && lying.load(Ordering::Relaxed) { "503 Service Unavailable" } else { "200 OK" };
+        let status = if !health && failing.load(Ordering::Relaxed) { "503 Service Unavailable" } else { "200 OK" };
         let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{region}", region.len());
         stream.write_all(head.as_bytes()).await?;
     }

@@ -19,8 +19,8 @@ pub use backend::Backend;
 pub use load::Load;
 pub use paging::OnCall;
 pub use process::{Process, program};
-pub use remote::Remote;
-pub use stand::Stand;
+pub use remote::TestEtcd;
+pub use stand::Testbed;
 
 use anyhow::{Result, bail};
 use std::future::Future;
@@ -47,7 +47,7 @@ where
 
 /// Whether a missing dependency must fail a test rather than skip it. Set by `cargo xtask test`.
 #[must_use]
-pub fn real_parts_required() -> bool {
+pub fn real_dependencies_required() -> bool {
     std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }
 
@@ -55,12 +55,12 @@ pub fn real_parts_required() -> bool {
 ///
 /// # Errors
 /// Fails with `want` if real dependencies are required.
-pub fn left_out(want: &str) -> Result<()> {
-    left_out_if(want, !real_parts_required())
+pub fn skip(want: &str) -> Result<()> {
+    skip_if_allowed(want, !real_dependencies_required())
 }
 
-fn left_out_if(want: &str, may_be: bool) -> Result<()> {
-    if !may_be {
+fn skip_if_allowed(want: &str, allowed: bool) -> Result<()> {
+    if !allowed {
         bail!("{want}; tests may not be skipped when TIDEGATE_REAL_PARTS=required");
     }
     eprintln!("skipped: {want}");
@@ -75,9 +75,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_left_out_where_real_parts_are_required() {
-        assert!(left_out_if(NO_ENVOY, true).is_ok());
-        let refused = left_out_if(NO_ENVOY, false).map_err(|e| e.to_string());
+    fn skipping_fails_when_real_dependencies_are_required() {
+        assert!(skip_if_allowed(NO_ENVOY, true).is_ok());
+        let refused = skip_if_allowed(NO_ENVOY, false).map_err(|e| e.to_string());
         assert!(refused.is_err_and(|text| text.starts_with(NO_ENVOY)));
     }
 }

@@ -33,9 +33,9 @@ impl Load {
         let (sent, failed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let (until, all, bad) = (Arc::clone(&stop), Arc::clone(&sent), Arc::clone(&failed));
         let task = tokio::spawn(async move {
-            let mut beat = tokio::time::interval(interval);
+            let mut ticks = tokio::time::interval(interval);
             while let Some(request) = request.try_clone().filter(|_| !until.load(Ordering::Relaxed)) {
-                beat.tick().await;
+                ticks.tick().await;
                 all.fetch_add(1, Ordering::Relaxed);
                 if !request.send().await.is_ok_and(|a| a.status() == 200) {
                     bad.fetch_add(1, Ordering::Relaxed);
@@ -47,7 +47,7 @@ impl Load {
 
     /// Requests sent and failed so far.
     #[must_use]
-    pub fn so_far(&self) -> (u64, u64) {
+    pub fn counts(&self) -> (u64, u64) {
         (self.sent.load(Ordering::Relaxed), self.failed.load(Ordering::Relaxed))
     }
 

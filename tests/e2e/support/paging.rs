@@ -1,8 +1,8 @@
 //! Runs a real Prometheus and Alertmanager with the shipped configuration, plus a webhook receiver.
 
 use crate::process::Process;
-use crate::stand::{HOME, PATIENCE, client, flat, free};
-use crate::{left_out, until};
+use crate::stand::{LISTEN_IP, TIMEOUT, client, flat, free};
+use crate::{skip, until};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::fs;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-type Told = Arc<Mutex<Vec<(String, Value)>>>;
+type Notifications = Arc<Mutex<Vec<(String, Value)>>>;
 
 /// Alertmanager, Prometheus, and a webhook receiver that records notifications.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct OnCall {
     pub alertmanager: Process,
     /// Alertmanager's listen address.
     pub address: SocketAddr,
-    told: Told,
+    received: Notifications,
     dir: TempDir,
     _receiver: JoinSet<()>,
 }
@@ -32,7 +32,7 @@ fn installed(program: &str) -> Result<Option<PathBuf>> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join(program)).find(|p| p.is_file());
     if found.is_none() {
-        left_out(&format!("{program} is not on PATH: run `cargo xtask setup`"))?;
+        skip(&format!("{program} is not on PATH: run `cargo xtask setup`"))?;
     }
     Ok(found)
 }
@@ -56,23 +56,24 @@ impl OnCall {
     /// If it fails to start.
     pub async fn start() -> Result<Option<Self>> {
         let Some(program) = installed("prometheus-alertmanager")? else { return Ok(None) };
-        let (dir, listener, told) = (tempfile::tempdir()?, TcpListener::bind((HOME, 0)).await?, Told::default());
+        let (dir, listener, received) =
+            (tempfile::tempdir()?, TcpListener::bind((LISTEN_IP, 0)).await?, Notifications::default());
         // Use the shipped file with our receiver's address substituted, as its comments instruct.
         let text = fs::read_to_string(shipped("alertmanager/alertmanager.yml")?)?;
         let own = text.replace("127.0.0.1:9095", &listener.local_addr()?.to_string());
         ensure!(own != text, "the shipped Alertmanager has no receiver at 127.0.0.1:9095");
         fs::write(dir.path().join("alertmanager.yml"), own)?;
         let mut receiver = JoinSet::new();
-        receiver.spawn(receive(listener, Arc::clone(&told)));
-        let address = free(HOME)?;
+        receiver.spawn(receive(listener, Arc::clone(&received)));
+        let address = free(LISTEN_IP)?;
         let alertmanager = alertmanager(&program, dir.path(), address)?;
-        let on_call = Self { alertmanager, address, told, dir, _receiver: receiver };
+        let on_call = Self { alertmanager, address, received, dir, _receiver: receiver };
         on_call.ready().await?;
         Ok(Some(on_call))
     }
 
     async fn ready(&self) -> Result<()> {
-        let ready = until("the Alertmanager is ready", PATIENCE, || self.alerts());
+        let ready = until("the Alertmanager is ready", TIMEOUT, || self.alerts());
         ready.await.map(|_| ()).with_context(|| self.alertmanager.printed())
     }
 
@@ -93,7 +94,7 @@ impl OnCall {
     /// If it cannot be started.
     pub fn prometheus(&self, api: SocketAddr) -> Result<Option<Process>> {
         let Some(program) = installed("prometheus")? else { return Ok(None) };
-        let (dir, at) = (self.dir.path(), free(HOME)?);
+        let (dir, at) = (self.dir.path(), free(LISTEN_IP)?);
         let config = json!({
             "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
             "rule_files": [shipped("prometheus/alerts.yml")?],
@@ -115,7 +116,7 @@ impl OnCall {
     /// # Errors
     /// If the request fails.
     pub async fn alerts(&self) -> Result<Vec<Value>> {
-        self.ask("alerts").await
+        self.get("alerts").await
     }
 
     /// The alerts by group. Each group is sent as one notification.
@@ -123,19 +124,19 @@ impl OnCall {
     /// # Errors
     /// If the request fails.
     pub async fn groups(&self) -> Result<Vec<Value>> {
-        self.ask("alerts/groups").await
+        self.get("alerts/groups").await
     }
 
-    async fn ask(&self, what: &str) -> Result<Vec<Value>> {
+    async fn get(&self, what: &str) -> Result<Vec<Value>> {
         let answer = client()?.get(format!("http://{}/api/v2/{what}", self.address)).send().await?;
         Ok(serde_json::from_str(&answer.error_for_status()?.text().await?)?)
     }
 
     /// Every alert delivered to `path`, in order and as it was sent.
     #[must_use]
-    pub fn told(&self, path: &str) -> Vec<Value> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let here = told.iter().filter(|(to, _)| to == path);
+    pub fn received(&self, path: &str) -> Vec<Value> {
+        let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let here = received.iter().filter(|(to, _)| to == path);
         here.flat_map(|(_, message)| message["alerts"].as_array().cloned().unwrap_or_default()).collect()
     }
 }
@@ -151,19 +152,19 @@ fn alertmanager(program: &Path, dir: &Path, address: SocketAddr) -> Result<Proce
     Process::start(program, &args, &dir.join("alertmanager.log"))
 }
 
-async fn receive(listener: TcpListener, told: Told) {
+async fn receive(listener: TcpListener, received: Notifications) {
     let mut open = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        let told = Arc::clone(&told);
+        let received = Arc::clone(&received);
         open.spawn(async move {
             // A client disconnect affects only its own connection.
-            let _ = messages(stream, &told).await;
+            let _ = messages(stream, &received).await;
         });
     }
 }
 
 /// Reads and records webhook requests from one connection.
-async fn messages(stream: TcpStream, told: &Told) -> Result<()> {
+async fn messages(stream: TcpStream, received: &Notifications) -> Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let (mut first, mut length) = (String::new(), 0);
@@ -175,14 +176,14 @@ async fn messages(stream: TcpStream, told: &Told) -> Result<()> {
             if line.is_empty() {
                 break;
             }
-            if let Some(said) = line.strip_prefix("content-length:") {
-                length = said.trim().parse()?;
+            if let Some(value) = line.strip_prefix("content-length:") {
+                length = value.trim().parse()?;
             }
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await?;
         let path = first.split(' ').nth(1).unwrap_or_default().to_owned();
-        told.lock().unwrap_or_else(PoisonError::into_inner).push((path, serde_json::from_slice(&body)?));
+        received.lock().unwrap_or_else(PoisonError::into_inner).push((path, serde_json::from_slice(&body)?));
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await?;
     }
 }

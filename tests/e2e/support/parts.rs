@@ -4,7 +4,7 @@
 use crate::fleet::vantages;
 use crate::pki;
 use crate::process::{Process, program};
-use crate::stand::{HOME, MACHINE, PATIENCE, Stand, client, flat, free, ip};
+use crate::stand::{HOST_LOCK, LISTEN_IP, TIMEOUT, Testbed, client, flat, free, ip};
 use crate::until;
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -14,20 +14,20 @@ use tidegate_api::{DecisionDetail, Verdicts};
 use tokio::sync::RwLockWriteGuard;
 
 /// Waits for exclusive use of the host, for tests that measure time.
-pub async fn alone() -> RwLockWriteGuard<'static, ()> {
-    MACHINE.write().await
+pub async fn exclusive_host() -> RwLockWriteGuard<'static, ()> {
+    HOST_LOCK.write().await
 }
 
 /// Seeded random number generator. The seed is printed, and `TIDEGATE_SEED` replays it.
 #[derive(Debug)]
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     /// Uses `TIDEGATE_SEED` if set, and a random seed otherwise.
     #[must_use]
     pub fn new() -> Self {
-        let asked = std::env::var("TIDEGATE_SEED").ok().and_then(|s| s.parse().ok());
-        let seed = asked.unwrap_or_else(|| RandomState::new().build_hasher().finish());
+        let requested = std::env::var("TIDEGATE_SEED").ok().and_then(|s| s.parse().ok());
+        let seed = requested.unwrap_or_else(|| RandomState::new().build_hasher().finish());
         eprintln!("TIDEGATE_SEED={seed}");
         Self(seed)
     }
@@ -42,7 +42,7 @@ impl Chance {
     }
 }
 
-impl Default for Chance {
+impl Default for SeededRng {
     fn default() -> Self {
         Self::new()
     }
@@ -70,7 +70,7 @@ impl Edge {
     }
 }
 
-impl Stand {
+impl Testbed {
     /// Starts an edge on its own listener and waits until it serves.
     ///
     /// # Errors
@@ -84,7 +84,7 @@ impl Stand {
     /// # Errors
     /// As [`Self::edge`].
     pub async fn edge_as(&self, node: &str) -> Result<Edge> {
-        let (listener, admin) = (free(HOME)?, free(HOME)?);
+        let (listener, admin) = (free(LISTEN_IP)?, free(LISTEN_IP)?);
         let home = self.file("");
         let scheme = pki::scheme(&home);
         let mut args: Vec<String> =
@@ -100,7 +100,7 @@ impl Stand {
         let (program, log) = (self.program("edge-proxy")?, self.file(&format!("{node}.log")));
         let process = Process::start(&program, &args, &log)?;
         let edge = Edge { process, listener, admin, args };
-        answers(listener).await.with_context(|| edge.process.printed())?;
+        await_serving(listener).await.with_context(|| edge.process.printed())?;
         Ok(edge)
     }
 
@@ -121,7 +121,7 @@ impl Stand {
     pub fn restart_prober_ahead(&mut self, i: usize, ms: u32) -> Result<bool> {
         let folders = fs::read_dir("/usr/lib")?.filter_map(|f| Some(f.ok()?.path()));
         let Some(library) = folders.map(|f| f.join("faketime/libfaketimeMT.so.1")).find(|f| f.is_file()) else {
-            crate::left_out("libfaketime not found: run `cargo xtask setup`")?;
+            crate::skip("libfaketime not found: run `cargo xtask setup`")?;
             return Ok(false);
         };
         let env = [
@@ -130,7 +130,7 @@ impl Stand {
             // Skew only the wall clock.
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
         ];
-        self.probers[i].kill_nine()?;
+        self.probers[i].sigkill()?;
         self.probers[i] = self.prober_process(i, None, &env.map(|(name, value)| (name.to_owned(), value)))?;
         Ok(true)
     }
@@ -166,14 +166,14 @@ impl Stand {
         });
         let path = self.file(&format!("lies-{i}.json"));
         fs::write(&path, list.to_string())?;
-        self.probers[i].kill_nine()?;
+        self.probers[i].sigkill()?;
         self.probers[i] = self.prober_process(i, Some(&path), &[])?;
         Ok(())
     }
 
     /// Every backend's address.
     #[must_use]
-    pub fn everything(&self) -> Vec<SocketAddr> {
+    pub fn backend_addresses(&self) -> Vec<SocketAddr> {
         [&self.at.one, &self.at.two, &self.at.three].into_iter().flatten().copied().collect()
     }
 
@@ -205,7 +205,7 @@ impl Stand {
     ///
     /// # Errors
     /// If either check fails.
-    pub fn records_hold(&self) -> Result<()> {
+    pub fn verify_records(&self) -> Result<()> {
         let replayed = self.tidegate(&["replay", "all"])?;
         ensure!(replayed.lines().count() > 0 && replayed.lines().all(|l| l.starts_with("+ ok")), "{replayed}");
         self.tidegate(&["audit"])?;
@@ -217,9 +217,9 @@ impl Stand {
 ///
 /// # Errors
 /// On timeout.
-pub async fn answers(listener: SocketAddr) -> Result<()> {
+pub async fn await_serving(listener: SocketAddr) -> Result<()> {
     let client = client()?;
-    until("the proxy answers for the class", PATIENCE, || async {
+    until("the proxy answers for the class", TIMEOUT, || async {
         let request = client.get(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
         let status = request.send().await?.status();
         ensure!(status == 200, "{status}");

@@ -2,20 +2,20 @@
 //! testbed's directory contains a CA, and all components read the files in place.
 
 use crate::process::{Process, program};
-use crate::stand::{HOME, PATIENCE, Stand};
+use crate::stand::{LISTEN_IP, TIMEOUT, Testbed};
 use crate::until;
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use tidegate_identity::{Access, Identity};
+use tidegate_identity::{Identity, TlsArgs};
 
 /// The CA's subdirectory in the testbed.
-const HOUSE: &str = "pki";
+const PKI_DIR: &str = "pki";
 /// Logged by every component when it has loaded new certificate files.
-const TAKEN: &str = "certificate read";
+const LOADED_MESSAGE: &str = "certificate read";
 
 fn ca(dir: &Path) -> PathBuf {
-    dir.join(HOUSE).join("ca.pem")
+    dir.join(PKI_DIR).join("ca.pem")
 }
 
 /// URL scheme of the API and gRPC.
@@ -29,7 +29,7 @@ pub fn flags(dir: &Path, name: &str) -> Vec<String> {
     if !ca(dir).exists() {
         return Vec::new();
     }
-    let own = dir.join(HOUSE).join(format!("{name}.pem"));
+    let own = dir.join(PKI_DIR).join(format!("{name}.pem"));
     ["--tls-cert".to_owned(), own.display().to_string(), "--tls-ca".to_owned(), ca(dir).display().to_string()].into()
 }
 
@@ -63,21 +63,21 @@ pub(crate) fn make(dir: &Path, probers: impl Iterator<Item = &'static str>) -> R
 /// Issues a certificate for an additional server, if TLS is on.
 pub(crate) fn add_server(dir: &Path, name: &str) -> Result<()> {
     if ca(dir).exists() {
-        pki(dir, &["issue", "server", name, "--san", &HOME.to_string()])?;
+        pki(dir, &["issue", "server", name, "--san", &LISTEN_IP.to_string()])?;
     }
     Ok(())
 }
 
 /// Makes an HTTP client trust the testbed's CA, if there is one.
 pub(crate) fn trusting(client: reqwest::ClientBuilder, dir: &Path) -> Result<reqwest::ClientBuilder> {
-    let access = Access { tls_ca: trust(dir).map(|(_, file)| file), ..Access::default() };
+    let access = TlsArgs { tls_ca: trust(dir).map(|(_, file)| file), ..TlsArgs::default() };
     Ok(match Identity::of_anybody(&access)? {
         Some(identity) => client.tls_backend_preconfigured(identity.http_client()?),
         None => client,
     })
 }
 
-impl Stand {
+impl Testbed {
     /// Runs `tidegate pki` and waits until all servers, the probers and `edges` have loaded the new files.
     ///
     /// # Errors
@@ -86,11 +86,11 @@ impl Stand {
         let others = self.others.iter().map(|other| &other.process);
         let parts = [&self.server].into_iter().chain(others).chain(&self.probers).chain(edges.iter().copied());
         let parts: Vec<&Process> = parts.collect();
-        let count = |part: &Process| part.printed().matches(TAKEN).count();
+        let count = |part: &Process| part.printed().matches(LOADED_MESSAGE).count();
         let before: Vec<usize> = parts.iter().map(|part| count(part)).collect();
         pki(self.file("").as_path(), args)?;
         for (part, before) in parts.iter().zip(before) {
-            until("new certificates are loaded", PATIENCE, || async {
+            until("new certificates are loaded", TIMEOUT, || async {
                 ensure!(count(part) > before, "{} has not", part.log.display());
                 Ok(())
             })

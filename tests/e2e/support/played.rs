@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Time allowed for `verify-run`.
-const VERIFY: Duration = Duration::from_secs(30);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs `demo --headless` with additional arguments, keeping raw files in `dir/runs`. Returns its JSON and its output.
 ///
@@ -20,12 +20,12 @@ pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, 
     let files = ["--json", &text("demo.json"), "--runs", &text("runs")].map(str::to_owned);
     let args: Vec<String> = ["demo", "--headless"].iter().chain(args).map(|a| (*a).to_owned()).chain(files).collect();
     let mut demo = Process::start(&program("tidegate-stage")?, &args, &dir.join("demo.log"))?;
-    let ended = match demo.end(limit).await {
+    let ended = match demo.wait_for_exit(limit).await {
         Ok(ended) => ended,
         Err(error) => {
             // SIGTERM lets it stop its own child processes.
             demo.signal(Signal::SIGTERM)?;
-            let _ = demo.end(Duration::from_secs(10)).await;
+            let _ = demo.wait_for_exit(Duration::from_secs(10)).await;
             return Err(error.context(demo.printed()));
         }
     };
@@ -42,7 +42,7 @@ pub async fn verify(dir: &Path) -> Result<Value> {
     let text = |name: &str| dir.join(name).display().to_string();
     let args = ["verify-run", &text("runs"), "--json", &text("again.json")].map(str::to_owned);
     let mut again = Process::start(&program("tidegate-stage")?, &args, &dir.join("verify.log"))?;
-    let ended = again.end(VERIFY).await?;
+    let ended = again.wait_for_exit(VERIFY_TIMEOUT).await?;
     ensure!(ended.success(), "{ended}: {}", again.printed());
     json(&dir.join("again.json"))
 }

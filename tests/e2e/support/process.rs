@@ -80,7 +80,7 @@ impl Process {
     ///
     /// # Errors
     /// If killing or waiting fails.
-    pub fn kill_nine(&mut self) -> Result<()> {
+    pub fn sigkill(&mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
@@ -90,7 +90,7 @@ impl Process {
     ///
     /// # Errors
     /// If the status cannot be read.
-    pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
@@ -98,7 +98,7 @@ impl Process {
     ///
     /// # Errors
     /// If it is still running after `limit`.
-    pub async fn end(&mut self, limit: Duration) -> Result<ExitStatus> {
+    pub async fn wait_for_exit(&mut self, limit: Duration) -> Result<ExitStatus> {
         let log = self.log.clone();
         crate::until(&format!("the exit of {}", log.display()), limit, || {
             let ended = self.child.try_wait();

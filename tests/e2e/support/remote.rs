@@ -1,77 +1,77 @@
 //! A real etcd, and stores on it.
 
-use crate::left_out;
-use crate::stand::MACHINE;
+use crate::skip;
+use crate::stand::HOST_LOCK;
 use anyhow::Result;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
 use tempfile::TempDir;
-use tidegate_harness::etcd::{Etcd, Guard};
-use tidegate_store_etcd::Place;
+use tidegate_harness::etcd::{Etcd, EtcdTls};
+use tidegate_store_etcd::EtcdLocation;
 use tokio::sync::RwLockReadGuard;
 
 /// Three members on loopback.
 #[derive(Debug)]
-pub struct Remote {
+pub struct TestEtcd {
     pub etcd: Etcd,
     dir: TempDir,
 }
 
 /// A cluster that holds the shared host lock, which excludes tests that measure time.
 #[derive(Debug)]
-pub struct Shared {
-    remote: Remote,
+pub struct LockedTestEtcd {
+    remote: TestEtcd,
     _machine: RwLockReadGuard<'static, ()>,
 }
-impl Deref for Shared {
-    type Target = Remote;
-    fn deref(&self) -> &Remote {
+impl Deref for LockedTestEtcd {
+    type Target = TestEtcd;
+    fn deref(&self) -> &TestEtcd {
         &self.remote
     }
 }
-impl DerefMut for Shared {
-    fn deref_mut(&mut self) -> &mut Remote {
+impl DerefMut for LockedTestEtcd {
+    fn deref_mut(&mut self) -> &mut TestEtcd {
         &mut self.remote
     }
 }
 
-impl Remote {
+impl TestEtcd {
     /// Starts the cluster. Returns `None` if etcd is missing and not required.
     ///
     /// # Errors
     /// If it fails to start.
-    pub async fn start() -> Result<Option<Shared>> {
-        let machine = MACHINE.read().await;
-        Ok(Self::with(None, None).await?.map(|remote| Shared { remote, _machine: machine }))
+    pub async fn start() -> Result<Option<LockedTestEtcd>> {
+        let machine = HOST_LOCK.read().await;
+        Ok(Self::with(None, None).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
     }
     /// Like [`Self::start`], but leaves the first member stopped.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn first_away() -> Result<Option<Shared>> {
-        let machine = MACHINE.read().await;
-        Ok(Self::with(None, Some(0)).await?.map(|remote| Shared { remote, _machine: machine }))
+    pub async fn with_first_stopped() -> Result<Option<LockedTestEtcd>> {
+        let machine = HOST_LOCK.read().await;
+        Ok(Self::with(None, Some(0)).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
     }
     /// Starts the cluster without taking the host lock, for callers that already hold it or are about to start a
     /// testbed.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn beside(guard: Option<&Guard>) -> Result<Option<Self>> {
-        Self::with(guard, None).await
+    pub async fn start_unlocked(tls: Option<&EtcdTls>) -> Result<Option<Self>> {
+        Self::with(tls, None).await
     }
 
-    async fn with(guard: Option<&Guard>, away: Option<usize>) -> Result<Option<Self>> {
+    async fn with(tls: Option<&EtcdTls>, stopped: Option<usize>) -> Result<Option<Self>> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|dir| dir.join("etcd").is_file()) {
-            left_out("etcd is not on PATH: run `cargo xtask setup`")?;
+            skip("etcd is not on PATH: run `cargo xtask setup`")?;
             return Ok(None);
         }
         let dir = tempfile::tempdir()?;
-        let etcd = match away {
-            Some(away) => Etcd::with_one_away(dir.path(), 3, away).await?,
-            None => Etcd::on_loopback(dir.path(), 3, guard).await?,
+        let etcd = match stopped {
+            Some(stopped) => Etcd::with_one_stopped(dir.path(), 3, stopped).await?,
+            None => Etcd::on_loopback(dir.path(), 3, tls).await?,
         };
         Ok(Some(Self { etcd, dir }))
     }
@@ -94,7 +94,7 @@ impl Remote {
     /// # Errors
     /// If it cannot be opened.
     pub fn open_at(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
-        let mut place: Place = self.etcd.place(prefix).parse()?;
+        let mut place: EtcdLocation = self.etcd.store_url(prefix).parse()?;
         place.members.rotate_left(i);
         Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
     }
@@ -103,7 +103,7 @@ impl Remote {
     /// # Errors
     /// If it cannot be opened.
     pub fn open_alone(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
-        let mut place: Place = self.etcd.place(prefix).parse()?;
+        let mut place: EtcdLocation = self.etcd.store_url(prefix).parse()?;
         place.members = vec![place.members.swap_remove(i)];
         Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
     }

@@ -1,33 +1,33 @@
 //! Testbed helpers for several servers that share a store.
 
-use crate::remote::Remote;
-use crate::stand::{PATIENCE, Stand};
+use crate::remote::TestEtcd;
+use crate::stand::{TIMEOUT, Testbed};
 use crate::until;
 use anyhow::{Context, Result, ensure};
 use std::net::SocketAddr;
 use std::path::Path;
-use tidegate_api::{DriverState, Status};
+use tidegate_api::{LeaderStatus, Status};
 
-impl Stand {
+impl Testbed {
     /// Starts the small fleet with three servers on a real etcd, with the first as leader.
     ///
     /// # Errors
     /// If a component does not start in time.
-    pub async fn several(remote: &Remote) -> Result<Self> {
-        let mut stand = Self::on_store(Path::new(&remote.etcd.place("/cell"))).await?;
-        stand.add_server(2)?;
-        stand.add_server(3)?;
-        until("all servers serve the first one's plan", PATIENCE, || async {
-            let first = stand.status().await?;
-            for other in &stand.others {
-                let (there, driver) = (stand.status_at(other.api).await?, stand.driver_at(other.api).await?);
+    pub async fn with_three_servers(remote: &TestEtcd) -> Result<Self> {
+        let mut testbed = Self::on_store(Path::new(&remote.etcd.store_url("/cell"))).await?;
+        testbed.add_server(2)?;
+        testbed.add_server(3)?;
+        until("all servers serve the first one's plan", TIMEOUT, || async {
+            let first = testbed.status().await?;
+            for other in &testbed.others {
+                let (there, leader) = (testbed.status_at(other.api).await?, testbed.leader_at(other.api).await?);
                 ensure!(there.generation == first.generation && there.summary == "ok", "{there:?}");
-                ensure!(!driver.here && driver.name == "server-1", "{driver:?}");
+                ensure!(!leader.here && leader.name == "server-1", "{leader:?}");
             }
             Ok(())
         })
         .await?;
-        Ok(stand)
+        Ok(testbed)
     }
 
     /// The operator API of every server.
@@ -48,7 +48,7 @@ impl Stand {
     ///
     /// # Errors
     /// If the request fails or that server uses a local store.
-    pub async fn driver_at(&self, api: SocketAddr) -> Result<DriverState> {
-        self.status_at(api).await?.driver.context("a server on etcd reports its leader")
+    pub async fn leader_at(&self, api: SocketAddr) -> Result<LeaderStatus> {
+        self.status_at(api).await?.leader.context("a server on etcd reports its leader")
     }
 }

@@ -19,17 +19,17 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 
 /// Testbeds hold this for reading. A test that needs the host to itself takes it for writing; see
 /// [`crate::parts::alone`].
-pub(crate) static MACHINE: RwLock<()> = RwLock::const_new(());
+pub(crate) static HOST_LOCK: RwLock<()> = RwLock::const_new(());
 
 /// Listen address of servers, edges and metrics. 127.0.0.1 is avoided because outgoing connections use it, and one
 /// could take a port that was just found free.
-pub const HOME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 70, 1));
+pub const LISTEN_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 70, 1));
 /// Timeout for operations that take a second or two on an idle host.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An additional server.
 #[derive(Debug)]
-pub struct Other {
+pub struct ExtraServer {
     pub process: Process,
     /// The operator API.
     pub api: SocketAddr,
@@ -39,7 +39,7 @@ pub struct Other {
 
 /// A fleet on loopback. Dropping it stops all its processes.
 #[derive(Debug)]
-pub struct Stand {
+pub struct Testbed {
     /// Addresses of the fleet.
     pub at: Addresses,
     /// The server.
@@ -62,7 +62,7 @@ pub struct Stand {
     /// The server's gossip address.
     pub gossip: SocketAddr,
     /// Additional servers on the same store. Components started after them are given all servers.
-    pub others: Vec<Other>,
+    pub others: Vec<ExtraServer>,
     /// Extra server flags, applied at the next restart.
     pub server_flags: Vec<String>,
     /// Directory of the programs to start from now on. `None` means this build's.
@@ -87,7 +87,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
     Ok(fs::set_permissions(path, fs::Permissions::from_mode(mode))?)
 }
 
-impl Stand {
+impl Testbed {
     /// Starts the backends, references, server and probers, and waits until a plan is committed and all probers vote.
     ///
     /// # Errors
@@ -100,15 +100,15 @@ impl Stand {
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn by_tls() -> Result<Self> {
+    pub async fn with_tls() -> Result<Self> {
         Self::with((false, true), None, None).await
     }
 
-    /// Like [`Self::by_tls`], with the store at `store`.
+    /// Like [`Self::with_tls`], with the store at `store`.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn by_tls_on(store: &Path) -> Result<Self> {
+    pub async fn with_tls_on(store: &Path) -> Result<Self> {
         Self::with((false, true), Some(store.to_owned()), None).await
     }
 
@@ -132,7 +132,7 @@ impl Stand {
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn on_store_by(store: &Path, programs: Option<PathBuf>) -> Result<Self> {
+    pub async fn on_store_with_programs(store: &Path, programs: Option<PathBuf>) -> Result<Self> {
         Self::with((false, false), Some(store.to_owned()), programs).await
     }
 
@@ -149,9 +149,9 @@ impl Stand {
     }
 
     async fn with(kind: (bool, bool), store: Option<PathBuf>, programs: Option<PathBuf>) -> Result<Self> {
-        let stand = Self::launch(kind, store, programs, |_, _| Ok(())).await?;
-        stand.whole().await?;
-        Ok(stand)
+        let testbed = Self::launch(kind, store, programs, |_, _| Ok(())).await?;
+        testbed.await_healthy().await?;
+        Ok(testbed)
     }
 
     async fn launch(
@@ -160,7 +160,7 @@ impl Stand {
         programs: Option<PathBuf>,
         edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
     ) -> Result<Self> {
-        let machine = MACHINE.read().await;
+        let machine = HOST_LOCK.read().await;
         let dir = tempfile::tempdir()?;
         let (one, two) = (backends("one/a", 61, 2).await?, backends("two/b", 62, 2).await?);
         let three = if wide { backends("three/c", 67, 2).await? } else { Vec::new() };
@@ -168,12 +168,12 @@ impl Stand {
         let places = if wide { &[64, 64, 65, 65, 68, 68, 66, 66][..] } else { &[64, 65, 66, 66] };
         let gossip = (1..).zip(places).map(|(i, c)| free(ip(*c, i))).collect::<Result<_>>()?;
         let of = |list: &[Backend]| list.iter().map(|b| b.address).collect::<Vec<_>>();
-        let listener = free(HOME)?;
+        let listener = free(LISTEN_IP)?;
         let references_at = of(&references);
         let (one_at, two_at, three_at) = (of(&one), of(&two), of(&three));
         let at = Addresses { one: one_at, two: two_at, three: three_at, gossip, references: references_at, listener };
-        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free(HOME)?);
-        let prober_metrics = places.iter().map(|_| free(HOME)).collect::<Result<_>>()?;
+        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
+        let prober_metrics = places.iter().map(|_| free(LISTEN_IP)).collect::<Result<_>>()?;
         fs::create_dir_all(dir.path().join("fleet"))?;
         for (name, text) in at.documents() {
             fs::write(dir.path().join("fleet").join(name), text)?;
@@ -187,7 +187,7 @@ impl Stand {
         let own = program_of(programs.as_deref(), "xds-server")?;
         let server = Self::server_process(&own, [dir.path(), &store], "server-1", [api, xds, gossip], &[])?;
         let probers = Vec::new();
-        let mut stand = Self {
+        let mut testbed = Self {
             at,
             server,
             probers,
@@ -207,39 +207,39 @@ impl Stand {
             dir,
             _machine: machine,
         };
-        let alive = until("the server is alive", PATIENCE, || stand.get("/healthz"));
-        alive.await.with_context(|| stand.server.printed())?;
-        for i in 0..stand.at.gossip.len() {
-            stand.probers.push(stand.prober_process(i, None, &[])?);
+        let alive = until("the server is alive", TIMEOUT, || testbed.get("/healthz"));
+        alive.await.with_context(|| testbed.server.printed())?;
+        for i in 0..testbed.at.gossip.len() {
+            testbed.probers.push(testbed.prober_process(i, None, &[])?);
         }
-        ensure!(stand.references.len() == 3);
-        Ok(stand)
+        ensure!(testbed.references.len() == 3);
+        Ok(testbed)
     }
 
     /// Waits until every vantage votes and everything is healthy.
     ///
     /// # Errors
     /// On timeout.
-    pub async fn whole(&self) -> Result<()> {
-        until("every vantage votes and everything is healthy", PATIENCE, || async {
+    pub async fn await_healthy(&self) -> Result<()> {
+        until("every vantage votes and everything is healthy", TIMEOUT, || async {
             let status = self.status().await?;
             ensure!(status.vantages_eligible == status.vantages_configured && status.summary == "ok", "{status:?}");
             Ok(())
         })
         .await
-        .with_context(|| self.last_words())
+        .with_context(|| self.log_tails())
     }
 
     /// The last lines of the server and of every prober.
-    fn last_words(&self) -> String {
-        let mut words = String::new();
+    fn log_tails(&self) -> String {
+        let mut tails = String::new();
         for process in [&self.server].into_iter().chain(&self.probers) {
             let printed = process.printed();
             let lines: Vec<&str> = printed.lines().collect();
             let last = lines[lines.len().saturating_sub(12)..].join("\n");
-            words += &format!("{}:\n{last}\n", process.log.display());
+            tails += &format!("{}:\n{last}\n", process.log.display());
         }
-        words
+        tails
     }
 
     fn server_process(
@@ -328,7 +328,7 @@ impl Stand {
     /// # Errors
     /// When it cannot be started.
     pub fn second_server(&self) -> Result<Process> {
-        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free(HOME)?);
+        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
         Self::server_process(&program, at, "server-2", [api, xds, gossip], &[])
     }
@@ -338,12 +338,12 @@ impl Stand {
     /// # Errors
     /// If it cannot be started.
     pub fn add_server(&mut self, number: usize) -> Result<()> {
-        let (api, xds, gossip) = (free(HOME)?, free(HOME)?, free(HOME)?);
+        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
         let name = format!("server-{number}");
         pki::add_server(self.dir.path(), &name)?;
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
         let process = Self::server_process(&program, at, &name, [api, xds, gossip], &[])?;
-        self.others.push(Other { process, api, xds });
+        self.others.push(ExtraServer { process, api, xds });
         Ok(())
     }
 
@@ -352,7 +352,7 @@ impl Stand {
     /// # Errors
     /// If it cannot be started.
     pub fn restart_other(&mut self, index: usize) -> Result<()> {
-        let addresses = [self.others[index].api, self.others[index].xds, free(HOME)?];
+        let addresses = [self.others[index].api, self.others[index].xds, free(LISTEN_IP)?];
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
         self.others[index].process =
             Self::server_process(&program, at, &format!("server-{}", index + 2), addresses, &[])?;
@@ -389,9 +389,9 @@ impl Stand {
     /// If it fails to start, or is missing but required.
     pub async fn envoy(&self) -> Result<Option<(Process, SocketAddr)>> {
         let Some(envoy) = envoy() else {
-            return crate::left_out(crate::NO_ENVOY).map(|()| None);
+            return crate::skip(crate::NO_ENVOY).map(|()| None);
         };
-        let admin = free(HOME)?;
+        let admin = free(LISTEN_IP)?;
         let admin_text = admin.to_string();
         let mut args = vec!["bootstrap", "envoy", "--node", "envoy-1", "--group", "edge-de", "--admin", &admin_text];
         let servers: Vec<String> = self.all_xds().iter().map(ToString::to_string).collect();
@@ -410,7 +410,7 @@ impl Stand {
         let mut args = flat(&args);
         args.push("--disable-hot-restart".to_owned());
         let process = Process::start(&envoy, &args, &self.dir.path().join("envoy.log"))?;
-        let ready = until("Envoy answers for the class", PATIENCE, || async {
+        let ready = until("Envoy answers for the class", TIMEOUT, || async {
             let (status, body) = self.request("eu").await?;
             ensure!(status == 200, "{status} {body}");
             Ok(())
@@ -577,8 +577,8 @@ fn secrets(dir: &Path) -> Result<()> {
             .args(["token", "--subject", &format!("{role}-person"), "--role", role])
             .output()?;
         lines += &String::from_utf8(out.stdout)?;
-        let told = String::from_utf8(out.stderr)?;
-        let token = told.split_whitespace().find(|w| w.starts_with("tg_")).context("no token was printed")?;
+        let stderr = String::from_utf8(out.stderr)?;
+        let token = stderr.split_whitespace().find(|w| w.starts_with("tg_")).context("no token was printed")?;
         write(&dir.join(format!("token-{role}")), token, 0o600)?;
     }
     write(&dir.join("tokens"), &lines, 0o600)?;

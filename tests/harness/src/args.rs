@@ -1,9 +1,9 @@
 //! Command-line flags and exit codes. Each subcommand is implemented in its own module.
 
 use crate::bench::BenchOptions;
-use crate::cast::{Links, Options};
+use crate::cast::{DeploymentOptions, LinkEmulation};
 use crate::demo::DemoOptions;
-use crate::stories::{Fault, WAYS};
+use crate::stories::{FailureMode, PROVIDER_FAILURE_MODES};
 use crate::topology::ControlPlane;
 use clap::{Args, Parser, Subcommand};
 use serde::de::DeserializeOwned;
@@ -12,16 +12,20 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[derive(Debug, Parser)]
-#[command(name = "tidegate-stage", version, about = "Runs outage scenarios on real processes and measures their impact")]
+#[command(
+    name = "tidegate-stage",
+    version,
+    about = "Runs outage scenarios on real processes and measures their impact"
+)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Subcommands,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Subcommands {
     /// Run scenarios. The default is `payroll-kubernetes`: a region fails, prices jump, and pods and traffic move.
-    Demo(Demo),
+    Demo(DemoArgs),
     /// Recompute a run's summary from its raw files.
     VerifyRun {
         /// Directory written by `demo --runs`.
@@ -58,8 +62,8 @@ enum Verb {
         #[arg(long, visible_alias = "only", value_name = "PART")]
         part: Vec<String>,
         /// Provider failure mode in `outlive`. By default, rotates through all four.
-        #[arg(long, value_name = "WAY", value_parser = way)]
-        way: Option<Fault>,
+        #[arg(long, value_name = "WAY", value_parser = parse_failure_mode)]
+        way: Option<FailureMode>,
         /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
         #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
         scale_down: u32,
@@ -86,7 +90,7 @@ enum Verb {
 }
 
 #[derive(Debug, Args)]
-struct Demo {
+struct DemoArgs {
     /// Run every scenario.
     #[arg(long)]
     all: bool,
@@ -98,8 +102,8 @@ struct Demo {
     #[arg(long)]
     story: Vec<String>,
     /// Provider failure mode in `server-in-dead-cloud`. Defaults to black-holed if packets can be dropped.
-    #[arg(long, value_name = "WAY", value_parser = way)]
-    way: Option<Fault>,
+    #[arg(long, value_name = "WAY", value_parser = parse_failure_mode)]
+    way: Option<FailureMode>,
     /// Keep running afterwards and print commands to try.
     #[arg(long)]
     stay: bool,
@@ -122,7 +126,7 @@ struct Demo {
     #[arg(long, value_name = "REGION=ROW", requires = "links", value_parser = link_name)]
     link_name: Vec<(String, String)>,
     /// UDP packet loss on every link, in percent.
-    #[arg(long, value_name = "PERCENT", requires = "links", default_value = "0", value_parser = per_cent)]
+    #[arg(long, value_name = "PERCENT", requires = "links", default_value = "0", value_parser = parse_percent)]
     loss: u32,
     /// Also run a statically configured Envoy as a baseline, under the same load and faults.
     #[arg(long)]
@@ -144,15 +148,20 @@ fn link_name(text: &str) -> Result<(String, String), String> {
 }
 
 /// Parses a provider failure mode by name.
-fn way(text: &str) -> Result<Fault, String> {
-    let known = WAYS.map(Fault::word);
-    WAYS.into_iter().find(|w| w.word() == text).ok_or_else(|| format!("expected one of {}", known.join(", ")))
+fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
+    let known = PROVIDER_FAILURE_MODES.map(FailureMode::name);
+    PROVIDER_FAILURE_MODES
+        .into_iter()
+        .find(|w| w.name() == text)
+        .ok_or_else(|| format!("expected one of {}", known.join(", ")))
 }
 
 /// Parses a percentage into basis points.
-fn per_cent(text: &str) -> Result<u32, String> {
+fn parse_percent(text: &str) -> Result<u32, String> {
     let share = text.parse().ok().filter(|share: &f64| (0.0..=100.0).contains(share));
-    share.map(|share| (share * 100.0).round() as u32).ok_or_else(|| format!("`{text}` is not a percentage from 0 to 100"))
+    share
+        .map(|share| (share * 100.0).round() as u32)
+        .ok_or_else(|| format!("`{text}` is not a percentage from 0 to 100"))
 }
 
 /// Runs the program. Exits with 0 on success, 1 on an invariant violation or other failure, and 2 on a usage error.
@@ -167,12 +176,15 @@ pub fn main() -> ExitCode {
     let done = runtime.block_on(async {
         let parts = matches!(
             cli.verb,
-            Verb::Backend { .. } | Verb::Load { .. } | Verb::Subscribers { .. } | Verb::Reference { .. }
+            Subcommands::Backend { .. }
+                | Subcommands::Load { .. }
+                | Subcommands::Subscribers { .. }
+                | Subcommands::Reference { .. }
         );
         tokio::select! {
             // Ctrl-C reaches the whole process group at once. Helper processes ignore it so that the harness can stop
             // them in order.
-            stop = interrupted(), if !parts => match crate::demo::STAYS.get() {
+            stop = interrupted(), if !parts => match crate::demo::STAY_RESULT.get() {
                 Some(held) => Ok(*held),
                 None => Err(anyhow::anyhow!("interrupted ({stop}); shutting everything down")),
             },
@@ -200,64 +212,75 @@ async fn interrupted() -> &'static str {
     }
 }
 
-async fn run(verb: Verb) -> anyhow::Result<bool> {
+async fn run(verb: Subcommands) -> anyhow::Result<bool> {
     match verb {
-        Verb::Demo(demo) => crate::demo::demo(demo_options(demo)).await,
-        Verb::VerifyRun { dir, json } => crate::demo::verify_run(&dir, json.as_deref()),
-        Verb::Bench { name, runs, runs_dir, json, plots, targets, part, way, scale_down } => {
+        Subcommands::Demo(demo) => crate::demo::demo(demo_options(demo)).await,
+        Subcommands::VerifyRun { dir, json } => crate::demo::verify_run(&dir, json.as_deref()),
+        Subcommands::Bench { name, runs, runs_dir, json, plots, targets, part, way: failure_mode, scale_down } => {
             let runs = runs.unwrap_or(match name.as_str() {
                 "stories" | "kubernetes" => 3,
                 "detection" => 12,
                 _ => 20,
             });
             let (keep, parts) = (runs_dir, part);
-            crate::bench::bench(BenchOptions { name, runs, json, targets, plots, keep, parts, way, scale_down }).await
+            crate::bench::bench(BenchOptions {
+                name,
+                runs,
+                json,
+                targets,
+                plots,
+                keep,
+                parts,
+                failure_mode,
+                scale_down,
+            })
+            .await
         }
-        Verb::Rehearse { runs, loopback } => crate::demo::rehearse(runs, loopback).await,
-        Verb::Backend { spec } => crate::backend::serve(read(&spec)?).await.map(|()| true),
-        Verb::Load { spec } => crate::load::run(read(&spec)?).await.map(|()| true),
-        Verb::Reference { address } => crate::reference::serve(address).await.map(|()| true),
-        Verb::Subscribers { spec } => crate::subscribers::run(read(&spec)?).await.map(|()| true),
+        Subcommands::Rehearse { runs, loopback } => crate::demo::rehearse(runs, loopback).await,
+        Subcommands::Backend { spec } => crate::backend::serve(read_spec(&spec)?).await.map(|()| true),
+        Subcommands::Load { spec } => crate::load::run(read_spec(&spec)?).await.map(|()| true),
+        Subcommands::Reference { address } => crate::reference::serve(address).await.map(|()| true),
+        Subcommands::Subscribers { spec } => crate::subscribers::run(read_spec(&spec)?).await.map(|()| true),
     }
 }
 
-fn read<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
+fn read_spec<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     let text = std::fs::read(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))?;
     serde_json::from_slice(&text).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))
 }
 
-fn demo_options(mut demo: Demo) -> DemoOptions {
+fn demo_options(mut demo: DemoArgs) -> DemoOptions {
     let short = demo.short || demo.anchor || demo.links.is_some() || demo.rate.is_some() || demo.way.is_some();
     if demo.story.is_empty() && !demo.all && !short {
         demo.story.push(crate::pod_scenarios::payroll::PAYROLL_KUBERNETES.to_owned());
     }
-    let kept = demo.runs.is_some();
+    let keep_runs = demo.runs.is_some();
     let runs = demo.runs.unwrap_or_else(|| crate::ledger::home().join(format!("run-{}", std::process::id())));
     let names = demo.link_name.into_iter().collect();
-    let links = demo.links.map(|matrix| Links { matrix, names, loss_bps: demo.loss });
+    let links = demo.links.map(|matrix| LinkEmulation { matrix, names, loss_bps: demo.loss });
     DemoOptions {
-        cast: Options {
+        deployment: DeploymentOptions {
             runs,
             loopback: demo.loopback,
             control: true,
             // Each scenario chooses its own control plane, which determines the request rate.
-            servers: ControlPlane::Alone,
-            together: false,
-            anchor: demo.anchor,
+            servers: ControlPlane::Single,
+            same_first_server: false,
+            baseline: demo.anchor,
             edges: !demo.no_edge,
             subscribers: demo.subscribers,
-            rate: demo.rate.unwrap_or(ControlPlane::Alone.rate()),
+            rate: demo.rate.unwrap_or(ControlPlane::Single.rate()),
             links,
-            hasty: false,
+            fast_recovery: false,
         },
         rate: demo.rate,
         all: demo.all,
-        stories: demo.story,
-        way: demo.way,
+        scenarios: demo.story,
+        failure_mode: demo.way,
         stay: demo.stay,
         headless: demo.headless,
         json: demo.json,
-        keep_runs: kept,
+        keep_runs,
     }
 }
 
@@ -267,13 +290,13 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_tree_is_sound() {
+    fn cli_definition_is_valid() {
         Cli::command().debug_assert();
     }
     #[test]
     fn demo_defaults_to_kubernetes_unless_a_flag_needs_the_short_scenarios() {
         let scenarios = |flags: &[&str]| match Cli::parse_from([&["stage", "demo"], flags].concat()).verb {
-            Verb::Demo(demo) => demo_options(demo).stories,
+            Subcommands::Demo(demo) => demo_options(demo).scenarios,
             other => panic!("{other:?}"),
         };
         assert_eq!(scenarios(&["--stay"]), ["payroll-kubernetes"]);
@@ -283,10 +306,10 @@ mod tests {
         }
     }
     #[test]
-    fn a_share_is_read_in_per_cent() {
-        assert_eq!((per_cent("1"), per_cent("0.5"), per_cent("100")), (Ok(100), Ok(50), Ok(10_000)));
+    fn parses_percentages_as_basis_points() {
+        assert_eq!((parse_percent("1"), parse_percent("0.5"), parse_percent("100")), (Ok(100), Ok(50), Ok(10_000)));
         for bad in ["-1", "101", "nan", "x"] {
-            assert!(per_cent(bad).is_err(), "{bad}");
+            assert!(parse_percent(bad).is_err(), "{bad}");
         }
         assert!(link_name("aws/x").is_err());
     }

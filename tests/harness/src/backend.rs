@@ -6,7 +6,7 @@
 
 use crate::clock::now_ns;
 use crate::kubernetes::ServiceRef;
-use crate::raw::{BackendLine, Lines, Served};
+use crate::raw::{BackendLine, LineWriter, ServedRequest};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -40,7 +40,7 @@ pub(crate) const ENDPOINT_HEADER: &str = "x-stage-endpoint";
 const SLOW: Duration = Duration::from_millis(120);
 /// Percentage of data requests that fail during a gray failure. They are chosen at random, so occasionally three fail
 /// in a row and the endpoint is ejected.
-const GRAY_FAILS: u64 = 12;
+const GRAY_FAILURE_PERCENT: u64 = 12;
 /// One in this many data requests is slow during a gray failure. Safe requests hit the 250 ms per-try timeout and are
 /// retried elsewhere. Of those that complete here, mostly POSTs, over 1% are slow, so the p99 equals the slow latency.
 const GRAY_SLOW_EVERY: u64 = 12;
@@ -49,7 +49,7 @@ const GRAY_SLOW: Duration = Duration::from_millis(420);
 /// Maximum wait for a worker before responding with 503.
 const QUEUE_WAIT: Duration = Duration::from_millis(500);
 /// Name prefix of baseline proxies, which share no workers with the other proxies.
-pub(crate) const ANCHOR: &str = "anchor";
+pub(crate) const BASELINE_PROXY: &str = "anchor";
 
 /// Configuration of a backend process, passed as a JSON file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,24 +82,24 @@ impl BackendSpec {
     }
 }
 
-struct World {
+struct WorkerPool {
     workers: Semaphore,
     waiting: AtomicU64,
 }
 
-struct Shared {
+struct BackendState {
     spec: BackendSpec,
-    lines: Lines,
-    erring: AtomicBool,
+    lines: LineWriter,
+    returns_errors: AtomicBool,
     /// Data requests get a 503 while the health path stays healthy.
     shallow: AtomicBool,
     gray: AtomicBool,
     no_ready_pod: AtomicBool,
     /// Data requests received since the gray failure began.
-    grayed: AtomicU64,
+    gray_requests: AtomicU64,
     health: Mutex<String>,
-    ours: World,
-    anchor: World,
+    tidegate_workers: WorkerPool,
+    baseline_workers: WorkerPool,
     connections: BTreeMap<String, AtomicU64>,
     health_seen: BTreeMap<String, AtomicU64>,
 }
@@ -121,7 +121,7 @@ pub(crate) async fn serve(spec: BackendSpec) -> anyhow::Result<()> {
 
 /// A backend inside this process. Dropping it closes its listeners and connections.
 pub(crate) struct Backend {
-    shared: Arc<Shared>,
+    shared: Arc<BackendState>,
     tasks: tokio::task::JoinSet<()>,
 }
 
@@ -140,7 +140,7 @@ impl Backend {
 
 /// Starts serving in this process.
 pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
-    let lines = Lines::append(&spec.raw)?;
+    let lines = LineWriter::append(&spec.raw)?;
     lines.write(&BackendLine::Started {
         t_ns: now_ns(),
         region: spec.region.clone(),
@@ -148,17 +148,17 @@ pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
         pid: std::process::id(),
     });
     let counters = || spec.endpoints.keys().map(|k| (k.clone(), AtomicU64::new(0))).collect::<BTreeMap<_, _>>();
-    let world = || World { workers: Semaphore::new(spec.workers.max(1)), waiting: AtomicU64::new(0) };
-    let shared = Arc::new(Shared {
+    let worker_pool = || WorkerPool { workers: Semaphore::new(spec.workers.max(1)), waiting: AtomicU64::new(0) };
+    let shared = Arc::new(BackendState {
         lines,
-        erring: AtomicBool::new(false),
+        returns_errors: AtomicBool::new(false),
         shallow: AtomicBool::new(false),
         gray: AtomicBool::new(false),
         no_ready_pod: AtomicBool::new(spec.gateway_of.is_some()),
-        grayed: AtomicU64::new(0),
+        gray_requests: AtomicU64::new(0),
         health: Mutex::new("/healthz".to_owned()),
-        ours: world(),
-        anchor: world(),
+        tidegate_workers: worker_pool(),
+        baseline_workers: worker_pool(),
         connections: counters(),
         health_seen: counters(),
         spec,
@@ -170,7 +170,7 @@ pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
     }
     let _ = std::fs::remove_file(&shared.spec.control);
     let control = UnixListener::bind(&shared.spec.control)?;
-    tasks.spawn(orders(control, Arc::clone(&shared)));
+    tasks.spawn(serve_commands(control, Arc::clone(&shared)));
     tasks.spawn(count_connections(Arc::clone(&shared)));
     if let Some(service) = &shared.spec.gateway_of {
         let shared = Arc::clone(&shared);
@@ -180,7 +180,7 @@ pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
     Ok(Backend { shared, tasks })
 }
 
-async fn accept(listener: TcpListener, endpoint: String, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, endpoint: String, shared: Arc<BackendState>) {
     let mut connections = tokio::task::JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -196,7 +196,7 @@ async fn accept(listener: TcpListener, endpoint: String, shared: Arc<Shared>) {
         connections.spawn(async move {
             let service = hyper::service::service_fn(move |request| {
                 let (endpoint, shared) = (endpoint.clone(), Arc::clone(&shared));
-                async move { Ok::<_, Infallible>(answer(request, &endpoint, &shared).await) }
+                async move { Ok::<_, Infallible>(handle_request(request, &endpoint, &shared).await) }
             });
             let io = TokioIo::new(socket);
             let mut http = hyper::server::conn::http1::Builder::new();
@@ -205,9 +205,9 @@ async fn accept(listener: TcpListener, endpoint: String, shared: Arc<Shared>) {
     }
 }
 
-async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> Response<Body> {
+async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &BackendState) -> Response<Body> {
     let path = request.uri().path().to_owned();
-    let erring = shared.erring.load(Ordering::Relaxed) || shared.no_ready_pod.load(Ordering::Relaxed);
+    let returns_errors = shared.returns_errors.load(Ordering::Relaxed) || shared.no_ready_pod.load(Ordering::Relaxed);
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
     let (class, id, proxy) = (header(CLASS_HEADER), header(ID_HEADER), header(PROXY_HEADER));
     let method = request.method().clone();
@@ -216,7 +216,7 @@ async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> 
             n.fetch_add(1, Ordering::Relaxed);
         }
         let known = *shared.health.lock().unwrap_or_else(std::sync::PoisonError::into_inner) == path;
-        let status = match (erring, known) {
+        let status = match (returns_errors, known) {
             (true, _) => StatusCode::SERVICE_UNAVAILABLE,
             (false, true) => StatusCode::OK,
             (false, false) => StatusCode::NOT_FOUND,
@@ -224,7 +224,7 @@ async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> 
         return plain(status, endpoint, "");
     }
     let record = |status: StatusCode, forbidden: bool| {
-        shared.lines.write(&BackendLine::Request(Served {
+        shared.lines.write(&BackendLine::Request(ServedRequest {
             t_ns: now_ns(),
             endpoint: endpoint.to_owned(),
             class: class.clone(),
@@ -250,7 +250,7 @@ async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> 
     if !permitted {
         return plain(StatusCode::MISDIRECTED_REQUEST, endpoint, "this class may not be here\n");
     }
-    if erring || shared.shallow.load(Ordering::Relaxed) {
+    if returns_errors || shared.shallow.load(Ordering::Relaxed) {
         return finish(StatusCode::SERVICE_UNAVAILABLE, "erring\n");
     }
     if let Some((status, wait)) = gray(shared, path != "/stream") {
@@ -274,20 +274,20 @@ async fn answer(request: Request<Incoming>, endpoint: &str, shared: &Shared) -> 
 
 /// Status and delay injected by a gray failure, or `None` if the request is unaffected. Only `bounded` requests are
 /// delayed.
-fn gray(shared: &Shared, bounded: bool) -> Option<(StatusCode, Duration)> {
+fn gray(shared: &BackendState, bounded: bool) -> Option<(StatusCode, Duration)> {
     if !shared.gray.load(Ordering::Relaxed) {
         return None;
     }
-    let n = shared.grayed.fetch_add(1, Ordering::Relaxed);
+    let n = shared.gray_requests.fetch_add(1, Ordering::Relaxed);
     let status = if fails_when_gray(n) { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK };
     let wait = if bounded && is_slow_when_gray(n) { GRAY_SLOW } else { Duration::ZERO };
     (status != StatusCode::OK || !wait.is_zero()).then_some((status, wait))
 }
 
-/// Whether the `n`-th data request fails during a gray failure. [`GRAY_FAILS`] in each hundred do.
+/// Whether the `n`-th data request fails during a gray failure. [`GRAY_FAILURE_PERCENT`] in each hundred do.
 fn fails_when_gray(n: u64) -> bool {
     let mut of_hundred = StdRng::seed_from_u64(n / 100);
-    sample(&mut of_hundred, 100, GRAY_FAILS as usize).iter().any(|failing| failing as u64 == n % 100)
+    sample(&mut of_hundred, 100, GRAY_FAILURE_PERCENT as usize).iter().any(|failing| failing as u64 == n % 100)
 }
 
 fn is_slow_when_gray(n: u64) -> bool {
@@ -295,16 +295,17 @@ fn is_slow_when_gray(n: u64) -> bool {
 }
 
 /// Occupies a worker for the service time. Returns false if the queue is full or the wait times out.
-async fn work(shared: &Shared, proxy: &str) -> bool {
-    let world = if proxy.starts_with(ANCHOR) { &shared.anchor } else { &shared.ours };
+async fn work(shared: &BackendState, proxy: &str) -> bool {
+    let worker_pool =
+        if proxy.starts_with(BASELINE_PROXY) { &shared.baseline_workers } else { &shared.tidegate_workers };
     let service = shared.spec.service_ms.max(1);
-    let most = (shared.spec.workers.max(1) as u64) * 500 / service;
-    if world.waiting.fetch_add(1, Ordering::Relaxed) >= most {
-        world.waiting.fetch_sub(1, Ordering::Relaxed);
+    let max_waiting = (shared.spec.workers.max(1) as u64) * 500 / service;
+    if worker_pool.waiting.fetch_add(1, Ordering::Relaxed) >= max_waiting {
+        worker_pool.waiting.fetch_sub(1, Ordering::Relaxed);
         return false;
     }
-    let permit = tokio::time::timeout(QUEUE_WAIT, world.workers.acquire()).await;
-    world.waiting.fetch_sub(1, Ordering::Relaxed);
+    let permit = tokio::time::timeout(QUEUE_WAIT, worker_pool.workers.acquire()).await;
+    worker_pool.waiting.fetch_sub(1, Ordering::Relaxed);
     let Ok(Ok(_permit)) = permit else { return false };
     tokio::time::sleep(Duration::from_millis(service)).await;
     true
@@ -313,11 +314,11 @@ async fn work(shared: &Shared, proxy: &str) -> bool {
 fn plain(status: StatusCode, endpoint: &str, text: &'static str) -> Response<Body> {
     let mut response = Response::new(Full::new(Bytes::from_static(text.as_bytes())).boxed_unsync());
     *response.status_mut() = status;
-    name(&mut response, endpoint);
+    set_endpoint_header(&mut response, endpoint);
     response
 }
 
-fn name(response: &mut Response<Body>, endpoint: &str) {
+fn set_endpoint_header(response: &mut Response<Body>, endpoint: &str) {
     if let Ok(value) = http::HeaderValue::from_str(endpoint) {
         response.headers_mut().insert(ENDPOINT_HEADER, value);
     }
@@ -331,11 +332,11 @@ fn stream(endpoint: &str) -> Response<Body> {
         Some((Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"."))), ticks))
     });
     let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(bytes)));
-    name(&mut response, endpoint);
+    set_endpoint_header(&mut response, endpoint);
     response
 }
 
-async fn count_connections(shared: Arc<Shared>) {
+async fn count_connections(shared: Arc<BackendState>) {
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     let mut last = BTreeMap::new();
     loop {
@@ -344,7 +345,7 @@ async fn count_connections(shared: Arc<Shared>) {
     }
 }
 
-fn write_counts(shared: &Shared, last: &mut BTreeMap<String, (u64, u64)>) {
+fn write_counts(shared: &BackendState, last: &mut BTreeMap<String, (u64, u64)>) {
     for (endpoint, n) in &shared.connections {
         let seen = shared.health_seen.get(endpoint).map_or(0, |h| h.load(Ordering::Relaxed));
         let now = (n.load(Ordering::Relaxed), seen);
@@ -358,13 +359,13 @@ fn write_counts(shared: &Shared, last: &mut BTreeMap<String, (u64, u64)>) {
     }
 }
 
-async fn orders(listener: UnixListener, shared: Arc<Shared>) {
+async fn serve_commands(listener: UnixListener, shared: Arc<BackendState>) {
     loop {
         let Ok((socket, _)) = listener.accept().await else { continue };
         let (read, mut write) = socket.into_split();
         let mut lines = BufReader::new(read).lines();
-        while let Ok(Some(order)) = lines.next_line().await {
-            let answer = obey(&shared, order.trim());
+        while let Ok(Some(command)) = lines.next_line().await {
+            let answer = apply_command(&shared, command.trim());
             if write.write_all(answer.as_bytes()).await.is_err() {
                 break;
             }
@@ -372,9 +373,9 @@ async fn orders(listener: UnixListener, shared: Arc<Shared>) {
     }
 }
 
-fn obey(shared: &Shared, order: &str) -> &'static str {
-    match order.split_once(' ') {
-        Some(("erring", on)) => shared.erring.store(on == "on", Ordering::Relaxed),
+fn apply_command(shared: &BackendState, command: &str) -> &'static str {
+    match command.split_once(' ') {
+        Some(("erring", on)) => shared.returns_errors.store(on == "on", Ordering::Relaxed),
         Some(("shallow", on)) => shared.shallow.store(on == "on", Ordering::Relaxed),
         Some(("gray", on)) => shared.gray.store(on == "on", Ordering::Relaxed),
         Some(("health", path)) => {
@@ -386,8 +387,8 @@ fn obey(shared: &Shared, order: &str) -> &'static str {
 }
 
 /// Sends a command to a running backend and waits for the reply.
-pub(crate) async fn order(control: &Path, text: &str) -> anyhow::Result<()> {
-    let give_up = Duration::from_secs(2);
+pub(crate) async fn send_command(control: &Path, text: &str) -> anyhow::Result<()> {
+    let timeout = Duration::from_secs(2);
     let talk = async {
         let socket = UnixStream::connect(control).await?;
         let (read, mut write) = socket.into_split();
@@ -396,7 +397,7 @@ pub(crate) async fn order(control: &Path, text: &str) -> anyhow::Result<()> {
         anyhow::ensure!(answer.as_deref() == Some("done"), "{} answered {answer:?} to `{text}`", control.display());
         Ok(())
     };
-    tokio::time::timeout(give_up, talk).await.map_err(|_| anyhow::anyhow!("{}: no answer", control.display()))?
+    tokio::time::timeout(timeout, talk).await.map_err(|_| anyhow::anyhow!("{}: no answer", control.display()))?
 }
 
 #[cfg(test)]

@@ -16,14 +16,14 @@ mod server;
 pub(crate) mod stories;
 
 pub use crate::clock::now_ns;
-pub use crate::process::Running;
-pub use cell::{Cell, Plan};
-pub use evidence::Evidence;
+pub use crate::process::ChildProcess;
+pub use cell::{TestDatabase, TestDatabaseSpec};
+pub use evidence::WriteEvidence;
 pub use faults::stall_fsync;
 pub use fleet::{EUROPE, FORBIDDEN, Fleet, Region};
-pub use ground::{Ground, Host};
-pub use load::{Ack, Load, app};
-pub use member::{MACHINE, Member, Part};
+pub use ground::{DatabaseTestbed, Host};
+pub use load::{Ack, WriteLoad, app};
+pub use member::{ALL_PROCESSES, Member, MemberProcess};
 pub use patroni::Patroni;
 pub use postgres::{Postgres, bin};
 pub use server::Server;
@@ -37,7 +37,7 @@ use tokio::time::timeout;
 /// Name of the test database.
 pub const DATABASE: &str = "payroll";
 /// Timeout for operations that take seconds on an idle host.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Polls `condition` until it succeeds, for at most `limit`.
 ///
@@ -61,8 +61,8 @@ where
 ///
 /// # Errors
 /// Fails with `want` if real dependencies are required.
-pub fn left_out(want: &str) -> Result<()> {
-    if crate::real_parts_required() {
+pub fn skip(want: &str) -> Result<()> {
+    if crate::real_dependencies_required() {
         bail!("{want}");
     }
     eprintln!("LEFT OUT: {want}");
@@ -75,7 +75,7 @@ pub fn left_out(want: &str) -> Result<()> {
 /// If the command fails, returns its exit status and all its output.
 pub async fn output(command: &mut Command) -> Result<String> {
     let shown = format!("{:?}", command.as_std());
-    let done = timeout(PATIENCE * 2, command.kill_on_drop(true).output()).await.context(shown.clone())?;
+    let done = timeout(TIMEOUT * 2, command.kill_on_drop(true).output()).await.context(shown.clone())?;
     let done = done.context(shown.clone())?;
     let [out, err] = [&done.stdout, &done.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     ensure!(done.status.success(), "{shown}: {}\n{out}{err}", done.status);
@@ -83,9 +83,9 @@ pub async fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Issues a certificate and key from the testbed's CA into `file`.
-async fn certificate(ground: &Ground, part: &str, name: &str, host: Host, file: &Path) -> Result<()> {
-    let mut command = Command::new(ground.program("tidegate")?);
-    command.args(["pki", "issue", part, name, "--san", &ground.ip(host).to_string(), "--dir"]).arg(ground.folder());
+async fn certificate(testbed: &DatabaseTestbed, part: &str, name: &str, host: Host, file: &Path) -> Result<()> {
+    let mut command = Command::new(testbed.program("tidegate")?);
+    command.args(["pki", "issue", part, name, "--san", &testbed.ip(host).to_string(), "--dir"]).arg(testbed.folder());
     output(command.arg("--out").arg(file)).await?;
-    postgres::give(file)
+    postgres::chown_to_postgres(file)
 }

@@ -1,14 +1,17 @@
 //! The `demo`, `rehearse` and `verify-run` subcommands: start a deployment, run scenarios, and report the results.
 
-use crate::cast::{Cast, Options};
-use crate::databases::stories::{Story as DatabaseStory, outcome};
+use crate::cast::{DeploymentOptions, TestDeployment};
+use crate::databases::stories::{DatabaseScenario as DatabaseStory, outcome};
 use crate::fleet_dir;
-use crate::play::Player;
+use crate::play::ScenarioRunner;
 use crate::pod_scenarios::real_pods::{self, PODS_MOVE};
 use crate::priced;
-use crate::shape::{Ailing, Database, DemoJson, Money, Rollout, Servers, Storm, StoryRow};
-use crate::stories::{self, Fault, Story};
-use crate::summary::{self, Run, SEVERAL};
+use crate::shape::{
+    CostMeasures, DatabaseMeasures, DegradedMeasures, DemoJson, EvictionMeasures, RolloutMeasures, ScenarioRow,
+    ServerMeasures,
+};
+use crate::stories::{self, DemoScenario, FailureMode};
+use crate::summary::{self, RunRecords, SEVERAL_SERVERS_DIR};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
 use std::path::{Path, PathBuf};
@@ -17,11 +20,11 @@ use tidegate_domain::PicoDollars;
 /// Options of the `demo` subcommand.
 #[derive(Debug, Clone)]
 pub(crate) struct DemoOptions {
-    pub cast: Options,
+    pub deployment: DeploymentOptions,
     pub all: bool,
-    pub stories: Vec<String>,
+    pub scenarios: Vec<String>,
     /// Failure mode of the provider that hosts the leader.
-    pub way: Option<Fault>,
+    pub failure_mode: Option<FailureMode>,
     /// Requests per second per proxy. The default depends on the control plane.
     pub rate: Option<u64>,
     pub stay: bool,
@@ -31,127 +34,140 @@ pub(crate) struct DemoOptions {
 }
 
 /// Set once the demo is only being kept up by `--stay`, to whether its scenarios passed. Ctrl-C is then a normal exit.
-pub(crate) static STAYS: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+pub(crate) static STAY_RESULT: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
 
 /// The scenarios selected by `options`.
-fn chosen(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<Story>> {
+fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<DemoScenario>> {
     let mut all = stories::all(network == Some("loopback"));
-    if options.cast.links.is_some() {
+    if options.deployment.links.is_some() {
         all.insert(0, stories::far());
     }
-    if let Some(way) = options.way {
-        for story in all.iter_mut().filter(|s| s.name == stories::DEAD_CLOUD) {
-            *story = stories::dead_cloud(way, true);
+    if let Some(way) = options.failure_mode {
+        for scenario in all.iter_mut().filter(|s| s.name == stories::DEAD_CLOUD) {
+            *scenario = stories::dead_cloud(way, true);
         }
     }
-    if options.stories.is_empty() {
+    if options.scenarios.is_empty() {
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
     let names = all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name));
     let names: Vec<&str> = names.chain(priced::NAMES).chain([PODS_MOVE]).collect();
-    for asked in &options.stories {
-        anyhow::ensure!(names.contains(&asked.as_str()), "unknown scenario `{asked}`; expected one of: {}", names.join(", "));
+    for requested in &options.scenarios {
+        anyhow::ensure!(
+            names.contains(&requested.as_str()),
+            "unknown scenario `{requested}`; expected one of: {}",
+            names.join(", ")
+        );
     }
-    Ok(all.into_iter().filter(|s| options.stories.iter().any(|n| n == s.name)).collect())
+    Ok(all.into_iter().filter(|s| options.scenarios.iter().any(|n| n == s.name)).collect())
 }
 
 /// Runs the demo. Returns true if every invariant held.
 pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     let started = crate::clock::now_ns();
     // Reject invalid selections before starting anything.
-    let wanted = chosen(&options, None)?;
+    let wanted = selected_scenarios(&options, None)?;
     let mut databases = DatabaseStory::ALL.to_vec();
-    let asked = |name: &str| options.stories.iter().any(|n| n == name) || (options.all && options.stories.is_empty());
-    databases.retain(|s| asked(s.name()));
+    let requested =
+        |name: &str| options.scenarios.iter().any(|n| n == name) || (options.all && options.scenarios.is_empty());
+    databases.retain(|s| requested(s.name()));
     // Each of these runs on its own deployment.
-    let separate: Vec<&str> = priced::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| asked(name)).collect();
+    let separate: Vec<&str> = priced::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| requested(name)).collect();
     anyhow::ensure!(
         !options.stay || wanted.len() + separate.len() > 0,
         "--stay keeps proxies running, but these scenarios have none"
     );
-    fresh(&options.cast.runs)?;
+    ensure_unused(&options.deployment.runs)?;
     let timeline = Timeline::new(options.headless);
-    for story in &databases {
-        story.play(&options.cast.runs, &timeline).await?;
+    for scenario in &databases {
+        scenario.run(&options.deployment.runs, &timeline).await?;
     }
     for name in &separate {
-        let player = match *name {
-            PODS_MOVE => real_pods::play(&options.cast, &timeline).await?,
-            _ => Some(priced::play(name, &options.cast, &timeline).await?),
+        let runner = match *name {
+            PODS_MOVE => real_pods::run(&options.deployment, &timeline).await?,
+            _ => Some(priced::run(name, &options.deployment, &timeline).await?),
         };
-        let Some(player) = player else { continue };
+        let Some(runner) = runner else { continue };
         if options.stay && wanted.is_empty() && separate.last() == Some(name) {
             let ok = report(&timeline, &options)?;
-            STAYS.get_or_init(|| ok);
-            stay(&player, &timeline).await;
+            STAY_RESULT.get_or_init(|| ok);
+            stay(&runner, &timeline).await;
         }
-        player.close().await;
+        runner.close().await;
     }
     if !wanted.is_empty() {
-        traffic(&options, &wanted, &timeline).await?;
+        run_traffic_scenarios(&options, &wanted, &timeline).await?;
     }
     let ok = report(&timeline, &options)?;
     let took = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
     timeline.always(&format!("{} scenarios in {took} s", wanted.len() + databases.len() + separate.len()));
     if !options.keep_runs {
-        let _ = std::fs::remove_dir_all(&options.cast.runs);
+        let _ = std::fs::remove_dir_all(&options.deployment.runs);
     }
     Ok(ok)
 }
 
 /// Runs the scenarios that use proxies.
-async fn traffic(options: &DemoOptions, wanted: &[Story], timeline: &Timeline) -> anyhow::Result<()> {
+async fn run_traffic_scenarios(
+    options: &DemoOptions,
+    wanted: &[DemoScenario],
+    timeline: &Timeline,
+) -> anyhow::Result<()> {
     timeline.title("Tidegate", "three clouds, nine regions, real proxies, real load");
-    timeline.say(Icon::Note, "demo settings: plaintext between components, and a dwell time of 20 s");
+    timeline.log(Icon::Note, "demo settings: plaintext between components, and a dwell time of 20 s");
     // Each kind of control plane gets its own deployment.
-    let mut parts = vec![ControlPlane::Alone, ControlPlane::EachProvider];
+    let mut parts = vec![ControlPlane::Single, ControlPlane::EachProvider];
     parts.retain(|part| wanted.iter().any(|s| s.control() == *part));
     let last = parts.pop().ok_or_else(|| anyhow::anyhow!("no scenario selected"))?;
     for part in parts.clone() {
-        let player = played(options, part, options.cast.runs.clone(), timeline).await?;
-        player.cast.close().await;
+        let runner = run_on_deployment(options, part, options.deployment.runs.clone(), timeline).await?;
+        runner.deployment.close().await;
     }
-    let runs = if parts.is_empty() { options.cast.runs.clone() } else { options.cast.runs.join(SEVERAL) };
-    let mut player = played(options, last, runs, timeline).await?;
+    let runs = if parts.is_empty() {
+        options.deployment.runs.clone()
+    } else {
+        options.deployment.runs.join(SEVERAL_SERVERS_DIR)
+    };
+    let mut runner = run_on_deployment(options, last, runs, timeline).await?;
     if options.stay {
         // Wait out the longest possible response, so that all raw lines have been written.
         tokio::time::sleep(std::time::Duration::from_millis(5_200)).await;
         let ok = report(timeline, options)?;
-        if let Err(e) = player.make_whole().await {
-            timeline.say(Icon::Broken, &format!("not back to normal: {e:#}"));
+        if let Err(e) = runner.reset().await {
+            timeline.log(Icon::Failed, &format!("not back to normal: {e:#}"));
         }
-        STAYS.get_or_init(|| ok);
-        stay(&player, timeline).await;
+        STAY_RESULT.get_or_init(|| ok);
+        stay(&runner, timeline).await;
     }
-    player.cast.close().await;
+    runner.deployment.close().await;
     Ok(())
 }
 
 /// Starts a deployment with this control plane and runs the selected scenarios that use it.
-async fn played<'a>(
+async fn run_on_deployment<'a>(
     options: &DemoOptions,
     servers: ControlPlane,
     runs: PathBuf,
     timeline: &'a Timeline,
-) -> anyhow::Result<Player<'a>> {
+) -> anyhow::Result<ScenarioRunner<'a>> {
     let rate = options.rate.unwrap_or(servers.rate());
-    let cast = Options { runs, servers, rate, ..options.cast.clone() };
-    let mut cast = Cast::open(cast, fleet_dir::example()?, timeline).await?;
-    let mut stories = chosen(options, Some(cast.network.name()))?;
-    stories.retain(|s| s.control() == servers);
-    cast.write_facts(&stories.iter().map(|s| s.name).collect::<Vec<_>>())?;
-    timeline.say(Icon::Held, "everything is up and serving load");
-    let mut player = Player::new(cast, timeline).await?;
-    for story in &stories {
-        player.play(story).await;
+    let deployment = DeploymentOptions { runs, servers, rate, ..options.deployment.clone() };
+    let mut deployment = TestDeployment::open(deployment, fleet_dir::example()?, timeline).await?;
+    let mut scenarios = selected_scenarios(options, Some(deployment.network.name()))?;
+    scenarios.retain(|s| s.control() == servers);
+    deployment.write_metadata(&scenarios.iter().map(|s| s.name).collect::<Vec<_>>())?;
+    timeline.log(Icon::Passed, "everything is up and serving load");
+    let mut runner = ScenarioRunner::new(deployment, timeline).await?;
+    for scenario in &scenarios {
+        runner.run(scenario).await;
     }
-    player.replay_all().await;
-    Ok(player)
+    runner.replay_all().await;
+    Ok(runner)
 }
 
 /// Computes the summary from the raw files, then prints and writes it.
 fn report(timeline: &Timeline, options: &DemoOptions) -> anyhow::Result<bool> {
-    let json = summary::of(&options.cast.runs)?;
+    let json = summary::summarise_dir(&options.deployment.runs)?;
     print_summary(timeline, &json);
     if let Some(path) = &options.json {
         write_json(path, &json)?;
@@ -160,7 +176,7 @@ fn report(timeline: &Timeline, options: &DemoOptions) -> anyhow::Result<bool> {
 }
 
 /// Ensures that `dir` contains no files from another run.
-fn fresh(dir: &Path) -> anyhow::Result<()> {
+fn ensure_unused(dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
     let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE]
         .iter()
@@ -172,40 +188,40 @@ fn fresh(dir: &Path) -> anyhow::Result<()> {
 
 /// Runs the outages against the baseline Envoy alone.
 pub(crate) async fn rehearse(runs: PathBuf, loopback: bool) -> anyhow::Result<bool> {
-    fresh(&runs)?;
+    ensure_unused(&runs)?;
     let timeline = Timeline::new(false);
     timeline.title("rehearsal", "a well-tuned static Envoy alone, under the four outages");
-    let options = Options {
+    let options = DeploymentOptions {
         runs: runs.clone(),
         loopback,
         control: false,
-        servers: ControlPlane::Alone,
-        together: false,
-        anchor: true,
+        servers: ControlPlane::Single,
+        same_first_server: false,
+        baseline: true,
         edges: false,
         subscribers: 0,
-        rate: ControlPlane::Alone.rate(),
+        rate: ControlPlane::Single.rate(),
         links: None,
-        hasty: false,
+        fast_recovery: false,
     };
-    let mut cast = Cast::open(options, fleet_dir::example()?, &timeline).await?;
-    let stories = stories::rehearsal();
-    cast.write_facts(&stories.iter().map(|s| s.name).collect::<Vec<_>>())?;
-    let mut player = Player::new(cast, &timeline).await?;
-    for story in &stories {
-        player.play(story).await;
+    let mut deployment = TestDeployment::open(options, fleet_dir::example()?, &timeline).await?;
+    let scenarios = stories::rehearsal();
+    deployment.write_metadata(&scenarios.iter().map(|s| s.name).collect::<Vec<_>>())?;
+    let mut runner = ScenarioRunner::new(deployment, &timeline).await?;
+    for scenario in &scenarios {
+        runner.run(scenario).await;
     }
-    player.cast.close().await;
-    let json = Run::read(&runs)?.summarise();
-    for row in &json.stories {
-        if let Some(anchor) = &row.anchor {
-            timeline.always(&format!("{:<22} {}", row.name, anchor_line(anchor)));
+    runner.deployment.close().await;
+    let json = RunRecords::read(&runs)?.summarise();
+    for row in &json.scenarios {
+        if let Some(baseline) = &row.baseline {
+            timeline.always(&format!("{:<22} {}", row.name, baseline_line(baseline)));
         }
     }
-    Ok(json.stories.iter().all(|s| s.anchor.as_ref().is_some_and(|a| a.requests > 0)))
+    Ok(json.scenarios.iter().all(|s| s.baseline.as_ref().is_some_and(|a| a.requests > 0)))
 }
 
-fn anchor_line(m: &crate::shape::Measures) -> String {
+fn baseline_line(m: &crate::shape::Measures) -> String {
     format!(
         "{} requests, {} GET + {} POST failed, {} GET over 200 ms, {} attempts to dead endpoints",
         m.requests, m.failed_get, m.failed_post, m.over_200ms_get, m.reached_dead_before_ack
@@ -214,7 +230,7 @@ fn anchor_line(m: &crate::shape::Measures) -> String {
 
 /// Recomputes and prints a run's summary. Returns true if every invariant held.
 pub(crate) fn verify_run(dir: &Path, json: Option<&Path>) -> anyhow::Result<bool> {
-    let found = summary::of(dir)?;
+    let found = summary::summarise_dir(dir)?;
     print_summary(&Timeline::new(false), &found);
     if let Some(path) = json {
         write_json(path, &found)?;
@@ -246,35 +262,35 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
         "",
     ]);
     table.add_rows(
-        json.stories.iter().filter(|row| row.measures.database.is_none() || row.measures.requests > 0).map(cells),
+        json.scenarios.iter().filter(|row| row.measures.database.is_none() || row.measures.requests > 0).map(cells),
     );
-    for table in [table, database_table(&json.stories)].iter().filter(|table| !table.is_empty()) {
+    for table in [table, database_table(&json.scenarios)].iter().filter(|table| !table.is_empty()) {
         timeline.always(&format!("\n{table}"));
     }
     for fault in &json.faults {
         timeline.always(&format!("  {} inconsistent run files: {fault}", timeline.paint("31", "!")));
     }
-    for row in &json.stories {
+    for row in &json.scenarios {
         if let Some(why) = &row.skipped {
             timeline.always(&format!("  {} was skipped: {why}", row.name));
         }
-        for broken in &row.broken {
-            timeline.always(&format!("  {} {}: {broken}", timeline.paint("31", "!"), row.name));
+        for violation in &row.violations {
+            timeline.always(&format!("  {} {}: {violation}", timeline.paint("31", "!"), row.name));
         }
     }
-    for row in &json.stories {
-        let ours = row.measures.ailing.as_ref().map(|a| ("ours", a));
-        let anchor = row.anchor.as_ref().and_then(|m| m.ailing.as_ref()).map(|a| ("static Envoy", a));
-        for (who, ailing) in ours.into_iter().chain(anchor) {
-            timeline.always(&format!("  {} · {who}: {}", row.name, ailing_line(ailing)));
+    for row in &json.scenarios {
+        let ours = row.measures.degraded.as_ref().map(|a| ("ours", a));
+        let baseline = row.baseline.as_ref().and_then(|m| m.degraded.as_ref()).map(|a| ("static Envoy", a));
+        for (who, degraded) in ours.into_iter().chain(baseline) {
+            timeline.always(&format!("  {} · {who}: {}", row.name, degraded_line(degraded)));
         }
     }
-    for row in &json.stories {
+    for row in &json.scenarios {
         let m = &row.measures;
         let lines = [
             m.servers.as_ref().map(servers_line),
             m.rollout.as_ref().map(rollout_line),
-            m.money.as_ref().map(money_line),
+            m.cost.as_ref().map(cost_line),
             m.storm.as_ref().map(storm_line),
         ];
         for line in lines.into_iter().flatten() {
@@ -287,7 +303,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
     timeline.always(&format!("{verdict} · {envoy} · {}", json.network));
 }
 
-fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
+fn database_table(rows: &[ScenarioRow]) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header([
@@ -301,7 +317,7 @@ fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
         "loss bound",
         "",
     ]);
-    let cells = |row: &StoryRow, found: &Database| {
+    let cells = |row: &ScenarioRow, found: &DatabaseMeasures| {
         [
             row.name.clone(),
             format!("{}{}", found.promoted, if found.break_glass { " by break-glass" } else { "" }),
@@ -311,7 +327,7 @@ fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
             found.lost_rows.to_string(),
             format!("{} bytes", found.diverged_bytes),
             found.bound_bytes.map_or_else(|| "unknown".to_owned(), |bytes| format!("{bytes} bytes")),
-            if row.broken.is_empty() { "✓" } else { "!" }.to_owned(),
+            if row.violations.is_empty() { "✓" } else { "!" }.to_owned(),
         ]
     };
     table.add_rows(rows.iter().filter_map(|row| Some(cells(row, row.measures.database.as_ref()?))));
@@ -319,7 +335,7 @@ fn database_table(rows: &[StoryRow]) -> comfy_table::Table {
 }
 
 /// One-line summary of cost-driven moves.
-fn money_line(m: &Money) -> String {
+fn cost_line(m: &CostMeasures) -> String {
     let [peak, end] =
         [m.hourly_peak_micros, m.hourly_end_micros].map(|micros| PicoDollars(i128::from(micros) * 1_000_000));
     let when = m.spike_to_move_ms.map_or_else(String::new, |ms| format!(", {} s into the spike", ms / 1_000));
@@ -332,7 +348,7 @@ fn money_line(m: &Money) -> String {
 }
 
 /// One-line summary of evictions.
-fn storm_line(s: &Storm) -> String {
+fn storm_line(s: &EvictionMeasures) -> String {
     format!(
         "{} of {} instances evicted within {} s, each drained within {} ms of its notice; no region took more than {} % of the displaced traffic",
         s.evicted,
@@ -344,20 +360,20 @@ fn storm_line(s: &Storm) -> String {
 }
 
 /// One-line summary of leadership changes.
-fn servers_line(s: &Servers) -> String {
-    let mut words = match s.takeover_ms {
-        Some(ms) => format!("another server took over from {} after {ms} ms", s.driver),
-        None => format!("{} stayed leader throughout", s.driver),
+fn servers_line(s: &ServerMeasures) -> String {
+    let mut text = match s.takeover_ms {
+        Some(ms) => format!("another server took over from {} after {ms} ms", s.leader),
+        None => format!("{} stayed leader throughout", s.leader),
     };
     if let Some(way) = &s.way {
         let with = if s.store_leader_died { ", including the etcd leader" } else { "" };
-        words += &format!("; {way}{with}; that provider had served {} % of requests", s.dead_share_bps / 100);
+        text += &format!("; {way}{with}; that provider had served {} % of requests", s.dead_share_bps / 100);
     }
-    words + &format!("; {} resources changed at subscribers", s.changed_resources)
+    text + &format!("; {} resources changed at subscribers", s.changed_resources)
 }
 
 /// One-line summary of rolling out a bad and then a good configuration.
-fn rollout_line(r: &Rollout) -> String {
+fn rollout_line(r: &RolloutMeasures) -> String {
     let after = |ms: Option<i64>| ms.map_or_else(|| "never".to_owned(), |ms| format!("after {ms} ms"));
     format!(
         "canary {} got the bad configuration after {} ms, rolled back {}; {} requests failed there and {} elsewhere; \
@@ -367,14 +383,14 @@ fn rollout_line(r: &Rollout) -> String {
         after(r.rolled_back_ms),
         r.failed_there,
         r.failed_elsewhere,
-        r.told_elsewhere.len(),
+        r.leaked_to.len(),
         after(r.taken_ms),
         after(r.all_have_ms),
     )
 }
 
 /// One-line summary of a degraded region's effect on one set of proxies.
-fn ailing_line(a: &Ailing) -> String {
+fn degraded_line(a: &DegradedMeasures) -> String {
     let s =
         |ms: Option<i64>| ms.map_or_else(|| "never".to_owned(), |ms| format!("{}.{:02} s", ms / 1000, ms % 1000 / 10));
     let ms = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| format!("{}.{} ms", us / 1000, us % 1000 / 100));
@@ -385,8 +401,8 @@ fn ailing_line(a: &Ailing) -> String {
         a.place,
         s(a.weight_falls_ms),
         s(a.weight_gone_ms),
-        a.judged_ms / 1000,
-        a.judged_ms % 1000 / 100,
+        a.window_ms / 1000,
+        a.window_ms % 1000 / 100,
         a.failed_get,
         a.get,
         a.failed_post,
@@ -399,10 +415,10 @@ fn ailing_line(a: &Ailing) -> String {
     )
 }
 
-fn cells(row: &StoryRow) -> Vec<String> {
+fn cells(row: &ScenarioRow) -> Vec<String> {
     let m = &row.measures;
     let ms = |v: Option<i64>| v.map_or_else(|| "-".to_owned(), |v| format!("{v} ms"));
-    let state = match (&row.skipped, row.broken.is_empty()) {
+    let state = match (&row.skipped, row.violations.is_empty()) {
         (Some(_), _) => "skipped",
         (None, true) => "✓",
         (None, false) => "!",
@@ -424,12 +440,12 @@ fn cells(row: &StoryRow) -> Vec<String> {
 }
 
 /// Prints commands to try and waits until interrupted.
-async fn stay(player: &Player<'_>, timeline: &Timeline) {
-    let cast = &player.cast;
-    let bin = cast.paths.bin.join("tidegate");
-    let far = cast.topology.servers.iter().any(|s| !s.api.ip().is_loopback());
+async fn stay(runner: &ScenarioRunner<'_>, timeline: &Timeline) {
+    let deployment = &runner.deployment;
+    let bin = deployment.paths.bin.join("tidegate");
+    let far = deployment.topology.servers.iter().any(|s| !s.api.ip().is_loopback());
     let tidegate = format!("{}{}", bin.display(), if far { " --insecure-plaintext" } else { "" });
-    let apis: Vec<String> = cast.topology.servers.iter().map(|s| format!("http://{}", s.api)).collect();
+    let apis: Vec<String> = deployment.topology.servers.iter().map(|s| format!("http://{}", s.api)).collect();
     timeline.always(&format!(
         "\nEverything stays up until Ctrl-C. In another terminal:\n\n  \
          export TIDEGATE_SERVER={apis} TIDEGATE_TOKEN_FILE={token}\n  \
@@ -438,20 +454,20 @@ async fn stay(player: &Player<'_>, timeline: &Timeline) {
          {tidegate} events --follow\n  curl -H 'host: {host}' -H 'x-residency-class: eu' -i http://{edge}/\n\n  \
          logs: {logs}",
         apis = apis.join(","),
-        token = cast.secrets.token_file.display(),
-        host = cast.topology.host,
-        region = cast.topology.regions[0].name,
-        edge = cast.topology.proxy("edge").map(|p| p.address.to_string()).unwrap_or_default(),
-        logs = cast.paths.work.join("logs").display(),
+        token = deployment.secrets.token_file.display(),
+        host = deployment.topology.host,
+        region = deployment.topology.regions[0].name,
+        edge = deployment.topology.proxy("edge").map(|p| p.address.to_string()).unwrap_or_default(),
+        logs = deployment.paths.work.join("logs").display(),
     ));
-    if !player.clusters.is_empty() {
+    if !runner.clusters.is_empty() {
         timeline.always(&format!("  {tidegate} clusters\n  {tidegate} workloads"));
     }
-    for cluster in &player.clusters {
+    for cluster in &runner.clusters {
         timeline.always(&format!("  {}     # {}", cluster.kubectl_command("get deployments,pods"), cluster.name));
     }
-    for server in &cast.topology.servers {
-        if let Some(pid) = cast.pid(&server.name) {
+    for server in &deployment.topology.servers {
+        if let Some(pid) = deployment.pid(&server.name) {
             timeline.always(&format!("  kill -9 {pid}     # {}: the edges keep serving", server.name));
         }
     }

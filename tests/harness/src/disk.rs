@@ -1,6 +1,6 @@
 //! A small mounted file system for disk-full tests.
 
-use crate::real_parts_required;
+use crate::real_dependencies_required;
 use anyhow::{Result, bail};
 use std::fs;
 use std::io::Write;
@@ -32,7 +32,7 @@ impl SmallDisk {
         };
         // No setup step can grant the mount capability to root in an unprivileged container.
         let forbidden = ["permission denied", "not permitted"].iter().any(|w| refused.to_lowercase().contains(w));
-        if root && real_parts_required() && !forbidden {
+        if root && real_dependencies_required() && !forbidden {
             bail!("a small file system could not be mounted: {refused}");
         }
         eprintln!("skipped: {refused}");

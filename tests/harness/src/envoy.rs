@@ -3,7 +3,7 @@
 //! The steered Envoy is configured by `tidegate bootstrap envoy` instead.
 
 use crate::network::on_path;
-use crate::raw::Count;
+use crate::raw::AttemptCounts;
 use crate::topology::{Class, Proxy, Topology};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -21,9 +21,9 @@ pub(crate) fn find(named: Option<&Path>) -> Option<PathBuf> {
     if !script.starts_with(b"#!") {
         return Some(found);
     }
-    let ask = "import envoy, pathlib; print(pathlib.Path(envoy.__file__).parent / '_bin' / 'envoy')";
+    let locate = "import envoy, pathlib; print(pathlib.Path(envoy.__file__).parent / '_bin' / 'envoy')";
     for python in pythons(&found) {
-        if let Ok(out) = Command::new(python).args(["-c", ask]).output() {
+        if let Ok(out) = Command::new(python).args(["-c", locate]).output() {
             let path = PathBuf::from(String::from_utf8_lossy(&out.stdout).trim());
             if out.status.success() && path.is_file() {
                 return Some(path);
@@ -55,8 +55,8 @@ pub(crate) fn version(envoy: &Path) -> Option<String> {
 
 /// Arguments for an Envoy that shares its host with others.
 pub(crate) fn arguments(bootstrap: &Path, base_id: u32) -> Vec<String> {
-    let words = ["-c", &bootstrap.display().to_string(), "--concurrency", "1", "--disable-hot-restart", "--base-id"];
-    let mut args: Vec<String> = words.map(str::to_owned).to_vec();
+    let tokens = ["-c", &bootstrap.display().to_string(), "--concurrency", "1", "--disable-hot-restart", "--base-id"];
+    let mut args: Vec<String> = tokens.map(str::to_owned).to_vec();
     args.extend([base_id.to_string(), "--log-level".into(), "warn".into(), "--drain-time-s".into(), "1".into()]);
     args
 }
@@ -68,7 +68,7 @@ pub(crate) type Shares = BTreeMap<String, BTreeMap<String, u64>>;
 /// Shares by capacity alone, over the permitted regions.
 pub(crate) fn shares_by_capacity(topology: &Topology) -> Shares {
     let of = |class: &Class| {
-        let permitted = topology.regions.iter().filter(|r| class.may_be_in(&r.jurisdiction));
+        let permitted = topology.regions.iter().filter(|r| class.is_permitted_in(&r.jurisdiction));
         permitted.map(|r| (r.name.clone(), r.capacity_milli_rps / 1000)).collect()
     };
     topology.classes.iter().map(|c| (c.name.clone(), of(c))).collect()
@@ -76,8 +76,8 @@ pub(crate) fn shares_by_capacity(topology: &Topology) -> Shares {
 
 /// Bootstrap of the baseline (`E-t` in benchmark rows): one cluster per class, with every outage defence of a static
 /// Envoy enabled.
-pub(crate) fn anchor_bootstrap(topology: &Topology, proxy: &Proxy, shares: &Shares) -> Value {
-    let classes: Vec<&Class> = topology.classes.iter().filter(|c| c.may_be_in(&proxy.jurisdiction)).collect();
+pub(crate) fn baseline_bootstrap(topology: &Topology, proxy: &Proxy, shares: &Shares) -> Value {
+    let classes: Vec<&Class> = topology.classes.iter().filter(|c| c.is_permitted_in(&proxy.jurisdiction)).collect();
     let clusters: Vec<Value> = classes.iter().map(|c| cluster(topology, c, shares.get(&c.name))).collect();
     let routes: Vec<Value> = classes.iter().flat_map(|c| routes(c)).collect();
     let http = json!({
@@ -132,7 +132,7 @@ fn routes(class: &Class) -> Vec<Value> {
 
 fn cluster(topology: &Topology, class: &Class, shares: Option<&BTreeMap<String, u64>>) -> Value {
     let mut endpoints = Vec::new();
-    for region in topology.regions.iter().filter(|r| class.may_be_in(&r.jurisdiction)) {
+    for region in topology.regions.iter().filter(|r| class.is_permitted_in(&r.jurisdiction)) {
         let share = shares.and_then(|s| s.get(&region.name)).copied().unwrap_or(0);
         // Envoy rejects a weight of 0, so a region without a share stays as a last resort.
         let weight = (share / (region.endpoints.len().max(1) as u64)).max(1);
@@ -168,14 +168,14 @@ fn cluster(topology: &Topology, class: &Class, shares: Option<&BTreeMap<String, 
 #[derive(Debug, Default)]
 pub(crate) struct HostCounts {
     last: BTreeMap<String, u64>,
-    total: BTreeMap<String, Count>,
+    total: BTreeMap<String, AttemptCounts>,
 }
 
 impl HostCounts {
     /// Parses `/clusters` and returns attempts per provider: requests plus failed connections, since `rq_total`
     /// excludes refused connections. Envoy has no counter for started attempts, so opened connections stand in for
     /// those that may still fail.
-    pub(crate) fn read(&mut self, clusters: &str, topology: &Topology) -> BTreeMap<String, Count> {
+    pub(crate) fn read(&mut self, clusters: &str, topology: &Topology) -> BTreeMap<String, AttemptCounts> {
         let mut of_address: BTreeMap<String, &str> = BTreeMap::new();
         for region in &topology.regions {
             for at in region.endpoints.values() {
@@ -188,8 +188,8 @@ impl HostCounts {
         let mut seen = BTreeMap::new();
         for line in clusters.lines() {
             let Some((name, value)) = line.rsplit_once("::") else { continue };
-            let mut words = name.split("::");
-            let (_cluster, at, key) = (words.next(), words.next(), words.next());
+            let mut tokens = name.split("::");
+            let (_cluster, at, key) = (tokens.next(), tokens.next(), tokens.next());
             let (Some(at), Some(key @ ("rq_total" | "cx_connect_fail" | "cx_total"))) = (at, key) else { continue };
             let (Some(provider), Ok(now)) = (of_address.get(at), value.parse::<u64>()) else { continue };
             let was = self.last.get(name).copied().unwrap_or(0);
@@ -211,10 +211,10 @@ mod tests {
     use crate::topology::tests::topology;
 
     #[test]
-    fn the_anchor_has_what_makes_it_strong() {
+    fn baseline_enables_outage_defences() {
         let topology = topology();
         let proxy = topology.proxy("anchor").expect("anchor").clone();
-        let all = anchor_bootstrap(&topology, &proxy, &shares_by_capacity(&topology));
+        let all = baseline_bootstrap(&topology, &proxy, &shares_by_capacity(&topology));
         let clusters = all["static_resources"]["clusters"].as_array().expect("clusters");
         assert_eq!(clusters.len(), 4, "us-ca is not permitted in DE");
         for cluster in clusters {
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(hosts, 6, "two each in DE, NL and NL; none in Belgium");
     }
     #[test]
-    fn refused_connections_are_tries() {
+    fn refused_connections_count_as_attempts() {
         let topology = topology();
         let at = *topology.regions[0].endpoints.values().next().expect("endpoint");
         let text = format!(
@@ -237,9 +237,9 @@ mod tests {
         );
         let mut counts = HostCounts::default();
         let first = counts.read(&text, &topology);
-        assert_eq!((first["aws"], first["gcp"]), (Count { tries: 45, begun: 51 }, Count::default()));
+        assert_eq!((first["aws"], first["gcp"]), (AttemptCounts { tries: 45, begun: 51 }, AttemptCounts::default()));
         assert_eq!(counts.read("", &topology)["aws"].tries, 45, "a removed host keeps its count");
         assert_eq!(counts.read(&text, &topology)["aws"].tries, 90, "a returning host counts from zero");
-        assert_eq!(counts.read(&text, &topology)["aws"], Count { tries: 90, begun: 102 });
+        assert_eq!(counts.read(&text, &topology)["aws"], AttemptCounts { tries: 90, begun: 102 });
     }
 }

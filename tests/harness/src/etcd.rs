@@ -3,11 +3,11 @@
 
 mod apart;
 
-pub use apart::{Apart, Cut};
+pub use apart::{NamespacedEtcd, PartitionScope};
 
 use crate::ledger::{Slot, home};
 use crate::network::{Network, on_path};
-use crate::process::{Recipe, Running, until};
+use crate::process::{ChildProcess, ProcessSpec, until};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,16 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Time allowed for an election on a busy host.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Client port of a member in its own namespace.
-pub(crate) const CLIENTS: u16 = 2379;
+pub(crate) const CLIENT_PORT: u16 = 2379;
 /// Peer port of a member in its own namespace.
-pub(crate) const PEERS: u16 = 2380;
+pub(crate) const PEER_PORT: u16 = 2380;
 
 /// PEM files for mutual TLS between members and clients.
 #[derive(Debug, Clone)]
-pub struct Guard {
+pub struct EtcdTls {
     /// CA that signed the client and member certificates.
     pub ca: PathBuf,
     /// The members' certificate, valid for all their addresses and for both server and client use.
@@ -37,8 +37,8 @@ pub struct Guard {
 #[derive(Debug)]
 struct Member {
     client: SocketAddr,
-    recipe: Recipe,
-    running: Option<Running>,
+    recipe: ProcessSpec,
+    running: Option<ChildProcess>,
 }
 
 /// A cluster whose members can be killed, paused and started individually. Dropping it stops them all.
@@ -55,7 +55,7 @@ struct Member {
 #[derive(Debug)]
 pub struct Etcd {
     members: Vec<Member>,
-    guarded: bool,
+    uses_tls: bool,
     http: reqwest::Client,
     // Declared last, so that its recorded processes are killed after everything else is dropped.
     slot: Arc<Slot>,
@@ -67,46 +67,46 @@ impl Etcd {
     ///
     /// # Errors
     /// If `etcd` is not on PATH or a member fails to start.
-    pub async fn on_loopback(dir: &Path, members: u8, guard: Option<&Guard>) -> Result<Self> {
-        Self::started(dir, members, guard, None).await
+    pub async fn on_loopback(dir: &Path, members: u8, tls: Option<&EtcdTls>) -> Result<Self> {
+        Self::started(dir, members, tls, None).await
     }
 
     /// Like [`Self::on_loopback`], but leaves member `away` stopped.
     ///
     /// # Errors
     /// As [`Self::on_loopback`].
-    pub async fn with_one_away(dir: &Path, members: u8, away: usize) -> Result<Self> {
-        Self::started(dir, members, None, Some(away)).await
+    pub async fn with_one_stopped(dir: &Path, members: u8, stopped: usize) -> Result<Self> {
+        Self::started(dir, members, None, Some(stopped)).await
     }
 
-    async fn started(dir: &Path, members: u8, guard: Option<&Guard>, away: Option<usize>) -> Result<Self> {
+    async fn started(dir: &Path, members: u8, tls: Option<&EtcdTls>, stopped: Option<usize>) -> Result<Self> {
         let slot = Arc::new(Slot::take(&home())?);
         let network = Network::Loopback { slot: slot.number };
         let places: Vec<(String, Ipv4Addr)> =
             (1..=members).map(|i| (format!("member-{i}"), network.address(i))).collect();
-        let mut etcd = Self::at(&network, slot, &places, dir, guard)?;
-        for i in (0..places.len()).filter(|i| Some(*i) != away) {
+        let mut etcd = Self::at(&network, slot, &places, dir, tls)?;
+        for i in (0..places.len()).filter(|i| Some(*i) != stopped) {
             etcd.start(i)?;
         }
-        if !etcd.guarded {
+        if !etcd.uses_tls {
             etcd.leader().await?;
         }
         Ok(etcd)
     }
 
-    /// Configures a cluster with one member at each (site, address), without starting it. See [`Self::recipes`].
+    /// Configures a cluster with one member at each (site, address), without starting it. See [`Self::process_specs`].
     pub(crate) fn at(
         network: &Network,
         slot: Arc<Slot>,
         places: &[(String, Ipv4Addr)],
         dir: &Path,
-        guard: Option<&Guard>,
+        tls: Option<&EtcdTls>,
     ) -> Result<Self> {
         let program = on_path("etcd").context("no `etcd` on PATH: run `cargo xtask setup`")?;
-        let scheme = if guard.is_some() { "https" } else { "http" };
+        let scheme = if tls.is_some() { "https" } else { "http" };
         let mut addresses = Vec::new();
         for (_, ip) in places {
-            addresses.push((free(network, *ip, CLIENTS)?, free(network, *ip, PEERS)?));
+            addresses.push((listen_address(network, *ip, CLIENT_PORT)?, listen_address(network, *ip, PEER_PORT)?));
         }
         let peers: Vec<String> =
             addresses.iter().enumerate().map(|(i, (_, peer))| format!("m{i}=http://{peer}")).collect();
@@ -121,13 +121,13 @@ impl Etcd {
                 format!("--initial-advertise-peer-urls=http://{peer}"),
                 format!("--initial-cluster={}", peers.join(",")),
             ];
-            if let Some(Guard { ca, certificate, key }) = guard {
+            if let Some(EtcdTls { ca, certificate, key }) = tls {
                 args.push(format!("--trusted-ca-file={}", ca.display()));
                 args.push(format!("--cert-file={}", certificate.display()));
                 args.push(format!("--key-file={}", key.display()));
                 args.push("--client-cert-auth".to_owned());
             }
-            let recipe = Recipe {
+            let recipe = ProcessSpec {
                 name: format!("etcd {place}"),
                 place: place.clone(),
                 program: program.clone(),
@@ -139,7 +139,7 @@ impl Etcd {
         }
         crate::install_crypto();
         let http = reqwest::Client::builder().timeout(Duration::from_secs(1)).no_proxy().build()?;
-        Ok(Self { members, guarded: guard.is_some(), http, slot })
+        Ok(Self { members, uses_tls: tls.is_some(), http, slot })
     }
 
     /// The members' client addresses, in order.
@@ -149,17 +149,17 @@ impl Etcd {
     }
     /// The `--store` value for this cluster.
     #[must_use]
-    pub fn place(&self, prefix: &str) -> String {
-        self.place_beside(0, prefix)
+    pub fn store_url(&self, prefix: &str) -> String {
+        self.store_url_preferring(0, prefix)
     }
     /// The `--store` value that lists member `i` first.
-    pub(crate) fn place_beside(&self, i: usize, prefix: &str) -> String {
+    pub(crate) fn store_url_preferring(&self, i: usize, prefix: &str) -> String {
         let mut members: Vec<String> = self.members.iter().map(|m| m.client.to_string()).collect();
         members.rotate_left(i);
         format!("etcd://{}{prefix}", members.join(","))
     }
     /// The members' process specifications, for a deployment that starts and stops them along with their sites.
-    pub(crate) fn recipes(&self) -> Vec<Recipe> {
+    pub(crate) fn process_specs(&self) -> Vec<ProcessSpec> {
         self.members.iter().map(|m| m.recipe.clone()).collect()
     }
 
@@ -168,49 +168,49 @@ impl Etcd {
     /// # Errors
     /// On timeout, or if TLS is enabled, since the query presents no client certificate.
     pub async fn leader(&self) -> Result<usize> {
-        ensure!(!self.guarded, "cannot query the leader when TLS is enabled");
-        until("etcd has a leader", PATIENCE, || async {
-            let mut said = Vec::new();
+        ensure!(!self.uses_tls, "cannot query the leader when TLS is enabled");
+        until("etcd has a leader", ELECTION_TIMEOUT, || async {
+            let mut statuses = Vec::new();
             for member in &self.members {
-                said.push(self.status(member.client).await);
+                statuses.push(self.status(member.client).await);
             }
-            let led = |leader: &str| said.iter().flatten().filter(|(_, l)| l == leader).count() * 2 > said.len();
-            said.iter().position(|s| s.as_ref().is_some_and(|(own, leader)| own == leader && led(own)))
+            let led =
+                |leader: &str| statuses.iter().flatten().filter(|(_, l)| l == leader).count() * 2 > statuses.len();
+            statuses.iter().position(|s| s.as_ref().is_some_and(|(own, leader)| own == leader && led(own)))
         })
         .await
-        .with_context(|| self.last_words())
+        .with_context(|| self.log_tail())
     }
     /// Whether all members respond and report the same leader.
     pub(crate) async fn agrees(&self) -> bool {
-        let said = futures::future::join_all(self.members.iter().map(|m| self.status(m.client))).await;
-        let leaders: Option<std::collections::BTreeSet<String>> = said.into_iter().map(|s| Some(s?.1)).collect();
+        let statuses = futures::future::join_all(self.members.iter().map(|m| self.status(m.client))).await;
+        let leaders: Option<std::collections::BTreeSet<String>> = statuses.into_iter().map(|s| Some(s?.1)).collect();
         leaders.is_some_and(|l| l.len() == 1 && !l.contains("0"))
     }
     /// The member's own id and its leader's.
     async fn status(&self, client: SocketAddr) -> Option<(String, String)> {
         let request = self.http.post(format!("http://{client}/v3/maintenance/status")).body("{}");
-        let said: serde_json::Value = serde_json::from_str(&request.send().await.ok()?.text().await.ok()?).ok()?;
-        let word = |value: &serde_json::Value| value.as_str().map(str::to_owned);
-        Some((word(&said["header"]["member_id"])?, word(&said["leader"])?))
+        let statuses: serde_json::Value = serde_json::from_str(&request.send().await.ok()?.text().await.ok()?).ok()?;
+        let string = |value: &serde_json::Value| value.as_str().map(str::to_owned);
+        Some((string(&statuses["header"]["member_id"])?, string(&statuses["leader"])?))
     }
 
     /// Moves leadership to member `i`. It and the current leader must both be healthy.
-    pub(crate) async fn let_lead(&self, i: usize) -> Result<()> {
+    pub(crate) async fn move_leader(&self, i: usize) -> Result<()> {
         let leader = self.leader().await?;
         if leader == i {
             return Ok(());
         }
-        let (id, _) =
-            self.status(self.members[i].client).await.context("the intended leader does not respond")?;
+        let (id, _) = self.status(self.members[i].client).await.context("the intended leader does not respond")?;
         let program = on_path("etcdctl").context("no `etcdctl` on PATH: run `cargo xtask setup`")?;
-        let asked = tokio::process::Command::new(program)
+        let output = tokio::process::Command::new(program)
             .env("ETCDCTL_API", "3")
             .arg(format!("--endpoints={}", self.members[leader].client))
             .args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])
             .output()
             .await?;
-        ensure!(asked.status.success(), "etcdctl move-leader: {}", String::from_utf8_lossy(&asked.stderr));
-        until("the member leads", PATIENCE, || async { (self.leader().await.ok()? == i).then_some(()) }).await
+        ensure!(output.status.success(), "etcdctl move-leader: {}", String::from_utf8_lossy(&output.stderr));
+        until("the member leads", ELECTION_TIMEOUT, || async { (self.leader().await.ok()? == i).then_some(()) }).await
     }
 
     /// Kills member `i` with SIGKILL and waits for it to exit.
@@ -234,7 +234,7 @@ impl Etcd {
     }
     /// Pauses member `i` with SIGSTOP. Its connections stay open but get no response.
     pub fn freeze(&self, i: usize) {
-        self.members[i].running.iter().for_each(Running::freeze);
+        self.members[i].running.iter().for_each(ChildProcess::freeze);
     }
     /// Resumes member `i`.
     pub fn thaw(&self, i: usize) {
@@ -248,16 +248,16 @@ impl Etcd {
 
     /// The tail of every member's log, for diagnostics.
     #[must_use]
-    pub fn last_words(&self) -> String {
-        let told = self.members.iter().filter_map(|m| m.running.as_ref());
-        told.map(|r| format!("{}:\n{}\n", r.recipe.name, r.last_words())).collect()
+    pub fn log_tail(&self) -> String {
+        let running_members = self.members.iter().filter_map(|m| m.running.as_ref());
+        running_members.map(|r| format!("{}:\n{}\n", r.spec.name, r.log_tail())).collect()
     }
 }
 
 /// Uses the default port in a namespace, and a free one on loopback.
-fn free(network: &Network, ip: Ipv4Addr, usual: u16) -> Result<SocketAddr> {
+fn listen_address(network: &Network, ip: Ipv4Addr, default_port: u16) -> Result<SocketAddr> {
     match network {
-        Network::Namespaces { .. } => Ok((ip, usual).into()),
+        Network::Namespaces { .. } => Ok((ip, default_port).into()),
         Network::Loopback { .. } => crate::ports::reserve(ip.into()),
     }
 }

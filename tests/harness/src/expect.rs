@@ -3,26 +3,26 @@
 mod priced;
 
 use crate::pod_scenarios::real_pods::PODS_MOVE;
-use crate::shape::{ProxyCount, StoryRow};
-use crate::stories::{BAD_ROLLOUT, DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE};
+use crate::shape::{ProxyCount, ScenarioRow};
+use crate::stories::{BAD_ROLLOUT, DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE};
 
 /// Maximum share of requests that fail, excluding shed ones, in the 10 s after two of three providers go down. In
 /// thousandths.
-const TWO_PROVIDERS: u64 = 10;
+const TWO_PROVIDERS_MAX_FAILED: u64 = 10;
 /// Maximum share that fails while the server and a provider are both down, in thousandths.
-const SERVER_AND_PROVIDER: u64 = 20;
+const SERVER_AND_PROVIDER_MAX_FAILED: u64 = 20;
 /// Maximum share that the load generator fails to send on time, in thousandths. Above this the run is invalid.
-const LEFT_OUT: u64 = 10;
+const MAX_UNSENT: u64 = 10;
 /// Deadline for a degraded region to start losing weight.
-const FALLS_MS: i64 = 10_000;
+const WEIGHT_DROP_DEADLINE_MS: i64 = 10_000;
 /// Minimum share of all requests that the leader's provider must carry before it fails, in basis points. The benchmark
 /// requires more.
-const DEAD_SHARE: u64 = 5_000;
+const MIN_FAILED_PROVIDER_SHARE: u64 = 5_000;
 /// Maximum share of GETs that may fail because of a degraded region, in thousandths.
-const AILING_GET: u64 = 1;
+const DEGRADED_MAX_FAILED_GETS: u64 = 1;
 
 /// Describes each invariant that `row` violates.
-pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
+pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
     let m = &row.measures;
     let mut out = Vec::new();
     if row.skipped.is_some() {
@@ -34,11 +34,11 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
         }
     };
     // The runner having waited for these is not proof: they must appear in the server's recorded events.
+    zero(u64::from(row.is_outage() && m.fault_to_verdict_ms.is_none()), "verdict is missing from the server's events");
     zero(
-        u64::from(row.is_outage() && m.fault_to_verdict_ms.is_none()),
-        "verdict is missing from the server's events",
+        u64::from(row.is_outage() && m.fault_to_all_acked_ms.is_none()),
+        "acknowledgement by all proxies is missing from the record",
     );
-    zero(u64::from(row.is_outage() && m.fault_to_all_acked_ms.is_none()), "acknowledgement by all proxies is missing from the record");
     zero(m.forbidden_requests, "requests reached a region forbidden for their class");
     zero(m.double_posts, "POSTs were executed twice");
     let failed = m.failed_get + m.failed_post;
@@ -68,7 +68,8 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
             zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
             if m.shed == 0 {
                 out.push(
-                    "nothing was shed although the surviving regions lacked capacity: the test proves nothing".to_owned(),
+                    "nothing was shed although the surviving regions lacked capacity: the test proves nothing"
+                        .to_owned(),
                 );
             }
         }
@@ -85,7 +86,7 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
     if row.name == "forbidden-cheapest" && m.control_forbidden_requests.unwrap_or(0) == 0 {
         out.push("the control run recorded no forbidden requests, so the counter cannot be trusted".to_owned());
     }
-    out.extend([ailing(row), servers(row), rollout(row), shares(row), priced::broken(row)].concat());
+    out.extend([degraded(row), servers(row), rollout(row), shares(row), priced::violations(row)].concat());
     if m.requests == 0 {
         out.push("no request was sent: nothing was measured".to_owned());
     }
@@ -93,18 +94,18 @@ pub(crate) fn broken(row: &StoryRow) -> Vec<String> {
 }
 
 /// Invariants of scenarios with several servers.
-fn servers(row: &StoryRow) -> Vec<String> {
+fn servers(row: &ScenarioRow) -> Vec<String> {
     let m = &row.measures;
-    if ![DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE].contains(&row.name.as_str()) {
+    if ![DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE].contains(&row.name.as_str()) {
         return Vec::new();
     }
     let Some(servers) = m.servers.as_ref() else { return vec!["the run did not have several servers".to_owned()] };
     let mut out = Vec::new();
     if servers.takeover_ms.is_none() {
-        out.push(format!("no server took over from `{}`", servers.driver));
+        out.push(format!("no server took over from `{}`", servers.leader));
     }
     if row.name == DEAD_CLOUD {
-        if servers.dead_share_bps < DEAD_SHARE {
+        if servers.dead_share_bps < MIN_FAILED_PROVIDER_SHARE {
             let share = servers.dead_share_bps / 100;
             out.push(format!("the failed provider had served only {share} % of requests: the test proves little"));
         }
@@ -123,7 +124,7 @@ fn servers(row: &StoryRow) -> Vec<String> {
 }
 
 /// Invariants for a configuration that fails on the canary edge, and for the good one that follows.
-fn rollout(row: &StoryRow) -> Vec<String> {
+fn rollout(row: &ScenarioRow) -> Vec<String> {
     if row.name != BAD_ROLLOUT {
         return Vec::new();
     }
@@ -135,23 +136,25 @@ fn rollout(row: &StoryRow) -> Vec<String> {
         (r.rolled_back_ms.is_none(), "the bad configuration was not rolled back".to_owned()),
         (r.failed_there == 0, format!("no request failed at `{edge}`: the bad configuration had no effect")),
         (others > 0, format!("{others} requests failed outside the bad configuration's canary on `{edge}`")),
-        (!r.told_elsewhere.is_empty(), format!("{} also received the bad configuration", r.told_elsewhere.join(", "))),
+        (!r.leaked_to.is_empty(), format!("{} also received the bad configuration", r.leaked_to.join(", "))),
         (r.taken_ms.is_none(), "the good configuration was not accepted".to_owned()),
         (r.all_have_ms.is_none(), "not every proxy was seen to have the good configuration".to_owned()),
     ];
-    found.into_iter().filter(|(broken, _)| *broken).map(|(_, words)| words).collect()
+    found.into_iter().filter(|(broken, _)| *broken).map(|(_, message)| message).collect()
 }
 
 /// Invariants for a degraded region that passes health checks.
-fn ailing(row: &StoryRow) -> Vec<String> {
+fn degraded(row: &ScenarioRow) -> Vec<String> {
     let named = matches!(row.name.as_str(), "gray" | "shallow-check");
-    let Some(a) = row.measures.ailing.as_ref() else {
+    let Some(a) = row.measures.degraded.as_ref() else {
         return if named { vec!["no region was degraded: nothing was measured".to_owned()] } else { Vec::new() };
     };
     let mut out = Vec::new();
     match a.weight_falls_ms {
         None => out.push(format!("the weight of {} did not fall", a.place)),
-        Some(ms) if ms > FALLS_MS => out.push(format!("the weight of {} fell after {ms} ms, not within 10 s", a.place)),
+        Some(ms) if ms > WEIGHT_DROP_DEADLINE_MS => {
+            out.push(format!("the weight of {} fell after {ms} ms, not within 10 s", a.place))
+        }
         Some(_) => {}
     }
     if a.weight_gone_ms.is_none() {
@@ -173,7 +176,7 @@ fn ailing(row: &StoryRow) -> Vec<String> {
 }
 
 /// Checks failure rates against their limits.
-fn shares(row: &StoryRow) -> Vec<String> {
+fn shares(row: &ScenarioRow) -> Vec<String> {
     let m = &row.measures;
     let mut out = Vec::new();
     let mut share = |failed: u64, of: u64, thousandths: u64, what: &str| {
@@ -184,20 +187,25 @@ fn shares(row: &StoryRow) -> Vec<String> {
     };
     let part = |of: &Option<ProxyCount>| of.as_ref().map_or((0, 0), |c| (c.failed, c.requests));
     match row.name.as_str() {
-        "two-providers" => share(m.failed_10s, m.requests_10s, TWO_PROVIDERS, "within 10 s"),
+        "two-providers" => share(m.failed_10s, m.requests_10s, TWO_PROVIDERS_MAX_FAILED, "within 10 s"),
         "control-plane-death" => {
             let ((alone, of_alone), (both, of_both)) = (part(&m.server_dead_alone), part(&m.server_dead_and_fault));
             share(alone, of_alone, 0, "while only the server was down");
-            share(both, of_both, SERVER_AND_PROVIDER, "with the server and a provider down");
+            share(both, of_both, SERVER_AND_PROVIDER_MAX_FAILED, "with the server and a provider down");
         }
         _ => {}
     }
-    if let Some(a) = &m.ailing {
-        share(a.failed_get, a.get, AILING_GET, "among GETs, until 30 s after the degraded region was empty");
+    if let Some(a) = &m.degraded {
+        share(
+            a.failed_get,
+            a.get,
+            DEGRADED_MAX_FAILED_GETS,
+            "among GETs, until 30 s after the degraded region was empty",
+        );
     }
     // Pausing the whole host also pauses the generator.
     if row.name != "machine-stall" {
-        share(m.left_out, m.requests + m.left_out, LEFT_OUT, "to be sent on time, which invalidates the run");
+        share(m.left_out, m.requests + m.left_out, MAX_UNSENT, "to be sent on time, which invalidates the run");
     }
     out
 }
@@ -205,10 +213,10 @@ fn shares(row: &StoryRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shape::{Measures, Rollout, Servers};
+    use crate::shape::{Measures, RolloutMeasures, ServerMeasures};
 
-    fn row(name: &str, measures: Measures) -> StoryRow {
-        StoryRow { name: name.into(), measures, anchor: None, skipped: None, broken: Vec::new() }
+    fn row(name: &str, measures: Measures) -> ScenarioRow {
+        ScenarioRow { name: name.into(), measures, baseline: None, skipped: None, violations: Vec::new() }
     }
 
     fn lost(failed: u64, requests: u64) -> Option<ProxyCount> {
@@ -216,8 +224,8 @@ mod tests {
     }
 
     #[test]
-    fn several_servers_must_have_done_something_and_nobody_may_notice() {
-        let servers = Servers { takeover_ms: Some(2_000), dead_share_bps: 6_000, ..Servers::default() };
+    fn multi_server_scenarios_require_takeover_without_client_impact() {
+        let servers = ServerMeasures { takeover_ms: Some(2_000), dead_share_bps: 6_000, ..ServerMeasures::default() };
         let with = |servers| Measures {
             requests: 10,
             fault_to_verdict_ms: Some(2_100),
@@ -225,40 +233,44 @@ mod tests {
             servers,
             ..Measures::default()
         };
-        for name in [DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE] {
-            let count = |m: Measures| broken(&row(name, m)).len();
+        for name in [DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE] {
+            let count = |m: Measures| violations(&row(name, m)).len();
             let good = with(Some(servers.clone()));
             assert_eq!(count(good.clone()), 0, "{name}");
             assert_eq!(count(with(None)), 1, "{name}");
-            assert_eq!(count(with(Some(Servers { takeover_ms: None, ..servers.clone() }))), 1, "{name}");
+            assert_eq!(count(with(Some(ServerMeasures { takeover_ms: None, ..servers.clone() }))), 1, "{name}");
             let outage = usize::from(name == DEAD_CLOUD);
-            assert_eq!(count(with(Some(Servers { dead_share_bps: 4_900, ..servers.clone() }))), outage, "{name}");
-            let changed = with(Some(Servers { changed_resources: 1, ..servers.clone() }));
+            assert_eq!(
+                count(with(Some(ServerMeasures { dead_share_bps: 4_900, ..servers.clone() }))),
+                outage,
+                "{name}"
+            );
+            let changed = with(Some(ServerMeasures { changed_resources: 1, ..servers.clone() }));
             for m in [Measures { failed_get: 1, ..good.clone() }, Measures { failed_in_flight: 1, ..good }, changed] {
                 assert_eq!(count(m), 1 - outage, "{name}");
             }
         }
     }
     #[test]
-    fn a_bad_configuration_hurts_one_edge_and_a_sound_one_reaches_all() {
-        let good = Rollout {
+    fn bad_configuration_affects_one_edge_and_good_one_reaches_all() {
+        let good = RolloutMeasures {
             edge: "edge".into(),
             rolled_back_ms: Some(3_000),
             failed_there: 500,
             taken_ms: Some(11_000),
             all_have_ms: Some(11_100),
-            ..Rollout::default()
+            ..RolloutMeasures::default()
         };
         let count =
-            |rollout| broken(&row(BAD_ROLLOUT, Measures { requests: 10, rollout, ..Measures::default() })).len();
+            |rollout| violations(&row(BAD_ROLLOUT, Measures { requests: 10, rollout, ..Measures::default() })).len();
         assert_eq!((count(Some(good.clone())), count(None)), (0, 1));
         for bad in [
-            Rollout { rolled_back_ms: None, ..good.clone() },
-            Rollout { failed_there: 0, ..good.clone() },
-            Rollout { failed_elsewhere: 1, ..good.clone() },
-            Rollout { told_elsewhere: vec!["envoy".into()], ..good.clone() },
-            Rollout { taken_ms: None, ..good.clone() },
-            Rollout { all_have_ms: None, ..good },
+            RolloutMeasures { rolled_back_ms: None, ..good.clone() },
+            RolloutMeasures { failed_there: 0, ..good.clone() },
+            RolloutMeasures { failed_elsewhere: 1, ..good.clone() },
+            RolloutMeasures { leaked_to: vec!["envoy".into()], ..good.clone() },
+            RolloutMeasures { taken_ms: None, ..good.clone() },
+            RolloutMeasures { all_have_ms: None, ..good },
         ] {
             assert_eq!(count(Some(bad.clone())), 1, "{bad:?}");
         }
@@ -268,7 +280,7 @@ mod tests {
         let (seen, acked) = (Some(1_000), Some(1_100));
         let good =
             Measures { requests: 10, fault_to_verdict_ms: seen, fault_to_all_acked_ms: acked, ..Measures::default() };
-        assert!(broken(&row("operator-drain", good.clone())).is_empty());
+        assert!(violations(&row("operator-drain", good.clone())).is_empty());
         let cases = [
             ("provider-refused", Measures { forbidden_requests: 1, ..good.clone() }),
             ("provider-refused", Measures { double_posts: 1, ..good.clone() }),
@@ -299,7 +311,7 @@ mod tests {
             ("forbidden-cheapest", Measures { control_forbidden_requests: Some(0), ..good }),
         ];
         for (name, measures) in cases {
-            assert_eq!(broken(&row(name, measures.clone())).len(), 1, "{name} {measures:?}");
+            assert_eq!(violations(&row(name, measures.clone())).len(), 1, "{name} {measures:?}");
         }
     }
 }

@@ -9,7 +9,7 @@ use tidegate_domain::{Bps, CheckKind, ClassMatch, Fleet, Millis, Permitted, Pico
 
 /// A fleet with its policy documents.
 #[derive(Debug, Clone)]
-pub(crate) struct Shipped {
+pub(crate) struct FleetConfig {
     pub fleet: Fleet,
     /// Policy and price documents as (path, text), passed through unchanged.
     pub policy: Vec<(String, String)>,
@@ -22,19 +22,19 @@ pub(crate) struct Shipped {
 }
 
 /// Reads the shipped example.
-pub(crate) fn example() -> anyhow::Result<Shipped> {
+pub(crate) fn example() -> anyhow::Result<FleetConfig> {
     load_example(tidegate_config::example_payroll())
 }
 
 /// Reads the payroll example with some of its files replaced or added.
-pub(crate) fn example_with(files: &[(&str, &str)]) -> anyhow::Result<Shipped> {
+pub(crate) fn example_with(files: &[(&str, &str)]) -> anyhow::Result<FleetConfig> {
     let mut documents = tidegate_config::example_payroll();
     documents.retain(|(path, _)| files.iter().all(|(replaced, _)| replaced != path));
     documents.extend(files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())));
     load_example(documents)
 }
 
-impl Shipped {
+impl FleetConfig {
     /// Adds a pass-through file and reloads the fleet.
     pub(crate) fn with_file(mut self, path: &str, text: String) -> anyhow::Result<Self> {
         self.policy.push((path.to_owned(), text));
@@ -43,19 +43,19 @@ impl Shipped {
     }
 }
 
-fn load_example(documents: Vec<(String, String)>) -> anyhow::Result<Shipped> {
+fn load_example(documents: Vec<(String, String)>) -> anyhow::Result<FleetConfig> {
     let loaded = tidegate_config::load_documents(documents).map_err(|e| anyhow::anyhow!("the shipped example: {e}"))?;
     let names = |texts: &[(String, String)]| texts.iter().map(|(path, _)| path.clone()).collect::<Vec<_>>();
     let spec = json!({"files": names(&loaded.policy), "tests": names(&loaded.policy_tests)});
     let mut policy = vec![file("policy.yaml", &[document("Policy", "residency", &spec)])?];
     policy.extend(loaded.policy);
     policy.extend(loaded.policy_tests);
-    Ok(Shipped { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None, keep_demand: false })
+    Ok(FleetConfig { fleet: loaded.fleet, policy, server_flags: Vec::new(), machines: None, keep_demand: false })
 }
 
 /// Adapts `fleet` to the harness: sets its addresses, shortens the dwell time to 20 s, and declares the actual load as
 /// demand. `loads` is requests per second by client group.
-pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<String, u64>) -> Fleet {
+pub(crate) fn adapt_to_topology(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<String, u64>) -> Fleet {
     for endpoint in fleet.endpoints.iter_mut().filter(|e| !e.is_discovered()) {
         if let Some(at) = topology.regions.iter().find_map(|r| r.endpoints.get(endpoint.name.as_str())) {
             endpoint.host = at.ip().to_string();
@@ -93,14 +93,14 @@ pub(crate) fn at_home(mut fleet: Fleet, topology: &Topology, loads: &BTreeMap<St
     }
     // Cost scenarios set their own dwell time.
     if fleet.economics.is_none() {
-        fleet.rules.min_residency = Millis(20_000);
+        fleet.rules.min_dwell = Millis(20_000);
     }
     fleet
 }
 
 /// Shortens recovery. Neither setting affects failover.
-pub(crate) fn hasten(fleet: &mut Fleet) {
-    fleet.rules.min_residency = Millis(1_000);
+pub(crate) fn shorten_recovery(fleet: &mut Fleet) {
+    fleet.rules.min_dwell = Millis(1_000);
     fleet.rules.settle = Millis(1_000);
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn concentrate(fleet: &mut Fleet, topology: &Topology) {
 }
 
 /// Makes `region` cost nothing.
-pub(crate) fn free(fleet: &mut Fleet, region: &str) {
+pub(crate) fn make_free(fleet: &mut Fleet, region: &str) {
     for r in fleet.regions.iter_mut().filter(|r| r.name.to_string() == region) {
         r.cost_per_million = PicoDollars(0);
     }
@@ -127,7 +127,7 @@ pub(crate) fn permit_everywhere(fleet: &mut Fleet) {
 }
 
 /// Sets the health check path of every service.
-pub(crate) fn health_path(fleet: &mut Fleet, wrong: &str) {
+pub(crate) fn set_health_path(fleet: &mut Fleet, wrong: &str) {
     for service in &mut fleet.services {
         if let CheckKind::Http { path, .. } = &mut service.check.kind {
             wrong.clone_into(path);
@@ -136,18 +136,18 @@ pub(crate) fn health_path(fleet: &mut Fleet, wrong: &str) {
 }
 
 /// Adds a domain to the service under load. With `forgets`, it replaces the domains that clients use.
-pub(crate) fn rename(fleet: &mut Fleet, name: &str, forgets: bool) {
+pub(crate) fn add_domain(fleet: &mut Fleet, name: &str, replace: bool) {
     let Some(service) = fleet.services.first_mut() else { return };
-    if forgets {
+    if replace {
         service.domains.clear();
     }
     service.domains.push(name.to_owned());
 }
 
 /// Scales every declared demand by a percentage.
-pub(crate) fn demand_times(fleet: &mut Fleet, per_cent: u64) {
+pub(crate) fn scale_demand(fleet: &mut Fleet, percent: u64) {
     for demand in fleet.classes.iter_mut().flat_map(|c| c.demand.iter_mut()) {
-        demand.load.0 = demand.load.0 * per_cent / 100;
+        demand.load.0 = demand.load.0 * percent / 100;
     }
 }
 
@@ -155,8 +155,8 @@ pub(crate) fn demand_times(fleet: &mut Fleet, per_cent: u64) {
 pub(crate) fn documents(fleet: &Fleet, policy: &[(String, String)]) -> anyhow::Result<Vec<(String, String)>> {
     anyhow::ensure!(fleet.rules.freeze.is_empty(), "the harness cannot write freeze windows");
     let mut out = vec![
-        file("places.yaml", &places(fleet))?,
-        file("senses.yaml", &senses(fleet))?,
+        file("places.yaml", &locations(fleet))?,
+        file("senses.yaml", &probing(fleet))?,
         file("clients.yaml", &clients(fleet))?,
         file("service.yaml", &fleet.services.iter().map(|s| service(fleet, s)).collect::<Vec<_>>())?,
     ];
@@ -186,7 +186,7 @@ fn document(kind: &str, name: &str, spec: &Value) -> String {
     format!("apiVersion: {}\nkind: {kind}\nname: {name}\nspec: {spec:#}\n", tidegate_config::API_VERSION)
 }
 
-fn places(fleet: &Fleet) -> Vec<String> {
+fn locations(fleet: &Fleet) -> Vec<String> {
     let mut out: Vec<String> =
         fleet.providers.iter().map(|p| document("Provider", p.name.as_str(), &json!({}))).collect();
     let area_name = |ix: tidegate_domain::AreaIx| fleet.areas[ix.at()].name.to_string();
@@ -205,14 +205,14 @@ fn places(fleet: &Fleet) -> Vec<String> {
         } else {
             spec["capacity"] = json!(load(region.capacity.0));
             spec["safeUtilisation"] = json!(share(region.safe_utilisation.get()));
-            spec["costPerMillion"] = json!(money(region.cost_per_million));
+            spec["costPerMillion"] = json!(dollars(region.cost_per_million));
         }
         out.push(document("Region", &region.name.to_string(), &spec));
     }
     out
 }
 
-fn senses(fleet: &Fleet) -> Vec<String> {
+fn probing(fleet: &Fleet) -> Vec<String> {
     let mut out = Vec::new();
     for vantage in &fleet.vantages {
         let region = fleet.regions[vantage.region.at()].name.to_string();
@@ -234,12 +234,12 @@ fn clients(fleet: &Fleet) -> Vec<String> {
     }
     let rules = &fleet.rules;
     let spec = json!({
-        "minRegionsOn": rules.min_regions_on,
+        "minRegionsOn": rules.min_serving_regions,
         "shareCap": share(rules.share_cap.get()),
         "settle": time(rules.settle),
-        "minResidency": time(rules.min_residency),
-        "reportFresh": time(rules.report_fresh),
-        "doubtWindow": time(rules.doubt_window),
+        "minResidency": time(rules.min_dwell),
+        "reportFresh": time(rules.report_max_age),
+        "doubtWindow": time(rules.mass_failure_window),
         "unknownAlarm": time(rules.unknown_alarm),
         "upAfter": time(rules.up_after),
         "economicMargin": share(rules.economic_margin.get()),
@@ -312,7 +312,7 @@ fn class(fleet: &Fleet, class: &tidegate_domain::Class) -> Value {
         "permitted": permitted,
         "priority": class.priority,
         "providerShareMax": share(class.provider_share_max.get()),
-        "migrationCost": money(class.migration_cost),
+        "migrationCost": dollars(class.migration_cost),
     });
     match &class.matched_by {
         ClassMatch::Header { name, value } => {
@@ -338,7 +338,7 @@ fn share(bps: u16) -> String {
 fn load(milli: u64) -> String {
     format!("{}.{:03} rps", milli / 1000, milli % 1000)
 }
-fn money(m: PicoDollars) -> String {
+fn dollars(m: PicoDollars) -> String {
     format!("${}.{:012}", m.0 / 1_000_000_000_000, m.0.rem_euclid(1_000_000_000_000))
 }
 
@@ -349,13 +349,13 @@ mod tests {
     use crate::topology::{ControlPlane, Groups, Layout, Sites, lay_out};
 
     #[test]
-    fn what_is_written_is_read_back_as_the_same_fleet() {
+    fn written_fleet_round_trips() {
         let shipped = example().expect("example");
         let groups = Groups::of(&shipped.fleet).expect("groups");
-        let layout = Layout { groups, by: Sites::Provider, control: ControlPlane::Alone };
+        let layout = Layout { groups, by: Sites::Provider, control: ControlPlane::Single };
         let topology = lay_out(&shipped.fleet, &Network::Loopback { slot: 3 }, &layout).expect("topology");
         let loads = BTreeMap::from([("edge-de".to_owned(), 400), ("edge-us".to_owned(), 200)]);
-        let fleet = at_home(shipped.fleet, &topology, &loads);
+        let fleet = adapt_to_topology(shipped.fleet, &topology, &loads);
         let total: u64 = fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
         assert_eq!(total, 600_000, "declared demand equals the load sent");
         let documents = documents(&fleet, &shipped.policy).expect("documents");
@@ -364,10 +364,10 @@ mod tests {
         assert_eq!(back, fleet);
     }
     #[test]
-    fn no_check_sees_that_the_name_which_clients_use_was_left_out() {
+    fn removing_the_client_domain_passes_all_static_checks() {
         let shipped = example().expect("example");
         let mut fleet = shipped.fleet.clone();
-        rename(&mut fleet, "pay.example", true);
+        add_domain(&mut fleet, "pay.example", true);
         let sent = documents(&fleet, &shipped.policy).expect("documents");
         let sent = tidegate_config::load_documents(sent).expect("loads").fleet;
         let change = tidegate_config::compare(&shipped.fleet, &sent);
@@ -375,7 +375,7 @@ mod tests {
         assert!(tidegate_config::guard(&change, false).is_ok() && change.widenings.is_empty(), "{change}");
     }
     #[test]
-    fn the_example_is_the_cast_that_the_stories_play() {
+    fn example_has_the_layout_scenarios_expect() {
         let shipped = example().expect("example");
         assert_eq!(shipped.fleet.regions.iter().filter(|r| !r.vantage_only).count(), 9);
         assert_eq!(shipped.fleet.vantages.len(), 8);

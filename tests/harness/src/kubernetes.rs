@@ -46,7 +46,7 @@ pub(crate) fn program(name: &str) -> Result<PathBuf> {
 pub fn is_installed() -> bool {
     let found = program("kube-apiserver").and_then(|_| program("etcd"));
     if let Err(error) = &found {
-        assert!(!crate::real_parts_required(), "{error}");
+        assert!(!crate::real_dependencies_required(), "{error}");
         eprintln!("skipped: {error}");
     }
     found.is_ok()

@@ -87,8 +87,8 @@ pub(crate) fn home() -> PathBuf {
 }
 
 fn remove(record: &str) {
-    let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    let lines: Vec<Vec<String>> = record.lines().map(words).collect();
+    let tokens = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+    let lines: Vec<Vec<String>> = record.lines().map(tokens).collect();
     for line in &lines {
         if let [kind, pid, start] = &line[..]
             && kind == "pid"
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slot_is_held_and_its_leftovers_go() {
+    fn taking_a_slot_locks_it_and_removes_leftovers() {
         let dir = tempfile::tempdir().expect("dir");
         let mut sleeper = Command::new("sleep").arg("60").spawn().expect("sleep");
         let start = start_time(sleeper.id()).expect("start");
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(Slot::take(dir.path()).expect("second").number, 1, "slot 0 is held");
     }
     #[test]
-    fn a_pid_that_belongs_to_another_now_is_left_alone() {
+    fn reused_pid_is_not_killed() {
         let mut sleeper = Command::new("sleep").arg("60").spawn().expect("sleep");
         remove(&format!("pid {} 1\n", sleeper.id()));
         assert!(sleeper.try_wait().expect("alive").is_none());

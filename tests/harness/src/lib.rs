@@ -55,6 +55,6 @@ pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
 }
 
 /// Whether tests must fail rather than skip when a real dependency is missing.
-pub(crate) fn real_parts_required() -> bool {
+pub(crate) fn real_dependencies_required() -> bool {
     std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }

@@ -5,8 +5,8 @@
 
 use crate::backend::{CLASS_HEADER, ENDPOINT_HEADER, ID_HEADER, PROXY_HEADER};
 use crate::clock::now_ns;
-use crate::raw::{Lines, LoadLine, Outcome, Sent};
-use crate::schedule::{Due, Part, Schedule};
+use crate::raw::{LineWriter, LoadLine, RequestOutcome, SentRequest};
+use crate::schedule::{ClassShare, Schedule, ScheduledRequest};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full};
@@ -31,14 +31,14 @@ const STALL: Duration = Duration::from_millis(500);
 /// Configuration of the generator, passed as a JSON file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LoadSpec {
-    pub proxies: Vec<Target>,
+    pub proxies: Vec<LoadTarget>,
     /// Raw output file.
     pub raw: PathBuf,
 }
 
 /// A proxy and the load sent through it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Target {
+pub(crate) struct LoadTarget {
     /// `envoy`, `edge`, `edge-us`, `anchor`.
     pub name: String,
     /// The proxy's listen address.
@@ -48,7 +48,7 @@ pub(crate) struct Target {
     /// Requests per second.
     pub rate: u64,
     /// Mix of classes.
-    pub parts: Vec<Part>,
+    pub parts: Vec<ClassShare>,
     /// Class of the long-lived stream. If empty, no stream is opened.
     pub stream_class: String,
 }
@@ -57,7 +57,7 @@ type Http = Client<HttpConnector, Full<Bytes>>;
 
 /// Sends load until standard input closes. Accepts `rate NAME|all N` commands on it.
 pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
-    let lines = Arc::new(Lines::append(&spec.raw)?);
+    let lines = Arc::new(LineWriter::append(&spec.raw)?);
     let mut paces = BTreeMap::new();
     let mut tasks = tokio::task::JoinSet::new();
     for (i, target) in spec.proxies.iter().enumerate() {
@@ -70,10 +70,10 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
             tasks.spawn(long_stream(target.clone(), Arc::clone(&lines)));
         }
     }
-    let mut orders = BufReader::new(tokio::io::stdin()).lines();
-    while let Ok(Some(order)) = orders.next_line().await {
-        let words: Vec<&str> = order.split_whitespace().collect();
-        if let ["rate", who, n] = words[..]
+    let mut commands = BufReader::new(tokio::io::stdin()).lines();
+    while let Ok(Some(command)) = commands.next_line().await {
+        let tokens: Vec<&str> = command.split_whitespace().collect();
+        if let ["rate", who, n] = tokens[..]
             && let Ok(rate) = n.parse::<u64>()
         {
             for (name, pace) in paces.iter().filter(|(name, _)| who == "all" || who == name.as_str()) {
@@ -100,7 +100,7 @@ fn client() -> Http {
         .build(connector)
 }
 
-async fn arrivals(target: Target, offset: Duration, mut pace: watch::Receiver<u64>, lines: Arc<Lines>) {
+async fn arrivals(target: LoadTarget, offset: Duration, mut pace: watch::Receiver<u64>, lines: Arc<LineWriter>) {
     let http = client();
     let mut schedule = Schedule::new(target.parts.clone(), *pace.borrow_and_update());
     let target = Arc::new(target);
@@ -108,7 +108,7 @@ async fn arrivals(target: Target, offset: Duration, mut pace: watch::Receiver<u6
     loop {
         if pace.has_changed().unwrap_or(false) {
             start = Instant::now();
-            schedule.pace(*pace.borrow_and_update());
+            schedule.set_rate(*pace.borrow_and_update());
         }
         let due_at = start + Duration::from_nanos(schedule.next_after_ns());
         sleep_until(due_at).await;
@@ -124,16 +124,22 @@ async fn arrivals(target: Target, offset: Duration, mut pace: watch::Receiver<u6
         let t_sched_ns = now_ns().saturating_sub(u64::try_from(late.as_nanos()).unwrap_or(0));
         let (http, target, lines) = (http.clone(), Arc::clone(&target), Arc::clone(&lines));
         tokio::spawn(async move {
-            let line = one(&http, &target, &due, &part, t_sched_ns).await;
+            let line = send_request(&http, &target, &due, &part, t_sched_ns).await;
             lines.write(&LoadLine::Request(line));
         });
     }
 }
 
-async fn one(http: &Http, target: &Target, due: &Due, part: &Part, t_sched_ns: u64) -> Sent {
+async fn send_request(
+    http: &Http,
+    target: &LoadTarget,
+    due: &ScheduledRequest,
+    part: &ClassShare,
+    t_sched_ns: u64,
+) -> SentRequest {
     let id = format!("{}-{}", target.name, due.number);
     let method = if due.post { Method::POST } else { Method::GET };
-    let mut sent = Sent {
+    let mut sent = SentRequest {
         proxy: target.name.clone(),
         t_sched_ns,
         t_done_ns: 0,
@@ -145,7 +151,7 @@ async fn one(http: &Http, target: &Target, due: &Due, part: &Part, t_sched_ns: u
         error: String::new(),
         refusal: String::new(),
         endpoint: String::new(),
-        outcome: Outcome::Failed,
+        outcome: RequestOutcome::Failed,
     };
     let path = if due.slow { "/slow" } else { "/" };
     let body = if due.post { Bytes::from(format!("{{\"pay\":\"{id}\"}}")) } else { Bytes::new() };
@@ -173,7 +179,14 @@ async fn one(http: &Http, target: &Target, due: &Due, part: &Part, t_sched_ns: u
     sent
 }
 
-fn request(target: &Target, method: Method, path: &str, class: &str, id: &str, body: Bytes) -> Request<Full<Bytes>> {
+fn request(
+    target: &LoadTarget,
+    method: Method,
+    path: &str,
+    class: &str,
+    id: &str,
+    body: Bytes,
+) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = method;
     if let Ok(uri) = format!("http://{}{path}", target.address).parse() {
@@ -208,12 +221,12 @@ fn refusal(headers: &HeaderMap) -> String {
 }
 
 /// Classifies a response. `refused` means that this proxy is expected to answer the class with 451.
-pub(crate) fn classify(status: u16, error: &str, refusal: &str, refused: bool) -> Outcome {
+pub(crate) fn classify(status: u16, error: &str, refusal: &str, refused: bool) -> RequestOutcome {
     match status {
-        200..=299 if error.is_empty() => Outcome::Ok,
-        451 if refused => Outcome::Refused451,
-        503 if !refusal.is_empty() && is_shed(refusal) => Outcome::Shed,
-        _ => Outcome::Failed,
+        200..=299 if error.is_empty() => RequestOutcome::Ok,
+        451 if refused => RequestOutcome::Refused451,
+        503 if !refusal.is_empty() && is_shed(refusal) => RequestOutcome::Shed,
+        _ => RequestOutcome::Failed,
     }
 }
 
@@ -223,7 +236,7 @@ fn is_shed(refusal: &str) -> bool {
 }
 
 /// Holds one long-lived stream open, reopening it a second after it ends.
-async fn long_stream(target: Target, lines: Arc<Lines>) {
+async fn long_stream(target: LoadTarget, lines: Arc<LineWriter>) {
     let http = client();
     let mut number = 0_u64;
     loop {
@@ -260,9 +273,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_count_as_a_client_would_count_them() {
-        use Outcome::{Failed, Ok, Refused451, Shed};
-        let cases: [(u16, &str, &str, bool, Outcome); 11] = [
+    fn classifies_responses_as_a_client_would() {
+        use RequestOutcome::{Failed, Ok, Refused451, Shed};
+        let cases: [(u16, &str, &str, bool, RequestOutcome); 11] = [
             (200, "", "", false, Ok),
             (200, "body: cut", "", false, Failed),
             (503, "", "", false, Failed),

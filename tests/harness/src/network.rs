@@ -2,7 +2,7 @@
 //! addresses if namespaces are unavailable. Also installs the rules that drop packets.
 
 use crate::ledger::Slot;
-use crate::relay::{Delays, Relay, Wire};
+use crate::relay::{Delays, Relay, RelayPort};
 use anyhow::Context;
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -14,7 +14,7 @@ pub(crate) type Site = (String, Vec<u8>);
 
 /// Interconnect between sites.
 #[derive(Debug)]
-pub(crate) enum Joined {
+pub(crate) enum Interconnect {
     /// Loopback addresses, without namespaces.
     Loopback,
     /// A bridge, without added latency or loss.
@@ -36,21 +36,27 @@ pub(crate) enum Network {
 impl Network {
     /// Creates namespaces for `sites`, or returns loopback and the reason if the host does not allow it. Link emulation
     /// has no fallback and fails without root.
-    pub(crate) fn open(slot: &Slot, sites: &[Site], joined: Joined) -> anyhow::Result<(Self, Option<String>)> {
+    pub(crate) fn open(
+        slot: &Slot,
+        sites: &[Site],
+        interconnect: Interconnect,
+    ) -> anyhow::Result<(Self, Option<String>)> {
         let number = slot.number;
         let root = nix::unistd::geteuid().is_root();
         let loopback = |why: String| Ok((Self::Loopback { slot: number }, Some(why)));
         let names = || sites.iter().map(|s| s.0.clone()).collect();
-        match joined {
-            Joined::Loopback => loopback("as requested".to_owned()),
-            Joined::Bridge if !root => loopback("namespaces need root".to_owned()),
-            Joined::Bridge => match bridge(slot, sites) {
+        match interconnect {
+            Interconnect::Loopback => loopback("as requested".to_owned()),
+            Interconnect::Bridge if !root => loopback("namespaces need root".to_owned()),
+            Interconnect::Bridge => match bridge(slot, sites) {
                 Ok(()) => Ok((Self::Namespaces { slot: number, sites: names(), relay: None }, None)),
                 Err(e) => loopback(e.to_string()),
             },
-            Joined::Relay { .. } if !root => anyhow::bail!("emulating latency or loss needs namespaces, which need root"),
-            Joined::Relay { delays, loss_bps, seed } => {
-                let relay = far(slot, sites, delays, seed).context("cannot set up link emulation")?;
+            Interconnect::Relay { .. } if !root => {
+                anyhow::bail!("emulating latency or loss needs namespaces, which need root")
+            }
+            Interconnect::Relay { delays, loss_bps, seed } => {
+                let relay = relayed(slot, sites, delays, seed).context("cannot set up link emulation")?;
                 relay.set_loss(loss_bps);
                 Ok((Self::Namespaces { slot: number, sites: names(), relay: Some(relay) }, None))
             }
@@ -74,14 +80,14 @@ impl Network {
     /// The address with this last octet.
     pub(crate) fn address(&self, last: u8) -> Ipv4Addr {
         match self {
-            Self::Namespaces { slot, .. } => outer(*slot, last),
+            Self::Namespaces { slot, .. } => namespace_address(*slot, last),
             Self::Loopback { slot } => Ipv4Addr::new(127, 18, *slot, last),
         }
     }
     /// Assigns addresses to `site`. A no-op on loopback, where all of 127/8 is local.
-    pub(crate) fn give(&self, site: &str, lasts: &[u8]) -> anyhow::Result<()> {
+    pub(crate) fn assign_addresses(&self, site: &str, octets: &[u8]) -> anyhow::Result<()> {
         let Self::Namespaces { slot, .. } = self else { return Ok(()) };
-        let lines: Vec<String> = lasts.iter().map(|l| format!("addr add {}/24 dev eth0", self.address(*l))).collect();
+        let lines: Vec<String> = octets.iter().map(|l| format!("addr add {}/24 dev eth0", self.address(*l))).collect();
         batch(Some(&namespace(*slot, site)), &lines)
     }
     /// Command prefix that runs a program in `site`.
@@ -96,28 +102,28 @@ impl Network {
     /// Starts or stops dropping all packets that enter or leave the sites of `place`. Traffic within a site is
     /// unaffected. With one site per region, the provider's regions are also cut off from each other.
     pub(crate) fn drop_packets(&self, place: &str, on: bool) -> anyhow::Result<()> {
-        self.treat(place, &["drop".to_owned()], on)
+        self.set_filter(place, &["drop".to_owned()], on)
     }
     /// Starts or stops resetting TCP connections between the sites of `place` and other sites, if either end uses one
     /// of `ports`.
     pub(crate) fn reset_connections(&self, place: &str, ports: &[u16], on: bool) -> anyhow::Result<()> {
         let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
         let reset = ["dport", "sport"].map(|end| format!("tcp {end} {{ {ports} }} reject with tcp reset"));
-        self.treat(place, &reset, on)
+        self.set_filter(place, &reset, on)
     }
     /// Drops only the packets between the sites of `place` and these addresses. Undo with [`Self::drop_packets`].
     pub(crate) fn drop_between(&self, place: &str, others: &[Ipv4Addr]) -> anyhow::Result<()> {
         let others = others.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
         let drop = ["saddr", "daddr"].map(|end| format!("ip {end} {{ {others} }} drop"));
-        self.treat(place, &drop, true)
+        self.set_filter(place, &drop, true)
     }
     /// Installs or removes the nftables rules `how` for packets that enter or leave the sites of `place`.
-    fn treat(&self, place: &str, how: &[String], on: bool) -> anyhow::Result<()> {
+    fn set_filter(&self, place: &str, matchers: &[String], on: bool) -> anyhow::Result<()> {
         let Self::Namespaces { slot, sites, .. } = self else {
             anyhow::bail!("packets cannot be dropped or rejected on loopback")
         };
         let chain = |name: &str, hook: &str, way: &str| {
-            let rules: String = how.iter().map(|rule| format!("{way} \"eth0\" {rule}\n")).collect();
+            let rules: String = matchers.iter().map(|rule| format!("{way} \"eth0\" {rule}\n")).collect();
             format!("chain {name} {{\ntype filter hook {hook} priority -300; policy accept;\n{rules}}}\n")
         };
         let (enter, leave) = (chain("in", "input", "iifname"), chain("out", "output", "oifname"));
@@ -126,21 +132,21 @@ impl Network {
         } else {
             "delete table inet stage\n".to_owned()
         };
-        for site in sites.iter().filter(|s| stands_at(s, place)) {
+        for site in sites.iter().filter(|s| is_within(s, place)) {
             let mut command = Command::new("ip");
             command.args(["netns", "exec", &namespace(*slot, site), "nft", "-f", "-"]);
-            feed(command, &rules)?;
+            run_with_input(command, &rules)?;
         }
         Ok(())
     }
 }
 
 /// Whether `site` is `place` or one of its regions.
-pub(crate) fn stands_at(site: &str, place: &str) -> bool {
+pub(crate) fn is_within(site: &str, place: &str) -> bool {
     site.strip_prefix(place).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn outer(slot: u8, last: u8) -> Ipv4Addr {
+fn namespace_address(slot: u8, last: u8) -> Ipv4Addr {
     Ipv4Addr::new(198, 18, slot, last)
 }
 
@@ -149,7 +155,7 @@ pub(crate) fn namespace(slot: u8, site: &str) -> String {
 }
 
 /// Creates a site's namespace, recording it for cleanup first.
-fn space(slot: &Slot, site: &str) -> anyhow::Result<String> {
+fn create_namespace(slot: &Slot, site: &str) -> anyhow::Result<String> {
     let own = namespace(slot.number, site);
     slot.namespace(&own);
     batch(None, &[format!("netns add {own}")])?;
@@ -158,7 +164,7 @@ fn space(slot: &Slot, site: &str) -> anyhow::Result<String> {
 
 fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
     let n = slot.number;
-    let bridge = space(slot, "bridge")?;
+    let bridge = create_namespace(slot, "bridge")?;
     batch(Some(&bridge), &["link add br0 type bridge".into(), "link set br0 up".into(), "link set lo up".into()])?;
     for (i, (site, _)) in sites.iter().enumerate() {
         join_bridge(slot, site, &format!("port{i}"))?;
@@ -170,7 +176,7 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
         None,
         &[
             format!("link add {here} type veth peer name host netns {bridge}"),
-            format!("addr add {}/24 dev {here}", outer(n, HOST)),
+            format!("addr add {}/24 dev {here}", namespace_address(n, HOST)),
             format!("link set {here} up"),
         ],
     )?;
@@ -179,7 +185,7 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
 
 /// Creates the namespace of a site, connects it to `port` of the bridge, and returns its name.
 fn join_bridge(slot: &Slot, site: &str, port: &str) -> anyhow::Result<String> {
-    let own = space(slot, site)?;
+    let own = create_namespace(slot, site)?;
     batch(
         Some(&namespace(slot.number, "bridge")),
         &[
@@ -215,19 +221,19 @@ pub(crate) fn route_pod_range(slot: &Slot) -> anyhow::Result<Ipv4Addr> {
 const HOST: u8 = 1;
 
 /// Builds a relayed network. The harness is the last site and has no added latency.
-fn far(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Result<Relay> {
+fn relayed(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Result<Relay> {
     let n = slot.number;
     let here = format!("tg{n}-host");
-    let wire = |(i, (_, lasts)): (usize, &Site)| Wire {
+    let wire = |(i, (_, octets)): (usize, &Site)| RelayPort {
         device: format!("tg{n}r{i}"),
-        addresses: lasts.iter().map(|l| outer(n, *l)).collect(),
+        addresses: octets.iter().map(|l| namespace_address(n, *l)).collect(),
     };
-    let mut wires: Vec<Wire> = sites.iter().enumerate().map(wire).collect();
-    wires.push(Wire { device: here.clone(), addresses: vec![outer(n, HOST)] });
+    let mut wires: Vec<RelayPort> = sites.iter().enumerate().map(wire).collect();
+    wires.push(RelayPort { device: here.clone(), addresses: vec![namespace_address(n, HOST)] });
     // The devices disappear when the relay closes its descriptors.
     let relay = Relay::open(&wires, delays, seed)?;
     for ((site, _), wire) in sites.iter().zip(&wires) {
-        let own = space(slot, site)?;
+        let own = create_namespace(slot, site)?;
         let device = &wire.device;
         batch(None, &[format!("link set {device} netns {own}")])?;
         batch(
@@ -235,7 +241,7 @@ fn far(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Result
             &["link set lo up".into(), format!("link set {device} name eth0"), "link set eth0 up".into()],
         )?;
     }
-    batch(None, &[format!("addr add {}/24 dev {here}", outer(n, HOST)), format!("link set {here} up")])?;
+    batch(None, &[format!("addr add {}/24 dev {here}", namespace_address(n, HOST)), format!("link set {here} up")])?;
     Ok(relay)
 }
 
@@ -245,17 +251,17 @@ fn batch(namespace: Option<&str>, lines: &[String]) -> anyhow::Result<()> {
         command.args(["-n", name]);
     }
     command.args(["-batch", "-"]);
-    feed(command, &(lines.join("\n") + "\n"))
+    run_with_input(command, &(lines.join("\n") + "\n"))
 }
 
-fn feed(mut command: Command, text: &str) -> anyhow::Result<()> {
+fn run_with_input(mut command: Command, text: &str) -> anyhow::Result<()> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(text.as_bytes())?;
     }
     let done = child.wait_with_output()?;
-    let words = String::from_utf8_lossy(&done.stderr);
-    anyhow::ensure!(done.status.success(), "{}: {}", text.lines().next().unwrap_or(""), words.trim());
+    let stderr = String::from_utf8_lossy(&done.stderr);
+    anyhow::ensure!(done.status.success(), "{}: {}", text.lines().next().unwrap_or(""), stderr.trim());
     Ok(())
 }
 

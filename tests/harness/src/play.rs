@@ -13,17 +13,17 @@ mod splits;
 
 pub(crate) use pods::follow_pods;
 
-use crate::backend::ANCHOR;
-use crate::cast::Cast;
+use crate::backend::BASELINE_PROXY;
+use crate::cast::TestDeployment;
 use crate::clock::now_ns;
 use crate::process::until;
-use crate::raw::{Lines, Mark, MarkKind};
+use crate::raw::{LineWriter, Mark, MarkKind};
 use crate::server_api::Split;
-use crate::stories::{Fault, Step, Story};
-use crate::summary::CONTROL;
+use crate::stories::{DemoScenario, FailureMode, Step};
+use crate::summary::CONTROL_SUFFIX;
 use crate::timeline::{Icon, Timeline, split_table};
 use crate::topology::ControlPlane;
-use splits::{covers, step_in_words};
+use splits::{covers, describe_step};
 use std::time::{Duration, Instant};
 
 /// Longer than the fleet's settle time of 10 s.
@@ -31,19 +31,19 @@ const SETTLED: Duration = Duration::from_secs(12);
 
 /// Runs scenarios one after another on a deployment.
 #[derive(Debug)]
-pub(crate) struct Player<'a> {
+pub(crate) struct ScenarioRunner<'a> {
     /// Clusters of a Kubernetes scenario.
     pub clusters: Vec<crate::kubernetes::Cluster>,
-    pub cast: Cast,
+    pub deployment: TestDeployment,
     /// Fixtures of a cost scenario.
-    pub props: Option<crate::priced::Props>,
-    marks: Lines,
+    pub cost_fixtures: Option<crate::priced::CostFixtures>,
+    marks: LineWriter,
     timeline: &'a Timeline,
     /// Name of the current scenario, including the suffix of a control run.
-    story: String,
+    scenario: String,
     zero_ns: u64,
     /// Active faults.
-    failing: Vec<(Fault, String)>,
+    failing: Vec<(FailureMode, String)>,
     /// Processes that were killed and not yet restarted.
     killed: Vec<String>,
     /// Splits at the start of the run.
@@ -53,26 +53,26 @@ pub(crate) struct Player<'a> {
     moved: bool,
     /// The server's configuration differs from the original.
     changed_config: bool,
-    demand_per_cent: u64,
+    demand_percent: u64,
     /// The generation that was current when the server was killed.
     last_generation: u64,
     http: reqwest::Client,
     /// Task that records a region's weight while a scenario watches it.
-    scales: Option<tokio::task::AbortHandle>,
+    weight_recorder: Option<tokio::task::AbortHandle>,
 }
 
-impl<'a> Player<'a> {
-    pub(crate) async fn new(cast: Cast, timeline: &'a Timeline) -> anyhow::Result<Self> {
-        let marks = Lines::append(&cast.options.runs.join("marks.jsonl"))?;
-        let original = cast.server.splits().await.map(|(_, s)| s).unwrap_or_default();
+impl<'a> ScenarioRunner<'a> {
+    pub(crate) async fn new(deployment: TestDeployment, timeline: &'a Timeline) -> anyhow::Result<Self> {
+        let marks = LineWriter::append(&deployment.options.runs.join("marks.jsonl"))?;
+        let original = deployment.server.splits().await.map(|(_, s)| s).unwrap_or_default();
         let http = reqwest::Client::builder().timeout(Duration::from_millis(800)).no_proxy().build()?;
         Ok(Self {
             clusters: Vec::new(),
-            cast,
-            props: None,
+            deployment,
+            cost_fixtures: None,
             marks,
             timeline,
-            story: String::new(),
+            scenario: String::new(),
             zero_ns: now_ns(),
             failing: Vec::new(),
             killed: Vec::new(),
@@ -80,10 +80,10 @@ impl<'a> Player<'a> {
             before: Vec::new(),
             moved: false,
             changed_config: false,
-            demand_per_cent: 100,
+            demand_percent: 100,
             last_generation: 0,
             http,
-            scales: None,
+            weight_recorder: None,
         })
     }
 
@@ -91,70 +91,73 @@ impl<'a> Player<'a> {
         self.mark_at(now_ns(), what);
     }
     fn mark_at(&self, t_ns: u64, what: MarkKind) {
-        self.marks.write(&Mark { t_ns, story: self.story.clone(), what });
+        self.marks.write(&Mark { t_ns, scenario: self.scenario.clone(), what });
     }
     /// Records an assertion as a mark, for the summary to pick up.
     pub(crate) fn claim(&self, text: &str, held: bool) {
-        self.timeline.say(if held { Icon::Held } else { Icon::Broken }, text);
+        self.timeline.log(if held { Icon::Passed } else { Icon::Failed }, text);
         self.mark(MarkKind::Claim { text: text.to_owned(), held });
     }
     fn say(&self, icon: Icon, text: &str) {
-        self.timeline.say(icon, text);
+        self.timeline.log(icon, text);
     }
 
     /// Runs one scenario. A failed step is reported and ends this scenario only.
-    pub(crate) async fn play(&mut self, story: &Story) {
-        let whole = if story.name == "recovery" { Ok(()) } else { self.make_whole().await };
+    pub(crate) async fn run(&mut self, scenario: &DemoScenario) {
+        let reset_result = if scenario.name == "recovery" { Ok(()) } else { self.reset().await };
         // Voluntary moves wait for earlier ones, so the tail of the previous scenario's ramp would count against this
         // one.
-        let wants_calm = |s: &Step| matches!(s, Step::Ail(..) | Step::Apply { .. });
-        let whole = match whole {
-            Ok(()) if story.steps.iter().any(wants_calm) => self.settled(Duration::from_secs(120)).await,
+        let needs_settled_plan = |s: &Step| matches!(s, Step::Degrade(..) | Step::Apply { .. });
+        let reset_result = match reset_result {
+            Ok(()) if scenario.steps.iter().any(needs_settled_plan) => self.settled(Duration::from_secs(120)).await,
             other => other,
         };
-        self.timeline.title(story.name, story.headline);
-        story.name.clone_into(&mut self.story);
+        self.timeline.title(scenario.name, scenario.headline);
+        scenario.name.clone_into(&mut self.scenario);
         self.zero_ns = now_ns();
         self.mark(MarkKind::Begin);
-        if let Some(fault) = not_restored(&whole) {
+        if let Some(fault) = not_restored(&reset_result) {
             self.claim(&fault, false);
         }
-        if let Some(why) = self.cannot(story) {
+        if let Some(why) = self.skip_reason(scenario) {
             self.say(Icon::Note, &format!("skipped: {why}"));
             self.mark(MarkKind::Skipped { why });
             self.mark(MarkKind::End);
             return;
         }
-        for step in &story.steps {
+        for step in &scenario.steps {
             if let Err(e) = self.step(step).await {
                 self.claim(&format!("{step:?}: {e:#}"), false);
                 break;
             }
         }
-        for stray in self.cast.strays(&self.killed) {
-            self.claim(&stray, false);
+        for exit in self.deployment.unexpected_exits(&self.killed) {
+            self.claim(&exit, false);
         }
-        if let Some(scales) = self.scales.take() {
-            scales.abort();
+        if let Some(recorder) = self.weight_recorder.take() {
+            recorder.abort();
         }
         self.mark(MarkKind::End);
     }
 
-    fn cannot(&self, story: &Story) -> Option<String> {
-        let holed = story.steps.iter().any(|s| matches!(s, Step::Fault(Fault::BlackHoled, _)));
-        if holed && self.cast.network.name() == "loopback" {
+    fn skip_reason(&self, scenario: &DemoScenario) -> Option<String> {
+        let holed = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::BlackHoled, _)));
+        if holed && self.deployment.network.name() == "loopback" {
             return Some("packets cannot be dropped on loopback".to_owned());
         }
         // In this mode a failing server and store respond with TCP resets.
-        let errs = story.steps.iter().any(|s| matches!(s, Step::Fault(Fault::Erring, _)));
-        if errs && story.control() == ControlPlane::EachProvider && self.cast.network.name() == "loopback" {
+        let returns_errors = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::ReturnsErrors, _)));
+        if returns_errors
+            && scenario.control() == ControlPlane::EachProvider
+            && self.deployment.network.name() == "loopback"
+        {
             return Some("connections cannot be reset on loopback".to_owned());
         }
-        if story.name == "recovery" && self.failing.is_empty() {
+        if scenario.name == "recovery" && self.failing.is_empty() {
             return Some("nothing has failed: run an outage scenario first".to_owned());
         }
-        let steered = self.cast.proxies().iter().filter(|p| p.name != ANCHOR).count();
-        if story.steps.iter().any(|s| matches!(s, Step::Apply { .. })) && steered < 2 {
+        let steered = self.deployment.proxies().iter().filter(|p| p.name != BASELINE_PROXY).count();
+        if scenario.steps.iter().any(|s| matches!(s, Step::Apply { .. })) && steered < 2 {
             return Some("two proxies are needed to show that only one gets the configuration".to_owned());
         }
         None
@@ -164,14 +167,14 @@ impl<'a> Player<'a> {
     ///
     /// The result is attributed to the last scenario, so a mismatch fails that one.
     pub(crate) async fn replay_all(&mut self) {
-        self.story = main_of(&self.story).to_owned();
-        let all = match self.cast.server.decisions().await {
+        self.scenario = base_name(&self.scenario).to_owned();
+        let all = match self.deployment.server.decisions().await {
             Ok(all) => all,
             Err(e) => return self.claim(&format!("the decisions can be read: {e:#}"), false),
         };
         let (mut same, mut other) = (0_u64, Vec::new());
         for decision in &all {
-            match self.cast.server.replay(decision.line.id).await {
+            match self.deployment.server.replay(decision.line.id).await {
                 Ok(replay) if replay.same => same += 1,
                 Ok(replay) => other.push(format!("{} ({} instead of {})", replay.id, replay.got, replay.expected)),
                 Err(e) => other.push(format!("{} ({e:#})", decision.line.id)),
@@ -187,30 +190,30 @@ impl<'a> Player<'a> {
     /// Stops the deployment and the clusters.
     pub(crate) async fn close(self) {
         // Keep the pods serving until the load has stopped.
-        let Self { clusters, cast, .. } = self;
-        cast.close().await;
+        let Self { clusters, deployment, .. } = self;
+        deployment.close().await;
         drop(clusters);
     }
 
     /// Between scenarios, restores every process and waits for the original traffic split.
-    pub(crate) async fn make_whole(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn reset(&mut self) -> anyhow::Result<()> {
         let idle =
-            self.failing.is_empty() && self.killed.is_empty() && !self.changed_config && self.demand_per_cent == 100;
+            self.failing.is_empty() && self.killed.is_empty() && !self.changed_config && self.demand_percent == 100;
         // If an earlier scenario did not restore the split, wait for it here and report any failure.
         if idle && (self.original.is_empty() || covers(&self.splits().await, &self.original)) {
             return Ok(());
         }
-        "between".clone_into(&mut self.story);
+        "between".clone_into(&mut self.scenario);
         self.timeline.zero(now_ns());
         self.say(Icon::Act, "restoring the initial state");
         self.repair().await?;
-        if self.demand_per_cent != 100 {
+        if self.demand_percent != 100 {
             self.demand(100).await?;
         }
         if self.changed_config {
-            self.config_back().await?;
+            self.restore_config().await?;
         }
-        self.shares_back(Duration::from_secs(120)).await
+        self.await_original_shares(Duration::from_secs(120)).await
     }
 
     async fn step(&mut self, step: &Step) -> anyhow::Result<()> {
@@ -220,53 +223,55 @@ impl<'a> Player<'a> {
                 let after = self.splits().await;
                 self.timeline.block(&split_table(&self.before, &after));
             }
-            Step::Fault(fault, providers) => self.fault(*fault, providers).await?,
-            Step::Ail(fault, region) => self.ail(*fault, region).await?,
-            Step::Leaves(region, bound) => self.leaves(region, *bound).await?,
+            Step::Fault(fault, providers) => self.inject_fault(*fault, providers).await?,
+            Step::Degrade(fault, region) => self.degrade(*fault, region).await?,
+            Step::AwaitZeroWeight(region, bound) => self.await_zero_weight(region, *bound).await?,
             Step::Act(text) => self.act(text),
-            Step::Verdict(bound) => self.verdict(*bound).await?,
-            Step::Acked(bound) => self.acked(*bound).await?,
+            Step::Verdict(bound) => self.await_verdict(*bound).await?,
+            Step::Acked(bound) => self.await_acks(*bound).await?,
             Step::Watch(time) => self.watch(*time).await,
-            Step::AllIsWell(time) => self.all_is_well(*time).await?,
-            Step::OnlyTheDead => self.only_the_dead()?,
+            Step::CheckAllHealthy(time) => self.check_all_healthy(*time).await?,
+            Step::CheckNoFalsePositives => self.check_no_false_positives()?,
             Step::Repair => self.repair().await?,
             Step::SharesBack(bound) => {
-                let back = self.shares_back(*bound).await;
+                let back = self.await_original_shares(*bound).await;
                 self.claim("every region carries its share again", back.is_ok());
             }
             Step::Drain(place) => self.drain(place).await?,
             Step::DrainDone(place, bound) => self.drain_done(place, *bound).await?,
             Step::Restore(place) => {
                 self.mark(MarkKind::Refilling { provider: provider_of(place).to_owned() });
-                self.cast.server.restore(place, "demo: maintenance is over").await?;
+                self.deployment.server.restore(place, "demo: maintenance is over").await?;
                 self.say(Icon::Act, &format!("{place} is restored by the operator"));
             }
-            Step::Cheapest { region, lawless } => self.cheapest(region, *lawless).await?,
-            Step::ConfigBack => self.config_back().await?,
-            Step::Apply { forgets } => self.apply(*forgets).await?,
+            Step::Cheapest { region, unrestricted } => self.make_cheapest(region, *unrestricted).await?,
+            Step::RestoreConfig => self.restore_config().await?,
+            Step::Apply { replace } => self.apply(*replace).await?,
             Step::HealthPath(path) => self.health_path(path).await?,
             Step::AllSeenDown(bound) => self.all_seen_down(*bound).await?,
-            Step::Demand(per_cent) => self.demand(*per_cent).await?,
+            Step::Demand(percent) => self.demand(*percent).await?,
             Step::DemandOver(provider) => {
                 let left = |r: &&crate::topology::Region| r.provider != *provider;
-                let room: u64 = self.cast.topology.regions.iter().filter(left).map(|r| r.safe_milli_rps).sum();
-                let declared: u64 = self.cast.fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
+                let capacity: u64 =
+                    self.deployment.topology.regions.iter().filter(left).map(|r| r.safe_milli_rps).sum();
+                let declared: u64 =
+                    self.deployment.fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
                 // Exceed the remaining capacity only slightly. High-priority classes cannot go everywhere, so a larger
                 // excess would shed them too.
-                self.demand((room * 102).div_ceil(declared.max(1))).await?;
+                self.demand((capacity * 102).div_ceil(declared.max(1))).await?;
             }
             Step::Pause(time) => self.pause(*time).await,
             Step::KillServer => self.kill_server().await,
-            Step::DriveFrom { provider, store_leads } => self.drive_from(provider, *store_leads).await?,
-            Step::KillDriver => self.kill_driver().await?,
-            Step::TakenOver(bound) => self.taken_over(*bound).await?,
-            Step::OneDrives(bound) => self.one_drives(*bound).await?,
-            Step::RenewAll => self.renew_all().await?,
+            Step::MoveLeader { provider, store_leads } => self.move_leader_to(provider, *store_leads).await?,
+            Step::KillLeader => self.kill_leader().await?,
+            Step::TakenOver(bound) => self.await_takeover(*bound).await?,
+            Step::AwaitSingleLeader(bound) => self.await_single_leader(*bound).await?,
+            Step::RollingRestart => self.rolling_restart().await?,
             Step::ServerBack(bound) => self.server_back(*bound).await?,
             Step::RestartEdge => self.restart_edge().await?,
-            Step::Money(turn) => self.turn(turn).await?,
+            Step::Cost(cost_step) => self.cost_step(cost_step).await?,
             Step::Pods(step) => self.pod_step(step).await?,
-            Step::Control => self.control(),
+            Step::Control => self.begin_control_run(),
             Step::SharesSame => {
                 let now = self.splits().await;
                 let same = now == self.before && !now.is_empty() && !self.moved;
@@ -297,7 +302,7 @@ impl<'a> Player<'a> {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while tokio::time::timeout_at(end, ticks.tick()).await.is_ok() {
             // While the server is down there is no response, and nothing moves.
-            if let Ok(Ok((_, now))) = tokio::time::timeout_at(end, self.cast.server.splits()).await {
+            if let Ok(Ok((_, now))) = tokio::time::timeout_at(end, self.deployment.server.splits()).await {
                 self.moved |= now != self.before;
             }
         }
@@ -309,19 +314,19 @@ impl<'a> Player<'a> {
     }
 
     async fn splits(&self) -> Vec<Split> {
-        self.cast.server.splits().await.map(|(_, s)| s).unwrap_or_default()
+        self.deployment.server.splits().await.map(|(_, s)| s).unwrap_or_default()
     }
 
     /// Waits until every region has at least 90% of its original share.
-    async fn shares_back(&mut self, bound: Duration) -> anyhow::Result<()> {
-        let (original, server) = (self.original.clone(), self.cast.server.clone());
+    async fn await_original_shares(&mut self, bound: Duration) -> anyhow::Result<()> {
+        let (original, server) = (self.original.clone(), self.deployment.server.clone());
         let mut last: Vec<Split> = Vec::new();
         let timeline = self.timeline;
         let deadline = now_ns() + u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX / 2);
         loop {
             if let Ok((generation, now)) = server.splits().await {
                 if !last.is_empty() && now != last {
-                    timeline.say(Icon::Moved, &format!("plan {generation}: {}", step_in_words(&last, &now)));
+                    timeline.log(Icon::Moved, &format!("plan {generation}: {}", describe_step(&last, &now)));
                 }
                 if covers(&now, &original) {
                     return Ok(());
@@ -335,7 +340,7 @@ impl<'a> Player<'a> {
 
     /// Waits until the plan has been unchanged for slightly longer than the settle time.
     async fn settled(&self, bound: Duration) -> anyhow::Result<()> {
-        let (server, began) = (self.cast.server.clone(), Instant::now());
+        let (server, began) = (self.deployment.server.clone(), Instant::now());
         let (mut last, mut since) = (0, began);
         while since.elapsed() < SETTLED {
             if let Ok((generation, _)) = server.splits().await
@@ -349,9 +354,9 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    fn control(&mut self) {
+    fn begin_control_run(&mut self) {
         self.mark(MarkKind::End);
-        self.story.push_str(CONTROL);
+        self.scenario.push_str(CONTROL_SUFFIX);
         self.mark(MarkKind::Begin);
     }
 
@@ -371,13 +376,13 @@ impl<'a> Player<'a> {
 }
 
 /// Strips the control run suffix from a scenario name.
-fn main_of(story: &str) -> &str {
-    story.strip_suffix(CONTROL).unwrap_or(story)
+fn base_name(scenario: &str) -> &str {
+    scenario.strip_suffix(CONTROL_SUFFIX).unwrap_or(scenario)
 }
 
 /// The violation to report if the deployment was not restored before a scenario.
-fn not_restored(whole: &anyhow::Result<()>) -> Option<String> {
-    whole.as_ref().err().map(|e| format!("the deployment was not back to normal when the scenario began: {e:#}"))
+fn not_restored(reset_result: &anyhow::Result<()>) -> Option<String> {
+    reset_result.as_ref().err().map(|e| format!("the deployment was not back to normal when the scenario began: {e:#}"))
 }
 
 fn provider_of(region: &str) -> &str {
@@ -389,11 +394,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stage_that_is_not_put_back_is_held_against_the_next_story() {
+    fn failed_reset_fails_the_next_scenario() {
         assert_eq!(not_restored(&Ok(())), None);
-        let said = not_restored(&Err(anyhow::anyhow!("not within 120 s")));
-        assert!(said.is_some_and(|s| s.contains("not within 120 s")));
-        assert_eq!(main_of("forbidden-cheapest/control"), "forbidden-cheapest");
-        assert_eq!(main_of("recovery"), "recovery");
+        let violation = not_restored(&Err(anyhow::anyhow!("not within 120 s")));
+        assert!(violation.is_some_and(|s| s.contains("not within 120 s")));
+        assert_eq!(base_name("forbidden-cheapest/control"), "forbidden-cheapest");
+        assert_eq!(base_name("recovery"), "recovery");
     }
 }

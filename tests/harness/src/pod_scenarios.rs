@@ -3,7 +3,7 @@
 pub(crate) mod payroll;
 pub(crate) mod real_pods;
 
-use crate::fleet_dir::{self, Shipped};
+use crate::fleet_dir::{self, FleetConfig};
 use anyhow::{Context, Result};
 use tidegate_domain::{Bps, Class, ClassMatch, Demand, MilliRps, Name, Permitted, PicoDollars};
 
@@ -24,14 +24,14 @@ pub(crate) enum PodStep {
 
 /// The payroll example, cut down to [`SOURCE`] and the more expensive [`RECEIVER`], and with the given classes, which
 /// are permitted anywhere. Each class has `rps` of demand from the German client group. Only the source has endpoints.
-pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<Shipped> {
+pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<FleetConfig> {
     let mut shipped = fleet_dir::example()?;
     let fleet = &mut shipped.fleet;
     for region in &mut fleet.regions {
         let name = region.name.to_string();
         region.vantage_only = name != SOURCE && name != RECEIVER;
         region.capacity = MilliRps(2_000 * rps * classes.len() as u64);
-        region.cost_per_million = PicoDollars::DOLLAR.part(if name == SOURCE { 30 } else { 60 }, 100);
+        region.cost_per_million = PicoDollars::DOLLAR.mul_div(if name == SOURCE { 30 } else { 60 }, 100);
     }
     fleet.endpoints.retain(|endpoint| fleet.regions[endpoint.region.at()].name.to_string() == SOURCE);
     let group = fleet.groups.iter().position(|g| g.jurisdiction.as_str() == "DE").context("no client group in DE")?;

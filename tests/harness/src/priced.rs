@@ -3,19 +3,19 @@
 //!
 //! They run on loopback, the only network on which a feed's key may be sent in plaintext.
 
-use crate::cast::{Cast, Options};
-use crate::databases::{Cell, Ground, Load, Plan, Region};
-use crate::fleet_dir::{self, Shipped};
-use crate::play::Player;
+use crate::cast::{DeploymentOptions, TestDeployment};
+use crate::databases::{DatabaseTestbed, Region, TestDatabase, TestDatabaseSpec, WriteLoad};
+use crate::fleet_dir::{self, FleetConfig};
+use crate::play::ScenarioRunner;
 use crate::pod_scenarios::payroll::{self, PAYROLL_KUBERNETES};
-use crate::stories::{Step, Story};
+use crate::stories::{DemoScenario, Step};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
 use std::time::Duration;
-use tidegate_domain::{CarbonMethod, Endpoint, Fleet, MilliRps, Millis, Name, PicoDollars, RegionName, Signal};
-use tidegate_feeds::{Kind, fake::FakeFeeds};
+use tidegate_domain::{CarbonMethod, Endpoint, FeedValue, Fleet, MilliRps, Millis, Name, PicoDollars, RegionName};
+use tidegate_feeds::{FeedKind, fake::FakeFeeds};
 
 pub(crate) const SPIKE: &str = "price-spike";
 pub(crate) const STORM: &str = "eviction-storm";
@@ -45,57 +45,57 @@ const SPOT: [(&str, u64); 8] = [
 
 /// A step specific to cost scenarios.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum CostStep {
     /// Waits until every pool has fresh data.
-    Priced,
+    AwaitPrices,
     /// Sets Azure's spot prices to this multiple of normal.
-    Azure(u64),
+    AzurePrice(u64),
     /// Waits until [`CLASS`] has left [`POOL`].
-    Left,
+    AwaitMove,
     /// Runs `tidegate` with these arguments and prints its output.
     Show(&'static str),
     /// Sends eviction notices to instances of [`POOL`] at these seconds, and kills each when its notice expires.
     Storm(&'static [u64]),
     /// Kills everything in the first region of [`AMERICA`] and waits for traffic to leave.
-    RegionDies,
+    KillRegion,
     /// Waits until another database member accepts writes.
-    Promoted,
+    AwaitPromotion,
     /// Explains and replays the decision that responded to the outage.
-    Explained,
+    Explain,
 }
 
 /// Fixtures that run alongside the deployment.
 #[derive(Debug)]
-pub(crate) struct Props {
+pub(crate) struct CostFixtures {
     pub feeds: FakeFeeds,
-    pub database: Option<(Load, Cell)>,
+    pub database: Option<(WriteLoad, TestDatabase)>,
     /// Id of the decision that responded to the outage.
     pub decision: u64,
 }
 
-fn story(name: &'static str) -> Story {
-    use Step::{Act, After, Before, Money};
+fn scenario(name: &'static str) -> DemoScenario {
+    use Step::{Act, After, Before, Cost};
     let watch = |seconds| Step::Watch(Duration::from_secs(seconds));
     let (headline, steps) = match name {
         SPIKE => (
             "Azure's spot price triples: no forbidden or premature move, then one move that pays off",
             vec![
-                Money(Turn::Show("cost feeds")),
+                Cost(CostStep::Show("cost feeds")),
                 Act("first, a ten-minute spike"),
-                Money(Turn::Azure(3)),
+                Cost(CostStep::AzurePrice(3)),
                 watch(10),
-                Money(Turn::Azure(1)),
+                Cost(CostStep::AzurePrice(1)),
                 watch(8),
                 Step::SharesSame,
-                Money(Turn::Azure(3)),
+                Cost(CostStep::AzurePrice(3)),
                 watch(5),
-                Money(Turn::Show("cost explain payroll/eu")),
-                Money(Turn::Left),
+                Cost(CostStep::Show("cost explain payroll/eu")),
+                Cost(CostStep::AwaitMove),
                 After,
                 watch(5),
-                Money(Turn::Azure(1)),
+                Cost(CostStep::AzurePrice(1)),
                 watch(15),
-                Money(Turn::Show("cost report")),
+                Cost(CostStep::Show("cost report")),
             ],
         ),
         STORM => (
@@ -103,82 +103,95 @@ fn story(name: &'static str) -> Story {
             vec![
                 watch(3),
                 Act("the evictions begin"),
-                Money(Turn::Storm(&[0, 0, 10, 20, 20, 20])),
+                Cost(CostStep::Storm(&[0, 0, 10, 20, 20, 20])),
                 watch(12),
                 After,
-                Money(Turn::Show("audit")),
+                Cost(CostStep::Show("audit")),
             ],
         ),
         PAYROLL_KUBERNETES => (payroll::HEADLINE, payroll::steps()),
         _ => (
             "us-east-1 dies with the database's primary, while Azure's price spikes and Belgium costs $0 and 0 g",
             vec![
-                Money(Turn::Show("plan --price azure=3x --lose aws/us-east-1")),
-                Money(Turn::Azure(3)),
+                Cost(CostStep::Show("plan --price azure=3x --lose aws/us-east-1")),
+                Cost(CostStep::AzurePrice(3)),
                 watch(3),
-                Money(Turn::RegionDies),
-                Money(Turn::Promoted),
-                Money(Turn::Explained),
-                Money(Turn::Show("cost explain payroll/eu")),
-                Money(Turn::Left),
+                Cost(CostStep::KillRegion),
+                Cost(CostStep::AwaitPromotion),
+                Cost(CostStep::Explain),
+                Cost(CostStep::Show("cost explain payroll/eu")),
+                Cost(CostStep::AwaitMove),
                 watch(8),
                 After,
-                Money(Turn::Show("cost report")),
+                Cost(CostStep::Show("cost report")),
             ],
         ),
     };
-    Story { name, headline, short: false, steps: [vec![Money(Turn::Priced), Before, watch(3)], steps].concat() }
+    DemoScenario {
+        name,
+        headline,
+        short: false,
+        steps: [vec![Cost(CostStep::AwaitPrices), Before, watch(3)], steps].concat(),
+    }
 }
 
 /// Runs one of [`NAMES`] and leaves its deployment running.
-pub(crate) async fn play<'a>(name: &'static str, usual: &Options, timeline: &'a Timeline) -> Result<Player<'a>> {
+pub(crate) async fn run<'a>(
+    name: &'static str,
+    defaults: &DeploymentOptions,
+    timeline: &'a Timeline,
+) -> Result<ScenarioRunner<'a>> {
     timeline.title("Tidegate", "real proxies, real load; the provider feeds are fakes with made-up prices");
-    let (feeds, runs) = (FakeFeeds::start().await?, usual.runs.join(name));
+    let (feeds, runs) = (FakeFeeds::start().await?, defaults.runs.join(name));
     let mut shipped = fleet(name)?;
-    shipped.server_flags.push(format!("--signals={}", stock(&feeds, &shipped.fleet, &runs.join("feeds"))?));
-    let mut cell = None;
+    shipped.server_flags.push(format!("--signals={}", populate_feeds(&feeds, &shipped.fleet, &runs.join("feeds"))?));
+    let mut db = None;
     if has_database(name) {
-        ensure!(Cell::is_possible(), "`{name}` needs PostgreSQL and etcd: run `cargo xtask setup`");
+        ensure!(TestDatabase::is_available(), "`{name}` needs PostgreSQL and etcd: run `cargo xtask setup`");
         let (regions, class) = match name {
             PAYROLL => (AMERICA.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
             _ => (payroll::DATABASE_REGIONS, "payroll/us"),
         };
-        let plan = Plan { regions: regions.to_vec(), ..Plan::default() };
-        let made = cell.insert(Cell::undriven(Ground::on_loopback()?, &plan, class).await?);
-        shipped.server_flags.extend(made.driving_flags());
-        timeline.say(Icon::Note, "Belgium's $0 and 0 g are set in the configuration; a feed reporting them would be rejected as implausible");
+        let plan = TestDatabaseSpec { regions: regions.to_vec(), ..TestDatabaseSpec::default() };
+        let made = db.insert(TestDatabase::start_unmanaged(DatabaseTestbed::on_loopback()?, &plan, class).await?);
+        shipped.server_flags.extend(made.coordinator_flags());
+        timeline.log(
+            Icon::Note,
+            "Belgium's $0 and 0 g are set in the configuration; a feed reporting them would be rejected as implausible",
+        );
     }
     if name != STORM {
-        timeline.say(
+        timeline.log(
             Icon::Note,
             "ONE MINUTE SIMULATES ONE HOUR: each second is a minute of prices, and the dwell time is 30 s",
         );
     }
-    let servers = ControlPlane::Alone;
+    let servers = ControlPlane::Single;
     let rate = if name == PAYROLL_KUBERNETES { payroll::RATE } else { RATE };
-    let options = Options { runs, servers, loopback: true, anchor: false, links: None, rate, ..usual.clone() };
-    let mut cast = Cast::prepare(options, shipped.clone(), timeline)?;
+    let options =
+        DeploymentOptions { runs, servers, loopback: true, baseline: false, links: None, rate, ..defaults.clone() };
+    let mut deployment = TestDeployment::prepare(options, shipped.clone(), timeline)?;
     let clusters =
-        if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut cast, timeline).await? } else { vec![] };
-    cast.start_all(&shipped, timeline).await?;
+        if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut deployment, timeline).await? } else { vec![] };
+    deployment.start_all(&shipped, timeline).await?;
     if name == STORM {
-        cast.start_watchers(POOL, |machine| feeds.notices_url(Kind::AzureNotices, machine)).await?;
-        timeline.say(
+        deployment.start_watchers(POOL, |machine| feeds.notices_url(FeedKind::AzureNotices, machine)).await?;
+        timeline.log(
             Icon::Note,
             "this scenario runs in real time; each instance of the pool runs a notice watcher with its own token",
         );
     }
-    if let Some(cell) = &mut cell {
-        cell.driven_by(cast.server.clone()).await?;
-        timeline.say(Icon::Seen, &format!("a PostgreSQL primary accepts writes in {}, with two standbys", AMERICA[0]));
+    if let Some(db) = &mut db {
+        db.managed_by(deployment.server.clone()).await?;
+        timeline.log(Icon::Seen, &format!("a PostgreSQL primary accepts writes in {}, with two standbys", AMERICA[0]));
     }
-    cast.write_facts(&[name])?;
-    let mut player = Player::new(cast, timeline).await?;
-    player.props = Some(Props { feeds, database: cell.map(|cell| (cell.load(), cell)), decision: 0 });
-    player.clusters = clusters;
-    player.play_priced(&story(name)).await;
-    player.replay_all().await;
-    Ok(player)
+    deployment.write_metadata(&[name])?;
+    let mut runner = ScenarioRunner::new(deployment, timeline).await?;
+    runner.cost_fixtures = Some(CostFixtures { feeds, database: db.map(|db| (db.load(), db)), decision: 0 });
+    runner.clusters = clusters;
+    runner.run_cost_scenario(&scenario(name)).await;
+    runner.replay_all().await;
+    Ok(runner)
 }
 
 /// Whether us-east-1 dies in this scenario, with the primary of a database.
@@ -188,13 +201,13 @@ pub(crate) fn has_database(name: &str) -> bool {
 
 /// The priced example, starting from its cheapest placement. Except in [`PAYROLL`], cost is evaluated only for
 /// [`CLASS`].
-fn fleet(name: &str) -> Result<Shipped> {
+fn fleet(name: &str) -> Result<FleetConfig> {
     let (mut shipped, prices) = match name {
         PAYROLL_KUBERNETES => (payroll::fleet()?, payroll::PRICES),
         _ => (fleet_dir::example()?, tidegate_config::EXAMPLE_PRICES),
     };
-    let kept = |document: &&str| has_database(name) || !document.contains("kind: Workload") || document.contains(CLASS);
-    let mut prices = prices.split_inclusive("---\n").filter(kept).collect::<String>();
+    let keep = |document: &&str| has_database(name) || !document.contains("kind: Workload") || document.contains(CLASS);
+    let mut prices = prices.split_inclusive("---\n").filter(keep).collect::<String>();
     let mut edit = |from: &str, to: &str| {
         ensure!(prices.contains(from), "the priced example no longer contains `{from}`");
         prices = prices.replacen(from, to, 1);
@@ -207,7 +220,7 @@ fn fleet(name: &str) -> Result<Shipped> {
     }
     let fleet = &mut shipped.fleet;
     let pool = fleet.region(&RegionName::new(POOL)?).context("the example has no such pool")?;
-    fleet.regions[pool.at()].cost_per_million = PicoDollars::DOLLAR.part(25, 100);
+    fleet.regions[pool.at()].cost_per_million = PicoDollars::DOLLAR.mul_div(25, 100);
     if name == STORM {
         fleet.regions[pool.at()].capacity = MilliRps(180_000);
         let like = fleet.endpoints.iter().find(|e| e.region == pool).context("the pool is empty")?.clone();
@@ -221,17 +234,17 @@ fn fleet(name: &str) -> Result<Shipped> {
         }
         shipped.machines = Some(POOL);
     } else {
-        (fleet.rules.min_residency, fleet.rules.settle) = (Millis(30_000), Millis(5_000));
+        (fleet.rules.min_dwell, fleet.rules.settle) = (Millis(30_000), Millis(5_000));
     }
     shipped.with_file("prices.yaml", prices)
 }
 
 /// Loads prices into the fake feeds and writes the server's feed settings. Returns the path of that file.
-fn stock(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
+fn populate_feeds(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
     for pool in fleet.economics.iter().flat_map(|economics| &economics.pools) {
         let region = fleet.regions[pool.region.at()].name.to_string();
-        feeds.set(&region, Signal::OnDemand(pool.list_price));
-        feeds.set(&region, Signal::Carbon(pool.carbon.unwrap_or(0), CarbonMethod::AverageLifecycle));
+        feeds.set(&region, FeedValue::OnDemand(pool.list_price));
+        feeds.set(&region, FeedValue::Carbon(pool.carbon.unwrap_or(0), CarbonMethod::AverageLifecycle));
     }
     set_spot(feeds, "", 1);
     let serves = |name: &&str| fleet.regions.iter().any(|r| !r.vantage_only && r.name.to_string() == *name);
@@ -239,10 +252,10 @@ fn stock(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
     let of = |provider| serving().filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
     let [aws, azure, gcp] = ["aws", "azure", "gcp"].map(of);
     let all = [
-        (Kind::AwsSpot, &aws[..]),
-        (Kind::AzurePrices, &azure),
-        (Kind::GcpPrices, &gcp),
-        (Kind::ElectricityMaps, &azure),
+        (FeedKind::AwsSpot, &aws[..]),
+        (FeedKind::AzurePrices, &azure),
+        (FeedKind::GcpPrices, &gcp),
+        (FeedKind::ElectricityMaps, &azure),
     ];
     std::fs::create_dir_all(dir)?;
     Ok(feeds.write_settings(dir, &all, Millis(1_000), Millis(30_000))?.display().to_string())
@@ -251,15 +264,15 @@ fn stock(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
 /// Sets the spot prices of `provider` to `times` normal.
 pub(crate) fn set_spot(feeds: &FakeFeeds, provider: &str, times: u64) {
     for (region, cents) in SPOT.into_iter().filter(|spot| spot.0.starts_with(provider)) {
-        feeds.set(region, Signal::Spot(PicoDollars::DOLLAR.part(cents * times, 100)));
+        feeds.set(region, FeedValue::Spot(PicoDollars::DOLLAR.mul_div(cents * times, 100)));
     }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_shipped_example_can_be_made_into_the_fleet_of_each_story() {
-        let weighed = |name| super::fleet(name).unwrap().fleet.economics.unwrap().workloads.len();
-        assert_eq!(super::NAMES.map(weighed), [1, 1, 5, 3]);
+    fn shipped_example_yields_a_fleet_for_each_scenario() {
+        let workload_count = |name| super::fleet(name).unwrap().fleet.economics.unwrap().workloads.len();
+        assert_eq!(super::NAMES.map(workload_count), [1, 1, 5, 3]);
     }
 }

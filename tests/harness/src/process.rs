@@ -16,7 +16,7 @@ use tokio::process::{Child, ChildStdin, Command};
 
 /// Everything needed to start or restart a process.
 #[derive(Debug, Clone)]
-pub(crate) struct Recipe {
+pub(crate) struct ProcessSpec {
     /// For example `backend aws/us-east-1`.
     pub name: String,
     /// Site on the network.
@@ -31,41 +31,41 @@ pub(crate) struct Recipe {
 
 /// A running process, killed on drop.
 #[derive(Debug)]
-pub struct Running {
-    pub(crate) recipe: Recipe,
+pub struct ChildProcess {
+    pub(crate) spec: ProcessSpec,
     child: Child,
     pub(crate) stdin: Option<ChildStdin>,
 }
 
-impl Recipe {
+impl ProcessSpec {
     /// Starts the process and records it for cleanup. If `setpriv` is available, it is killed when the harness exits.
-    pub(crate) fn start(&self, network: &Network, slot: &Arc<Slot>) -> anyhow::Result<Running> {
+    pub(crate) fn start(&self, network: &Network, slot: &Arc<Slot>) -> anyhow::Result<ChildProcess> {
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
-        let mut words: Vec<String> = Vec::new();
+        let mut argv: Vec<String> = Vec::new();
         if on_path("setpriv").is_some() {
-            words.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
+            argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
         }
-        words.extend(network.prefix(&self.place));
-        words.push(self.program.display().to_string());
-        words.extend(self.args.iter().cloned());
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).envs(self.env.iter().cloned());
+        argv.extend(network.prefix(&self.place));
+        argv.push(self.program.display().to_string());
+        argv.extend(self.args.iter().cloned());
+        let mut command = Command::new(&argv[0]);
+        command.args(&argv[1..]).envs(self.env.iter().cloned());
         command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         let mut child = command.spawn().map_err(|e| anyhow::anyhow!("{}: {e}", self.program.display()))?;
         if let Some(pid) = child.id() {
             slot.process(pid);
         }
-        Ok(Running { recipe: self.clone(), stdin: child.stdin.take(), child })
+        Ok(ChildProcess { spec: self.clone(), stdin: child.stdin.take(), child })
     }
 }
 
-impl Running {
+impl ChildProcess {
     /// The pid, while the process runs.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.id()
     }
     /// The exit status, if the process has exited.
-    pub(crate) fn ended(&mut self) -> Option<String> {
+    pub(crate) fn exit_status(&mut self) -> Option<String> {
         self.child.try_wait().ok().flatten().map(|s| s.to_string())
     }
     /// Sends a signal, unless the process has exited.
@@ -95,19 +95,19 @@ impl Running {
         let _ = tokio::time::timeout(Duration::from_secs(5), self.child.wait()).await;
     }
     /// Waits up to `bound` for the process to exit.
-    pub(crate) async fn gone(&mut self, bound: Duration) {
+    pub(crate) async fn wait_for_exit(&mut self, bound: Duration) {
         let _ = tokio::time::timeout(bound, self.child.wait()).await;
     }
     /// Sends SIGTERM, then SIGKILL after `grace`.
-    pub(crate) async fn end(&mut self, grace: Duration) {
+    pub(crate) async fn stop(&mut self, grace: Duration) {
         self.signal(Signal::SIGTERM);
         if tokio::time::timeout(grace, self.child.wait()).await.is_err() {
             self.kill().await;
         }
     }
     /// The last lines of its log, for diagnostics.
-    pub(crate) fn last_words(&self) -> String {
-        last_lines(&self.recipe.log, 12)
+    pub(crate) fn log_tail(&self) -> String {
+        last_lines(&self.spec.log, 12)
     }
 }
 
@@ -118,14 +118,14 @@ fn last_lines(path: &Path, n: usize) -> String {
 }
 
 /// Polls `ask` until it returns a value, for at most `bound`.
-pub(crate) async fn until<T, F, Fut>(what: &str, bound: Duration, mut ask: F) -> anyhow::Result<T>
+pub(crate) async fn until<T, F, Fut>(what: &str, bound: Duration, mut poll: F) -> anyhow::Result<T>
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Option<T>>,
 {
     let wait = async {
         loop {
-            if let Some(found) = ask().await {
+            if let Some(found) = poll().await {
                 return found;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -137,9 +137,9 @@ where
 
 /// Waits until a connection opens.
 pub(crate) async fn accepts(what: &str, address: SocketAddr, bound: Duration) -> anyhow::Result<()> {
-    let ask = || async move {
+    let poll = || async move {
         let one = tokio::time::timeout(Duration::from_millis(500), tokio::net::TcpStream::connect(address)).await;
         matches!(one, Ok(Ok(_))).then_some(())
     };
-    until(what, bound, ask).await
+    until(what, bound, poll).await
 }

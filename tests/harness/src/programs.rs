@@ -1,9 +1,9 @@
 //! Builds the command lines of the other Tidegate programs.
 
 use crate::network::on_path;
-use crate::process::Recipe;
-use crate::raw::Count;
-use crate::topology::{Proxy, ServerAt, Topology, Vantage};
+use crate::process::ProcessSpec;
+use crate::raw::AttemptCounts;
+use crate::topology::{Proxy, ServerAddresses, Topology, Vantage};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -34,8 +34,8 @@ impl Paths {
     }
 }
 
-fn recipe(paths: &Paths, name: &str, place: &str, program: PathBuf, args: &[(&str, String)]) -> Recipe {
-    Recipe {
+fn process_spec(paths: &Paths, name: &str, place: &str, program: PathBuf, args: &[(&str, String)]) -> ProcessSpec {
+    ProcessSpec {
         name: name.to_owned(),
         place: place.to_owned(),
         program,
@@ -59,7 +59,12 @@ pub(crate) struct Secrets {
 }
 
 /// `xds-server`, using the store `place` if given and a local store otherwise.
-pub(crate) fn server(paths: &Paths, secrets: &Secrets, at: &ServerAt, place: Option<String>) -> anyhow::Result<Recipe> {
+pub(crate) fn server(
+    paths: &Paths,
+    secrets: &Secrets,
+    at: &ServerAddresses,
+    place: Option<String>,
+) -> anyhow::Result<ProcessSpec> {
     let args = [
         ("--config", paths.file("fleet").display().to_string()),
         ("--store", place.unwrap_or_else(|| paths.file("store").display().to_string())),
@@ -70,13 +75,18 @@ pub(crate) fn server(paths: &Paths, secrets: &Secrets, at: &ServerAt, place: Opt
         ("--gossip", at.gossip.to_string()),
         ("--name", at.name.clone()),
     ];
-    let mut recipe = recipe(paths, &at.name, &at.place, paths.program("xds-server")?, &args);
-    recipe.args.push("--insecure-plaintext".to_owned());
-    Ok(recipe)
+    let mut spec = process_spec(paths, &at.name, &at.place, paths.program("xds-server")?, &args);
+    spec.args.push("--insecure-plaintext".to_owned());
+    Ok(spec)
 }
 
 /// `health-prober`.
-pub(crate) fn prober(paths: &Paths, topology: &Topology, secrets: &Secrets, v: &Vantage) -> anyhow::Result<Recipe> {
+pub(crate) fn prober(
+    paths: &Paths,
+    topology: &Topology,
+    secrets: &Secrets,
+    v: &Vantage,
+) -> anyhow::Result<ProcessSpec> {
     let args = [
         ("--name", v.name.clone()),
         ("--gossip", v.gossip.to_string()),
@@ -84,13 +94,13 @@ pub(crate) fn prober(paths: &Paths, topology: &Topology, secrets: &Secrets, v: &
         ("--keyring", secrets.keyring.display().to_string()),
         ("--state-dir", paths.file(&format!("prober-{}", v.name)).display().to_string()),
     ];
-    let mut recipe = recipe(paths, &format!("prober {}", v.name), &v.place, paths.program("health-prober")?, &args);
-    recipe.args.extend(servers(topology));
-    Ok(recipe)
+    let mut spec = process_spec(paths, &format!("prober {}", v.name), &v.place, paths.program("health-prober")?, &args);
+    spec.args.extend(servers(topology));
+    Ok(spec)
 }
 
 /// `edge-proxy`.
-pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> anyhow::Result<Recipe> {
+pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> anyhow::Result<ProcessSpec> {
     let args = [
         ("--node", proxy.name.clone()),
         ("--group", proxy.group.clone()),
@@ -99,9 +109,9 @@ pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> anyhow:
         ("--listen-override", format!("{}={}", topology.listener, proxy.address)),
         ("--drain-grace", "2s".to_owned()),
     ];
-    let mut recipe = recipe(paths, &proxy.name, &proxy.name, paths.program("edge-proxy")?, &args);
-    recipe.args.extend(servers(topology));
-    Ok(recipe)
+    let mut spec = process_spec(paths, &proxy.name, &proxy.name, paths.program("edge-proxy")?, &args);
+    spec.args.extend(servers(topology));
+    Ok(spec)
 }
 
 /// `cluster-agent`.
@@ -111,11 +121,11 @@ pub(crate) fn cluster_agent(
     cluster: &str,
     site: &str,
     kubeconfig: &Path,
-) -> anyhow::Result<Recipe> {
+) -> anyhow::Result<ProcessSpec> {
     let args = [("--cluster", cluster.to_owned()), ("--kubeconfig", kubeconfig.display().to_string())];
-    let mut recipe = recipe(paths, &format!("agent {cluster}"), site, paths.program("cluster-agent")?, &args);
-    recipe.args.extend(servers(topology));
-    Ok(recipe)
+    let mut spec = process_spec(paths, &format!("agent {cluster}"), site, paths.program("cluster-agent")?, &args);
+    spec.args.extend(servers(topology));
+    Ok(spec)
 }
 
 /// `--server` flags for all servers.
@@ -126,29 +136,29 @@ fn servers(topology: &Topology) -> Vec<String> {
 
 /// Arguments that generate the steered Envoy's bootstrap.
 pub(crate) fn bootstrap(topology: &Topology, proxy: &Proxy) -> Vec<String> {
-    let mut words: Vec<String> = ["bootstrap", "envoy"].map(str::to_owned).to_vec();
+    let mut argv: Vec<String> = ["bootstrap", "envoy"].map(str::to_owned).to_vec();
     for (flag, value) in
         [("--node", proxy.name.clone()), ("--group", proxy.group.clone()), ("--admin", proxy.admin.to_string())]
     {
-        words.extend([flag.to_owned(), value]);
+        argv.extend([flag.to_owned(), value]);
     }
-    words.extend(topology.servers.iter().flat_map(|s| ["--xds".to_owned(), s.ads.to_string()]));
-    words.push("--insecure-plaintext".to_owned());
-    words
+    argv.extend(topology.servers.iter().flat_map(|s| ["--xds".to_owned(), s.ads.to_string()]));
+    argv.push("--insecure-plaintext".to_owned());
+    argv
 }
 
 /// Arguments that apply the configuration in `dir`. As in every harness reload, capacity gaps are accepted, because the
 /// user chooses the load and it may not survive the loss of a provider.
 pub(crate) fn apply(topology: &Topology, secrets: &Secrets, dir: &Path, reason: &str) -> Vec<String> {
-    let mut words: Vec<String> = ["config", "apply"].map(str::to_owned).to_vec();
-    words.push(dir.display().to_string());
-    words.extend(["--yes", "--accept-gap", "--insecure-plaintext"].map(str::to_owned));
+    let mut argv: Vec<String> = ["config", "apply"].map(str::to_owned).to_vec();
+    argv.push(dir.display().to_string());
+    argv.extend(["--yes", "--accept-gap", "--insecure-plaintext"].map(str::to_owned));
     let apis: Vec<String> = topology.servers.iter().map(|s| format!("http://{}", s.api)).collect();
     let token = secrets.token_file.display().to_string();
     for (flag, value) in [("--reason", reason.to_owned()), ("--server", apis.join(",")), ("--token-file", token)] {
-        words.extend([flag.to_owned(), value]);
+        argv.extend([flag.to_owned(), value]);
     }
-    words
+    argv
 }
 
 /// Writes a keyring and tokens for one run.
@@ -160,16 +170,16 @@ pub(crate) fn secrets(paths: &Paths) -> anyhow::Result<Secrets> {
         keyring: paths.file("gossip.key"),
         token,
     };
-    private(&secrets.token_file, &format!("{}\n", secrets.token))?;
+    write_private(&secrets.token_file, &format!("{}\n", secrets.token))?;
     // Subject, role, expiry (`-` for none), and SHA-256 of the token.
     let hash = crate::sha256_hex(secrets.token.as_bytes());
-    private(&secrets.tokens, &format!("demo admin - {hash}\n"))?;
-    private(&secrets.keyring, &format!("{}\n", crate::random_hex(32)))?;
+    write_private(&secrets.tokens, &format!("demo admin - {hash}\n"))?;
+    write_private(&secrets.keyring, &format!("{}\n", crate::random_hex(32)))?;
     Ok(secrets)
 }
 
 /// Writes a file readable only by its owner.
-pub(crate) fn private(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(crate) fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     let mut file = std::fs::OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(path)?;
@@ -178,12 +188,13 @@ pub(crate) fn private(path: &Path, text: &str) -> anyhow::Result<()> {
 }
 
 /// Incremented when an attempt starts, so nothing is counted late.
-const EDGE_TRIES: &str = "tidegate_edge_upstream_tries_total{";
+const EDGE_ATTEMPTS: &str = "tidegate_edge_upstream_tries_total{";
 
 /// Parses attempts per provider from an edge's metrics.
-pub(crate) fn edge_tries(metrics: &str, topology: &Topology) -> BTreeMap<String, Count> {
-    let mut sums: BTreeMap<String, Count> = topology.providers().into_iter().map(|p| (p, Count::default())).collect();
-    for line in metrics.lines().filter(|l| l.starts_with(EDGE_TRIES)) {
+pub(crate) fn edge_attempts(metrics: &str, topology: &Topology) -> BTreeMap<String, AttemptCounts> {
+    let mut sums: BTreeMap<String, AttemptCounts> =
+        topology.providers().into_iter().map(|p| (p, AttemptCounts::default())).collect();
+    for line in metrics.lines().filter(|l| l.starts_with(EDGE_ATTEMPTS)) {
         let (Some((_, value)), Some(region)) = (line.rsplit_once(' '), label(line, "region")) else { continue };
         let provider = region.split('/').next().unwrap_or("");
         if let (Some(sum), Ok(n)) = (sums.get_mut(provider), value.parse::<u64>()) {
@@ -208,6 +219,6 @@ mod tests {
         let text = "# HELP x\ntidegate_edge_upstream_tries_total{class=\"payroll/eu\",region=\"aws/eu-central-1\"} 7\n\
                     tidegate_edge_upstream_tries_total{class=\"payroll/us\",region=\"aws/us-east-1\"} 3\n\
                     tidegate_edge_upstream_failures_total{class=\"payroll/us\",region=\"aws/us-east-1\"} 2\nother 9\n";
-        assert_eq!(edge_tries(text, &topology)["aws"], Count { tries: 10, begun: 10 });
+        assert_eq!(edge_attempts(text, &topology)["aws"], AttemptCounts { tries: 10, begun: 10 });
     }
 }

@@ -16,14 +16,14 @@ pub(crate) enum BackendLine {
     /// The process started.
     Started { t_ns: u64, region: String, jurisdiction: String, pid: u32 },
     /// A request that was fully read.
-    Request(Served),
+    Request(ServedRequest),
     /// Cumulative connections and health checks at one endpoint. Written at most once a second, on change.
     Accepted { t_ns: u64, endpoint: String, connections: u64, health: u64 },
 }
 
 /// A request as seen by a backend.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Served {
+pub(crate) struct ServedRequest {
     /// Time at which the response was determined.
     pub t_ns: u64,
     pub endpoint: String,
@@ -44,16 +44,27 @@ pub(crate) struct Served {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum LoadLine {
-    Request(Sent),
+    Request(SentRequest),
     /// A long-lived stream ended.
-    Stream { proxy: String, t_start_ns: u64, t_end_ns: u64, bytes: u64, endpoint: String, end: String },
+    Stream {
+        proxy: String,
+        t_start_ns: u64,
+        t_end_ns: u64,
+        bytes: u64,
+        endpoint: String,
+        end: String,
+    },
     /// The generator stalled and skipped `left_out` scheduled requests.
-    Stalled { proxy: String, t_ns: u64, left_out: u64 },
+    Stalled {
+        proxy: String,
+        t_ns: u64,
+        left_out: u64,
+    },
 }
 
 /// A request as seen by the load generator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sent {
+pub(crate) struct SentRequest {
     pub proxy: String,
     /// Scheduled send time, from which latency is measured.
     pub t_sched_ns: u64,
@@ -73,13 +84,13 @@ pub(crate) struct Sent {
     pub refusal: String,
     /// Endpoint that answered.
     pub endpoint: String,
-    pub outcome: Outcome,
+    pub outcome: RequestOutcome,
 }
 
 /// Classification of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Outcome {
+pub(crate) enum RequestOutcome {
     /// Answered 2xx.
     Ok,
     /// Anything that a client would call a failure.
@@ -94,7 +105,8 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     pub t_ns: u64,
-    pub story: String,
+    #[serde(rename = "story")]
+    pub scenario: String,
     pub what: MarkKind,
 }
 
@@ -106,9 +118,11 @@ pub(crate) enum MarkKind {
     /// The fault or operator action from which times are measured. `providers` lists those that fail.
     Fault { providers: Vec<String> },
     /// The failure mode: `refused`, `hung`, `black-holed` or `erring`.
-    Way { way: String },
+    #[serde(rename = "way")]
+    FailureMode { way: String },
     /// This region fails data requests while passing health checks.
-    Ailing { region: String },
+    #[serde(rename = "ailing")]
+    Degraded { region: String },
     /// Every failed provider has a down verdict.
     Verdict,
     /// One proxy acknowledged the plan that responds to the fault.
@@ -118,7 +132,11 @@ pub(crate) enum MarkKind {
     /// The fault was repaired.
     Repaired,
     /// Turns the over-limit check off (for `all-down`) or back on.
-    LimitsJudged { judged: bool },
+    #[serde(rename = "limits_judged")]
+    LimitsChecked {
+        #[serde(rename = "judged")]
+        checked: bool,
+    },
     /// An assertion of the scenario and whether it held.
     Claim { text: String, held: bool },
     /// The server was killed, leaving the data plane on its own.
@@ -145,7 +163,7 @@ pub(crate) enum MarkKind {
 
 /// A line of `proxies.jsonl`: a proxy's own count of upstream attempts to one provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Tries {
+pub(crate) struct AttemptsLine {
     /// Time of the reading.
     pub t_ns: u64,
     pub proxy: String,
@@ -171,19 +189,29 @@ pub(crate) enum ServerLine {
     /// The proxies that are synced with the current plan, and the total number of synced subscribers.
     Edges { t_ns: u64, synced: Vec<String>, all: u64 },
     /// A server reported that it became leader.
-    Drives { t_ns: u64, server: String, term: u64 },
+    #[serde(rename = "drives")]
+    LeaderElected { t_ns: u64, server: String, term: u64 },
     /// Location of the etcd leader, according to a majority of members.
-    StoreLed { t_ns: u64, place: String },
+    #[serde(rename = "store_led")]
+    StoreLeader { t_ns: u64, place: String },
     /// The rollout with canary `edge` reached this stage: `trying`, `watched`, `taken` or `rolled back`.
     Rollout { t_ns: u64, edge: String, stage: String },
     /// A split's cost decision and hourly cost, written when either changes.
-    Ruled { t_ns: u64, class: String, group: Option<String>, hourly_micros: i64, ruling: tidegate_api::RulingLine },
+    #[serde(rename = "ruled")]
+    CostDecided {
+        t_ns: u64,
+        class: String,
+        group: Option<String>,
+        hourly_micros: i64,
+        #[serde(rename = "ruling")]
+        decision: tidegate_api::CostDecisionLine,
+    },
 }
 
 /// A line of `names.jsonl`: whether a proxy recognised the domain added by the configuration being rolled out, and so
 /// has that configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Named {
+pub(crate) struct DomainCheck {
     /// Time of the response.
     pub t_ns: u64,
     pub proxy: String,
@@ -193,7 +221,7 @@ pub(crate) struct Named {
 
 /// A line of `subscribers.jsonl`: one response received by a synthetic subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedResponse {
     pub t_ns: u64,
     pub node: String,
     /// `CDS`, `EDS`, `LDS`.
@@ -224,20 +252,20 @@ pub(crate) struct Traffic {
     pub written: u64,
 }
 
-/// The two counts of [`Tries`].
+/// The two counts of [`AttemptsLine`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Count {
+pub(crate) struct AttemptCounts {
     pub tries: u64,
     pub begun: u64,
 }
 
 /// Appends lines to a file, one `write` each.
 #[derive(Debug)]
-pub(crate) struct Lines {
+pub(crate) struct LineWriter {
     file: Mutex<File>,
 }
 
-impl Lines {
+impl LineWriter {
     pub(crate) fn append(path: &Path) -> std::io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         Ok(Self { file: Mutex::new(file) })
@@ -276,12 +304,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_last_line_is_left_out_and_a_torn_middle_is_an_error() {
+    fn torn_last_line_is_ignored_and_torn_middle_line_fails() {
         let dir = tempfile::tempdir().expect("dir");
         let path = dir.path().join("marks.jsonl");
-        let lines = Lines::append(&path).expect("open");
-        lines.write(&Mark { t_ns: 1, story: "a".into(), what: MarkKind::Begin });
-        lines.write(&Mark { t_ns: 2, story: "a".into(), what: MarkKind::End });
+        let lines = LineWriter::append(&path).expect("open");
+        lines.write(&Mark { t_ns: 1, scenario: "a".into(), what: MarkKind::Begin });
+        lines.write(&Mark { t_ns: 2, scenario: "a".into(), what: MarkKind::End });
         let mut text = std::fs::read_to_string(&path).expect("read");
         text.push_str("{\"t_ns\":3");
         std::fs::write(&path, &text).expect("write");

@@ -9,8 +9,8 @@ mod devices;
 mod matrix;
 mod queue;
 
-pub(crate) use devices::{Relay, Wire};
-pub(crate) use matrix::Matrix;
+pub(crate) use devices::{Relay, RelayPort};
+pub(crate) use matrix::LatencyMatrix;
 pub(crate) use queue::Delays;
 
 #[cfg(test)]

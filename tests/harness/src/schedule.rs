@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A class and its share of the load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct ClassShare {
     /// Value of the class header.
     pub class: String,
     /// Relative weight.
@@ -15,7 +15,7 @@ pub(crate) struct Part {
 
 /// A scheduled request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Due {
+pub(crate) struct ScheduledRequest {
     /// Sequence number.
     pub number: u64,
     /// Nanoseconds since the current rate took effect.
@@ -31,7 +31,7 @@ pub(crate) struct Due {
 /// One proxy's request sequence. Classes are interleaved by smooth weighted round robin.
 #[derive(Debug, Clone)]
 pub(crate) struct Schedule {
-    parts: Vec<Part>,
+    parts: Vec<ClassShare>,
     credit: Vec<i64>,
     seen: Vec<u64>,
     number: u64,
@@ -41,16 +41,16 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     /// `rate` in requests per second, at least 1.
-    pub(crate) fn new(parts: Vec<Part>, rate: u64) -> Self {
+    pub(crate) fn new(parts: Vec<ClassShare>, rate: u64) -> Self {
         let n = parts.len();
         Self { parts, credit: vec![0; n], seen: vec![0; n], number: 0, since: 0, rate: rate.max(1) }
     }
     /// Changes the rate from the next request on, and restarts the time origin.
-    pub(crate) fn pace(&mut self, rate: u64) {
+    pub(crate) fn set_rate(&mut self, rate: u64) {
         self.rate = rate.max(1);
         self.since = 0;
     }
-    pub(crate) fn class(&self, due: &Due) -> &Part {
+    pub(crate) fn class(&self, due: &ScheduledRequest) -> &ClassShare {
         &self.parts[due.class]
     }
     /// Due time of the next request, in nanoseconds since the current rate took effect.
@@ -65,7 +65,7 @@ impl Schedule {
         left_out
     }
     /// The next request.
-    pub(crate) fn take(&mut self) -> Due {
+    pub(crate) fn take(&mut self) -> ScheduledRequest {
         let total: i64 = self.parts.iter().map(|p| i64::try_from(p.part).unwrap_or(0)).sum();
         let mut best = 0;
         for (i, part) in self.parts.iter().enumerate() {
@@ -78,7 +78,7 @@ impl Schedule {
         // Count per class, so that the method pattern cannot align with the class pattern.
         let k = self.seen[best];
         self.seen[best] += 1;
-        let due = Due {
+        let due = ScheduledRequest {
             number: self.number,
             after_ns: self.next_after_ns(),
             class: best,
@@ -95,15 +95,15 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    fn parts() -> Vec<Part> {
-        let part = |class: &str, part| Part { class: class.into(), part, refused: false };
+    fn parts() -> Vec<ClassShare> {
+        let part = |class: &str, part| ClassShare { class: class.into(), part, refused: false };
         vec![part("eu", 45), part("us", 20), part("apac", 15), part("open", 20)]
     }
 
     #[test]
     fn arrivals_are_fixed_and_shares_exact() {
         let mut s = Schedule::new(parts(), 200);
-        let all: Vec<Due> = (0..2000).map(|_| s.take()).collect();
+        let all: Vec<ScheduledRequest> = (0..2000).map(|_| s.take()).collect();
         for (n, due) in all.iter().enumerate() {
             assert_eq!(due.after_ns, n as u64 * 5_000_000, "request {n}");
         }
@@ -117,7 +117,7 @@ mod tests {
         assert!(all.iter().all(|d| !(d.post && d.slow)), "slow requests are GETs");
     }
     #[test]
-    fn a_stall_leaves_out_what_was_due_and_goes_on_in_rhythm() {
+    fn stall_skips_due_requests_and_keeps_the_schedule() {
         let mut s = Schedule::new(parts(), 200);
         for _ in 0..10 {
             s.take();
@@ -127,10 +127,10 @@ mod tests {
         assert_eq!(s.skip_to(1_000), 0, "never skips backwards");
     }
     #[test]
-    fn a_new_pace_starts_at_zero() {
+    fn new_rate_restarts_at_zero() {
         let mut s = Schedule::new(parts(), 200);
         s.take();
-        s.pace(400);
+        s.set_rate(400);
         assert_eq!((s.take().after_ns, s.take().after_ns), (0, 2_500_000));
     }
 }

@@ -1,7 +1,7 @@
 //! A client for the parts of the operator API that scenarios use.
 
 use crate::clock::{monotonic_ns, now_ns};
-use crate::raw::{Lines, ServerLine};
+use crate::raw::{LineWriter, ServerLine};
 use futures::StreamExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -34,32 +34,32 @@ pub(crate) struct Split {
 
 /// Operator API client. With several servers, it queries the currently selected one.
 #[derive(Debug, Clone)]
-pub(crate) struct Server {
+pub(crate) struct ApiClient {
     bases: Arc<[String]>,
-    asked: Arc<AtomicUsize>,
+    selected: Arc<AtomicUsize>,
     token: String,
     http: reqwest::Client,
 }
 
-impl Server {
+impl ApiClient {
     /// Selects the first of `apis`.
     pub(crate) fn new(apis: &[SocketAddr], token: &str) -> anyhow::Result<Self> {
         let http = reqwest::Client::builder().timeout(Duration::from_secs(5)).no_proxy().build()?;
         let bases = apis.iter().map(|api| format!("http://{api}")).collect();
-        Ok(Self { bases, asked: Arc::default(), token: token.to_owned(), http })
+        Ok(Self { bases, selected: Arc::default(), token: token.to_owned(), http })
     }
     /// Selects server `i` for this client and all its clones.
-    pub(crate) fn ask(&self, i: usize) {
-        self.asked.store(i.min(self.bases.len().saturating_sub(1)), Ordering::Relaxed);
+    pub(crate) fn select(&self, i: usize) {
+        self.selected.store(i.min(self.bases.len().saturating_sub(1)), Ordering::Relaxed);
     }
     /// Returns an independent client for server `i`.
     pub(crate) fn at(&self, i: usize) -> Self {
-        let one = Self { asked: Arc::default(), ..self.clone() };
-        one.ask(i);
+        let one = Self { selected: Arc::default(), ..self.clone() };
+        one.select(i);
         one
     }
     fn base(&self) -> &str {
-        &self.bases[self.asked.load(Ordering::Relaxed)]
+        &self.bases[self.selected.load(Ordering::Relaxed)]
     }
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let answer = self.http.get(format!("{}{path}", self.base())).bearer_auth(&self.token).send().await?;
@@ -108,7 +108,7 @@ impl Server {
     }
     pub(crate) async fn drain(&self, place: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let request = DrainRequest {
-            place: place.to_owned(),
+            location: place.to_owned(),
             service: None,
             for_ms: None,
             grace_ms: Some(2_000),
@@ -122,7 +122,7 @@ impl Server {
     }
     pub(crate) async fn restore(&self, place: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let request =
-            RestoreRequest { place: place.to_owned(), service: None, reason: reason.to_owned(), dry_run: false };
+            RestoreRequest { location: place.to_owned(), service: None, reason: reason.to_owned(), dry_run: false };
         self.post("/v1/restores", &request).await
     }
     /// Submits a complete configuration.
@@ -156,7 +156,7 @@ impl Server {
         self.post(&format!("/v1/decisions/{id}/replay"), &serde_json::json!({})).await
     }
     /// Follows the event stream forever, resuming after a disconnect.
-    pub(crate) async fn follow(self, feed: Arc<Feed>) {
+    pub(crate) async fn follow(self, feed: Arc<EventLog>) {
         // No overall timeout, because the stream stays open.
         let Ok(http) = reqwest::Client::builder().no_proxy().build() else { return };
         let mut next = 0_u64;
@@ -184,82 +184,82 @@ async fn read<T: DeserializeOwned>(path: &str, answer: reqwest::Response) -> any
     let status = answer.status();
     let body = answer.bytes().await?;
     if !status.is_success() {
-        let words = String::from_utf8_lossy(&body).chars().take(600).collect::<String>();
-        anyhow::bail!("{path}: {status}: {words}");
+        let excerpt = String::from_utf8_lossy(&body).chars().take(600).collect::<String>();
+        anyhow::bail!("{path}: {status}: {excerpt}");
     }
     serde_json::from_slice(&body).map_err(|e| anyhow::anyhow!("{path}: {e}"))
 }
 
 /// Server events in arrival order, timestamped on the harness clock.
 #[derive(Debug)]
-pub(crate) struct Feed {
+pub(crate) struct EventLog {
     events: Mutex<Vec<(u64, EventLine)>>,
-    lines: Lines,
+    lines: LineWriter,
     providers: Vec<String>,
     /// Sequence numbers and texts already seen, to deduplicate events from several servers.
-    told: Mutex<BTreeMap<u64, String>>,
+    seen: Mutex<BTreeMap<u64, String>>,
 }
 
-impl Feed {
+impl EventLog {
     /// Creates a log that writes verdicts on `providers` and other API observations to `path`.
-    pub(crate) fn to(path: &Path, providers: Vec<String>) -> std::io::Result<Self> {
-        Ok(Self { events: Mutex::default(), lines: Lines::append(path)?, providers, told: Mutex::default() })
+    pub(crate) fn create(path: &Path, providers: Vec<String>) -> std::io::Result<Self> {
+        Ok(Self { events: Mutex::default(), lines: LineWriter::append(path)?, providers, seen: Mutex::default() })
     }
     pub(crate) fn write(&self, line: &ServerLine) {
         self.lines.write(line);
     }
     fn put(&self, event: EventLine) {
         let arrived = now_ns();
-        let mut told = self.told.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if event.sequence > 0 && told.insert(event.sequence, event.text.clone()).is_some_and(|was| was == event.text) {
+        let mut seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if event.sequence > 0 && seen.insert(event.sequence, event.text.clone()).is_some_and(|was| was == event.text) {
             return;
         }
-        drop(told);
+        drop(seen);
         // The server's timestamp is more accurate than the arrival time, provided it is from this boot.
         let stamped = event.mono_ns.saturating_add(arrived.saturating_sub(monotonic_ns()));
         let at = if arrived.abs_diff(stamped) < 2_000_000_000 { stamped.min(arrived) } else { arrived };
         let named = event.about.strip_prefix("provider ").unwrap_or(&event.about);
         if let (true, Some(provider)) = (event.kind == "verdict", self.providers.iter().find(|p| *p == named)) {
-            let down = says_down(&event, provider);
+            let down = is_down_verdict(&event, provider);
             self.write(&ServerLine::Verdict { t_ns: at, provider: provider.clone(), down });
         }
-        if let Some((server, term)) = drives(&event) {
-            self.write(&ServerLine::Drives { t_ns: at, server, term });
+        if let Some((server, term)) = parse_leader(&event) {
+            self.write(&ServerLine::LeaderElected { t_ns: at, server, term });
         }
         self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((at, event));
     }
     /// Time of the first down verdict on `provider` (or a region) since `since_ns`.
     pub(crate) fn provider_down(&self, provider: &str, since_ns: u64) -> Option<u64> {
         let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let found = events.iter().find(|(t, e)| *t >= since_ns && says_down(e, provider));
+        let found = events.iter().find(|(t, e)| *t >= since_ns && is_down_verdict(e, provider));
         found.map(|(t, _)| *t)
     }
     /// Time, name and term of the first leader elected since `since_ns`.
-    pub(crate) fn drives_since(&self, since_ns: u64) -> Option<(u64, String, u64)> {
+    pub(crate) fn leader_since(&self, since_ns: u64) -> Option<(u64, String, u64)> {
         let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let found = events.iter().filter(|(t, _)| *t >= since_ns).find_map(|(t, e)| Some((*t, drives(e)?)))?;
+        let found = events.iter().filter(|(t, _)| *t >= since_ns).find_map(|(t, e)| Some((*t, parse_leader(e)?)))?;
         Some((found.0, found.1.0, found.1.1))
     }
     /// Subjects reported down, degraded or unreachable since `since_ns`.
-    pub(crate) fn accused(&self, since_ns: u64) -> Vec<String> {
+    pub(crate) fn unhealthy_since(&self, since_ns: u64) -> Vec<String> {
         let events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        events.iter().filter(|(t, e)| *t >= since_ns && accuses(e)).map(|(_, e)| e.about.clone()).collect()
+        events.iter().filter(|(t, e)| *t >= since_ns && is_unhealthy_verdict(e)).map(|(_, e)| e.about.clone()).collect()
     }
 }
 
 /// Parses the server name and term from a leader election event.
-fn drives(event: &EventLine) -> Option<(String, u64)> {
+fn parse_leader(event: &EventLine) -> Option<(String, u64)> {
     let (who, rest) = event.text.split_once(" became leader in term ").filter(|_| event.kind == "server")?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
     Some((who.to_owned(), digits.parse().ok()?))
 }
 
-fn accuses(event: &EventLine) -> bool {
+fn is_unhealthy_verdict(event: &EventLine) -> bool {
     let text = event.text.to_lowercase();
     event.kind == "verdict" && [" to down", " to degraded", " to unknown"].iter().any(|end| text.contains(end))
 }
 
-fn says_down(event: &EventLine, provider: &str) -> bool {
+fn is_down_verdict(event: &EventLine, provider: &str) -> bool {
     let about = ["provider ", "region "].iter().find_map(|kind| event.about.strip_prefix(kind)).unwrap_or(&event.about);
     event.kind == "verdict" && about == provider && event.text.to_lowercase().contains("down")
 }
@@ -280,9 +280,9 @@ mod tests {
             by: None,
             text: text.into(),
         };
-        assert!(says_down(&event("provider aws", "provider aws is down"), "aws"));
-        assert!(says_down(&event("aws", "healthy → Down"), "aws"));
-        assert!(!says_down(&event("region aws/us-east-1", "down"), "aws"));
-        assert!(!says_down(&event("provider aws", "healthy again"), "aws"));
+        assert!(is_down_verdict(&event("provider aws", "provider aws is down"), "aws"));
+        assert!(is_down_verdict(&event("aws", "healthy → Down"), "aws"));
+        assert!(!is_down_verdict(&event("region aws/us-east-1", "down"), "aws"));
+        assert!(!is_down_verdict(&event("provider aws", "healthy again"), "aws"));
     }
 }

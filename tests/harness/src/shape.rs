@@ -15,7 +15,8 @@ pub(crate) struct DemoJson {
     /// `namespaces`, `namespaces with late links` or `loopback`.
     pub network: String,
     /// One row per scenario.
-    pub stories: Vec<StoryRow>,
+    #[serde(rename = "stories")]
+    pub scenarios: Vec<ScenarioRow>,
     /// Inconsistencies found in the run's files.
     #[serde(default)]
     pub faults: Vec<String>,
@@ -23,21 +24,23 @@ pub(crate) struct DemoJson {
 
 /// Results of one scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StoryRow {
+pub(crate) struct ScenarioRow {
     /// For example `provider-refused`.
     pub name: String,
     /// Totals over the steered proxies.
     #[serde(flatten)]
     pub measures: Measures,
     /// The static baseline Envoy, if it ran.
-    pub anchor: Option<Measures>,
+    #[serde(rename = "anchor")]
+    pub baseline: Option<Measures>,
     /// The reason it was skipped, or null.
     pub skipped: Option<String>,
     /// Violated invariants and assertions.
-    pub broken: Vec<String>,
+    #[serde(rename = "broken")]
+    pub violations: Vec<String>,
 }
 
-impl StoryRow {
+impl ScenarioRow {
     /// Whether the scenario includes a failure that must produce a verdict.
     pub(crate) fn is_outage(&self) -> bool {
         self.name.starts_with("provider-")
@@ -49,7 +52,7 @@ impl StoryRow {
 
 /// Impact of a primary change on a database's writers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Database {
+pub(crate) struct DatabaseMeasures {
     /// The new primary.
     pub promoted: String,
     /// From the kill or switchover command to the new primary's first acknowledged row.
@@ -81,7 +84,7 @@ pub(crate) struct Database {
 pub(crate) struct Measures {
     /// Present in database scenarios, which have no proxies.
     #[serde(flatten)]
-    pub database: Option<Database>,
+    pub database: Option<DatabaseMeasures>,
     /// From the fault until every failed provider has a verdict.
     pub fault_to_verdict_ms: Option<i64>,
     /// From the fault to the last acknowledgement of all proxies and subscribers.
@@ -153,26 +156,28 @@ pub(crate) struct Measures {
     pub control_forbidden_requests: Option<u64>,
     /// Control plane results, if there are several servers.
     #[serde(default)]
-    pub servers: Option<Servers>,
+    pub servers: Option<ServerMeasures>,
     /// Impact of a degraded region that passes health checks, if the scenario has one.
     #[serde(default)]
-    pub ailing: Option<Ailing>,
+    #[serde(rename = "ailing")]
+    pub degraded: Option<DegradedMeasures>,
     /// Rollout results, if the scenario applies configurations.
     #[serde(default)]
-    pub rollout: Option<Rollout>,
+    pub rollout: Option<RolloutMeasures>,
     /// Results of a cost scenario.
     #[serde(default)]
-    pub money: Option<Money>,
+    #[serde(rename = "money")]
+    pub cost: Option<CostMeasures>,
     /// Eviction results, if the scenario has evictions.
     #[serde(default)]
-    pub storm: Option<Storm>,
+    pub storm: Option<EvictionMeasures>,
     /// Requests and failures by proxy.
     pub by_proxy: BTreeMap<String, ProxyCount>,
 }
 
 /// Cost results, for `payroll/eu` unless noted. Decisions come from the server, and request counts from the backends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Money {
+pub(crate) struct CostMeasures {
     /// Decisions that refused a move and gave figures.
     pub refusals: u64,
     /// Cost-driven moves.
@@ -195,7 +200,7 @@ pub(crate) struct Money {
 
 /// Evictions from one pool, measured from the backends' records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Storm {
+pub(crate) struct EvictionMeasures {
     /// Instances in the pool.
     pub machines: u64,
     /// Instances that served traffic, received notice and were killed.
@@ -213,11 +218,12 @@ pub(crate) struct Storm {
 
 /// Results of a scenario with several servers on etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Servers {
+pub(crate) struct ServerMeasures {
     /// The provider's failure mode (`refused`, `hung`, `black-holed`, `erring`), or null if none failed.
     pub way: Option<String>,
     /// The leader when the scenario's clock started.
-    pub driver: String,
+    #[serde(rename = "driver")]
+    pub leader: String,
     /// Whether the etcd leader was in the failed provider.
     pub store_leader_died: bool,
     /// Share of all requests served by the failed regions in the preceding 5 s, in basis points.
@@ -242,7 +248,7 @@ pub(crate) struct Servers {
 /// Results for a region that fails data requests while passing health checks. Failures are counted from the fault until
 /// 30 s after its weight reaches zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ailing {
+pub(crate) struct DegradedMeasures {
     /// For example `aws/eu-central-1`.
     pub place: String,
     /// Weight before the fault in basis points, summed over all classes and client groups.
@@ -254,7 +260,8 @@ pub(crate) struct Ailing {
     /// Requests that reached it between 15 s after the fault and the repair, excluding health checks.
     pub reached_after_15s: u64,
     /// Length of the measurement window.
-    pub judged_ms: i64,
+    #[serde(rename = "judged_ms")]
+    pub window_ms: i64,
     /// GETs scheduled in the window.
     pub get: u64,
     pub failed_get: u64,
@@ -279,7 +286,7 @@ pub(crate) struct Ailing {
 /// Results of rolling out a configuration that fails on the canary, followed by a good one. Times are measured from the
 /// operator's command, by polling ten times a second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Rollout {
+pub(crate) struct RolloutMeasures {
     /// The canary edge for the bad configuration.
     pub edge: String,
     /// Until the server sent it to the canary.
@@ -291,7 +298,8 @@ pub(crate) struct Rollout {
     /// All other failed requests in the scenario, on any proxy.
     pub failed_elsewhere: u64,
     /// Other proxies that were seen with the bad configuration.
-    pub told_elsewhere: Vec<String>,
+    #[serde(rename = "told_elsewhere")]
+    pub leaked_to: Vec<String>,
     /// Until the server accepted the good configuration, or null if it did not.
     pub taken_ms: Option<i64>,
     /// Until every proxy was seen with it, or null if some were not.
@@ -338,13 +346,13 @@ pub(crate) struct ProxyCount {
 pub(crate) struct BenchJson {
     /// For example `failover`.
     pub bench: String,
-    pub machine: Machine,
+    pub machine: BenchHost,
     pub rows: Vec<BenchRow>,
 }
 
 /// The benchmark host and its load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Machine {
+pub(crate) struct BenchHost {
     /// Processors.
     pub cores: u64,
     /// Kernel release.
@@ -390,23 +398,23 @@ mod tests {
 
     /// Fails if a published key is renamed.
     #[test]
-    fn the_shape_is_the_published_one() {
-        let row = StoryRow {
+    fn json_matches_published_schema() {
+        let row = ScenarioRow {
             name: "provider-refused".into(),
             measures: Measures {
-                servers: Some(Servers::default()),
-                rollout: Some(Rollout::default()),
+                servers: Some(ServerMeasures::default()),
+                rollout: Some(RolloutMeasures::default()),
                 ..Measures::default()
             },
-            anchor: Some(Measures::default()),
+            baseline: Some(Measures::default()),
             skipped: None,
-            broken: Vec::new(),
+            violations: Vec::new(),
         };
         let json = DemoJson {
             ok: true,
             envoy_version: "1.40.0".into(),
             network: "loopback".into(),
-            stories: vec![row],
+            scenarios: vec![row],
             faults: Vec::new(),
         };
         let text = serde_json::to_string_pretty(&json).expect("json");

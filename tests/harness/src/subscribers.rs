@@ -2,7 +2,7 @@
 //! xDS client, and so fail over between servers in the same way.
 
 use crate::clock::now_ns;
-use crate::raw::{Lines, Received, Traffic};
+use crate::raw::{LineWriter, ReceivedResponse, Traffic};
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::config::listener::v3::{Filter, Listener, filter::ConfigType};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
@@ -26,9 +26,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::Uri;
 
 /// Interval between records of the total bytes transferred.
-const TOLD: Duration = Duration::from_millis(100);
+const TRAFFIC_INTERVAL: Duration = Duration::from_millis(100);
 /// Limit on concurrent first connections. Without it, some would time out and start on another server.
-const COMING: usize = 20;
+const MAX_CONNECTING: usize = 20;
 /// Same as the edge's.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
@@ -51,27 +51,27 @@ pub(crate) struct SubscriberSpec {
 
 /// Runs until standard input closes.
 pub(crate) async fn run(spec: SubscriberSpec) -> anyhow::Result<()> {
-    let lines = Arc::new(Lines::append(&spec.raw)?);
-    let bytes = Arc::new(Bytes::default());
+    let lines = Arc::new(LineWriter::append(&spec.raw)?);
+    let bytes = Arc::new(ByteCounters::default());
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(tell(Arc::clone(&bytes), Lines::append(&spec.traffic)?));
+    tasks.spawn(record_traffic(Arc::clone(&bytes), LineWriter::append(&spec.traffic)?));
     tasks.spawn(all(spec, bytes, lines));
     let mut rest = Vec::new();
     let _ = tokio::io::stdin().read_to_end(&mut rest).await;
     Ok(())
 }
 
-async fn all(spec: SubscriberSpec, bytes: Arc<Bytes>, lines: Arc<Lines>) {
-    let coming = Arc::new(Semaphore::new(COMING));
+async fn all(spec: SubscriberSpec, bytes: Arc<ByteCounters>, lines: Arc<LineWriter>) {
+    let connecting = Arc::new(Semaphore::new(MAX_CONNECTING));
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..spec.count {
-        let Ok(place) = Arc::clone(&coming).acquire_owned().await else { return };
+        let Ok(place) = Arc::clone(&connecting).acquire_owned().await else { return };
         tasks.spawn(subscriber(config(&spec, number, &bytes), Arc::clone(&lines), place));
     }
     while tasks.join_next().await.is_some() {}
 }
 
-fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<Bytes>) -> ClientConfig {
+fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> ClientConfig {
     let group = spec.groups.get(number % spec.groups.len().max(1)).cloned().unwrap_or_default();
     let node = NodeIdentity {
         id: format!("subscriber-{group}-{number:03}"),
@@ -91,7 +91,7 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<Bytes>) -> ClientCon
         backoff_max: BACKOFF_MAX,
         connect: Connect::new(move |endpoint| {
             let bytes = Arc::clone(&bytes);
-            let open = tower::service_fn(move |to: Uri| Counted::open(to, Arc::clone(&bytes)));
+            let open = tower::service_fn(move |to: Uri| CountedStream::open(to, Arc::clone(&bytes)));
             Box::pin(async move { endpoint.connect_with_connector(open).await.map_err(|e| format!("{e:?}")) })
         }),
         ..ClientConfig::new(servers, node)
@@ -99,9 +99,9 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<Bytes>) -> ClientCon
 }
 
 /// Holds the `coming` permit until the first response arrives.
-async fn subscriber(config: ClientConfig, lines: Arc<Lines>, coming: OwnedSemaphorePermit) {
+async fn subscriber(config: ClientConfig, lines: Arc<LineWriter>, connecting: OwnedSemaphorePermit) {
     let name = config.node.id.clone();
-    let (mut coming, mut at) = (Some(coming), String::new());
+    let (mut connecting, mut at) = (Some(connecting), String::new());
     let (client, mut events, _task) = match AdsClient::spawn(config) {
         Ok(all) => all,
         Err(e) => return eprintln!("{name}: {e}"),
@@ -119,7 +119,7 @@ async fn subscriber(config: ClientConfig, lines: Arc<Lines>, coming: OwnedSemaph
                 continue;
             }
         };
-        coming.take();
+        connecting.take();
         lines.write(&received(&name, &at, &update));
         let mut done = client.ack(&update.token).await;
         if update.token.type_url == TypeUrl::Cds {
@@ -150,13 +150,13 @@ fn routes_of(update: &Update) -> Vec<String> {
     listeners.flat_map(|l| l.filter_chains).flat_map(|chain| chain.filters).filter_map(named).collect()
 }
 
-fn received(node: &str, server: &str, update: &Update) -> Received {
+fn received(node: &str, server: &str, update: &Update) -> ReceivedResponse {
     let eds = update.token.type_url == TypeUrl::Eds;
     let empty = update.added.iter().filter(|r| {
         let value = ClusterLoadAssignment::decode(r.value.clone());
         !value.is_ok_and(|a| a.endpoints.iter().any(|place| !place.lb_endpoints.is_empty()))
     });
-    Received {
+    ReceivedResponse {
         t_ns: now_ns(),
         node: node.to_owned(),
         kind: update.token.type_url.short().to_owned(),
@@ -171,14 +171,14 @@ fn received(node: &str, server: &str, update: &Update) -> Received {
 
 /// Cumulative bytes over all connections.
 #[derive(Debug, Default)]
-struct Bytes {
+struct ByteCounters {
     read: AtomicU64,
     written: AtomicU64,
 }
 
 /// Records the byte counts whenever they change.
-async fn tell(bytes: Arc<Bytes>, lines: Lines) {
-    let mut ticks = tokio::time::interval(TOLD);
+async fn record_traffic(bytes: Arc<ByteCounters>, lines: LineWriter) {
+    let mut ticks = tokio::time::interval(TRAFFIC_INTERVAL);
     let mut last = (0, 0);
     loop {
         ticks.tick().await;
@@ -191,20 +191,20 @@ async fn tell(bytes: Arc<Bytes>, lines: Lines) {
 }
 
 /// A connection that counts all its bytes, including HTTP/2 overhead.
-struct Counted {
+struct CountedStream {
     stream: TcpStream,
-    bytes: Arc<Bytes>,
+    bytes: Arc<ByteCounters>,
 }
 
-impl Counted {
-    async fn open(to: Uri, bytes: Arc<Bytes>) -> std::io::Result<TokioIo<Self>> {
+impl CountedStream {
+    async fn open(to: Uri, bytes: Arc<ByteCounters>) -> std::io::Result<TokioIo<Self>> {
         let stream = TcpStream::connect((to.host().unwrap_or_default(), to.port_u16().unwrap_or(80))).await?;
         stream.set_nodelay(true)?;
         Ok(TokioIo::new(Self { stream, bytes }))
     }
 }
 
-impl AsyncRead for Counted {
+impl AsyncRead for CountedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
         let before = buf.filled().len();
         let done = ready!(Pin::new(&mut self.stream).poll_read(cx, buf));
@@ -213,7 +213,7 @@ impl AsyncRead for Counted {
     }
 }
 
-impl AsyncWrite for Counted {
+impl AsyncWrite for CountedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<std::io::Result<usize>> {
         let done = ready!(Pin::new(&mut self.stream).poll_write(cx, buf));
         self.bytes.written.fetch_add(done.as_ref().map_or(0, |n| *n as u64), Ordering::Relaxed);

@@ -17,9 +17,9 @@ pub(crate) enum Icon {
     /// Traffic moves.
     Moved,
     /// A check passed.
-    Held,
+    Passed,
     /// A check failed.
-    Broken,
+    Failed,
     /// The harness performs an action.
     Act,
     /// An informational note.
@@ -32,18 +32,18 @@ impl Icon {
             Self::Fault => "✗",
             Self::Seen => "●",
             Self::Moved => "→",
-            Self::Held => "✓",
-            Self::Broken => "!",
+            Self::Passed => "✓",
+            Self::Failed => "!",
             Self::Act => "▸",
             Self::Note => "·",
         }
     }
     fn colour(self) -> &'static str {
         match self {
-            Self::Fault | Self::Broken => "31",
+            Self::Fault | Self::Failed => "31",
             Self::Seen => "33",
             Self::Moved => "36",
-            Self::Held => "32",
+            Self::Passed => "32",
             Self::Act => "35",
             Self::Note => "2",
         }
@@ -72,12 +72,12 @@ impl Timeline {
         self.zero(now_ns());
         self.print(&format!("\n{}  {headline}", self.paint("1", name)));
     }
-    pub(crate) fn say(&self, icon: Icon, text: &str) {
-        self.say_at(now_ns(), icon, text);
+    pub(crate) fn log(&self, icon: Icon, text: &str) {
+        self.log_at(now_ns(), icon, text);
     }
     /// A line about something that happened at `at_ns`.
-    pub(crate) fn say_at(&self, at_ns: u64, icon: Icon, text: &str) {
-        if self.quiet && icon != Icon::Broken {
+    pub(crate) fn log_at(&self, at_ns: u64, icon: Icon, text: &str) {
+        if self.quiet && icon != Icon::Failed {
             return;
         }
         let ms = crate::clock::ms_between(self.zero_ns.load(Ordering::Relaxed), at_ns);
@@ -152,12 +152,12 @@ pub(crate) fn split_table(before: &[crate::server_api::Split], after: &[crate::s
 }
 
 fn cell(was: u64, now: u64) -> String {
-    let per_cent = |bps: u64| match bps {
+    let percent = |bps: u64| match bps {
         0 => "-".to_owned(),
         b if b.is_multiple_of(100) => format!("{}", b / 100),
         b => format!("{}.{}", b / 100, b % 100 / 10),
     };
-    if was == now { per_cent(now) } else { format!("{}→{}", per_cent(was), per_cent(now)) }
+    if was == now { percent(now) } else { format!("{}→{}", percent(was), percent(now)) }
 }
 
 #[cfg(test)]
@@ -167,7 +167,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn times_stand_under_each_other() {
+    fn times_are_right_aligned() {
         for (ms, text) in [(0, "   +0.00 s"), (1_380, "   +1.38 s"), (-250, "   -0.25 s"), (101_239, " +101.23 s")] {
             assert_eq!(relative(ms), text);
         }

@@ -1,7 +1,7 @@
 //! Maps a validated fleet to the harness's addresses, limits and load.
 
 use crate::network::Network;
-use crate::schedule::Part;
+use crate::schedule::ClassShare;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -46,7 +46,7 @@ pub(crate) struct Class {
 
 impl Class {
     /// Whether the class is permitted in `jurisdiction`.
-    pub(crate) fn may_be_in(&self, jurisdiction: &str) -> bool {
+    pub(crate) fn is_permitted_in(&self, jurisdiction: &str) -> bool {
         self.permitted.is_empty() || self.permitted.contains(jurisdiction)
     }
 }
@@ -70,7 +70,7 @@ impl Vantage {
 
 /// An `xds-server`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ServerAt {
+pub(crate) struct ServerAddresses {
     /// `server-1`, or for example `server-aws` with one per provider.
     pub name: String,
     /// Its site.
@@ -87,7 +87,7 @@ pub(crate) struct ServerAt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ControlPlane {
     /// One server outside all providers, with a local store.
-    Alone,
+    Single,
     /// One server and one etcd member in each provider.
     EachProvider,
 }
@@ -97,7 +97,7 @@ impl ControlPlane {
     /// would look like a failing region.
     pub(crate) fn rate(self) -> u64 {
         match self {
-            Self::Alone => 200,
+            Self::Single => 200,
             Self::EachProvider => 60,
         }
     }
@@ -138,7 +138,7 @@ pub(crate) struct Topology {
     pub host: String,
     /// The first server starts first and becomes leader.
     #[serde(default)]
-    pub servers: Vec<ServerAt>,
+    pub servers: Vec<ServerAddresses>,
 }
 
 /// Granularity of sites. There is no added latency within a site.
@@ -241,18 +241,22 @@ pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> anyh
 }
 
 /// One server outside, or one at the first site of each provider that serves.
-fn servers(regions: &[Region], control: ControlPlane, at: impl Fn(u8, usize, u16) -> SocketAddr) -> Vec<ServerAt> {
-    let server = |name: String, place: &str, (base, i): (u8, usize)| ServerAt {
+fn servers(
+    regions: &[Region],
+    control: ControlPlane,
+    at: impl Fn(u8, usize, u16) -> SocketAddr,
+) -> Vec<ServerAddresses> {
+    let server = |name: String, place: &str, (base, i): (u8, usize)| ServerAddresses {
         name,
         place: place.to_owned(),
         api: at(base, i, 8600),
         ads: at(base, i, 18000),
         gossip: at(base, i, 7946),
     };
-    if control == ControlPlane::Alone {
+    if control == ControlPlane::Single {
         return vec![server("server-1".to_owned(), OUTSIDE, (last::SERVER, 0))];
     }
-    let mut out: Vec<ServerAt> = Vec::new();
+    let mut out: Vec<ServerAddresses> = Vec::new();
     for region in regions {
         let name = format!("server-{}", region.provider);
         if !out.iter().any(|s| s.name == name) {
@@ -288,9 +292,9 @@ pub(crate) struct Groups {
 impl Groups {
     /// The first group in DE and the first in US.
     pub(crate) fn of(fleet: &Fleet) -> anyhow::Result<Self> {
-        let find = |law: &str| {
-            let found = fleet.groups.iter().find(|g| g.jurisdiction.as_str() == law);
-            let found = found.ok_or_else(|| anyhow::anyhow!("the fleet has no client group in {law}"))?;
+        let find = |jurisdiction: &str| {
+            let found = fleet.groups.iter().find(|g| g.jurisdiction.as_str() == jurisdiction);
+            let found = found.ok_or_else(|| anyhow::anyhow!("the fleet has no client group in {jurisdiction}"))?;
             Ok::<_, anyhow::Error>((found.name.to_string(), found.jurisdiction.to_string()))
         };
         Ok(Self { de: find("DE")?, us: find("US")? })
@@ -311,10 +315,10 @@ impl Topology {
     /// The region whose matrix row applies to `site`: the site's own region, the first region in an edge's
     /// jurisdiction, or the only region of the outside location.
     pub(crate) fn row_of(&self, site: &str, fleet: &Fleet) -> Option<String> {
-        let law = self.proxy(site).map(|p| p.jurisdiction.clone());
-        let near = |r: &&tidegate_domain::Region| match &law {
-            Some(law) => r.jurisdiction.as_str() == law,
-            None => crate::network::stands_at(&r.name.to_string(), site),
+        let jurisdiction = self.proxy(site).map(|p| p.jurisdiction.clone());
+        let near = |r: &&tidegate_domain::Region| match &jurisdiction {
+            Some(jurisdiction) => r.jurisdiction.as_str() == jurisdiction,
+            None => crate::network::is_within(&r.name.to_string(), site),
         };
         fleet.regions.iter().find(near).map(|r| r.name.to_string())
     }
@@ -323,9 +327,9 @@ impl Topology {
         let mut out: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         let mut put = |place: &str, address: SocketAddr| {
             let std::net::IpAddr::V4(ip) = address.ip() else { return };
-            let lasts = out.entry(place.to_owned()).or_default();
-            if !lasts.contains(&ip.octets()[3]) {
-                lasts.push(ip.octets()[3]);
+            let octets = out.entry(place.to_owned()).or_default();
+            if !octets.contains(&ip.octets()[3]) {
+                octets.push(ip.octets()[3]);
             }
         };
         for region in &self.regions {
@@ -349,17 +353,17 @@ impl Topology {
     }
     /// One proxy's class mix, proportional to its group's declared demand. Classes forbidden there get one request in
     /// forty, to exercise their rejection.
-    pub(crate) fn parts(&self, proxy: &Proxy) -> Vec<Part> {
+    pub(crate) fn parts(&self, proxy: &Proxy) -> Vec<ClassShare> {
         let demand = |c: &Class| c.demand.get(&proxy.group).copied().unwrap_or(0);
-        let allowed = |c: &&Class| c.may_be_in(&proxy.jurisdiction);
+        let allowed = |c: &&Class| c.is_permitted_in(&proxy.jurisdiction);
         let total: u64 = self.classes.iter().filter(allowed).map(demand).sum();
         let mut parts = Vec::new();
         for class in &self.classes {
-            let refused = !class.may_be_in(&proxy.jurisdiction);
+            let refused = !class.is_permitted_in(&proxy.jurisdiction);
             let part = if refused { (total / 40).max(1) } else { demand(class) };
             // The baseline does not enforce jurisdictions, so sending it forbidden classes measures nothing.
             if part > 0 && !(refused && proxy.name == "anchor") {
-                parts.push(Part { class: class.name.clone(), part, refused });
+                parts.push(ClassShare { class: class.name.clone(), part, refused });
             }
         }
         parts

@@ -1,8 +1,8 @@
 //! Measures gossip bandwidth per member, in steady state and after a loss. Includes encryption overhead and 28 bytes of
 //! IP and UDP headers, but not probes.
 
-use crate::faults::{Planned, SETTLE};
-use crate::scenario::What;
+use crate::faults::{PlannedFault, SETTLE};
+use crate::scenario::FaultKind;
 use crate::units::{Nanos, SECOND};
 
 /// IPv4 and UDP.
@@ -14,7 +14,7 @@ const AFTER_FAULT: Nanos = 30 * SECOND;
 
 /// Bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Pace {
+pub struct ByteRate {
     /// Mean over all members.
     pub mean: u64,
     /// The busiest member.
@@ -22,7 +22,7 @@ pub struct Pace {
 }
 
 #[derive(Debug)]
-pub(crate) struct Bytes {
+pub(crate) struct BandwidthMeter {
     /// Start and end of every fault.
     faults: Vec<(Nanos, Nanos)>,
     losses: Vec<Nanos>,
@@ -32,9 +32,11 @@ pub(crate) struct Bytes {
     after: Vec<Vec<u64>>,
 }
 
-impl Bytes {
-    pub(crate) fn new(members: usize, faults: &[Planned]) -> Self {
-        let loss = |f: &&Planned| matches!(f.fault.what, What::Down | What::Cut | What::Crash | What::Split);
+impl BandwidthMeter {
+    pub(crate) fn new(members: usize, faults: &[PlannedFault]) -> Self {
+        let loss = |f: &&PlannedFault| {
+            matches!(f.fault.what, FaultKind::Down | FaultKind::Cut | FaultKind::Crash | FaultKind::Split)
+        };
         let losses: Vec<Nanos> = faults.iter().filter(loss).map(|f| f.begins).collect();
         let zero = vec![0; members];
         Self {
@@ -52,7 +54,7 @@ impl Bytes {
     }
 
     /// Closes the second that ends at `now`.
-    pub(crate) fn turn(&mut self, now: Nanos) {
+    pub(crate) fn end_second(&mut self, now: Nanos) {
         let add = |sums: &mut Vec<u64>, of: &[u64]| sums.iter_mut().zip(of).for_each(|(sum, n)| *sum += n);
         for (at, sums) in self.losses.iter().zip(&mut self.after) {
             if now > *at && now <= at + AFTER_LOSS {
@@ -68,19 +70,19 @@ impl Bytes {
     }
 
     /// The rate in undisturbed seconds, if there are any.
-    pub(crate) fn steady(&self) -> Option<Pace> {
-        pace(&self.steady, self.steady_seconds)
+    pub(crate) fn steady(&self) -> Option<ByteRate> {
+        byte_rate(&self.steady, self.steady_seconds)
     }
 
     /// In the 10 s after the worst loss.
-    pub(crate) fn after_loss(&self) -> Option<Pace> {
-        self.after.iter().filter_map(|sums| pace(sums, AFTER_LOSS / SECOND)).max_by_key(|p| p.most)
+    pub(crate) fn after_loss(&self) -> Option<ByteRate> {
+        self.after.iter().filter_map(|sums| byte_rate(sums, AFTER_LOSS / SECOND)).max_by_key(|p| p.most)
     }
 }
 
-fn pace(sums: &[u64], seconds: u64) -> Option<Pace> {
+fn byte_rate(sums: &[u64], seconds: u64) -> Option<ByteRate> {
     let most = sums.iter().max()?.checked_div(seconds)?;
-    Some(Pace { mean: sums.iter().sum::<u64>() / seconds / sums.len() as u64, most })
+    Some(ByteRate { mean: sums.iter().sum::<u64>() / seconds / sums.len() as u64, most })
 }
 
 #[cfg(test)]
@@ -89,29 +91,29 @@ mod tests {
 
     #[test]
     fn bytes_are_counted_by_member_and_second() {
-        let mut bytes = Bytes::new(2, &[]);
+        let mut bytes = BandwidthMeter::new(2, &[]);
         assert_eq!(bytes.steady(), None);
         bytes.sent(0, 72);
-        bytes.turn(SETTLE);
+        bytes.end_second(SETTLE);
         for second in 1..=4 {
             bytes.sent(0, 72);
             bytes.sent(1, 172);
-            bytes.turn(SETTLE + second * SECOND);
+            bytes.end_second(SETTLE + second * SECOND);
         }
-        assert_eq!(bytes.steady(), Some(Pace { mean: 150, most: 200 }), "the start does not count");
+        assert_eq!(bytes.steady(), Some(ByteRate { mean: 150, most: 200 }), "the start does not count");
         assert_eq!(bytes.after_loss(), None);
     }
 
     #[test]
     fn a_loss_has_ten_seconds_and_is_not_steady() {
-        let mut bytes = Bytes::new(1, &[]);
+        let mut bytes = BandwidthMeter::new(1, &[]);
         (bytes.losses, bytes.after, bytes.faults) =
             (vec![40 * SECOND], vec![vec![0]], vec![(40 * SECOND, 50 * SECOND)]);
         for second in 1..=100 {
             bytes.sent(0, if (42..=45).contains(&second) { 972 } else { 72 });
-            bytes.turn(second * SECOND);
+            bytes.end_second(second * SECOND);
         }
-        assert_eq!(bytes.after_loss(), Some(Pace { mean: 460, most: 460 }), "4 of 1,000 and 6 of 100: {bytes:?}");
-        assert_eq!(bytes.steady(), Some(Pace { mean: 100, most: 100 }));
+        assert_eq!(bytes.after_loss(), Some(ByteRate { mean: 460, most: 460 }), "4 of 1,000 and 6 of 100: {bytes:?}");
+        assert_eq!(bytes.steady(), Some(ByteRate { mean: 100, most: 100 }));
     }
 }

@@ -12,7 +12,7 @@ thread_local! {
 
 /// Runs `run` and returns its result, or the panic's location and message. After a panic, callers must only use the
 /// state for reporting.
-pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(|| {
         let others = take_hook();
         set_hook(Box::new(move |panic| match LISTENS.get() {
@@ -32,8 +32,11 @@ mod tests {
 
     #[test]
     fn a_panic_says_where_it_was_and_why() {
-        assert_eq!(caught(|| 7), Ok(7));
-        let said = caught(|| assert_eq!(1, 2, "no {}", "such")).unwrap_err();
-        assert!(said.starts_with("panicked at ") && said.contains("caught.rs:") && said.contains("no such"), "{said}");
+        assert_eq!(catch_panic(|| 7), Ok(7));
+        let message = catch_panic(|| assert_eq!(1, 2, "no {}", "such")).unwrap_err();
+        assert!(
+            message.starts_with("panicked at ") && message.contains("caught.rs:") && message.contains("no such"),
+            "{message}"
+        );
     }
 }

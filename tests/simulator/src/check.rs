@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Accused, CutOff, CycleInput, CycleOutput, Endpoint, EndpointIx, Fleet, Health, Mono, Plan, ProviderIx, RegionIx,
-    ServiceIx, Serving, TargetState, Vantage, VantageReport, Verdict,
+    CutOffProber, CycleInput, CycleOutput, Endpoint, EndpointIx, Fleet, Health, Mono, Plan, ProviderIx, RegionIx,
+    ServiceIx, Serving, Subject, TargetState, Vantage, VantageReport, Verdict,
 };
-use tidegate_store::record::{BlobHash, CommittedPlan, Entry, EntryBody, Link, replay, verify_chain_from};
+use tidegate_store::record::{BlobHash, ChainLink, CommittedPlan, Entry, EntryBody, replay, verify_chain_from};
 
 /// The version of a publication, and the server start that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stamp {
+pub struct PublicationStamp {
     /// The plan's generation.
     pub generation: u64,
     /// The term of the publishing server.
@@ -26,14 +26,14 @@ pub struct Stamp {
 ///
 /// # Errors
 /// If any of these is violated.
-pub fn rises(last: Option<Stamp>, next: Stamp) -> Result<(), String> {
-    let Stamp { generation, term, decided, start } = next;
+pub fn monotonic(last: Option<PublicationStamp>, next: PublicationStamp) -> Result<(), String> {
+    let PublicationStamp { generation, term, decided, start } = next;
     let what = format!("I2: generation {generation}, decided under term {decided}, was published under term {term}");
     let Some(last) = last else { return if decided <= term { Ok(()) } else { Err(what) } };
     let own = if start == last.start { term == last.term } else { term > last.term };
     let new = generation > last.generation;
     let fits = if new { decided == term } else { (generation, decided) == (last.generation, last.decided) };
-    let Stamp { generation, term, .. } = last;
+    let PublicationStamp { generation, term, .. } = last;
     if own && fits { Ok(()) } else { Err(format!("{what}, after generation {generation} under term {term}")) }
 }
 
@@ -45,8 +45,8 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     for split in &plan.splits {
         for region in split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied()) {
             if !fleet.permits(split.class, region) || !fleet.permits_group(split.class, split.group) {
-                let (class, place) = (fleet.class_name(split.class), &fleet.regions[region.at()].name);
-                return Err(format!("I6: {class} at {place} for {}", fleet.groups[split.group.at()].name));
+                let (class, region_name) = (fleet.class_name(split.class), &fleet.regions[region.at()].name);
+                return Err(format!("I6: {class} at {region_name} for {}", fleet.groups[split.group.at()].name));
             }
         }
     }
@@ -79,18 +79,21 @@ pub struct Evidence<'a> {
     /// Services in regions, and single endpoints, where at least half of the recently reported edge requests failed.
     pub failing: &'a BTreeSet<(ServiceIx, RegionIx, Option<EndpointIx>)>,
     /// Probers marked as cut off, whose votes do not count.
-    pub cut_off: &'a [CutOff],
+    pub cut_off: &'a [CutOffProber],
 }
 
 impl Evidence<'_> {
     /// The vantage's report if it may vote: fresh, on this revision, connected to two networks and without self-doubt.
     fn voter(&self, fleet: &Fleet, vantage: usize) -> Option<&VantageReport> {
         let fresh =
-            |r: &&VantageReport| self.now <= r.arrived + fleet.rules.report_fresh && r.revision == fleet.revision;
-        let fit =
-            |r: &&VantageReport| r.own.references_reached >= 2 && r.own.reference_networks >= 2 && !r.own.self_doubt;
-        let heard = |r: &&VantageReport| !self.cut_off.iter().any(|c| c.vantage == r.vantage);
-        self.reports.get(vantage)?.as_ref().filter(fresh).filter(fit).filter(heard)
+            |r: &&VantageReport| self.now <= r.arrived + fleet.rules.report_max_age && r.revision == fleet.revision;
+        let fit = |r: &&VantageReport| {
+            r.local_health.references_reached >= 2
+                && r.local_health.reference_networks >= 2
+                && !r.local_health.unreliable
+        };
+        let connected = |r: &&VantageReport| !self.cut_off.iter().any(|c| c.vantage == r.vantage);
+        self.reports.get(vantage)?.as_ref().filter(fresh).filter(fit).filter(connected)
     }
 
     /// Whether the endpoint is failing by quorum. Half of the `outside` vantages that probe its region must be
@@ -98,11 +101,11 @@ impl Evidence<'_> {
     /// also be eligible.
     fn seen_failing(&self, fleet: &Fleet, endpoint: usize, outside: &impl Fn(&Vantage) -> bool) -> bool {
         let probers = assigned(fleet, fleet.endpoints[endpoint].region);
-        self.is_heard(fleet, outside) && self.probers_see_failing(fleet, endpoint, &probers, outside)
+        self.has_fleet_quorum(fleet, outside) && self.probers_see_failing(fleet, endpoint, &probers, outside)
     }
 
     /// Whether half of all configured vantages `outside` may vote.
-    fn is_heard(&self, fleet: &Fleet, outside: &impl Fn(&Vantage) -> bool) -> bool {
+    fn has_fleet_quorum(&self, fleet: &Fleet, outside: &impl Fn(&Vantage) -> bool) -> bool {
         let all: Vec<usize> = (0..fleet.vantages.len()).filter(|v| outside(&fleet.vantages[*v])).collect();
         all.iter().filter(|v| self.voter(fleet, **v).is_some()).count() * 2 >= all.len()
     }
@@ -114,9 +117,9 @@ impl Evidence<'_> {
         probers: &[usize],
         outside: &impl Fn(&Vantage) -> bool,
     ) -> bool {
-        let (mut electorate, mut eligible, mut agree, mut from) = (0, 0, 0, BTreeSet::new());
+        let (mut voters, mut eligible, mut agree, mut from) = (0, 0, 0, BTreeSet::new());
         for v in probers.iter().filter(|v| outside(&fleet.vantages[**v])) {
-            electorate += 1;
+            voters += 1;
             let Some(report) = self.voter(fleet, *v) else { continue };
             eligible += 1;
             if report.targets.get(target) == Some(&TargetState::Failing) {
@@ -124,12 +127,12 @@ impl Evidence<'_> {
                 from.insert(fleet.provider_of(fleet.vantages[*v].region));
             }
         }
-        eligible * 2 >= electorate && agree * 3 >= eligible * 2 && from.len() >= 2
+        eligible * 2 >= voters && agree * 3 >= eligible * 2 && from.len() >= 2
     }
 
     /// Whether 60 % of the region's endpoints fail, across two services if it has that many.
     fn region_fails(&self, fleet: &Fleet, region: RegionIx, outside: &impl Fn(&Vantage) -> bool) -> bool {
-        if !self.is_heard(fleet, outside) {
+        if !self.has_fleet_quorum(fleet, outside) {
             return false;
         }
         let probers = assigned(fleet, region);
@@ -161,7 +164,7 @@ impl Evidence<'_> {
 ///
 /// # Errors
 /// If the reports do not support the verdict.
-pub fn by_the_rule(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) -> Result<(), String> {
+pub fn meets_quorum(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) -> Result<(), String> {
     if verdict.health != Health::Down {
         return Ok(());
     }
@@ -169,10 +172,10 @@ pub fn by_the_rule(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) -> 
         let outside = |v: &Vantage| v.region != region;
         evidence.region_fails(fleet, region, &outside) || evidence.provider_fails(fleet, fleet.provider_of(region))
     };
-    let borne_out = match verdict.accused {
-        Accused::Provider(p) => evidence.provider_fails(fleet, p),
-        Accused::Region(r) => region_fails(r),
-        Accused::Endpoint(e) => {
+    let supported = match verdict.subject {
+        Subject::Provider(p) => evidence.provider_fails(fleet, p),
+        Subject::Region(r) => region_fails(r),
+        Subject::Endpoint(e) => {
             let Endpoint { service, region, .. } = fleet.endpoints[e.at()];
             let outside = |v: &Vantage| v.region != region;
             evidence.failing.contains(&(service, region, None))
@@ -181,8 +184,8 @@ pub fn by_the_rule(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) -> 
                 || region_fails(region)
         }
     };
-    let name = fleet.accused_name(verdict.accused);
-    if borne_out { Ok(()) } else { Err(format!("I15: {name} was declared down, but the reports do not support it")) }
+    let name = fleet.subject_name(verdict.subject);
+    if supported { Ok(()) } else { Err(format!("I15: {name} was declared down, but the reports do not support it")) }
 }
 
 /// The vantages that probe the region: all of them up to nine, otherwise the region's voters.
@@ -208,11 +211,11 @@ pub fn is_committed(committed: Option<&CommittedPlan>, generation: u64, plan: &P
 /// Returns the first violation.
 pub fn replays(
     entries: &[Entry],
-    end: Link,
+    end: ChainLink,
     blob: impl Fn(BlobHash) -> Option<Vec<u8>>,
     run: impl Fn(&CycleInput) -> CycleOutput,
 ) -> Result<u64, String> {
-    let last = verify_chain_from(Link::default(), entries).map_err(|e| format!("I12: {e}"))?;
+    let last = verify_chain_from(ChainLink::default(), entries).map_err(|e| format!("I12: {e}"))?;
     if last != end {
         return Err(format!("I12: the chain ends at {}, the head says {}", last.sequence, end.sequence));
     }

@@ -14,7 +14,7 @@ pub(crate) struct Clock {
     then: Nanos,
     since: Nanos,
     /// Drift in parts per million. Negative means slow.
-    gains: i32,
+    drift_ppm: i32,
     /// Total wall-clock steps in milliseconds.
     stepped: i64,
 }
@@ -27,13 +27,13 @@ impl Clock {
 
     /// The monotonic reading at virtual time `now`.
     pub(crate) fn mono(&self, now: Nanos) -> Nanos {
-        let passed = i128::from(now.saturating_sub(self.since)) * (MILLION + i128::from(self.gains)) / MILLION;
+        let passed = i128::from(now.saturating_sub(self.since)) * (MILLION + i128::from(self.drift_ppm)) / MILLION;
         self.then + u64::try_from(passed).unwrap_or(0)
     }
 
     /// The first virtual time at which the monotonic clock reads at least `mono`.
     pub(crate) fn when(&self, mono: Nanos) -> Nanos {
-        let (missing, pace) = (i128::from(mono.saturating_sub(self.then)), MILLION + i128::from(self.gains));
+        let (missing, pace) = (i128::from(mono.saturating_sub(self.then)), MILLION + i128::from(self.drift_ppm));
         self.since + u64::try_from((missing * MILLION + pace - 1) / pace).unwrap_or(0)
     }
 
@@ -50,7 +50,7 @@ impl Clock {
     /// Adds `more` parts per million of drift to both clocks from `now` on.
     pub(crate) fn drift(&mut self, more: i32, now: Nanos) {
         (self.then, self.since) = (self.mono(now), now);
-        self.gains += more;
+        self.drift_ppm += more;
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
     use crate::units::{MILLI, SECOND};
 
     #[test]
-    fn a_clock_that_drifts_goes_on_from_where_it_was_and_is_woken_in_its_own_time() {
+    fn drift_is_continuous_and_invertible() {
         let mut clock = Clock::new(7 * SECOND);
         assert_eq!((clock.mono(3 * SECOND), clock.when(10 * SECOND)), (10 * SECOND, 3 * SECOND));
         clock.drift(1_000, 10 * SECOND);

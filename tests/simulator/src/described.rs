@@ -8,12 +8,12 @@ use serde::Deserialize;
 use std::fmt::Write;
 
 /// Upper limit on each count, because addresses are derived from indexes.
-const MOST: u32 = 10_000;
+const COUNT_MAX: u32 = 10_000;
 
 /// The size of a generated fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct Described {
+pub struct FleetSize {
     /// Number of providers.
     pub providers: u32,
     /// Regions per provider.
@@ -40,12 +40,12 @@ fn one() -> u32 {
     1
 }
 
-impl Described {
+impl FleetSize {
     fn check(self) -> Result<()> {
         let Self { providers, regions_each, vantages, outside, endpoints, services, apis: _, user_path: _ } = self;
         let regions = u64::from(providers) * u64::from(regions_each);
         let all = [providers, regions_each, vantages, endpoints, services];
-        ensure!(all.iter().all(|n| (1..=MOST).contains(n)), "each number is from 1 to {MOST}");
+        ensure!(all.iter().all(|n| (1..=COUNT_MAX).contains(n)), "each number is from 1 to {COUNT_MAX}");
         ensure!(regions <= 1_000, "providers × regionsEach = {regions}: at most 1000 regions");
         ensure!(outside <= vantages, "outside: {outside} of {vantages} vantages");
         let least = regions * u64::from(services);
@@ -65,15 +65,15 @@ impl Described {
     pub fn documents(self) -> Result<Vec<(String, String)>> {
         self.check()?;
         let all = [
-            ("places.yaml", self.places()?),
+            ("places.yaml", self.regions_yaml()?),
             ("clients.yaml", self.clients()?),
-            ("senses.yaml", self.senses()?),
+            ("senses.yaml", self.vantages_yaml()?),
             ("services.yaml", self.services()?),
         ];
         Ok(all.into_iter().map(|(path, text)| (path.to_owned(), text)).collect())
     }
 
-    fn places(self) -> Result<String> {
+    fn regions_yaml(self) -> Result<String> {
         let mut out = String::new();
         for p in 1..=self.providers {
             let spec = match self.apis {
@@ -102,10 +102,10 @@ impl Described {
         Ok(out)
     }
 
-    fn senses(self) -> Result<String> {
+    fn vantages_yaml(self) -> Result<String> {
         let mut out = String::new();
         for i in 0..self.vantages {
-            let place = match i.checked_sub(self.vantages - self.outside) {
+            let region = match i.checked_sub(self.vantages - self.outside) {
                 Some(_) => "outside/hub".to_owned(),
                 None => {
                     let (p, r) = self.region(i);
@@ -117,7 +117,7 @@ impl Described {
                 &mut out,
                 "Vantage",
                 &format!("v{}", i + 1),
-                &format!("{{ region: {place}, gossip: \"{address}\" }}"),
+                &format!("{{ region: {region}, gossip: \"{address}\" }}"),
             )?;
         }
         for (n, network) in ["north", "south", "west"].iter().enumerate() {
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_described_fleet_is_as_large_as_it_says_and_passes_every_check() {
-        let of = Described {
+        let of = FleetSize {
             providers: 5,
             regions_each: 4,
             vantages: 32,
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn numbers_that_do_not_fit_are_refused() {
         let (providers, regions_each, vantages, outside, endpoints, services) = (2, 2, 8, 2, 8, 2);
-        let good = Described {
+        let good = FleetSize {
             providers,
             regions_each,
             vantages,
@@ -201,13 +201,13 @@ mod tests {
             user_path: false,
         };
         assert!(good.documents().is_ok());
-        for (bad, words) in [
-            (Described { providers: 0, ..good }, "from 1"),
-            (Described { outside: 9, ..good }, "9 of 8"),
-            (Described { endpoints: 7, ..good }, "8 at least"),
-            (Described { providers: 600, endpoints: 9_999, ..good }, "at most 1000"),
+        for (bad, expected) in [
+            (FleetSize { providers: 0, ..good }, "from 1"),
+            (FleetSize { outside: 9, ..good }, "9 of 8"),
+            (FleetSize { endpoints: 7, ..good }, "8 at least"),
+            (FleetSize { providers: 600, endpoints: 9_999, ..good }, "at most 1000"),
         ] {
-            assert!(bad.documents().unwrap_err().to_string().contains(words), "{bad:?}");
+            assert!(bad.documents().unwrap_err().to_string().contains(expected), "{bad:?}");
         }
     }
 }

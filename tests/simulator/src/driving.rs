@@ -1,7 +1,7 @@
 //! Leadership checks for several servers: time without a leader, writes under an old term, and one validation of every
 //! stored plan. Independent of how the leader is elected.
 
-use crate::check::{self, Stamp, limits::within_limits, terms::Held};
+use crate::check::{self, PublicationStamp, limits::within_limits, terms::PlanVersion};
 use crate::subscribers::Offer;
 use crate::units::{MILLI, Nanos, SECOND};
 use crate::world::World;
@@ -11,7 +11,7 @@ use tidegate_domain::Plan;
 use tidegate_store::record::CommittedPlan;
 
 /// Time a server takes to retry the store after connectivity returns.
-const ASKS_AGAIN: Nanos = SECOND;
+const STORE_RETRY: Nanos = SECOND;
 
 /// A period without a leader.
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +24,7 @@ struct Gap {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Terms {
+pub(crate) struct LeadershipChecker {
     /// The highest term acquired.
     pub(crate) newest: u64,
     by: BTreeMap<u64, usize>,
@@ -33,7 +33,7 @@ pub(crate) struct Terms {
     /// Since when each server has been able to lead.
     able: Vec<Option<Nanos>>,
     /// Time of the last observation.
-    looked: Nanos,
+    observed_at: Nanos,
     gaps: Vec<Gap>,
     /// Whether the last gap is still open.
     idle: bool,
@@ -41,9 +41,9 @@ pub(crate) struct Terms {
     pub(crate) credulous: bool,
 }
 
-impl Terms {
+impl LeadershipChecker {
     /// Records that a server acquired a term, which restarts the wait for a leader.
-    pub(crate) fn taken(&mut self, term: u64, server: usize, now: Nanos) {
+    pub(crate) fn term_acquired(&mut self, term: u64, server: usize, now: Nanos) {
         self.newest = self.newest.max(term);
         self.by.insert(term, server);
         if self.idle {
@@ -52,19 +52,19 @@ impl Terms {
     }
 
     /// Records which servers could lead and whether one does.
-    pub(crate) fn look(&mut self, able: &[bool], drives: bool, now: Nanos) {
+    pub(crate) fn observe(&mut self, able: &[bool], leads: bool, now: Nanos) {
         self.able.resize(able.len(), None);
         for (since, able) in self.able.iter_mut().zip(able) {
             *since = if *able { since.or(Some(now)) } else { None };
         }
-        if !self.idle && !drives {
+        if !self.idle && !leads {
             self.gaps.push(Gap { from: now, term: self.newest, waited: 0 });
         }
-        let first = self.able.iter().flatten().min().map(|able| able + ASKS_AGAIN);
+        let first = self.able.iter().flatten().min().map(|able| able + STORE_RETRY);
         if let (Some(gap), Some(first)) = (self.gaps.last_mut().filter(|_| self.idle), first) {
             gap.waited = gap.waited.max(now.saturating_sub(first.max(gap.from)));
         }
-        self.idle = !drives;
+        self.idle = !leads;
     }
 
     /// The avoidable leaderless time of each gap that ended in a new term, excluding startup.
@@ -81,74 +81,77 @@ impl Terms {
 
     /// Messages for the gaps that exceed `limit`.
     pub(crate) fn unmet(&self, limit: Nanos) -> Vec<String> {
-        let say = |gap: &Gap| {
+        let message = |gap: &Gap| {
             let (at, waited, ms) = (gap.from / SECOND, gap.waited / MILLI, limit / MILLI);
-            format!("from {at} s there was no leader for {waited} ms though a server could lead, expected within {ms} ms")
+            format!(
+                "from {at} s there was no leader for {waited} ms though a server could lead, expected within {ms} ms"
+            )
         };
-        self.gaps.iter().filter(|gap| gap.waited > limit).map(say).collect()
+        self.gaps.iter().filter(|gap| gap.waited > limit).map(message).collect()
     }
 }
 
 impl World {
     /// The leader, or the last leader if there is none.
-    pub(crate) fn driver(&self) -> usize {
+    pub(crate) fn leader(&self) -> usize {
         let runs = |s: usize| self.processes.get(self.server_at() + s).is_some_and(|p| p.node.is_some());
-        let drives = |s: &usize| runs(*s) && self.servers[*s].controller.drives();
-        let last = self.watch.terms.by.values().next_back().copied();
-        last.filter(drives).or_else(|| (0..self.servers.len()).find(drives)).or(last).unwrap_or(0)
+        let leads = |s: &usize| runs(*s) && self.servers[*s].controller.is_leader();
+        let last = self.monitor.terms.by.values().next_back().copied();
+        last.filter(leads).or_else(|| (0..self.servers.len()).find(leads)).or(last).unwrap_or(0)
     }
 
     /// Records whether one of several servers is leading now.
-    pub(crate) fn driven(&mut self) {
-        let able: Vec<bool> = (0..self.servers.len()).map(|server| self.can_drive(server)).collect();
-        let driver = able.iter().zip(&self.servers).find(|(able, server)| **able && server.controller.drives());
+    pub(crate) fn observe_leadership(&mut self) {
+        let able: Vec<bool> = (0..self.servers.len()).map(|server| self.can_lead(server)).collect();
+        let leader = able.iter().zip(&self.servers).find(|(able, server)| **able && server.controller.is_leader());
         // A leader that reaches too few probers steps down for any server that reaches them. If it stays, there is no
         // such server.
-        let hears = driver.is_none_or(|(_, server)| server.controller.driver().is_some_and(|row| !row.yields));
-        let (drives, acts) = (driver.is_some(), hears && able.contains(&true));
-        let since = std::mem::replace(&mut self.watch.terms.looked, self.now);
+        let sees_probers =
+            leader.is_none_or(|(_, server)| server.controller.leader().is_some_and(|row| !row.stepping_down));
+        let (leads, acts) = (leader.is_some(), sees_probers && able.contains(&true));
+        let since = std::mem::replace(&mut self.monitor.terms.observed_at, self.now);
         if !acts {
-            self.watch.excuse(self.now - since, self.now);
+            self.monitor.excuse(self.now - since, self.now);
         }
-        self.watch.terms.look(&able, drives, self.now);
+        self.monitor.terms.observe(&able, leads, self.now);
     }
 
     /// Checks that a server publishes exactly the plan stored under that generation.
     pub(crate) fn published_among(&mut self, server: usize, plan: &Arc<Plan>, generation: u64) {
-        let kept = self.shelf.plans.get(&generation).cloned();
-        if let Err(fault) = check::is_committed(kept.as_deref(), generation, plan) {
-            self.watch.fault(self.now, &fault);
+        let stored = self.store.plans.get(&generation).cloned();
+        if let Err(violation) = check::is_committed(stored.as_deref(), generation, plan) {
+            self.monitor.violation(self.now, &violation);
         }
-        let judged = self.watch.published.map_or(0, |p| p.generation);
+        let checked = self.monitor.published.map_or(0, |p| p.generation);
         let new: Vec<Arc<CommittedPlan>> = self
-            .shelf
+            .store
             .plans
             .values()
-            .filter(|p| p.generation > judged && p.generation <= generation)
+            .filter(|p| p.generation > checked && p.generation <= generation)
             .cloned()
             .collect();
-        new.iter().for_each(|committed| self.judge(committed));
-        let held = Held { generation, term: kept.map_or(0, |c| c.term) };
+        new.iter().for_each(|committed| self.check_committed(committed));
+        let held = PlanVersion { generation, term: stored.map_or(0, |c| c.term) };
         self.offer_all(server, Offer { held, plan: Arc::clone(plan) });
     }
 
     /// Checks a stored plan. Called in generation order.
-    fn judge(&mut self, committed: &CommittedPlan) {
+    fn check_committed(&mut self, committed: &CommittedPlan) {
         let (fleet, now, plan) = (Arc::clone(&self.fleet), self.now, Arc::new(committed.plan.clone()));
         let (generation, term) = (committed.generation, committed.term);
         let clock = |world: &Self, term| {
-            let server = world.watch.terms.by.get(&term).copied().unwrap_or(0);
+            let server = world.monitor.terms.by.get(&term).copied().unwrap_or(0);
             world.server_now(server).mono
         };
-        if let Some(last) = self.watch.published.filter(|last| last.term != term) {
+        if let Some(last) = self.monitor.published.filter(|last| last.term != term) {
             let (old, new) = (clock(self, last.term), clock(self, term));
-            self.watch.paced.turn(old, new);
+            self.monitor.paced.rebase_clock(old, new);
         }
         let alarms = self.decided(&plan, committed.decision);
         let checks = [check::permitted(&fleet, &plan), within_limits(&fleet, &plan, &alarms)];
-        checks.into_iter().filter_map(Result::err).for_each(|fault| self.watch.fault(now, &fault));
-        self.watch.published = Some(Stamp { generation, term, decided: term, start: 0 });
-        self.watch.plan(&fleet, &plan, now);
+        checks.into_iter().filter_map(Result::err).for_each(|violation| self.monitor.violation(now, &violation));
+        self.monitor.published = Some(PublicationStamp { generation, term, decided: term, start: 0 });
+        self.monitor.plan(&fleet, &plan, now);
     }
 }
 
@@ -157,20 +160,20 @@ mod tests {
     use super::*;
 
     /// Feeds observations half a second apart: who could lead, and whether one does.
-    fn looked(times: &[(&[bool], bool)]) -> Terms {
-        let mut terms = Terms::default();
-        terms.taken(1, 0, 0);
-        for (i, (able, drives)) in times.iter().enumerate() {
-            terms.look(able, *drives, i as Nanos * SECOND / 2);
+    fn observed(times: &[(&[bool], bool)]) -> LeadershipChecker {
+        let mut terms = LeadershipChecker::default();
+        terms.term_acquired(1, 0, 0);
+        for (i, (able, leads)) in times.iter().enumerate() {
+            terms.observe(able, *leads, i as Nanos * SECOND / 2);
         }
         terms
     }
 
     #[test]
-    fn a_time_without_a_driver_counts_while_another_could_drive() {
+    fn leaderless_time_counts_only_while_a_server_could_lead() {
         let (both, one, none): (&[bool], &[bool], &[bool]) = (&[true, true], &[false, true], &[false, false]);
         let start = [(both, true); 4];
-        let then = |rest: &[(&[bool], bool)]| looked(&[&start[..], rest].concat());
+        let then = |rest: &[(&[bool], bool)]| observed(&[&start[..], rest].concat());
         let lost = then(&[(one, false); 8]);
         assert!(lost.unmet(3 * SECOND)[0].contains("from 2 s there was no leader for 3500 ms"), "{lost:?}");
         assert_eq!(then(&[(one, false); 7]).unmet(3 * SECOND), Vec::<String>::new(), "just in time");
@@ -181,14 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_hands_is_timed_and_a_driver_that_comes_back_is_none() {
+    fn leader_change_is_timed_but_a_returning_leader_is_not() {
         let one: &[bool] = &[true, true];
-        let mut terms = looked(&[(one, true), (one, true), (one, true), (one, false), (one, false), (one, true)]);
+        let mut terms = observed(&[(one, true), (one, true), (one, true), (one, false), (one, false), (one, true)]);
         assert_eq!(terms.changes(), Vec::<Nanos>::new(), "the same leader continues");
-        terms.look(one, false, 3 * SECOND);
-        terms.look(one, false, 5 * SECOND);
-        terms.taken(2, 1, 5 * SECOND);
-        terms.look(one, true, 6 * SECOND);
+        terms.observe(one, false, 3 * SECOND);
+        terms.observe(one, false, 5 * SECOND);
+        terms.term_acquired(2, 1, 5 * SECOND);
+        terms.observe(one, true, 6 * SECOND);
         assert_eq!(terms.changes(), [2 * SECOND]);
     }
 }

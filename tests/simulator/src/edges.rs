@@ -9,26 +9,26 @@ use crate::world::World;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadIn, PlaceLoad};
+use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
 use tidegate_domain::{ClassSplit, EndpointIx, Fleet, GroupIx, Millis, Plan, RegionIx, ServiceIx, Serving};
 
 /// Edges per client group.
-pub(crate) const EACH: usize = 3;
+pub(crate) const EDGES_PER_GROUP: usize = 3;
 /// Consecutive failures before an endpoint is ejected, and for how long. Matches the shipped bootstrap.
 const EJECTED_AFTER: u64 = 3;
 const EJECTED_FOR: Nanos = 5 * SECOND;
 /// Latency of a successful request in milliseconds, before faults multiply it.
 const ANSWER_MS: u64 = 20;
 /// Latency from an edge to the server.
-pub(crate) const WAY: Nanos = 20 * MILLI;
+pub(crate) const REPORT_LATENCY: Nanos = 20 * MILLI;
 
 /// The client group of an edge: they are numbered group by group.
 pub(crate) fn group(edge: usize) -> GroupIx {
-    GroupIx::from(edge / EACH)
+    GroupIx::from(edge / EDGES_PER_GROUP)
 }
 /// An edge's name.
 pub(crate) fn name(fleet: &Fleet, edge: usize) -> String {
-    format!("{}-{}", fleet.groups[group(edge).at()].name, edge % EACH + 1)
+    format!("{}-{}", fleet.groups[group(edge).at()].name, edge % EDGES_PER_GROUP + 1)
 }
 
 struct Edge {
@@ -43,7 +43,7 @@ struct Edge {
 
 pub(crate) struct Edges {
     all: Vec<Edge>,
-    by_place: BTreeMap<(usize, RegionIx), Vec<EndpointIx>>,
+    by_region: BTreeMap<(usize, RegionIx), Vec<EndpointIx>>,
     /// For each fault that follows the traffic, the plan when it began.
     followed: BTreeMap<usize, Arc<Plan>>,
 }
@@ -58,12 +58,12 @@ impl Edges {
             ejected: BTreeMap::new(),
             rows: Vec::new(),
         };
-        let mut by_place: BTreeMap<(usize, RegionIx), Vec<EndpointIx>> = BTreeMap::new();
+        let mut by_region: BTreeMap<(usize, RegionIx), Vec<EndpointIx>> = BTreeMap::new();
         for (i, e) in fleet.endpoints.iter().enumerate() {
-            by_place.entry((e.service.at(), e.region)).or_default().push(i.into());
+            by_region.entry((e.service.at(), e.region)).or_default().push(i.into());
         }
-        let all = (0..groups * EACH).map(edge).collect();
-        Self { all, by_place, followed: BTreeMap::new() }
+        let all = (0..groups * EDGES_PER_GROUP).map(edge).collect();
+        Self { all, by_region, followed: BTreeMap::new() }
     }
 
     /// Records the start of a fault that follows the traffic.
@@ -73,8 +73,8 @@ impl Edges {
 }
 
 /// The window for recent requests, and how long a failing location may stay avoided.
-const LATELY: Nanos = 5 * SECOND;
-const LEFT_FOR: Nanos = 60 * SECOND;
+const RECENT_WINDOW: Nanos = 5 * SECOND;
+const AVOIDED_FOR: Nanos = 60 * SECOND;
 /// Minimum number of failed requests.
 const ERRORS_MIN: u64 = 5;
 
@@ -87,23 +87,23 @@ struct Served {
 }
 
 /// A service in a region, or one endpoint of it.
-pub(crate) type Part = (ServiceIx, RegionIx, Option<EndpointIx>);
+pub(crate) type LoadKey = (ServiceIx, RegionIx, Option<EndpointIx>);
 /// Requests and failures.
-type Counts = BTreeMap<Part, (u64, u64)>;
+type Counts = BTreeMap<LoadKey, (u64, u64)>;
 
 /// Request totals over all edges, by second and location.
 #[derive(Debug, Default)]
-pub(crate) struct Requests {
+pub(crate) struct RequestHistory {
     seconds: VecDeque<(Nanos, Counts)>,
     /// The last time at least half of the recent requests had failed.
-    failed: BTreeMap<Part, Nanos>,
+    failed: BTreeMap<LoadKey, Nanos>,
 }
 
-impl Requests {
+impl RequestHistory {
     /// Records this second's totals.
     fn take(&mut self, now: Nanos, counts: Counts) {
         self.seconds.push_back((now, counts));
-        while self.seconds.front().is_some_and(|(at, _)| at + LATELY < now) {
+        while self.seconds.front().is_some_and(|(at, _)| at + RECENT_WINDOW < now) {
             self.seconds.pop_front();
         }
         let mut sums = Counts::new();
@@ -120,8 +120,8 @@ impl Requests {
     }
 
     /// Services in regions, and endpoints, that edges have reason to avoid.
-    pub(crate) fn failing(&self, now: Nanos) -> BTreeSet<Part> {
-        self.failed.iter().filter(|(_, at)| *at + LEFT_FOR >= now).map(|(place, _)| *place).collect()
+    pub(crate) fn failing(&self, now: Nanos) -> BTreeSet<LoadKey> {
+        self.failed.iter().filter(|(_, at)| *at + AVOIDED_FOR >= now).map(|(place, _)| *place).collect()
     }
 }
 
@@ -131,21 +131,21 @@ impl World {
         if self.several() {
             Some(Arc::clone(&self.subscribers[edge].uses.as_ref()?.plan))
         } else {
-            self.watch.plan.clone()
+            self.monitor.plan.clone()
         }
     }
 
     /// Simulates one second of traffic and sends each edge's load report.
     pub(crate) fn traffic(&mut self) {
-        if self.watch.plan.is_none() {
+        if self.monitor.plan.is_none() {
             return;
         }
         let fleet = Arc::clone(&self.fleet);
         let (first, several) = (self.server_at(), self.several());
-        let life = self.life(first);
+        let incarnation = self.incarnation(first);
         let mut edges = std::mem::take(&mut self.edges.all);
         // Edges are on the larger side of a partition.
-        let apart = !several && self.network.is_apart(first);
+        let partitioned = !several && self.network.is_partitioned(first);
         let mut counts = Counts::new();
         for (i, edge) in edges.iter_mut().enumerate() {
             let Some(plan) = self.used_by(i) else { continue };
@@ -154,22 +154,22 @@ impl World {
             for split in plan.splits.iter().filter(|s| s.group == group) {
                 classes.extend(self.sent(&fleet, &plan, split, edge, &mut counts));
             }
-            let alone = (!apart).then_some((0, life));
+            let alone = (!partitioned).then_some((0, incarnation));
             let Some((server, stream)) = (if several { self.reports_to(i) } else { alone }) else { continue };
             let name = edge.name.clone();
             if edge.stream != stream {
                 edge.stream = stream;
-                let opened = LoadIn::Opened { edge: name.clone(), stream };
-                self.tell_load(server, opened);
+                let opened = LoadEvent::Opened { edge: name.clone(), stream };
+                self.send_load(server, opened);
             }
             let group = fleet.groups[edge.group.at()].name.to_string();
             let endpoints = EndpointLoads { revision: fleet.revision, rows: std::mem::take(&mut edge.rows) };
-            let reported = LoadIn::Reported { edge: name, group, stream, classes, endpoints };
-            self.tell_load(server, reported);
+            let reported = LoadEvent::Reported { edge: name, group, stream, classes, endpoints };
+            self.send_load(server, reported);
         }
         self.edges.all = edges;
-        if !apart {
-            self.watch.requests.take(self.now, counts);
+        if !partitioned {
+            self.monitor.requests.take(self.now, counts);
         }
     }
 
@@ -183,29 +183,29 @@ impl World {
         counts: &mut Counts,
     ) -> Option<ClassLoad> {
         let Serving::Routed { shed } = split.serving else { return None };
-        let demand = fleet.demand(split.class, split.group).0 / EACH as u64;
+        let demand = fleet.demand(split.class, split.group).0 / EDGES_PER_GROUP as u64;
         let dropped = shed.of(demand) / 1_000;
-        let mut places = Vec::new();
+        let mut regions = Vec::new();
         for weight in &split.weights {
             let milli = weight.share.of(demand - shed.of(demand));
             // Round the fractional request up at random.
             let more = u64::from(self.rng.random_range(0..1_000) < milli % 1_000);
-            let told = edge.rows.len();
+            let first_row = edge.rows.len();
             let Served { issued, errors, took } =
                 self.served(fleet, plan, split, weight.region, milli / 1_000 + more, edge);
             if issued > 0 {
                 let service = fleet.classes[split.class.at()].service;
                 let sum = counts.entry((service, weight.region, None)).or_default();
                 *sum = (sum.0 + issued, sum.1 + errors);
-                for row in &edge.rows[told..] {
+                for row in &edge.rows[first_row..] {
                     let sum = counts.entry((service, weight.region, Some(row.endpoint))).or_default();
                     *sum = (sum.0 + row.issued, sum.1 + row.errors);
                 }
                 let region = fleet.regions[weight.region.at()].name.to_string();
-                places.push(PlaceLoad { region, issued, errors, open: 0, timed: issued - errors, took });
+                regions.push(RegionLoad { region, issued, errors, open: 0, timed: issued - errors, took });
             }
         }
-        Some(ClassLoad { class: fleet.class_name(split.class), interval: Millis(1_000), dropped, places })
+        Some(ClassLoad { class: fleet.class_name(split.class), interval: Millis(1_000), dropped, regions })
     }
 
     /// Simulates requests to one region, round-robin over its endpoints. Three consecutive failures eject an endpoint;
@@ -223,10 +223,10 @@ impl World {
         edge.ejected.retain(|_, until| *until > now);
         let service = fleet.classes[split.class.at()].service.at();
         let none = Vec::new();
-        let there = self.edges.by_place.get(&(service, region)).unwrap_or(&none);
+        let there = self.edges.by_region.get(&(service, region)).unwrap_or(&none);
         let mut in_turn: Vec<(EndpointIx, u32, u64, u64)> = there
             .iter()
-            .filter(|e| !plan.endpoints_out.contains(e) && !edge.ejected.contains_key(e))
+            .filter(|e| !plan.excluded_endpoints.contains(e) && !edge.ejected.contains_key(e))
             .map(|e| (*e, self.fails(fleet, *e, split), 0, self.answers_in(fleet, *e)))
             .collect();
         let mut rows: BTreeMap<EndpointIx, EndpointLoad> = BTreeMap::new();
@@ -267,7 +267,7 @@ impl World {
         let fuller = |fault: usize| {
             let then = self.edges.followed.get(&fault);
             let share = |plan: &Plan| plan.split(split.class, split.group).map(|s| s.share(region));
-            then.is_some_and(|then| self.watch.plan.as_ref().is_some_and(|now| share(now) > share(then)))
+            then.is_some_and(|then| self.monitor.plan.as_ref().is_some_and(|now| share(now) > share(then)))
         };
         faults::failing(&self.faults, fleet, endpoint, split.group, fuller)
     }
@@ -279,7 +279,7 @@ mod tests {
     use crate::scenario::Scenario;
     use std::path::Path;
 
-    const ERRS: &str = "apiVersion: tidegate/v1
+    const SCENARIO: &str = "apiVersion: tidegate/v1
 kind: Scenario
 name: errs
 spec:
@@ -292,19 +292,19 @@ spec:
 
     /// Requests and errors per region for one second of traffic at `at` ms, without reporting to the server.
     fn counted(what: &str, whom: &str, at: u64) -> BTreeMap<String, (u64, u64)> {
-        let text = ERRS.replace("WHAT", what).replace("WHOM", whom);
+        let text = SCENARIO.replace("WHAT", what).replace("WHOM", whom);
         let scenario = Scenario::parse(&text, Path::new("errs.yaml")).unwrap();
         let candidate = crate::run::fleet(&scenario).unwrap();
         let mut world = World::new(&scenario, candidate, 1, false).unwrap();
         world.run_until(at * MILLI).unwrap();
-        let (fleet, plan) = (Arc::clone(&world.fleet), world.watch.plan.clone().unwrap());
+        let (fleet, plan) = (Arc::clone(&world.fleet), world.monitor.plan.clone().unwrap());
         let mut edges = std::mem::take(&mut world.edges.all);
         let mut sums: BTreeMap<String, (u64, u64)> = BTreeMap::new();
         for edge in &mut edges {
             let group = edge.group;
             for split in plan.splits.iter().filter(|s| s.group == group) {
                 for place in
-                    world.sent(&fleet, &plan, split, edge, &mut Counts::new()).into_iter().flat_map(|c| c.places)
+                    world.sent(&fleet, &plan, split, edge, &mut Counts::new()).into_iter().flat_map(|c| c.regions)
                 {
                     let sum = sums.entry(place.region).or_default();
                     *sum = (sum.0 + place.issued, sum.1 + place.errors);
@@ -316,10 +316,10 @@ spec:
 
     #[test]
     fn edges_send_the_declared_demand_and_count_what_fails() {
-        let well = counted("lies, share: 40 %", "aws", 34_000);
-        let all: u64 = well.values().map(|(issued, _)| issued).sum();
+        let healthy = counted("lies, share: 40 %", "aws", 34_000);
+        let all: u64 = healthy.values().map(|(issued, _)| issued).sum();
         assert!((390..=410).contains(&all), "400 rps are declared: {all}");
-        assert!(well.values().all(|(_, errors)| *errors == 0), "{well:?}");
+        assert!(healthy.values().all(|(_, errors)| *errors == 0), "{healthy:?}");
         let lying = counted("lies, share: 40 %", "aws", 35_700);
         for (region, (issued, errors)) in &lying {
             let part = errors * 100 / issued;
@@ -327,6 +327,6 @@ spec:
         }
         let dead = counted("down, how: refuse", "aws", 35_700);
         let (issued, errors) = dead["aws/eu-central-1"];
-        assert!(issued == errors && issued < well["aws/eu-central-1"].0, "dead endpoints are ejected: {dead:?}");
+        assert!(issued == errors && issued < healthy["aws/eu-central-1"].0, "dead endpoints are ejected: {dead:?}");
     }
 }

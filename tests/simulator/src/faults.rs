@@ -1,18 +1,18 @@
 //! The faults of one run: their targets, timing and effects. This is the ground truth that verdicts are checked
 //! against.
 
-use crate::scenario::{Fault, How, Scenario, What};
+use crate::scenario::{FailureMode, Fault, FaultKind, Scenario};
 use crate::units::{MILLI, Nanos, Share, Span};
-use crate::world::server_places;
+use crate::world::server_regions;
 use anyhow::{Context, Result, bail, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tidegate_detector::probe::Asked;
+use tidegate_detector::probe::ProbeKind;
 use tidegate_domain::{EndpointIx, Fleet, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
 
 /// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Whom {
+pub(crate) enum FaultTarget {
     Provider(ProviderIx),
     Region(RegionIx),
     Endpoint(EndpointIx),
@@ -24,30 +24,32 @@ pub(crate) enum Whom {
     /// One server of several.
     OneServer(usize),
     /// The leader when the fault begins. Until then it may be any server.
-    Driver,
+    Leader,
     /// The leader's provider when the fault begins.
-    DriverProvider,
+    LeaderProvider,
     Everything,
 }
 
 /// The source side of a broken path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Side {
-    Place(Whom),
+pub(crate) enum PathSource {
+    Location(FaultTarget),
     Group(GroupIx),
 }
 
-impl Side {
+impl PathSource {
     fn named(fleet: &Fleet, name: &str) -> Option<Self> {
-        let provider = fleet.providers.iter().position(|p| p.name.as_str() == name).map(|i| Whom::Provider(i.into()));
-        let region = || fleet.regions.iter().position(|r| r.name.to_string() == name).map(|i| Whom::Region(i.into()));
+        let provider =
+            fleet.providers.iter().position(|p| p.name.as_str() == name).map(|i| FaultTarget::Provider(i.into()));
+        let region =
+            || fleet.regions.iter().position(|r| r.name.to_string() == name).map(|i| FaultTarget::Region(i.into()));
         let group = || fleet.groups.iter().position(|g| g.name.as_str() == name).map(|i| Self::Group(i.into()));
-        provider.or_else(region).map(Self::Place).or_else(group)
+        provider.or_else(region).map(Self::Location).or_else(group)
     }
     /// A client group is located in every region with its area and jurisdiction.
     pub(crate) fn has_region(self, fleet: &Fleet, region: RegionIx) -> bool {
         match self {
-            Self::Place(whom) => whom.has_region(fleet, region),
+            Self::Location(target) => target.has_region(fleet, region),
             Self::Group(g) => {
                 let (group, of) = (&fleet.groups[g.at()], &fleet.regions[region.at()]);
                 (of.area, of.jurisdiction) == (group.area, group.jurisdiction)
@@ -58,12 +60,12 @@ impl Side {
 
 /// A fault of this run.
 #[derive(Debug, Clone)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedFault {
     pub(crate) fault: Fault,
-    pub(crate) whom: Whom,
-    pub(crate) how: How,
+    pub(crate) target: FaultTarget,
+    pub(crate) how: FailureMode,
     /// The source, for a path fault.
-    pub(crate) side: Option<Side>,
+    pub(crate) side: Option<PathSource>,
     /// The smaller side of a split.
     pub(crate) part: Vec<RegionIx>,
     /// Whether every server is on that side or in an affected region.
@@ -74,7 +76,7 @@ pub(crate) struct Planned {
     pub(crate) active: bool,
 }
 
-impl Planned {
+impl PlannedFault {
     /// Duration within a run that ends at `end`. A fault without its own end lasts until then.
     pub(crate) fn lasts(&self, end: Nanos) -> Nanos {
         let to = if self.ends > self.begins { self.ends.min(end) } else { end };
@@ -84,7 +86,7 @@ impl Planned {
     /// Whether the fault affects a region or the paths from it.
     pub(crate) fn touches(&self, fleet: &Fleet, place: RegionIx) -> bool {
         let beside = self.side.is_some_and(|s| s.has_region(fleet, place));
-        beside || self.part.contains(&place) || self.whom.has_region(fleet, place)
+        beside || self.part.contains(&place) || self.target.has_region(fleet, place)
     }
 }
 
@@ -96,8 +98,13 @@ fn draw(rng: &mut StdRng, span: Span) -> Nanos {
 }
 
 /// Draws this seed's faults, ordered by start time. `servers` gives each server's region.
-pub(crate) fn plan(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Vec<Planned>> {
-    let by_place: Vec<(String, &Fault)> = scenario.spec.faults_by_place().collect();
+pub(crate) fn plan(
+    scenario: &Scenario,
+    fleet: &Fleet,
+    servers: &[RegionIx],
+    rng: &mut StdRng,
+) -> Result<Vec<PlannedFault>> {
+    let by_place: Vec<(String, &Fault)> = scenario.spec.faults_with_position().collect();
     let (named, drawn) = by_place.split_at(scenario.spec.faults.len());
     let mut faults = named.to_vec();
     for _ in 0..scenario.spec.random.as_ref().map_or(0, |r| r.count) {
@@ -107,54 +114,73 @@ pub(crate) fn plan(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], rng
         let only = scenario.spec.gossip_only;
         planned(fault, only, fleet, servers, rng).with_context(|| place.clone())
     });
-    let mut all = all.collect::<Result<Vec<Planned>>>()?;
+    let mut all = all.collect::<Result<Vec<PlannedFault>>>()?;
     all.sort_by_key(|f| f.begins);
     Ok(all)
 }
 
 /// Every fault in the file once, including random ones, each as early and as long as possible.
-pub(crate) fn longest(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<Planned>> {
+pub(crate) fn longest(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<PlannedFault>> {
     // The target is random, but its kind is not.
-    let (mut rng, servers) = (StdRng::seed_from_u64(0), server_places(scenario, fleet)?);
+    let (mut rng, servers) = (StdRng::seed_from_u64(0), server_regions(scenario, fleet)?);
     let longest = |(place, fault): (String, &Fault)| {
         let only = scenario.spec.gossip_only;
         let mut planned = planned(fault, only, fleet, &servers, &mut rng).with_context(|| place)?;
         (planned.begins, planned.ends) = (fault.at.from, fault.at.from + fault.lasts.to);
         Ok(planned)
     };
-    scenario.spec.faults_by_place().map(longest).collect()
+    scenario.spec.faults_with_position().map(longest).collect()
 }
 
 /// One fault of this run.
-fn planned(fault: &Fault, gossip_only: bool, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Planned> {
-    let whom = whom(fault, fleet, servers.len(), rng)?;
+fn planned(
+    fault: &Fault,
+    gossip_only: bool,
+    fleet: &Fleet,
+    servers: &[RegionIx],
+    rng: &mut StdRng,
+) -> Result<PlannedFault> {
+    let target = resolve_target(fault, fleet, servers.len(), rng)?;
     if gossip_only {
-        let fits = matches!(whom, Whom::Provider(_) | Whom::Region(_) | Whom::Vantage(_) | Whom::Everything);
-        let asked = matches!(fault.what, What::Slow | What::Errs | What::Lies | What::Follows | What::Api);
-        ensure!(fits && !asked, "of a scenario with `gossipOnly`, which has neither a server nor targets");
+        let fits = matches!(
+            target,
+            FaultTarget::Provider(_) | FaultTarget::Region(_) | FaultTarget::Vantage(_) | FaultTarget::Everything
+        );
+        let kind = matches!(
+            fault.what,
+            FaultKind::Slow | FaultKind::Errors | FaultKind::Lies | FaultKind::Follows | FaultKind::Api
+        );
+        ensure!(fits && !kind, "of a scenario with `gossipOnly`, which has neither a server nor targets");
     }
-    let part = if fault.what == What::Split { part(fault, whom, fleet, servers, rng)? } else { Vec::new() };
-    let hows = [How::Refuse, How::Hang, How::BlackHole, How::Err];
-    let how = if fault.how == How::Any { hows[rng.random_range(0..hows.len())] } else { fault.how };
+    let part =
+        if fault.what == FaultKind::Split { partition_side(fault, target, fleet, servers, rng)? } else { Vec::new() };
+    let hows = [FailureMode::Refuse, FailureMode::Hang, FailureMode::BlackHole, FailureMode::Err];
+    let how = if fault.how == FailureMode::Any { hows[rng.random_range(0..hows.len())] } else { fault.how };
     let begins = draw(rng, fault.at);
     let ends = begins + draw(rng, fault.lasts);
     let side = fault.from.as_deref().map(|name| {
         let groups: Vec<&str> = fleet.groups.iter().map(|g| g.name.as_str()).collect();
         let groups = groups.join(", ");
         let unknown = || format!("`from: {name}` is no provider or region of the fleet, and no client group: {groups}");
-        Side::named(fleet, name).with_context(unknown)
+        PathSource::named(fleet, name).with_context(unknown)
     });
     let (side, fault) = (side.transpose()?, fault.clone());
-    let mut planned = Planned { fault, whom, how, side, part, with_server: false, begins, ends, active: false };
+    let mut planned = PlannedFault { fault, target, how, side, part, with_server: false, begins, ends, active: false };
     planned.with_server = servers.iter().all(|place| planned.touches(fleet, *place));
     Ok(planned)
 }
 
 /// The region of `whom` plus others drawn from those with vantages.
-fn part(fault: &Fault, whom: Whom, fleet: &Fleet, servers: &[RegionIx], rng: &mut StdRng) -> Result<Vec<RegionIx>> {
-    let first = match whom {
-        Whom::Region(r) => r,
-        Whom::OneServer(server) => servers[server],
+fn partition_side(
+    fault: &Fault,
+    target: FaultTarget,
+    fleet: &Fleet,
+    servers: &[RegionIx],
+    rng: &mut StdRng,
+) -> Result<Vec<RegionIx>> {
+    let first = match target {
+        FaultTarget::Region(r) => r,
+        FaultTarget::OneServer(server) => servers[server],
         _ => servers[0],
     };
     let mut others: Vec<RegionIx> = (0..fleet.regions.len())
@@ -171,12 +197,12 @@ fn part(fault: &Fault, whom: Whom, fleet: &Fleet, servers: &[RegionIx], rng: &mu
 }
 
 /// `server-2` is the second.
-fn server_named(name: &str, servers: usize) -> Option<Whom> {
+fn server_named(name: &str, servers: usize) -> Option<FaultTarget> {
     let number: usize = name.strip_prefix("server-")?.parse().ok()?;
-    (1..=servers).contains(&number).then(|| Whom::OneServer(number - 1))
+    (1..=servers).contains(&number).then(|| FaultTarget::OneServer(number - 1))
 }
 
-fn whom(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Result<Whom> {
+fn resolve_target(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Result<FaultTarget> {
     let of = fault.of.as_str();
     let serving: Vec<RegionIx> = (0..fleet.regions.len())
         .map(RegionIx::from)
@@ -189,30 +215,31 @@ fn whom(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Resul
         let region = fleet.regions.iter().position(|r| r.name.to_string() == name);
         let vantage = fleet.vantages.iter().position(|v| v.name.as_str() == name);
         let endpoint = fleet.endpoints.iter().position(|e| e.name.as_str() == name);
-        let provider = provider.map(|i| Whom::Provider(i.into())).or_else(|| region.map(|i| Whom::Region(i.into())));
+        let provider =
+            provider.map(|i| FaultTarget::Provider(i.into())).or_else(|| region.map(|i| FaultTarget::Region(i.into())));
         let service = || {
             let (service, region) = name.split_once(" in ")?;
             let service = fleet.services.iter().position(|s| s.name.as_str() == service)?;
             let region = fleet.regions.iter().position(|r| r.name.to_string() == region)?;
-            Some(Whom::Service(service.into(), region.into()))
+            Some(FaultTarget::Service(service.into(), region.into()))
         };
         provider
             .or_else(service)
-            .or_else(|| vantage.map(|i| Whom::Vantage(i.into())))
-            .or_else(|| endpoint.map(|i| Whom::Endpoint(i.into())))
+            .or_else(|| vantage.map(|i| FaultTarget::Vantage(i.into())))
+            .or_else(|| endpoint.map(|i| FaultTarget::Endpoint(i.into())))
     };
     let mut pick = |n: usize| rng.random_range(0..n);
     let several = servers > 1;
     let found = match of {
-        "any-provider" => Whom::Provider(clouds[pick(clouds.len())]),
-        "any-region" => Whom::Region(serving[pick(serving.len())]),
-        "any-endpoint" => Whom::Endpoint(pick(fleet.endpoints.len()).into()),
-        "any-vantage" => Whom::Vantage(pick(fleet.vantages.len()).into()),
-        "server" => Whom::Server,
-        "any-server" if several => Whom::OneServer(pick(servers)),
-        "driver" if several => Whom::Driver,
-        "driver-provider" if several => Whom::DriverProvider,
-        "everything" => Whom::Everything,
+        "any-provider" => FaultTarget::Provider(clouds[pick(clouds.len())]),
+        "any-region" => FaultTarget::Region(serving[pick(serving.len())]),
+        "any-endpoint" => FaultTarget::Endpoint(pick(fleet.endpoints.len()).into()),
+        "any-vantage" => FaultTarget::Vantage(pick(fleet.vantages.len()).into()),
+        "server" => FaultTarget::Server,
+        "any-server" if several => FaultTarget::OneServer(pick(servers)),
+        "driver" if several => FaultTarget::Leader,
+        "driver-provider" if several => FaultTarget::LeaderProvider,
+        "everything" => FaultTarget::Everything,
         name => match server_named(name, servers).filter(|_| several).or_else(|| named(name)) {
             Some(found) => found,
             None => bail!(
@@ -227,45 +254,51 @@ fn whom(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng) -> Resul
 }
 
 /// Checks that the fault applies to this kind of target.
-fn fits(fault: &Fault, found: Whom, fleet: &Fleet) -> Result<()> {
+fn fits(fault: &Fault, found: FaultTarget, fleet: &Fleet) -> Result<()> {
     let (of, what) = (&fault.of, fault.what);
-    let server = matches!(found, Whom::Server | Whom::OneServer(_) | Whom::Driver);
-    let process = server || matches!(found, Whom::Vantage(_) | Whom::Everything);
-    let place = matches!(found, Whom::Provider(_) | Whom::Region(_));
+    let server = matches!(found, FaultTarget::Server | FaultTarget::OneServer(_) | FaultTarget::Leader);
+    let process = server || matches!(found, FaultTarget::Vantage(_) | FaultTarget::Everything);
+    let place = matches!(found, FaultTarget::Provider(_) | FaultTarget::Region(_));
     let fits = match what {
-        What::Down | What::Cut if found == Whom::DriverProvider => true,
-        What::Down | What::Slow | What::Errs | What::Lies => {
-            place || matches!(found, Whom::Endpoint(_) | Whom::Service(..))
+        FaultKind::Down | FaultKind::Cut if found == FaultTarget::LeaderProvider => true,
+        FaultKind::Down | FaultKind::Slow | FaultKind::Errors | FaultKind::Lies => {
+            place || matches!(found, FaultTarget::Endpoint(_) | FaultTarget::Service(..))
         }
-        What::Crash | What::Pause | What::Mute | What::Deaf | What::GossipCut | What::Lossy | What::Clock => process,
-        What::Cut | What::Path | What::Follows => place,
-        What::Split => matches!(found, Whom::Region(_) | Whom::Server | Whom::OneServer(_)),
-        What::Api => matches!(found, Whom::Provider(_)),
-        What::StoreAway => server,
-        What::StoreFull | What::StoreStall => found == Whom::Server,
+        FaultKind::Crash
+        | FaultKind::Pause
+        | FaultKind::Mute
+        | FaultKind::Deaf
+        | FaultKind::GossipCut
+        | FaultKind::Lossy
+        | FaultKind::Clock => process,
+        FaultKind::Cut | FaultKind::Path | FaultKind::Follows => place,
+        FaultKind::Split => matches!(found, FaultTarget::Region(_) | FaultTarget::Server | FaultTarget::OneServer(_)),
+        FaultKind::Api => matches!(found, FaultTarget::Provider(_)),
+        FaultKind::StoreAway => server,
+        FaultKind::StoreFull | FaultKind::StoreStall => found == FaultTarget::Server,
     };
     if !fits {
-        bail!("does not fit `of: {of}`: {}", what.whose());
+        bail!("does not fit `of: {of}`: {}", what.valid_targets());
     }
-    if let (What::Api, Whom::Provider(p)) = (what, found) {
-        let asked = fleet.apis.iter().any(|a| a.provider == p);
+    if let (FaultKind::Api, FaultTarget::Provider(p)) = (what, found) {
+        let kind = fleet.apis.iter().any(|a| a.provider == p);
         let name = &fleet.providers[p.at()].name;
         ensure!(
-            asked,
+            kind,
             "`of: {of}`: the API of {name} is not probed; give the Provider an `apiStatus`, or a described fleet `apis: true`"
         );
     }
     Ok(())
 }
 
-impl Whom {
+impl FaultTarget {
     pub(crate) fn has_region(self, fleet: &Fleet, region: RegionIx) -> bool {
         match self {
             Self::Provider(p) => fleet.provider_of(region) == p,
             Self::Region(r) => r == region,
-            Self::Everything | Self::DriverProvider => true,
+            Self::Everything | Self::LeaderProvider => true,
             Self::Endpoint(_) | Self::Service(..) | Self::Vantage(_) => false,
-            Self::Server | Self::OneServer(_) | Self::Driver => false,
+            Self::Server | Self::OneServer(_) | Self::Leader => false,
         }
     }
     pub(crate) fn has_endpoint(self, fleet: &Fleet, endpoint: EndpointIx) -> bool {
@@ -277,7 +310,7 @@ impl Whom {
         self == Self::Service(service, region) || self.has_region(fleet, region)
     }
     /// A provider, a region, or one service there.
-    pub(crate) fn is_place(self) -> bool {
+    pub(crate) fn is_location(self) -> bool {
         matches!(self, Self::Provider(_) | Self::Region(_) | Self::Service(..))
     }
     /// Processes are numbered vantages first, then servers. `servers` gives each server's region.
@@ -285,10 +318,10 @@ impl Whom {
         let server = process.checked_sub(fleet.vantages.len());
         match self {
             Self::Vantage(v) => v.at() == process,
-            Self::Server | Self::Driver => server.is_some(),
+            Self::Server | Self::Leader => server.is_some(),
             Self::OneServer(one) => server == Some(one),
             Self::Everything => true,
-            Self::Provider(_) | Self::Region(_) | Self::DriverProvider => {
+            Self::Provider(_) | Self::Region(_) | Self::LeaderProvider => {
                 let place = server.map_or_else(|| fleet.vantages[process].region, |server| servers[server]);
                 self.has_region(fleet, place)
             }
@@ -304,8 +337,8 @@ impl Whom {
             Self::Vantage(v) => fleet.vantages[v.at()].name.to_string(),
             Self::Server => "the server".to_owned(),
             Self::OneServer(server) => format!("server-{}", server + 1),
-            Self::Driver => "the leader".to_owned(),
-            Self::DriverProvider => "the leader's provider".to_owned(),
+            Self::Leader => "the leader".to_owned(),
+            Self::LeaderProvider => "the leader's provider".to_owned(),
             Self::Everything => "everything".to_owned(),
         }
     }
@@ -314,34 +347,34 @@ impl Whom {
 /// A backend's processing time per request, drawn each time. Faults multiply it.
 pub(crate) const WORK: std::ops::Range<Nanos> = MILLI / 2..3 * MILLI;
 /// A prober's timeout once it has a baseline for its target.
-const WAITED: Nanos = 250 * MILLI;
+const PROBE_TIMEOUT: Nanos = 250 * MILLI;
 
 /// Whether this slowdown makes half of the answers time out, which is down rather than gray.
 pub(crate) fn is_hanging(times: u32) -> bool {
-    (WORK.start + WORK.end) / 2 * u64::from(times) >= WAITED
+    (WORK.start + WORK.end) / 2 * u64::from(times) >= PROBE_TIMEOUT
 }
 
 /// The state of the hosts in a region, regardless of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Machine {
+pub(crate) enum HostState {
     Runs,
     /// Accepts connections but does nothing.
-    Still,
+    Frozen,
     /// Nobody listens.
     Gone,
 }
 
 /// The state of other hosts in a region, such as store members.
-pub(crate) fn machine(faults: &[Planned], fleet: &Fleet, place: RegionIx) -> Machine {
-    let of = |f: &Planned| match (f.fault.what, f.how) {
-        (What::Down, How::Refuse) => Machine::Gone,
-        (What::Crash, _) if f.whom == Whom::Everything => Machine::Gone,
-        (What::Down, How::Hang) => Machine::Still,
-        (What::Pause, _) if f.whom == Whom::Everything => Machine::Still,
-        _ => Machine::Runs,
+pub(crate) fn host_state(faults: &[PlannedFault], fleet: &Fleet, place: RegionIx) -> HostState {
+    let of = |f: &PlannedFault| match (f.fault.what, f.how) {
+        (FaultKind::Down, FailureMode::Refuse) => HostState::Gone,
+        (FaultKind::Crash, _) if f.target == FaultTarget::Everything => HostState::Gone,
+        (FaultKind::Down, FailureMode::Hang) => HostState::Frozen,
+        (FaultKind::Pause, _) if f.target == FaultTarget::Everything => HostState::Frozen,
+        _ => HostState::Runs,
     };
-    let here = faults.iter().filter(|f| f.active && f.whom.has_region(fleet, place));
-    here.map(of).find(|m| *m != Machine::Runs).unwrap_or(Machine::Runs)
+    let here = faults.iter().filter(|f| f.active && f.target.has_region(fleet, place));
+    here.map(of).find(|m| *m != HostState::Runs).unwrap_or(HostState::Runs)
 }
 
 /// How a backend handles a connection.
@@ -350,54 +383,57 @@ pub(crate) enum Backend {
     /// Answers `times` slower than normal, with an error in `errs` of a million requests.
     Serves {
         times: u32,
-        errs: u32,
+        error_ppm: u32,
     },
     Refuses,
     Hangs,
-    Errs,
+    Errors,
 }
 
 /// An endpoint's behaviour under these faults. Network cuts are not considered here.
-pub(crate) fn backend(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx, asked: Asked) -> Backend {
-    let (mut times, mut errs) = (1, 0);
-    for f in faults.iter().filter(|f| f.active && f.whom.has_endpoint(fleet, endpoint)) {
+pub(crate) fn backend(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx, kind: ProbeKind) -> Backend {
+    let (mut times, mut error_ppm) = (1, 0);
+    for f in faults.iter().filter(|f| f.active && f.target.has_endpoint(fleet, endpoint)) {
         match (f.fault.what, f.how) {
-            (What::Down, How::Refuse | How::Any) => return Backend::Refuses,
-            (What::Down, How::Hang | How::BlackHole) => return Backend::Hangs,
-            (What::Down, How::Err) => return Backend::Errs,
-            (What::Slow, _) => times = times.max(f.fault.times),
-            (What::Errs, _) => errs = errs.max(f.fault.share.0),
+            (FaultKind::Down, FailureMode::Refuse | FailureMode::Any) => return Backend::Refuses,
+            (FaultKind::Down, FailureMode::Hang | FailureMode::BlackHole) => return Backend::Hangs,
+            (FaultKind::Down, FailureMode::Err) => return Backend::Errors,
+            (FaultKind::Slow, _) => times = times.max(f.fault.times),
+            (FaultKind::Errors, _) => error_ppm = error_ppm.max(f.fault.share.0),
             // The user path behaves like real requests.
-            (What::Lies, _) if asked == Asked::UserPath => {
-                (times, errs) = (times.max(f.fault.times), errs.max(f.fault.share.0));
+            (FaultKind::Lies, _) if kind == ProbeKind::UserPath => {
+                (times, error_ppm) = (times.max(f.fault.times), error_ppm.max(f.fault.share.0));
             }
             _ => {}
         }
     }
-    Backend::Serves { times, errs }
+    Backend::Serves { times, error_ppm }
 }
 
 /// How a provider's API handles a connection. It is outside all regions, so no other fault affects it.
-pub(crate) fn api(faults: &[Planned], provider: ProviderIx) -> Backend {
-    let here = |f: &&Planned| f.active && f.fault.what == What::Api && f.whom == Whom::Provider(provider);
+pub(crate) fn api(faults: &[PlannedFault], provider: ProviderIx) -> Backend {
+    let here =
+        |f: &&PlannedFault| f.active && f.fault.what == FaultKind::Api && f.target == FaultTarget::Provider(provider);
     match faults.iter().find(here).map(|f| f.how) {
-        None => Backend::Serves { times: 1, errs: 0 },
-        Some(How::Refuse | How::Any) => Backend::Refuses,
-        Some(How::Hang | How::BlackHole) => Backend::Hangs,
-        Some(How::Err) => Backend::Errs,
+        None => Backend::Serves { times: 1, error_ppm: 0 },
+        Some(FailureMode::Refuse | FailureMode::Any) => Backend::Refuses,
+        Some(FailureMode::Hang | FailureMode::BlackHole) => Backend::Hangs,
+        Some(FailureMode::Err) => Backend::Errors,
     }
 }
 
 /// The factor by which an endpoint's answers to edges are slowed.
-pub(crate) fn lateness(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx) -> u32 {
-    let late = |f: &&Planned| matches!(f.fault.what, What::Slow | What::Lies) && f.whom.has_endpoint(fleet, endpoint);
+pub(crate) fn lateness(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx) -> u32 {
+    let late = |f: &&PlannedFault| {
+        matches!(f.fault.what, FaultKind::Slow | FaultKind::Lies) && f.target.has_endpoint(fleet, endpoint)
+    };
     faults.iter().filter(|f| f.active).filter(late).map(|f| f.fault.times).max().unwrap_or(1).max(1)
 }
 
 /// The share of a group's requests that fail at an endpoint, in millionths. `fuller` says whether the traffic-following
 /// fault with that number has reached the endpoint's region.
 pub(crate) fn failing(
-    faults: &[Planned],
+    faults: &[PlannedFault],
     fleet: &Fleet,
     endpoint: EndpointIx,
     group: GroupIx,
@@ -405,14 +441,14 @@ pub(crate) fn failing(
 ) -> u32 {
     let mut part = 0;
     for (i, f) in faults.iter().enumerate().filter(|(_, f)| f.active) {
-        let here = f.whom.has_endpoint(fleet, endpoint);
+        let here = f.target.has_endpoint(fleet, endpoint);
         part = part.max(match f.fault.what {
-            What::Down | What::Cut if here => Share::ALL,
+            FaultKind::Down | FaultKind::Cut if here => Share::ALL,
             // Edges are on the larger side.
-            What::Split if f.part.contains(&fleet.endpoints[endpoint.at()].region) => Share::ALL,
-            What::Path if here && f.side == Some(Side::Group(group)) => Share::ALL,
-            What::Errs | What::Lies if here => f.fault.share.0,
-            What::Follows if here || fuller(i) => f.fault.share.0,
+            FaultKind::Split if f.part.contains(&fleet.endpoints[endpoint.at()].region) => Share::ALL,
+            FaultKind::Path if here && f.side == Some(PathSource::Group(group)) => Share::ALL,
+            FaultKind::Errors | FaultKind::Lies if here => f.fault.share.0,
+            FaultKind::Follows if here || fuller(i) => f.fault.share.0,
             _ => 0,
         });
     }
@@ -421,8 +457,8 @@ pub(crate) fn failing(
 
 /// Whether the endpoint serves no outside clients, for any reason. An endpoint that only a server on the smaller side
 /// of a partition cannot reach is not down.
-pub(crate) fn is_down(faults: &[Planned], fleet: &Fleet, endpoint: EndpointIx) -> bool {
-    let dead = |f: &Planned| matches!(f.fault.what, What::Down | What::Cut);
-    let apart = |f: &Planned| !f.with_server && f.part.contains(&fleet.endpoints[endpoint.at()].region);
-    faults.iter().any(|f| f.active && (apart(f) || dead(f) && f.whom.has_endpoint(fleet, endpoint)))
+pub(crate) fn is_down(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx) -> bool {
+    let dead = |f: &PlannedFault| matches!(f.fault.what, FaultKind::Down | FaultKind::Cut);
+    let partitioned = |f: &PlannedFault| !f.with_server && f.part.contains(&fleet.endpoints[endpoint.at()].region);
+    faults.iter().any(|f| f.active && (partitioned(f) || dead(f) && f.target.has_endpoint(fleet, endpoint)))
 }

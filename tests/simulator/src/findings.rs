@@ -2,23 +2,23 @@
 //! membership against actual connectivity. Provider APIs and edge requests are checked elsewhere, through the moves
 //! they cause.
 
-use crate::network::{Hindered, Network};
+use crate::network::{Impairment, Network};
 use crate::units::{MILLI, Nanos, SECOND, Share};
-use crate::watch::{Spell, Watch};
+use crate::watch::{Monitor, RecentFlag};
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_controller::Input;
-use tidegate_domain::{Fleet, PathFrom, RegionIx, State, VantageIx};
+use tidegate_domain::{Fleet, PathFrom, PlannerState, RegionIx, VantageIx};
 
 /// A path failure or gossip partition needs at least this many probers.
-const TWO: usize = 2;
+const MIN_PROBERS: usize = 2;
 /// A healthy, reachable member must be back in the server's member list within this time.
-const HEARD_WITHIN: Nanos = 5 * SECOND;
+const VISIBLE_WITHIN: Nanos = 5 * SECOND;
 
 /// A server's finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Found {
+enum ServerFinding {
     Path(PathFrom, RegionIx),
     Gossip,
     CutOff(VantageIx),
@@ -26,30 +26,30 @@ enum Found {
 
 /// One server's false findings and gossip view.
 #[derive(Debug, Clone, Default)]
-struct Ear {
+struct ServerView {
     /// Current false findings. Each counts once for as long as it lasts.
-    standing: BTreeSet<Found>,
+    false_findings: BTreeSet<ServerFinding>,
     /// Healthy members missing from gossip: since when, and whether that was reported.
-    unheard: BTreeMap<usize, (Nanos, bool)>,
+    missing: BTreeMap<usize, (Nanos, bool)>,
     /// The server incarnation and member list last sent to its control loop.
-    heard: (u64, Vec<String>),
+    members: (u64, Vec<String>),
 }
 
 #[derive(Debug)]
 pub(crate) struct Findings {
     /// Whether a prober has no path to a region, by vantage and region.
-    lost: Vec<Vec<Spell>>,
+    lost: Vec<Vec<RecentFlag>>,
     /// Whether a prober's connectivity is impaired towards all targets.
-    blind: Vec<Spell>,
-    ears: Vec<Ear>,
+    blind: Vec<RecentFlag>,
+    views: Vec<ServerView>,
     pub(crate) wrong: u64,
 }
 
 impl Findings {
     pub(crate) fn new(fleet: &Fleet, servers: usize) -> Self {
-        let lost = vec![vec![Spell::default(); fleet.regions.len()]; fleet.vantages.len()];
-        let blind = vec![Spell::default(); fleet.vantages.len()];
-        Self { lost, blind, ears: vec![Ear::default(); servers], wrong: 0 }
+        let lost = vec![vec![RecentFlag::default(); fleet.regions.len()]; fleet.vantages.len()];
+        let blind = vec![RecentFlag::default(); fleet.vantages.len()];
+        Self { lost, blind, views: vec![ServerView::default(); servers], wrong: 0 }
     }
 
     /// Updates the ground truth after faults began or ended.
@@ -57,49 +57,55 @@ impl Findings {
         let serving: BTreeSet<RegionIx> = fleet.endpoints.iter().map(|e| e.region).collect();
         for (v, lost) in self.lost.iter_mut().enumerate() {
             for (r, lost) in lost.iter_mut().enumerate() {
-                lost.turn(network.is_lost(v, RegionIx::from(r)), now);
+                lost.set(network.is_lost(v, RegionIx::from(r)), now);
             }
-            let Hindered { loss, .. } = network.hindered[v];
+            let Impairment { loss, .. } = network.impairments[v];
             let without = serving.iter().filter(|r| network.is_lost(v, **r)).count();
             let alone = network.is_cut(fleet.vantages[v].region) || without * 2 > serving.len();
-            self.blind[v].turn(alone || loss > Share(0), now);
+            self.blind[v].set(alone || loss > Share(0), now);
         }
     }
 }
 
-impl Watch {
+impl Monitor {
     /// Whether a server's finding is true, or was until recently.
-    fn is_found(&self, fleet: &Fleet, (server, state): (usize, &State), found: Found, now: Nanos) -> bool {
-        let unwell = |process: usize| self.unwell[process] > now;
+    fn is_found(
+        &self,
+        fleet: &Fleet,
+        (server, state): (usize, &PlannerState),
+        found: ServerFinding,
+        now: Nanos,
+    ) -> bool {
+        let unhealthy = |process: usize| self.unhealthy_until[process] > now;
         match found {
-            Found::CutOff(v) => self.findings.blind[v.at()].was(now),
-            Found::Gossip => {
-                let lost = state.partition.iter().flat_map(|p| &p.lost).filter(|v| unwell(v.at())).count();
-                unwell(fleet.vantages.len() + server) || lost >= TWO
+            ServerFinding::CutOff(v) => self.findings.blind[v.at()].was(now),
+            ServerFinding::Gossip => {
+                let lost = state.partition.iter().flat_map(|p| &p.lost).filter(|v| unhealthy(v.at())).count();
+                unhealthy(fleet.vantages.len() + server) || lost >= MIN_PROBERS
             }
-            Found::Path(from, to) => {
+            ServerFinding::Path(from, to) => {
                 let near = match from {
-                    PathFrom::Group(g) => tidegate_planner::health::near(fleet, g),
+                    PathFrom::Group(g) => tidegate_planner::health::probers_near(fleet, g),
                     PathFrom::Provider(p) => {
                         let all = (0..fleet.vantages.len()).map(VantageIx::from);
                         all.filter(|v| fleet.provider_of(fleet.vantages[v.at()].region) == p).collect()
                     }
                 };
                 let lost = near.iter().filter(|v| self.findings.lost[v.at()][to.at()].was(now)).count();
-                lost >= TWO || self.region_was(fleet, to, now, |t| t.dead)
+                lost >= MIN_PROBERS || self.region_was(fleet, to, now, |t| t.dead)
             }
         }
     }
 
     /// Records a server's current findings and returns the new false ones.
-    fn found(&mut self, fleet: &Fleet, server: usize, state: &State, now: Nanos) -> Vec<Found> {
-        let paths = state.paths.iter().map(|p| Found::Path(p.from, p.to));
-        let probers = state.cut_off.iter().map(|c| Found::CutOff(c.vantage));
-        let all = paths.chain(probers).chain(state.partition.iter().map(|_| Found::Gossip));
-        let wrong: BTreeSet<Found> = all.filter(|f| !self.is_found(fleet, (server, state), *f, now)).collect();
-        let standing = &mut self.findings.ears[server].standing;
-        let new: Vec<Found> = wrong.difference(standing).copied().collect();
-        *standing = wrong;
+    fn found(&mut self, fleet: &Fleet, server: usize, state: &PlannerState, now: Nanos) -> Vec<ServerFinding> {
+        let paths = state.paths.iter().map(|p| ServerFinding::Path(p.from, p.to));
+        let probers = state.cut_off.iter().map(|c| ServerFinding::CutOff(c.vantage));
+        let all = paths.chain(probers).chain(state.partition.iter().map(|_| ServerFinding::Gossip));
+        let wrong: BTreeSet<ServerFinding> = all.filter(|f| !self.is_found(fleet, (server, state), *f, now)).collect();
+        let current = &mut self.findings.views[server].false_findings;
+        let new: Vec<ServerFinding> = wrong.difference(current).copied().collect();
+        *current = wrong;
         self.findings.wrong += new.len() as u64;
         new
     }
@@ -110,20 +116,20 @@ impl World {
     pub(crate) fn findings(&mut self, server: usize) {
         let Some(model) = self.servers[server].controller.model() else { return };
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
-        if server == self.driver() {
-            self.watch.apis.look(model.state.apis.iter().map(|t| t.provider).collect(), now);
+        if server == self.leader() {
+            self.monitor.apis.observe(model.state.apis.iter().map(|t| t.provider).collect(), now);
         }
-        for found in self.watch.found(&fleet, server, &model.state, now) {
+        for found in self.monitor.found(&fleet, server, &model.state, now) {
             self.trace.note(now, || {
                 let name = match found {
-                    Found::Path(PathFrom::Group(g), to) => {
+                    ServerFinding::Path(PathFrom::Group(g), to) => {
                         format!("path from {} to {}", fleet.groups[g.at()].name, fleet.regions[to.at()].name)
                     }
-                    Found::Path(PathFrom::Provider(p), to) => {
+                    ServerFinding::Path(PathFrom::Provider(p), to) => {
                         format!("path from {} to {}", fleet.providers[p.at()].name, fleet.regions[to.at()].name)
                     }
-                    Found::Gossip => "gossip of the server".to_owned(),
-                    Found::CutOff(v) => format!("prober {}", fleet.vantages[v.at()].name),
+                    ServerFinding::Gossip => "gossip of the server".to_owned(),
+                    ServerFinding::CutOff(v) => format!("prober {}", fleet.vantages[v.at()].name),
                 };
                 format!("FALSE finding: {name} is healthy")
             });
@@ -131,41 +137,46 @@ impl World {
     }
 
     /// Sends each server's gossip member list to its control loop.
-    pub(crate) fn hear(&mut self) -> anyhow::Result<()> {
-        (0..self.servers.len()).try_for_each(|server| self.hear_by(server))
+    pub(crate) fn feed_members(&mut self) -> anyhow::Result<()> {
+        (0..self.servers.len()).try_for_each(|server| self.feed_members_to(server))
     }
 
     /// Mirrors the server's I/O task, and checks that every running, healthy, reachable member is listed.
-    fn hear_by(&mut self, number: usize) -> anyhow::Result<()> {
+    fn feed_members_to(&mut self, number: usize) -> anyhow::Result<()> {
         let (first, now) = (self.server_at(), self.now);
         let server = first + number;
         let Some(of) = self.processes.get(server).filter(|s| s.paused == 0) else { return Ok(()) };
         let Some(node) = &of.node else { return Ok(()) };
-        let heard: Vec<String> = node.members().iter().map(|m| m.name.to_string()).collect();
-        let well = |p: usize| self.processes[p].node.is_some() && self.watch.unwell[p] <= now;
+        let members: Vec<String> = node.members().iter().map(|m| m.name.to_string()).collect();
+        let healthy = |p: usize| self.processes[p].node.is_some() && self.monitor.unhealthy_until[p] <= now;
         let missing: Vec<usize> = (0..first)
-            .filter(|v| well(*v) && well(server) && !heard.iter().any(|h| h == self.fleet.vantages[*v].name.as_str()))
+            .filter(|v| {
+                healthy(*v) && healthy(server) && !members.iter().any(|h| h == self.fleet.vantages[*v].name.as_str())
+            })
             .collect();
-        let unheard = &mut self.watch.findings.ears[number].unheard;
-        unheard.retain(|v, _| missing.contains(v));
+        let missing_since = &mut self.monitor.findings.views[number].missing;
+        missing_since.retain(|v, _| missing.contains(v));
         let mut late = Vec::new();
         for v in missing {
-            let (since, said) = unheard.entry(v).or_insert((now, false));
-            if *since + HEARD_WITHIN <= now && !std::mem::replace(said, true) {
+            let (since, reported) = missing_since.entry(v).or_insert((now, false));
+            if *since + VISIBLE_WITHIN <= now && !std::mem::replace(reported, true) {
                 late.push(v);
             }
         }
         for v in late {
-            let (name, ms) = (&self.fleet.vantages[v].name, HEARD_WITHIN / MILLI);
-            self.watch.fault(now, &format!("healthy member `{name}` has been missing from the server's gossip for {ms} ms"));
+            let (name, ms) = (&self.fleet.vantages[v].name, VISIBLE_WITHIN / MILLI);
+            self.monitor.violation(
+                now,
+                &format!("healthy member `{name}` has been missing from the server's gossip for {ms} ms"),
+            );
         }
-        let heard = (self.life(server), heard);
-        let told = &mut self.watch.findings.ears[number].heard;
-        if *told == heard {
+        let members = (self.incarnation(server), members);
+        let last_sent = &mut self.monitor.findings.views[number].members;
+        if *last_sent == members {
             return Ok(());
         }
-        told.clone_from(&heard);
-        self.feed(number, Input::Members(heard.1))
+        last_sent.clone_from(&members);
+        self.feed(number, Input::Members(members.1))
     }
 }
 
@@ -173,7 +184,7 @@ impl World {
 mod tests {
     use super::*;
     use crate::scenario::Scenario;
-    use tidegate_domain::{CutOff, CutOffCause, GroupIx, Mono, Name, Partition, PathFailure};
+    use tidegate_domain::{CutOffCause, CutOffProber, GroupIx, Mono, Name, Partition, PathFailure};
 
     const TEXT: &str = "apiVersion: tidegate/v1
 kind: Scenario
@@ -198,28 +209,33 @@ spec:
     }
 
     /// All three kinds at once: two gcp probers lost, a prober cut off, and a path from the United States to aws/us-east-1.
-    fn all(fleet: &Fleet) -> State {
+    fn all(fleet: &Fleet) -> PlannerState {
         let to = fleet.regions.iter().position(|r| r.name.to_string() == "aws/us-east-1").unwrap().into();
         let from = fleet.groups.iter().position(|g| g.name.as_str() == "edge-us").map(GroupIx::from).unwrap();
-        let (since, well_since) = (Mono(0), None);
+        let (since, healthy_since) = (Mono(0), None);
         let path = PathFailure {
             from: PathFrom::Group(from),
             to,
             since,
-            well_since,
+            healthy_since,
             failing: 2,
             near: 3,
-            well: 4,
+            healthy: 4,
             elsewhere: 4,
         };
         let lost = ["gcp-1", "gcp-2"].map(|v| vantage(fleet, v)).to_vec();
         let cause = CutOffCause::References { reached: 0 };
-        let cut = CutOff { vantage: vantage(fleet, "gcp-1"), since, cause, well_since };
-        State { paths: vec![path], cut_off: vec![cut], partition: Some(Partition { since, lost }), ..State::default() }
+        let cut = CutOffProber { vantage: vantage(fleet, "gcp-1"), since, cause, healthy_since };
+        PlannerState {
+            paths: vec![path],
+            cut_off: vec![cut],
+            partition: Some(Partition { since, lost }),
+            ..PlannerState::default()
+        }
     }
 
     #[test]
-    fn what_is_found_and_is_not_so_counts_once_as_long_as_it_stands() {
+    fn false_finding_counts_once_while_it_lasts() {
         // The injected fault, and how many of the three findings are then false.
         for (what, wrong) in [
             ("pause, of: aws-1", 3),
@@ -231,32 +247,32 @@ spec:
         ] {
             let mut world = world(what, 40 * SECOND);
             let (fleet, state) = (Arc::clone(&world.fleet), all(&world.fleet));
-            let found = world.watch.found(&fleet, 0, &state, 40 * SECOND);
+            let found = world.monitor.found(&fleet, 0, &state, 40 * SECOND);
             assert_eq!(found.len(), wrong, "{what}: {found:?}");
-            assert!(world.watch.found(&fleet, 0, &state, 41 * SECOND).is_empty(), "{what}: reported only once");
-            assert_eq!(world.watch.findings.wrong, wrong as u64, "{what}");
-            let unmet = world.watch.unmet(&fleet, 0).join("; ");
+            assert!(world.monitor.found(&fleet, 0, &state, 41 * SECOND).is_empty(), "{what}: reported only once");
+            assert_eq!(world.monitor.findings.wrong, wrong as u64, "{what}");
+            let unmet = world.monitor.unmet(&fleet, 0).join("; ");
             assert!(unmet.contains("false findings of paths, gossip or probers"), "{unmet}");
             // After the repair, all three findings must become false.
             world.run_until(60 * SECOND).unwrap();
-            let before = world.watch.findings.wrong;
-            world.watch.found(&fleet, 0, &state, 71 * SECOND);
-            assert_eq!(world.watch.findings.wrong - before, 3, "{what}: a stale finding is still accepted");
+            let before = world.monitor.findings.wrong;
+            world.monitor.found(&fleet, 0, &state, 71 * SECOND);
+            assert_eq!(world.monitor.findings.wrong - before, 3, "{what}: a stale finding is still accepted");
         }
     }
 
     #[test]
-    fn a_member_that_is_well_and_not_heard_by_the_server_trips() {
+    fn healthy_member_missing_from_gossip_trips() {
         let mut world = world("gossip-cut, of: aws-1", 36 * SECOND);
         let aws = vantage(&world.fleet, "aws-1").at();
-        assert!(world.watch.unwell[aws] > world.now);
+        assert!(world.monitor.unhealthy_until[aws] > world.now);
         world.run_until(45 * SECOND).unwrap();
-        assert_eq!(world.watch.faults, Vec::<String>::new(), "it is unreachable");
-        world.watch.unwell[aws] = 0;
+        assert_eq!(world.monitor.violations, Vec::<String>::new(), "it is unreachable");
+        world.monitor.unhealthy_until[aws] = 0;
         world.run_until(50 * SECOND).unwrap();
-        assert_eq!(world.watch.faults, Vec::<String>::new());
+        assert_eq!(world.monitor.violations, Vec::<String>::new());
         world.run_until(53 * SECOND).unwrap();
-        assert_eq!(world.watch.faults.len(), 1, "{:?}", world.watch.faults);
-        assert!(world.watch.faults[0].contains("`aws-1` has been missing"), "{:?}", world.watch.faults);
+        assert_eq!(world.monitor.violations.len(), 1, "{:?}", world.monitor.violations);
+        assert!(world.monitor.violations[0].contains("`aws-1` has been missing"), "{:?}", world.monitor.violations);
     }
 }

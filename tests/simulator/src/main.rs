@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
-use tidegate_simulator::run::{self, Outcome, Together};
+use tidegate_simulator::run::{self, AggregateFailure, Outcome};
 use tidegate_simulator::scenario::Scenario;
 use tidegate_simulator::{LEGEND, SHIPPED, databases, judged, kubernetes, model};
 
@@ -85,17 +85,17 @@ fn chosen(name: &str) -> Result<Vec<PathBuf>> {
 const SEEDS: u64 = 20;
 
 /// The requested seeds, or by default enough to cover all `n` scenarios.
-fn dealt(asked: Option<&Range<u64>>, n: u64) -> Range<u64> {
-    asked.cloned().unwrap_or(0..SEEDS.max(n))
+fn seed_range(requested: Option<&Range<u64>>, n: u64) -> Range<u64> {
+    requested.cloned().unwrap_or(0..SEEDS.max(n))
 }
 
 /// The seeds that scenario `i` of `n` runs.
-fn turn(seeds: &Range<u64>, i: u64, n: u64) -> Vec<u64> {
+fn seeds_for(seeds: &Range<u64>, i: u64, n: u64) -> Vec<u64> {
     seeds.clone().filter(|s| s % n == i).collect()
 }
 
 /// A message listing the scenarios that got no seed, and the range that would cover them. `None` if all ran.
-fn left_out(names: &[String], seeds: &Range<u64>, n: u64) -> Option<String> {
+fn skipped_message(names: &[String], seeds: &Range<u64>, n: u64) -> Option<String> {
     let (count, names, from) = (names.len(), names.join(", "), seeds.start);
     let to = from.saturating_add(n);
     (count > 0).then(|| {
@@ -104,23 +104,23 @@ fn left_out(names: &[String], seeds: &Range<u64>, n: u64) -> Option<String> {
 }
 
 /// Maximum number of failing seeds printed in detail.
-const TOLD: usize = 5;
+const DETAILED_FAILURES: usize = 5;
 
 /// Whether all checks passed.
-fn holds(over_all: &[Together], outcomes: &[Outcome]) -> bool {
+fn holds(over_all: &[AggregateFailure], outcomes: &[Outcome]) -> bool {
     over_all.is_empty() && outcomes.iter().all(|o| o.broken.is_empty())
 }
 
-fn tell(
+fn print_results(
     out: &mut impl Write,
     scenario: &Scenario,
     named: &str,
-    (over_all, outcomes): (&[Together], &[Outcome]),
+    (over_all, outcomes): (&[AggregateFailure], &[Outcome]),
 ) -> io::Result<()> {
     writeln!(out, "{}", run::line(&scenario.name, outcomes))?;
     let again =
         |seed: u64| format!("again: cargo xtask simulate --scenario {named} --seeds {seed}..{} --trace", seed + 1);
-    for broken in outcomes.iter().filter(|o| !o.broken.is_empty()).take(TOLD) {
+    for broken in outcomes.iter().filter(|o| !o.broken.is_empty()).take(DETAILED_FAILURES) {
         writeln!(out, "  seed {} of `{}`:", broken.seed, scenario.name)?;
         for fault in &broken.broken {
             writeln!(out, "    {fault}")?;
@@ -128,7 +128,7 @@ fn tell(
         writeln!(out, "    {}", again(broken.seed))?;
     }
     let rest: Vec<String> =
-        outcomes.iter().filter(|o| !o.broken.is_empty()).skip(TOLD).map(|o| o.seed.to_string()).collect();
+        outcomes.iter().filter(|o| !o.broken.is_empty()).skip(DETAILED_FAILURES).map(|o| o.seed.to_string()).collect();
     if !rest.is_empty() {
         writeln!(out, "  and seeds {}", rest.join(", "))?;
     }
@@ -141,8 +141,8 @@ fn tell(
     Ok(())
 }
 
-fn play_database(cli: &Cli, scenario: &databases::Scenario, out: &mut impl Write, held: &mut bool) -> Result<()> {
-    let (began, seeds) = (Instant::now(), dealt(cli.seeds.as_ref(), 1));
+fn run_database(cli: &Cli, scenario: &databases::Scenario, out: &mut impl Write, held: &mut bool) -> Result<()> {
+    let (began, seeds) = (Instant::now(), seed_range(cli.seeds.as_ref(), 1));
     let outcomes = if cli.trace {
         vec![databases::run(scenario, seeds.start, true)]
     } else {
@@ -157,8 +157,8 @@ fn play_database(cli: &Cli, scenario: &databases::Scenario, out: &mut impl Write
     Ok(writeln!(out, "{report}in {} s: {verdict}", began.elapsed().as_secs())?)
 }
 
-fn play_workloads(cli: &Cli, scenario: &kubernetes::Scenario, out: &mut impl Write, held: &mut bool) -> Result<()> {
-    let (began, seeds) = (Instant::now(), dealt(cli.seeds.as_ref(), 1));
+fn run_workloads(cli: &Cli, scenario: &kubernetes::Scenario, out: &mut impl Write, held: &mut bool) -> Result<()> {
+    let (began, seeds) = (Instant::now(), seed_range(cli.seeds.as_ref(), 1));
     let seeds: Vec<u64> = seeds.take(if cli.trace || !scenario.seeded { 1 } else { usize::MAX }).collect();
     let outcomes = scenario.run(&seeds);
     for outcome in &outcomes {
@@ -166,7 +166,7 @@ fn play_workloads(cli: &Cli, scenario: &kubernetes::Scenario, out: &mut impl Wri
         events.chain(outcome.summary.lines()).try_for_each(|line| writeln!(out, "{line}"))?;
     }
     let broken: Vec<_> = outcomes.iter().filter(|outcome| !outcome.violations.is_empty()).collect();
-    for outcome in broken.iter().take(TOLD) {
+    for outcome in broken.iter().take(DETAILED_FAILURES) {
         let (name, seed) = (scenario.name, outcome.seed);
         writeln!(out, "  seed {seed}: {}", outcome.violations[0])?;
         writeln!(out, "    again: cargo xtask simulate --scenario {name} --seeds {seed}..{} --trace", seed + 1)?;
@@ -187,30 +187,30 @@ fn hex(hash: &[u8]) -> String {
 }
 
 /// Runs the requested scenarios. `held` tracks whether all checks have passed so far.
-fn play(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
+fn simulate(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     if let Some(scenario) = kubernetes::SCENARIOS.iter().find(|scenario| scenario.name == cli.scenario) {
-        return play_workloads(cli, scenario, out, held);
+        return run_workloads(cli, scenario, out, held);
     }
-    play_files(cli, out, held)
+    run_files(cli, out, held)
 }
 
-fn play_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
+fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     let files = chosen(&cli.scenario)?;
     if let [file] = files.as_slice()
         && let Some(scenario) = databases::Scenario::read(file)?
     {
-        return play_database(cli, &scenario, out, held);
+        return run_database(cli, &scenario, out, held);
     }
     let (began, n) = (Instant::now(), files.len() as u64);
-    let (all, mut unplayed) = (dealt(cli.seeds.as_ref(), n), Vec::new());
+    let (all, mut unplayed) = (seed_range(cli.seeds.as_ref(), n), Vec::new());
     let (mut node_seconds, mut faults, mut verdicts, mut replayed) = (0, 0, 0, 0);
     let (mut stalls, mut bad_hosts, mut bad_links) = (0, 0, 0);
     for (i, file) in files.iter().enumerate() {
         let scenario = Scenario::read(file)?;
         let candidate = run::fleet(&scenario)?;
-        judged::can_be(&scenario, &candidate.fleet)?;
+        judged::check_coverage(&scenario, &candidate.fleet)?;
         let named = if cli.scenario == "all" { scenario.name.clone() } else { cli.scenario.clone() };
-        let seeds = if cli.trace { vec![all.start] } else { turn(&all, i as u64, n) };
+        let seeds = if cli.trace { vec![all.start] } else { seeds_for(&all, i as u64, n) };
         if seeds.is_empty() {
             unplayed.push(scenario.name);
             continue;
@@ -230,13 +230,13 @@ fn play_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
             }
             writeln!(out, "{} events, trace {}", o.events, hex(&o.hash))?;
         }
-        tell(out, &scenario, &named, (&over_all, &outcomes))?;
+        print_results(out, &scenario, &named, (&over_all, &outcomes))?;
         for o in &outcomes {
             node_seconds += o.node_seconds;
             faults += o.faults;
             stalls += o.stalls;
-            bad_hosts += o.bad_hosts;
-            bad_links += o.bad_links;
+            bad_hosts += o.host_bursts;
+            bad_links += o.link_bursts;
             verdicts += o.verdicts;
             replayed += o.replayed;
         }
@@ -253,8 +253,8 @@ fn play_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
             (true, false) => "the scenarios that ran held",
         }
     )?;
-    if let Some(words) = left_out(&unplayed, &all, n) {
-        writeln!(out, "{words}")?;
+    if let Some(message) = skipped_message(&unplayed, &all, n) {
+        writeln!(out, "{message}")?;
     }
     Ok(())
 }
@@ -284,7 +284,7 @@ fn is_closed(error: &anyhow::Error) -> bool {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let (mut out, mut held) = (io::stdout().lock(), true);
-    match if cli.list { list(&mut out) } else { play(&cli, &mut out, &mut held) } {
+    match if cli.list { list(&mut out) } else { simulate(&cli, &mut out, &mut held) } {
         // A closed pipe is not an error: the results so far decide the exit code.
         Err(error) if !is_closed(&error) => {
             eprintln!("simulate: {error:#}");
@@ -300,42 +300,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_scenario_is_left_out_unless_fewer_seeds_are_asked_for_and_then_it_is_named() {
-        let asked = |args: &[&str]| Cli::try_parse_from([&["simulate"], args].concat()).unwrap().seeds;
-        let idle = |seeds: &Range<u64>, n: u64| (0..n).filter(|i| turn(seeds, *i, n).is_empty()).count();
+    fn default_seeds_cover_all_scenarios_and_skipped_ones_are_named() {
+        let requested = |args: &[&str]| Cli::try_parse_from([&["simulate"], args].concat()).unwrap().seeds;
+        let idle = |seeds: &Range<u64>, n: u64| (0..n).filter(|i| seeds_for(seeds, *i, n).is_empty()).count();
         for n in [1, 20, 21, 60] {
-            let seeds = dealt(asked(&[]).as_ref(), n);
+            let seeds = seed_range(requested(&[]).as_ref(), n);
             assert_eq!((idle(&seeds, n), seeds.end), (0, n.max(20)), "{n} scenarios");
         }
-        let few = dealt(asked(&["--seeds", "7..9"]).as_ref(), 5);
+        let few = seed_range(requested(&["--seeds", "7..9"]).as_ref(), 5);
         assert_eq!((few.clone(), idle(&few, 5), idle(&(7..12), 5)), (7..9, 3, 0));
-        assert_eq!(left_out(&[], &few, 5), None);
-        let said = left_out(&["gray", "split"].map(str::to_owned), &few, 5).unwrap();
+        assert_eq!(skipped_message(&[], &few, 5), None);
+        let output = skipped_message(&["gray", "split"].map(str::to_owned), &few, 5).unwrap();
         assert!(
-            said.starts_with("2 of 5 ") && said.contains("--seeds 7..12") && said.ends_with("gray, split"),
-            "{said}"
+            output.starts_with("2 of 5 ") && output.contains("--seeds 7..12") && output.ends_with("gray, split"),
+            "{output}"
         );
     }
 
     #[test]
-    fn whatever_does_not_hold_names_a_seed_and_the_command_that_plays_it() {
+    fn failure_output_names_seed_and_repro_command() {
         let text = include_str!("../scenarios/provider-and-prober.yaml");
         let scenario = Scenario::parse(text, Path::new("provider-and-prober.yaml")).unwrap();
-        let lost = |ms: u64| run::Lasted { lasted: 30_000_000_000, found: Some(ms * 1_000_000) };
+        let lost = |ms: u64| run::Detection { lasted: 30_000_000_000, found: Some(ms * 1_000_000) };
         let seed = |seed: u64, ms: u64| Outcome { seed, losses: vec![lost(ms); 6], ..Outcome::default() };
         let broken = Outcome { broken: vec!["1.000 s: panicked".to_owned()], ..seed(5, 900) };
         let outcomes = [seed(3, 900), seed(4, 5_200), broken, seed(6, 5_100)];
         let over_all = run::over_all(&scenario, &outcomes);
         assert!(!holds(&over_all, &outcomes[..2]) && !holds(&[], &outcomes));
         let mut out = Vec::new();
-        tell(&mut out, &scenario, "my.yaml", (&over_all, &outcomes)).unwrap();
-        let said = String::from_utf8(out).unwrap();
-        for words in [
+        print_results(&mut out, &scenario, "my.yaml", (&over_all, &outcomes)).unwrap();
+        let output = String::from_utf8(out).unwrap();
+        for message in [
             "p99 of 24 losses to their verdicts is 5200 ms, expected within 4000 ms; the slowest, 5200 ms, is of seed 4",
             "again: cargo xtask simulate --scenario my.yaml --seeds 4..5 --trace",
             "again: cargo xtask simulate --scenario my.yaml --seeds 5..6 --trace",
         ] {
-            assert!(said.contains(words), "{words}: {said}");
+            assert!(output.contains(message), "{message}: {output}");
         }
     }
 }

@@ -42,8 +42,8 @@ pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMa
     names.retain(|name| known.insert(*name));
     let place = |r: usize| {
         let region = fleet.regions[r].name.to_string();
-        let dealt = of.deal.then(|| names[r * names.len() / regions].to_owned());
-        dealt.or_else(|| of.places.get(&region).cloned()).unwrap_or(region)
+        let assigned = of.deal.then(|| names[r * names.len() / regions].to_owned());
+        assigned.or_else(|| of.places.get(&region).cloned()).unwrap_or(region)
     };
     let mut out = BTreeMap::new();
     for a in 0..regions {

@@ -36,17 +36,15 @@ pub fn network(scenario: &Scenario, fleet: &Fleet) -> Result<String> {
     Ok([latency, jitter, loss, bursts, twice, late, stalls].join("; "))
 }
 
-fn some(is: bool, none: &str, words: impl FnOnce() -> String) -> String {
-    if is { words() } else { none.to_owned() }
+fn some(is: bool, none: &str, describe: impl FnOnce() -> String) -> String {
+    if is { describe() } else { none.to_owned() }
 }
 
 fn bursts(Bursts { mean, lasts, loss, hosts }: &Bursts) -> String {
     let whose = match hosts.0 {
         0 => "on single links".to_owned(),
         Share::ALL => "on whole hosts".to_owned(),
-        _ => format!(
-            "{hosts} of it on whole hosts, the rest on single links"
-        ),
+        _ => format!("{hosts} of it on whole hosts, the rest on single links"),
     };
     format!(
         "{mean} lost on average in bursts (Gilbert-Elliott: a burst lasts {lasts} on average and drops {loss}), {whose}"
@@ -64,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_the_network_is_told_with_its_numbers() {
+    fn description_covers_every_parameter() {
         assert_eq!(
             of("mesh-5"),
             "0.2 ms to 1 ms one way, drawn once for each pair of regions; up to 1 ms more for each datagram (jitter); no independent loss; 5 % lost on average in bursts (Gilbert-Elliott: a burst lasts 150 ms on average and drops 60 %), 50 % of it on whole hosts, the rest on single links; 0.1 % arrive twice; 1 % come up to 50 ms late, behind others; every process stalls for 50 ms to 500 ms, once in 1 min on average"

@@ -2,14 +2,14 @@
 
 use anyhow::Result;
 use std::sync::Arc;
-use tidegate_detector::probe::{Assignment, Event, List, Prober, Tuning, handout};
+use tidegate_detector::probe::{Assignment, Event, ProbeList, Prober, Tuning, build_target_list};
 use tidegate_domain::{Fleet, Mono, VantageIx};
 
 /// Creates a prober with the list that a server would send it.
-pub(crate) fn begun(fleet: &Fleet, vantage: VantageIx, now: Mono) -> Result<Prober> {
-    let (regions, apis) = tidegate_planner::health::duties(fleet, vantage);
+pub(crate) fn new_prober(fleet: &Fleet, vantage: VantageIx, now: Mono) -> Result<Prober> {
+    let (regions, apis) = tidegate_planner::health::probe_assignments(fleet, vantage);
     let mine = Assignment { regions, apis };
-    let list = List::try_from(&handout(fleet, &mine, &[], &Default::default()))?;
+    let list = ProbeList::try_from(&build_target_list(fleet, &mine, &[], &Default::default()))?;
     let mut prober = Prober::new(Tuning::default());
     // The first tick repeats any immediate effects.
     let _ = prober.handle(Event::List(Arc::new(list)), now);

@@ -33,14 +33,14 @@ impl Quorum {
     }
 
     /// Re-evaluates leadership after a change. `way` says whether the members in two regions are alive and connected.
-    pub(crate) fn turn(&mut self, now: Nanos, rng: &mut StdRng, way: impl Fn(RegionIx, RegionIx) -> bool) {
+    pub(crate) fn reevaluate(&mut self, now: Nanos, rng: &mut StdRng, connected: impl Fn(RegionIx, RegionIx) -> bool) {
         self.leader(now);
         let places = &self.places;
-        let has_most = |m: &usize| places.iter().filter(|p| way(places[*m], **p)).count() * 2 > places.len();
-        if self.leader.iter().chain(self.next.iter().map(|(_, next)| next)).any(has_most) {
+        let has_majority = |m: &usize| places.iter().filter(|p| connected(places[*m], **p)).count() * 2 > places.len();
+        if self.leader.iter().chain(self.next.iter().map(|(_, next)| next)).any(has_majority) {
             return;
         }
-        let able: Vec<usize> = (0..places.len()).filter(has_most).collect();
+        let able: Vec<usize> = (0..places.len()).filter(has_majority).collect();
         self.leader = None;
         self.next =
             (!able.is_empty()).then(|| (now + rng.random_range(ELECTION), able[rng.random_range(0..able.len())]));
@@ -53,21 +53,21 @@ mod tests {
     use rand::SeedableRng;
 
     #[test]
-    fn most_of_the_members_choose_a_leader_within_two_seconds_and_fewer_none() {
+    fn majority_elects_within_two_seconds_and_minority_never() {
         let mut rng = StdRng::seed_from_u64(1);
         let mut quorum = Quorum::new([0, 1, 2].map(RegionIx).to_vec(), &mut rng);
         let first = quorum.leader(0).unwrap();
         let without = |lost: Vec<RegionIx>| move |a: RegionIx, b: RegionIx| !lost.contains(&a) && !lost.contains(&b);
         let others: Vec<RegionIx> = quorum.places.iter().copied().filter(|p| *p != first).collect();
-        quorum.turn(SECOND, &mut rng, without(vec![others[0]]));
+        quorum.reevaluate(SECOND, &mut rng, without(vec![others[0]]));
         assert_eq!(quorum.leader(SECOND), Some(first), "it still has a majority");
-        quorum.turn(2 * SECOND, &mut rng, without(vec![first]));
+        quorum.reevaluate(2 * SECOND, &mut rng, without(vec![first]));
         assert_eq!(quorum.leader(3 * SECOND - 1), None);
         let second = quorum.leader(4 * SECOND).unwrap();
         assert!(others.contains(&second));
-        quorum.turn(5 * SECOND, &mut rng, without(vec![first, second]));
+        quorum.reevaluate(5 * SECOND, &mut rng, without(vec![first, second]));
         assert_eq!(quorum.leader(100 * SECOND), None, "one of three is not a majority");
-        quorum.turn(100 * SECOND, &mut rng, |_, _| true);
+        quorum.reevaluate(100 * SECOND, &mut rng, |_, _| true);
         assert!(quorum.leader(102 * SECOND).is_some());
     }
 }

@@ -1,11 +1,11 @@
 //! Runs seeds in parallel and summarises their outcomes. A seed that fails to run is reported as a failure.
 
-use crate::bytes::Pace;
-use crate::caught::caught;
+use crate::bytes::ByteRate;
+use crate::caught::catch_panic;
 use crate::judged;
-use crate::scenario::{FleetOf, Scenario};
+use crate::scenario::{FleetSource, Scenario};
 use crate::units::{MILLI, Nanos, SECOND};
-pub use crate::watch::Lasted;
+pub use crate::watch::Detection;
 use crate::world::World;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
@@ -32,9 +32,9 @@ pub struct Outcome {
     /// Additional stalls of single processes.
     pub stalls: u64,
     /// Additional host-wide loss bursts that dropped something.
-    pub bad_hosts: u64,
+    pub host_bursts: u64,
     /// The same for single links.
-    pub bad_links: u64,
+    pub link_bursts: u64,
     /// Verdicts checked.
     pub verdicts: u64,
     /// Decisions that replayed to the same bytes.
@@ -54,29 +54,29 @@ pub struct Outcome {
     /// New generations of members.
     pub renewals: u64,
     /// Location outages and the time to their verdicts.
-    pub losses: Vec<Lasted>,
+    pub losses: Vec<Detection>,
     /// Time from each degradation or path fault until traffic was reduced.
-    pub lighter: Vec<Nanos>,
+    pub reductions: Vec<Nanos>,
     /// Provider API outages and the time to detect them.
-    pub apis: Vec<Lasted>,
+    pub apis: Vec<Detection>,
     /// With several servers, the leaderless time of each leader change.
-    pub drivers: Vec<Nanos>,
+    pub leader_changes: Vec<Nanos>,
     /// Writes that reached the store under an old term.
     pub late_writes: u64,
     /// Killed probers and the time until every member knew.
-    pub deaths: Vec<Lasted>,
+    pub deaths: Vec<Detection>,
     /// Time from the end of a provider's (or its observers') last fault until all of it was declared healthy.
-    pub again: Vec<Lasted>,
+    pub recoveries: Vec<Detection>,
     /// Fault-free time until a location regained the weight it lost.
-    pub refilled: Vec<Lasted>,
+    pub refilled: Vec<Detection>,
     /// Time from the end of each partition until membership converged. `None` if it never did.
-    pub met: Vec<Option<Nanos>>,
+    pub convergences: Vec<Option<Nanos>>,
     /// Members' bandwidth in steady state.
-    pub steady: Option<Pace>,
+    pub steady: Option<ByteRate>,
     /// The same in the 10 s after the worst loss.
-    pub after_loss: Option<Pace>,
+    pub after_loss: Option<ByteRate>,
     /// How often each fault-dependent expectation was exercised, by its key in the file.
-    pub judged: Vec<(&'static str, u64)>,
+    pub exercised: Vec<(&'static str, u64)>,
     /// Violated invariants and unmet expectations.
     pub broken: Vec<String>,
     /// The trace, if requested.
@@ -88,7 +88,7 @@ impl Outcome {
     /// count.
     #[must_use]
     pub fn injected(&self) -> u64 {
-        self.faults + self.stalls + self.bad_hosts
+        self.faults + self.stalls + self.host_bursts
     }
 }
 
@@ -98,8 +98,8 @@ impl Outcome {
 /// If the configuration or policy is invalid.
 pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
     let loaded = match &scenario.spec.fleet {
-        Some(FleetOf::Directory(dir)) => tidegate_config::load_dir(&scenario.folder.join(dir)),
-        Some(FleetOf::Described(of)) => {
+        Some(FleetSource::Directory(dir)) => tidegate_config::load_dir(&scenario.folder.join(dir)),
+        Some(FleetSource::Generated(of)) => {
             let documents = of.documents().with_context(|| format!("`{}`: spec.fleet", scenario.name))?;
             tidegate_config::load_documents(documents)
         }
@@ -118,7 +118,7 @@ pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
 pub fn run(scenario: &Scenario, candidate: &Candidate, seed: u64, dense: bool) -> Result<Outcome> {
     let context = || format!("{}: seed {seed}", scenario.file.display());
     let broken = |what: String| Outcome { seed, broken: vec![what], ..Outcome::default() };
-    let mut world = match caught(|| World::new(scenario, candidate.clone(), seed, dense)) {
+    let mut world = match catch_panic(|| World::new(scenario, candidate.clone(), seed, dense)) {
         Ok(world) => world.with_context(context)?,
         Err(panic) => return Ok(broken(format!("0.000 s: {panic}"))),
     };
@@ -131,33 +131,33 @@ pub fn run(scenario: &Scenario, candidate: &Candidate, seed: u64, dense: bool) -
 /// Runs a world to its end, or returns the error that stopped it.
 fn play(scenario: &Scenario, world: &mut World, seed: u64) -> Result<Outcome, String> {
     let end = scenario.spec.lasts.0;
-    caught(|| world.run_until(end).map(|()| outcome(scenario, world, seed)))?.map_err(|error| format!("{error:#}"))
+    catch_panic(|| world.run_until(end).map(|()| outcome(scenario, world, seed)))?.map_err(|error| format!("{error:#}"))
 }
 
 /// Collects the outcome of a finished world.
 pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outcome {
     let fleet = Arc::clone(&world.fleet);
     let renewals: u64 = world.processes.iter().filter_map(|p| p.node.as_ref()).map(|n| n.counters().rejoins).sum();
-    let mut broken = std::mem::take(&mut world.watch.faults);
-    if world.watch.more > 0 {
-        broken.push(format!("and {} more", world.watch.more));
+    let mut broken = std::mem::take(&mut world.monitor.violations);
+    if world.monitor.more > 0 {
+        broken.push(format!("and {} more", world.monitor.more));
     }
-    broken.extend(world.watch.unmet(&fleet, renewals));
-    let replayed = world.shelf.replays().unwrap_or_else(|fault| {
+    broken.extend(world.monitor.unmet(&fleet, renewals));
+    let replayed = world.store.replays().unwrap_or_else(|fault| {
         broken.push(format!("{fault:#}"));
         0
     });
-    broken.extend(too_much(scenario, world));
+    broken.extend(bandwidth_violations(scenario, world));
     let injected = world.faults.iter().filter(|f| f.begins <= scenario.spec.lasts.0).count() as u64;
-    let (watch, weather) = (&world.watch, world.network.weather.as_ref());
+    let (watch, bursts) = (&world.monitor, world.network.bursts.as_ref());
     Outcome {
         seed,
         events: world.trace.events,
         node_seconds: world.now / SECOND * world.processes.len() as u64,
         faults: injected,
         stalls: world.stalled,
-        bad_hosts: weather.map_or(0, |w| w.bad_hosts),
-        bad_links: weather.map_or(0, |w| w.bad_links),
+        host_bursts: bursts.map_or(0, |w| w.host_bursts),
+        link_bursts: bursts.map_or(0, |w| w.link_bursts),
         verdicts: watch.verdicts,
         replayed,
         moves: watch.moves,
@@ -168,17 +168,17 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
         false_member_downs: watch.false_member_downs,
         renewals,
         losses: watch.losses(),
-        lighter: watch.lighter.times(),
-        apis: watch.apis.troubles(),
-        drivers: watch.terms.changes(),
+        reductions: watch.reductions.times(),
+        apis: watch.apis.outages(),
+        leader_changes: watch.terms.changes(),
         late_writes: watch.terms.late,
         deaths: watch.deaths(),
-        again: watch.recovery.returns(),
+        recoveries: watch.recovery.returns(),
         refilled: watch.recovery.loads(),
-        met: watch.heals.iter().map(|(healed, met)| met.map(|at| at - healed)).collect(),
+        convergences: watch.heals.iter().map(|(healed, met)| met.map(|at| at - healed)).collect(),
         steady: world.bytes.steady(),
         after_loss: world.bytes.after_loss(),
-        judged: judged::times(&scenario.spec.expect, watch, &world.bytes),
+        exercised: judged::times(&scenario.spec.expect, watch, &world.bytes),
         broken,
         hash: world.trace.hash(),
         lines: world.trace.lines(),
@@ -186,13 +186,13 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
 }
 
 /// Violations of the bandwidth limits.
-fn too_much(scenario: &Scenario, world: &World) -> Vec<String> {
+fn bandwidth_violations(scenario: &Scenario, world: &World) -> Vec<String> {
     let expect = &scenario.spec.expect;
     let limits = [
         (expect.steady_bytes, world.bytes.steady(), "outside of faults"),
         (expect.loss_bytes, world.bytes.after_loss(), "in the 10 s after a loss"),
     ];
-    let over = |(limit, pace, when): (Option<u64>, Option<Pace>, &str)| {
+    let over = |(limit, pace, when): (Option<u64>, Option<ByteRate>, &str)| {
         let (limit, most) = (limit?, pace?.most);
         (most > limit).then(|| format!("a member sent {most} B/s {when}, expected at most {limit}"))
     };
@@ -201,7 +201,7 @@ fn too_much(scenario: &Scenario, world: &World) -> Vec<String> {
 
 /// An expectation over all seeds that was not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Together {
+pub struct AggregateFailure {
     /// The message.
     pub what: String,
     /// The worst seed, if one stands out.
@@ -210,9 +210,9 @@ pub struct Together {
 
 /// Returns the unmet expectations over all seeds, including those that no seed exercised.
 #[must_use]
-pub fn over_all(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<Together> {
+pub fn over_all(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<AggregateFailure> {
     let expect = &scenario.spec.expect;
-    let late = |limit: Option<Nanos>, of: fn(&Outcome) -> &Vec<Lasted>, what: &str| {
+    let late = |limit: Option<Nanos>, of: fn(&Outcome) -> &Vec<Detection>, what: &str| {
         let limit = limit?;
         // Faults shorter than the limit need not have been detected.
         let long =
@@ -227,15 +227,15 @@ pub fn over_all(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<Together> {
         let what = format!(
             "p99 of {n} {what} is {p99}, expected within {limit} ms; the slowest, {slowest}, is of seed {seed}"
         );
-        Some(Together { what, worst: Some(seed) })
+        Some(AggregateFailure { what, worst: Some(seed) })
     };
     let verdicts = late(expect.verdict_p99.map(|l| l.0), |o| &o.losses, "losses to their verdicts");
     let all_see = late(expect.all_see_p99.map(|l| l.0), |o| &o.deaths, "killed probers until all members knew");
-    let mut judged: BTreeMap<&str, u64> = BTreeMap::new();
-    for (key, times) in outcomes.iter().flat_map(|o| &o.judged) {
-        *judged.entry(key).or_default() += times;
+    let mut exercised: BTreeMap<&str, u64> = BTreeMap::new();
+    for (key, times) in outcomes.iter().flat_map(|o| &o.exercised) {
+        *exercised.entry(key).or_default() += times;
     }
-    let idle = judged.into_iter().filter(|(_, times)| *times == 0).map(|(key, _)| Together {
+    let idle = exercised.into_iter().filter(|(_, times)| *times == 0).map(|(key, _)| AggregateFailure {
         what: format!("`{key}` was exercised 0 times: its fault did not happen, or did not last long enough"),
         worst: None,
     });
@@ -305,18 +305,18 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
         if broken == 0 { "held".to_owned() } else { format!("{broken} seeds BROKEN") },
         sum(|o| o.faults),
         sum(|o| o.stalls),
-        sum(|o| o.bad_hosts),
-        sum(|o| o.bad_links),
+        sum(|o| o.host_bursts),
+        sum(|o| o.link_bursts),
     );
-    let found = |of: fn(&Outcome) -> &Vec<Lasted>| outcomes.iter().flat_map(of).filter_map(|l| l.found).collect();
+    let found = |of: fn(&Outcome) -> &Vec<Detection>| outcomes.iter().flat_map(of).filter_map(|l| l.found).collect();
     times(&mut out, "location outages, until the verdict", found(|o| &o.losses));
     let found_all = |of: fn(&Outcome) -> &Vec<Nanos>| outcomes.iter().flat_map(of).copied().collect();
-    times(&mut out, "provider repairs, until declared healthy", found(|o| &o.again));
+    times(&mut out, "provider repairs, until declared healthy", found(|o| &o.recoveries));
     times(&mut out, "location repairs, until traffic returned", found(|o| &o.refilled));
-    let lighter = found_all(|o| &o.lighter);
-    times(&mut out, "degraded or unreachable locations, until traffic was reduced", lighter);
+    let reductions = found_all(|o| &o.reductions);
+    times(&mut out, "degraded or unreachable locations, until traffic was reduced", reductions);
     times(&mut out, "API outages, until detected", found(|o| &o.apis));
-    times(&mut out, "leader losses, until a new leader", found_all(|o| &o.drivers));
+    times(&mut out, "leader losses, until a new leader", found_all(|o| &o.leader_changes));
     let late = sum(|o| o.late_writes);
     if late > 0 {
         out += &format!("\n    {late} writes arrived under an old term");
@@ -325,7 +325,7 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     times(
         &mut out,
         "partitions healed, until membership converged",
-        outcomes.iter().flat_map(|o| o.met.iter().flatten()).copied().collect(),
+        outcomes.iter().flat_map(|o| o.convergences.iter().flatten()).copied().collect(),
     );
     paces(
         &mut out,
@@ -348,7 +348,7 @@ fn times(out: &mut String, what: &str, mut all: Vec<Nanos>) {
     }
 }
 
-fn paces(out: &mut String, what: &str, all: &[Pace]) {
+fn paces(out: &mut String, what: &str, all: &[ByteRate]) {
     if let Some(most) = all.iter().map(|p| p.most).max() {
         let mean = all.iter().map(|p| p.mean).sum::<u64>() / all.len() as u64;
         *out += &format!("\n    {what}: {mean} B/s on average, at most {most} B/s");

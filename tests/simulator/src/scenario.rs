@@ -1,6 +1,6 @@
 //! The scenario file format: fleet, network, faults and expectations. Unknown keys and empty expectations are rejected.
 
-use crate::described::Described;
+use crate::described::FleetSize;
 use crate::units::{Drift, Length, Share, Span, some_whole, whole};
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
@@ -39,7 +39,7 @@ pub struct Spec {
     #[serde(default)]
     pub alone: bool,
     /// A configuration directory or a fleet size. Defaults to the shipped example.
-    pub fleet: Option<FleetOf>,
+    pub fleet: Option<FleetSource>,
     /// Simulate gossip members only, with no server, targets or reports.
     #[serde(default)]
     pub gossip_only: bool,
@@ -77,27 +77,27 @@ fn yes() -> bool {
 
 /// Where a scenario's fleet comes from.
 #[derive(Debug, Clone)]
-pub enum FleetOf {
+pub enum FleetSource {
     /// A configuration directory, relative to the scenario's file.
     Directory(PathBuf),
     /// Generated from a few numbers.
-    Described(Described),
+    Generated(FleetSize),
 }
-impl<'de> Deserialize<'de> for FleetOf {
+impl<'de> Deserialize<'de> for FleetSource {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Either;
         impl<'de> serde::de::Visitor<'de> for Either {
-            type Value = FleetOf;
+            type Value = FleetSource;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(
                     "a configuration directory, or `{ providers: 5, regionsEach: 4, vantages: 32, endpoints: 64 }`",
                 )
             }
-            fn visit_str<E: serde::de::Error>(self, path: &str) -> Result<FleetOf, E> {
-                Ok(FleetOf::Directory(PathBuf::from(path)))
+            fn visit_str<E: serde::de::Error>(self, path: &str) -> Result<FleetSource, E> {
+                Ok(FleetSource::Directory(PathBuf::from(path)))
             }
-            fn visit_map<A: serde::de::MapAccess<'de>>(self, map: A) -> Result<FleetOf, A::Error> {
-                Described::deserialize(serde::de::value::MapAccessDeserializer::new(map)).map(FleetOf::Described)
+            fn visit_map<A: serde::de::MapAccess<'de>>(self, map: A) -> Result<FleetSource, A::Error> {
+                FleetSize::deserialize(serde::de::value::MapAccessDeserializer::new(map)).map(FleetSource::Generated)
             }
         }
         from.deserialize_any(Either)
@@ -178,13 +178,13 @@ pub struct Fault {
     /// Time until repair. A clock step, and a crash without `lasts`, are permanent.
     pub lasts: Span,
     /// The kind of fault.
-    pub what: What,
+    pub what: FaultKind,
     /// The target: a name, `s1 in p1/r1` for a service in a region, or `any-provider`, `any-region`, `any-endpoint`,
     /// `any-vantage`, `server`, `everything`. With several servers also `server-1`, …, `any-server`, `driver`,
     /// `driver-provider`.
     pub of: String,
     /// For `down`, `api` and `store-away`.
-    pub how: How,
+    pub how: FailureMode,
     /// For `lossy`, `errs`, `lies` and `follows`.
     pub share: Share,
     /// For `slow`: the latency multiplier. For `lies`: the same, for edge requests only.
@@ -208,13 +208,14 @@ pub struct Fault {
 /// Kinds of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum What {
+pub enum FaultKind {
     /// A location's backends do not serve. A provider's vantages go down with it.
     Down,
     /// Backends answer slowly.
     Slow,
     /// Backends return intermittent errors.
-    Errs,
+    #[serde(rename = "errs")]
+    Errors,
     /// Requests fail or are slow, while the health path stays healthy.
     Lies,
     /// Requests fail here and wherever traffic increases afterwards, while the health path stays healthy.
@@ -249,14 +250,14 @@ pub enum What {
     StoreStall,
 }
 
-impl What {
+impl FaultKind {
     /// The keyword in a scenario file.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn keyword(self) -> &'static str {
         match self {
             Self::Down => "down",
             Self::Slow => "slow",
-            Self::Errs => "errs",
+            Self::Errors => "errs",
             Self::Lies => "lies",
             Self::Follows => "follows",
             Self::Path => "path",
@@ -278,9 +279,9 @@ impl What {
 
     /// Describes the valid targets, for error messages.
     #[must_use]
-    pub fn whose(self) -> &'static str {
+    pub fn valid_targets(self) -> &'static str {
         match self {
-            Self::Down | Self::Slow | Self::Errs | Self::Lies => {
+            Self::Down | Self::Slow | Self::Errors | Self::Lies => {
                 "it applies to a provider, a region, an endpoint, or a service in a region"
             }
             Self::Cut | Self::Path | Self::Follows => "it applies to a provider or a region",
@@ -298,7 +299,7 @@ impl What {
 /// How backends fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum How {
+pub enum FailureMode {
     /// Drawn by the seed.
     #[default]
     Any,
@@ -355,15 +356,18 @@ pub struct Expect {
     #[serde(deserialize_with = "some_whole")]
     pub needless_moves: Option<u64>,
     /// Deadline for a new leader when the leader is lost and another server can reach the store.
-    pub driven_within: Option<Length>,
+    #[serde(rename = "drivenWithin")]
+    pub leader_within: Option<Length>,
     /// Deadline for the verdict on a provider or region that stays down at least this long.
     pub verdict_within: Option<Length>,
     /// Deadline for removing all weight from it; with several servers, at every edge.
     pub moved_within: Option<Length>,
     /// Deadline for reducing traffic to a provider or region with a `slow`, `errs` or `lies` fault.
-    pub lighter_within: Option<Length>,
+    #[serde(rename = "lighterWithin")]
+    pub reduced_within: Option<Length>,
     /// Deadline for ejecting an endpoint with a `slow`, `errs` or `lies` fault.
-    pub left_within: Option<Length>,
+    #[serde(rename = "leftWithin")]
+    pub ejected_within: Option<Length>,
     /// Deadline for removing a client group's weight from a location after a `path` fault. Other groups' weights must
     /// not change meanwhile.
     pub path_moved_within: Option<Length>,
@@ -374,13 +378,16 @@ pub struct Expect {
     /// p99 over all seeds of the time until every member sees a killed prober as down.
     pub all_see_p99: Option<Length>,
     /// Deadline for detecting an `api` fault.
-    pub api_told_within: Option<Length>,
+    #[serde(rename = "apiToldWithin")]
+    pub api_detected_within: Option<Length>,
     /// Maximum healthy provider APIs reported as impaired.
     #[serde(deserialize_with = "some_whole")]
-    pub false_api_troubles: Option<u64>,
+    #[serde(rename = "falseApiTroubles")]
+    pub false_api_outages: Option<u64>,
     /// Deadline for declaring all of a provider healthy after its last fault, counted from when the servers and all but
     /// one prober are healthy too.
-    pub well_again_within: Option<Length>,
+    #[serde(rename = "wellAgainWithin")]
+    pub healthy_again_within: Option<Length>,
     /// Deadline for a provider or region to regain the weight it lost, counted from when there are no faults anywhere.
     pub carries_again_within: Option<Length>,
     /// Deadline for membership to converge after each `split`.
@@ -397,22 +404,22 @@ impl Expect {
     fn is_empty(&self) -> bool {
         let Self { false_verdicts, false_region_verdicts, false_member_downs, renewals, moves, .. } = self;
         let counts = [false_verdicts, false_region_verdicts, false_member_downs, renewals, moves];
-        let bytes = [&self.steady_bytes, &self.loss_bytes, &self.false_api_troubles, &self.false_findings, &self.downs];
+        let bytes = [&self.steady_bytes, &self.loss_bytes, &self.false_api_outages, &self.false_findings, &self.downs];
         let bytes = bytes.into_iter().chain([&self.needless_moves]);
         let times = [self.verdict_within, self.moved_within, self.member_down_within, self.converged_within];
-        let shares = [self.verdict_p99, self.all_see_p99, self.lighter_within, self.path_moved_within];
-        let shares = shares.into_iter().chain([self.api_told_within, self.left_within, self.driven_within]);
-        let shares = shares.chain([self.well_again_within, self.carries_again_within]);
+        let shares = [self.verdict_p99, self.all_see_p99, self.reduced_within, self.path_moved_within];
+        let shares = shares.into_iter().chain([self.api_detected_within, self.ejected_within, self.leader_within]);
+        let shares = shares.chain([self.healthy_again_within, self.carries_again_within]);
         counts.into_iter().chain(bytes).all(Option::is_none) && times.into_iter().chain(shares).all(|t| t.is_none())
     }
 
     /// Whether any expectation needs a server, which a gossip-only scenario lacks.
-    fn of_a_server(&self) -> bool {
-        let counts = [self.false_verdicts, self.false_region_verdicts, self.moves, self.false_api_troubles];
+    fn needs_server(&self) -> bool {
+        let counts = [self.false_verdicts, self.false_region_verdicts, self.moves, self.false_api_outages];
         let counts = counts.into_iter().chain([self.false_findings, self.downs, self.needless_moves]);
-        let moves = [self.moved_within, self.lighter_within, self.left_within, self.path_moved_within];
-        let times = [self.verdict_within, self.verdict_p99, self.api_told_within, self.driven_within];
-        let again = [self.well_again_within, self.carries_again_within];
+        let moves = [self.moved_within, self.reduced_within, self.ejected_within, self.path_moved_within];
+        let times = [self.verdict_within, self.verdict_p99, self.api_detected_within, self.leader_within];
+        let again = [self.healthy_again_within, self.carries_again_within];
         let times = times.into_iter().chain(moves).chain(again);
         counts.into_iter().any(|c| c.is_some()) || times.into_iter().any(|t| t.is_some())
     }
@@ -434,20 +441,18 @@ impl Spec {
             several || members.is_empty(),
             "spec.members: of the etcd that several `servers` share: name these too"
         );
-        ensure!(
-            several || self.expect.driven_within.is_none(),
-            "spec.expect.drivenWithin: needs several `servers`"
-        );
+        ensure!(several || self.expect.leader_within.is_none(), "spec.expect.drivenWithin: needs several `servers`");
         ensure!(!several || !self.gossip_only, "spec.gossipOnly: no server means no `servers`; take them out");
         Ok(())
     }
 
     /// Every fault with its position in the file: the scheduled ones, then the random ones.
-    pub(crate) fn faults_by_place(&self) -> impl Iterator<Item = (String, &Fault)> {
-        let place = |list: &str, i: usize, f: &Fault| format!("{list}, number {} (`what: {}`)", i + 1, f.what.word());
-        let named = self.faults.iter().enumerate().map(move |(i, f)| (place("spec.faults", i, f), f));
+    pub(crate) fn faults_with_position(&self) -> impl Iterator<Item = (String, &Fault)> {
+        let position =
+            |list: &str, i: usize, f: &Fault| format!("{list}, number {} (`what: {}`)", i + 1, f.what.keyword());
+        let named = self.faults.iter().enumerate().map(move |(i, f)| (position("spec.faults", i, f), f));
         let drawn = self.random.iter().flat_map(|r| &r.among).enumerate();
-        named.chain(drawn.map(move |(i, f)| (place("spec.random.among", i, f), f)))
+        named.chain(drawn.map(move |(i, f)| (position("spec.random.among", i, f), f)))
     }
 }
 
@@ -484,7 +489,7 @@ impl Scenario {
             ensure!(sound, "{}: spec.network.bursts: `mean` is below `loss`, and `lasts` above zero", at());
         }
         ensure!(
-            !spec.gossip_only || (spec.server.is_none() && !spec.expect.of_a_server()),
+            !spec.gossip_only || (spec.server.is_none() && !spec.expect.needs_server()),
             "{}: spec.gossipOnly: no server means no verdicts and no moves; take `server` and what is expected of them out",
             at()
         );
@@ -492,7 +497,7 @@ impl Scenario {
             let one = latency.places.is_empty() || !latency.deal;
             ensure!(one, "{}: spec.network.latency: write `places` or `deal: true`, not both", at());
         }
-        for (place, fault) in spec.faults_by_place() {
+        for (position, fault) in spec.faults_with_position() {
             let begins = fault.at.to <= spec.lasts.0;
             fault
                 .check()
@@ -500,11 +505,11 @@ impl Scenario {
                     ensure!(begins, "at: it would begin after the run has ended, which `lasts` {}", spec.lasts);
                     Ok(())
                 })
-                .with_context(|| format!("{}: {place}", at()))?;
-            let alone = fault.what == What::StoreAway && fault.how != How::Any && spec.servers.is_empty();
-            ensure!(!alone, "{}: {place}: how: the store of the only server has no ways to lose: take it out", at());
-            if let Some((line, what)) = fault.foreign() {
-                bail!("{}:{line}: {place}: {what}", at());
+                .with_context(|| format!("{}: {position}", at()))?;
+            let alone = fault.what == FaultKind::StoreAway && fault.how != FailureMode::Any && spec.servers.is_empty();
+            ensure!(!alone, "{}: {position}: how: the store of the only server has no ways to lose: take it out", at());
+            if let Some((line, what)) = fault.inapplicable_key() {
+                bail!("{}:{line}: {position}: {what}", at());
             }
         }
         if let Some(random) = &spec.random {
@@ -519,25 +524,25 @@ impl Scenario {
 
 impl Fault {
     fn check(&self) -> Result<()> {
-        let needs_end = !matches!(self.what, What::Clock | What::Crash);
+        let needs_end = !matches!(self.what, FaultKind::Clock | FaultKind::Crash);
         ensure!(!needs_end || self.lasts.to > 0, "lasts: say for how long");
         match self.what {
-            What::Slow => ensure!(self.times > 1, "times: write 2 or more"),
-            What::Lies => {
+            FaultKind::Slow => ensure!(self.times > 1, "times: write 2 or more"),
+            FaultKind::Lies => {
                 ensure!(self.share.0 > 0 || self.times > 1, "share: write more than `0 %`, or 2 or more as `times`");
             }
-            What::Errs | What::Lossy | What::Follows => {
+            FaultKind::Errors | FaultKind::Lossy | FaultKind::Follows => {
                 ensure!(self.share.0 > 0, "share: write more than `0 %`");
             }
-            What::Path => {
+            FaultKind::Path => {
                 ensure!(self.from.is_some(), "from: say whose path is broken: a provider, a region or a client group")
             }
-            What::Clock => {
+            FaultKind::Clock => {
                 ensure!(self.step.0 > 0 || self.drift.0 > 0, "step: say how far, or as `drift` how fast it goes wrong");
                 let ends = self.lasts.to == 0 || self.drift.0 > 0;
                 ensure!(ends, "lasts: only a `drift` ends; a clock that was set stays so: take it out");
             }
-            What::Split => ensure!(self.regions > 0, "regions: say how many are on the smaller side"),
+            FaultKind::Split => ensure!(self.regions > 0, "regions: say how many are on the smaller side"),
             _ => {}
         }
         Ok(())

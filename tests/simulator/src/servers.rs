@@ -3,27 +3,27 @@
 //! The timeouts mirror `crates/store-etcd` and the polling mirrors `xds-server`. Production code issues the requests
 //! and interprets the responses.
 
-use crate::check::terms::{Kept, newest_alone_writes};
-use crate::faults::{self, Machine};
-use crate::scenario::What;
-use crate::server::{Call, Shut, Work};
-use crate::shelf::Wrote;
-use crate::steps::{Answer, Question, Steps};
+use crate::check::terms::{StoreWrite, newest_alone_writes};
+use crate::faults::{self, HostState};
+use crate::scenario::FaultKind;
+use crate::server::{Call, StoreBlock, StoreWork};
+use crate::shelf::WrittenKeys;
+use crate::steps::{ReplayStore, StoreOp, StoreOpResult};
 use crate::units::{MILLI, Nanos, SECOND};
-use crate::world::{Due, Next, World};
+use crate::world::{ProcessEvent, World, WorldEvent};
 use anyhow::Result;
 use rand::RngExt;
 use std::sync::Arc;
-use tidegate_controller::{Controller, Effect, Identity, Input, StoreState, persist};
+use tidegate_controller::{Controller, Effect, Input, ServerIdentity, StoreState, persist};
 use tidegate_domain::RegionIx;
-use tidegate_store::{Changed, Reason, Store, StoreError};
+use tidegate_store::{Store, StoreError, UnavailableReason, WriteEffect};
 
 /// Timeout after which a read, or any request without a connection, is retried on another member.
-const READ: Nanos = 750 * MILLI;
+const READ_TIMEOUT: Nanos = 750 * MILLI;
 /// Timeout after which a write's outcome is unknown.
-const WRITE: Nanos = 2 * SECOND;
+const WRITE_TIMEOUT: Nanos = 2 * SECOND;
 /// Total time after which no further member is tried.
-const CALL: Nanos = 4 * SECOND;
+const CALL_TIMEOUT: Nanos = 4 * SECOND;
 /// Time to give up on a member that refuses connections.
 const REFUSED: Nanos = 20 * MILLI;
 /// How long a member holds a request while there is no leader.
@@ -33,57 +33,57 @@ const POLL: Nanos = 50 * MILLI;
 /// Time for a write to reach the disk.
 const DISK: Nanos = 2 * MILLI;
 /// Poll interval when no watch event arrives.
-const LOOK: Nanos = 500 * MILLI;
+const POLL_INTERVAL: Nanos = 500 * MILLI;
 /// Retry interval for opening an unavailable store.
-const AGAIN: Nanos = SECOND;
+const REOPEN_INTERVAL: Nanos = SECOND;
 
 /// The kind of store call at which a process is to be paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stops {
+pub(crate) enum PausePoint {
     /// Any write, including a heartbeat or takeover.
-    Asking,
+    AnyWrite,
     /// A write of the control loop's decisions.
-    Writing,
+    DecisionWrite,
 }
 
 /// An event for one server's I/O task.
 #[derive(Debug)]
-pub(crate) enum Said {
+pub(crate) enum ServerIoEvent {
     /// The store answered request number `step` of a call.
-    Answered { call: u64, step: usize, answer: Answer },
+    Answered { call: u64, step: usize, answer: StoreOpResult },
     /// This member timed out. With `doubt`, it may have executed the request.
-    Missed { call: u64, step: usize, member: usize, doubt: bool },
+    Missed { call: u64, step: usize, member: usize, maybe_executed: bool },
     /// Send this request now: the process was paused before sending it, or the store rejected its fence.
     Unsent { call: u64, step: usize },
     /// Time to try again to open the store.
     Load,
     /// Time for a periodic poll, unless there has been one since this number.
-    Look(u64),
+    Poll(u64),
     /// A watch reported a change.
-    Told,
+    WatchEvent,
     /// A subscriber that arrived with a plan may be waiting for confirmation.
-    Doubted,
+    ConfirmPending,
     /// A subscriber acknowledged a plan, connected or left.
     Acked,
 }
 
 /// Interval between freshness checks for waiting edges.
-const VOUCH: Nanos = 50 * MILLI;
+const CONFIRM_INTERVAL: Nanos = 50 * MILLI;
 
 /// A request in flight or held by a member.
 #[derive(Debug)]
-pub(crate) struct Request {
+pub(crate) struct StoreCallRequest {
     server: usize,
-    life: u64,
+    incarnation: u64,
     call: u64,
     step: usize,
     member: usize,
     sent: Nanos,
     fence: u64,
     term: Option<u64>,
-    question: Question,
+    op: StoreOp,
     /// Whether it arrived while the member was frozen.
-    lay: bool,
+    queued: bool,
 }
 
 impl World {
@@ -102,163 +102,164 @@ impl World {
         let name = format!("server-{}", server + 1);
         let api = format!("http://{name}:8400");
         let of = &mut self.servers[server];
-        of.controller = Controller::among(Identity { name, api });
-        of.shell.end();
-        of.shell.fence = self.shelf.fences[server];
-        self.work(server, Work::Load)
+        of.controller = Controller::clustered(ServerIdentity { name, api });
+        of.io.end();
+        of.io.fence = self.store.fences[server];
+        self.work(server, StoreWork::Load)
     }
 
     /// Turns a controller's effect into store work.
     pub(crate) fn effect_among(&mut self, server: usize, effect: Effect) -> Result<()> {
         let work = match effect {
             Effect::Persist { number, end_revision, puts, blobs, safety, term } => {
-                Work::Write { number, end_revision, puts, blobs, safety, term }
+                StoreWork::Write { number, end_revision, puts, blobs, safety, term }
             }
-            Effect::ReadHead { number } => Work::Head { number },
-            Effect::Lead { seen, me } => Work::Lead { seen, me },
-            Effect::Beat { number, row } => Work::Beat { number, row },
+            Effect::ReadHead { number } => StoreWork::Head { number },
+            Effect::Campaign { seen, me } => StoreWork::Lead { seen, me },
+            Effect::Heartbeat { number, row } => StoreWork::Heartbeat { number, row },
             Effect::Follow => {
-                self.servers[server].shell.anew = true;
-                return self.look_at_store(server);
+                self.servers[server].io.reload = true;
+                return self.poll_store(server);
             }
-            Effect::Publish { .. } | Effect::Targets(_) | Effect::Tell(_) | Effect::Acked { .. } => return Ok(()),
-            Effect::Detected { .. } | Effect::Answer { .. } | Effect::Stop { .. } | Effect::Try(_) => return Ok(()),
+            Effect::Publish { .. } | Effect::Targets(_) | Effect::Notify(_) | Effect::Acked { .. } => return Ok(()),
+            Effect::Detected { .. } | Effect::Reply { .. } | Effect::Stop { .. } | Effect::Canary(_) => return Ok(()),
         };
         self.work(server, work)
     }
 
-    fn work(&mut self, server: usize, work: Work) -> Result<()> {
-        let shell = &mut self.servers[server].shell;
-        shell.numbers += 1;
-        let number = shell.numbers;
-        let known = Arc::clone(&shell.known);
-        shell.calls.insert(number, Call { work, answers: Vec::new(), known, open: None });
-        self.go_on(server, number)
+    fn work(&mut self, server: usize, work: StoreWork) -> Result<()> {
+        let io = &mut self.servers[server].io;
+        io.numbers += 1;
+        let number = io.numbers;
+        let known = Arc::clone(&io.known);
+        io.calls.insert(number, Call { work, answers: Vec::new(), known, open: None });
+        self.resume_work(server, number)
     }
 
     /// Runs a piece of work as far as the store has answered.
-    fn go_on(&mut self, server: usize, number: u64) -> Result<()> {
+    fn resume_work(&mut self, server: usize, number: u64) -> Result<()> {
         let of = &mut self.servers[server];
-        let (drives, mut heads) = (of.controller.drives(), of.shell.heads);
-        let Some(call) = of.shell.calls.get_mut(&number) else { return Ok(()) };
-        let steps = Steps::new(&self.shelf.store, &call.known, &call.answers);
-        let done = call.work.run(&steps, &self.candidate, (&mut heads, drives));
-        let stands = matches!(call.work, Work::Vouch { .. }).then(|| persist::committed(&steps).ok()).flatten();
-        if let Some(question) = steps.open() {
-            call.open = Some((question, self.now));
-            return self.ask(server, number);
+        let (is_leader, mut heads) = (of.controller.is_leader(), of.io.heads);
+        let Some(call) = of.io.calls.get_mut(&number) else { return Ok(()) };
+        let steps = ReplayStore::new(&self.store.memory, &call.known, &call.answers);
+        let done = call.work.run(&steps, &self.candidate, (&mut heads, is_leader));
+        let committed =
+            matches!(call.work, StoreWork::ConfirmFresh { .. }).then(|| persist::committed(&steps).ok()).flatten();
+        if let Some(op) = steps.open() {
+            call.open = Some((op, self.now));
+            return self.send_request(server, number);
         }
-        let Some(Call { work, answers, .. }) = of.shell.calls.remove(&number) else { return Ok(()) };
+        let Some(Call { work, answers, .. }) = of.io.calls.remove(&number) else { return Ok(()) };
         for answer in answers {
-            if let Answer::Blobs(hashes) = answer {
-                Arc::make_mut(&mut of.shell.known).extend(hashes);
+            if let StoreOpResult::Blobs(hashes) = answer {
+                Arc::make_mut(&mut of.io.known).extend(hashes);
             }
         }
         match work {
-            Work::Load => self.loaded(server, done),
-            Work::Vouch { streams } => {
-                self.vouch(server, streams, stands.flatten().map(|plan| plan.generation));
-                self.send(VOUCH, self.server_at() + server, Next::Said(Said::Doubted));
+            StoreWork::Load => self.loaded(server, done),
+            StoreWork::ConfirmFresh { streams } => {
+                self.confirm_freshness(server, streams, committed.flatten().map(|plan| plan.generation));
+                self.send(CONFIRM_INTERVAL, self.server_at() + server, ProcessEvent::Io(ServerIoEvent::ConfirmPending));
                 Ok(())
             }
-            Work::Look { .. } => {
-                of.shell.heads = heads;
-                self.seen(server, done)
+            StoreWork::Poll { .. } => {
+                of.io.heads = heads;
+                self.poll_finished(server, done)
             }
-            Work::Write { .. } | Work::Head { .. } | Work::Lead { .. } | Work::Beat { .. } => {
+            StoreWork::Write { .. } | StoreWork::Head { .. } | StoreWork::Lead { .. } | StoreWork::Heartbeat { .. } => {
                 done.into_iter().flatten().try_for_each(|input| self.feed(server, input))
             }
         }
     }
 
     /// Starts a freshness check for all waiting edges, unless one is in flight.
-    fn settle_doubts(&mut self, server: usize) -> Result<()> {
-        let shell = &mut self.servers[server].shell;
-        let asks = shell.calls.values().any(|call| matches!(call.work, Work::Vouch { .. }));
-        if asks || !std::mem::take(&mut shell.doubted) {
+    fn confirm_waiting_edges(&mut self, server: usize) -> Result<()> {
+        let io = &mut self.servers[server].io;
+        let in_flight = io.calls.values().any(|call| matches!(call.work, StoreWork::ConfirmFresh { .. }));
+        if in_flight || !std::mem::take(&mut io.confirm_pending) {
             return Ok(());
         }
-        let streams = shell.streams;
-        self.work(server, Work::Vouch { streams })
+        let streams = io.streams;
+        self.work(server, StoreWork::ConfirmFresh { streams })
     }
 
     fn loaded(&mut self, server: usize, done: Result<Vec<Input>, String>) -> Result<()> {
         let Ok(inputs) = done else {
-            self.send(AGAIN, self.server_at() + server, Next::Said(Said::Load));
+            self.send(REOPEN_INTERVAL, self.server_at() + server, ProcessEvent::Io(ServerIoEvent::Load));
             return Ok(());
         };
-        self.servers[server].shell.loaded = true;
+        self.servers[server].io.loaded = true;
         inputs.into_iter().try_for_each(|input| self.feed(server, input))?;
-        let early = std::mem::take(&mut self.servers[server].shell.early);
+        let early = std::mem::take(&mut self.servers[server].io.early);
         early.into_iter().try_for_each(|report| self.report(server, report))?;
-        self.look_at_store(server)
+        self.poll_store(server)
     }
 
     /// Polls for other servers' writes. If a poll is in flight, schedules another after it.
-    fn look_at_store(&mut self, server: usize) -> Result<()> {
-        let shell = &mut self.servers[server].shell;
-        if std::mem::replace(&mut shell.looks, true) {
-            shell.told = true;
+    fn poll_store(&mut self, server: usize) -> Result<()> {
+        let io = &mut self.servers[server].io;
+        if std::mem::replace(&mut io.polling, true) {
+            io.notified = true;
             return Ok(());
         }
-        let anew = std::mem::take(&mut shell.anew);
-        if anew {
-            shell.heads.forget();
+        let reload = std::mem::take(&mut io.reload);
+        if reload {
+            io.heads.forget();
         }
-        shell.told = false;
-        self.work(server, Work::Look { anew })
+        io.notified = false;
+        self.work(server, StoreWork::Poll { reload })
     }
 
     /// Handles the result of a poll.
-    fn seen(&mut self, server: usize, news: Result<Vec<Input>, String>) -> Result<()> {
-        let shell = &mut self.servers[server].shell;
-        let away = std::mem::replace(&mut shell.away, news.is_err());
-        let mut inputs = match news {
+    fn poll_finished(&mut self, server: usize, polled: Result<Vec<Input>, String>) -> Result<()> {
+        let io = &mut self.servers[server].io;
+        let away = std::mem::replace(&mut io.unavailable, polled.is_err());
+        let mut inputs = match polled {
             Ok(inputs) => inputs,
             Err(_) if away => Vec::new(),
-            Err(words) => vec![Input::Looked(StoreState::Unavailable { words })],
+            Err(words) => vec![Input::StoreHealth(StoreState::Unavailable { message: words })],
         };
-        if away && !shell.away {
-            inputs.push(Input::Looked(StoreState::Well));
+        if away && !io.unavailable {
+            inputs.push(Input::StoreHealth(StoreState::Healthy));
         }
-        (shell.looks, shell.looked) = (false, shell.looked + 1);
+        (io.polling, io.polls) = (false, io.polls + 1);
         inputs.into_iter().try_for_each(|input| self.feed(server, input))?;
-        let shell = &self.servers[server].shell;
-        let next = Next::Said(Said::Look(shell.looked));
-        if shell.looks {
+        let io = &self.servers[server].io;
+        let next = ProcessEvent::Io(ServerIoEvent::Poll(io.polls));
+        if io.polling {
             return Ok(());
         }
-        if shell.told || shell.anew {
-            return self.look_at_store(server);
+        if io.notified || io.reload {
+            return self.poll_store(server);
         }
-        self.send(LOOK, self.server_at() + server, next);
+        self.send(POLL_INTERVAL, self.server_at() + server, next);
         Ok(())
     }
 
     /// Handles an event for a server's I/O task.
-    pub(crate) fn said(&mut self, server: usize, said: Said) -> Result<()> {
-        match said {
-            Said::Answered { call, step, answer } => {
+    pub(crate) fn handle_io_event(&mut self, server: usize, event: ServerIoEvent) -> Result<()> {
+        match event {
+            ServerIoEvent::Answered { call, step, answer } => {
                 if !self.waits(server, call, step) {
                     return Ok(());
                 }
-                self.servers[server].shell.connected = true;
+                self.servers[server].io.connected = true;
                 self.answered(server, call, answer)
             }
-            Said::Missed { call, step, member, doubt } if self.waits(server, call, step) => {
-                self.missed(server, call, member, doubt)
+            ServerIoEvent::Missed { call, step, member, maybe_executed } if self.waits(server, call, step) => {
+                self.missed(server, call, member, maybe_executed)
             }
-            Said::Missed { .. } => Ok(()),
-            Said::Unsent { call, step } if self.waits(server, call, step) => self.ask(server, call),
-            Said::Unsent { .. } => Ok(()),
-            Said::Load => self.work(server, Work::Load),
-            Said::Look(number) => {
-                let shell = &self.servers[server].shell;
-                if shell.looks || shell.looked != number { Ok(()) } else { self.look_at_store(server) }
+            ServerIoEvent::Missed { .. } => Ok(()),
+            ServerIoEvent::Unsent { call, step } if self.waits(server, call, step) => self.send_request(server, call),
+            ServerIoEvent::Unsent { .. } => Ok(()),
+            ServerIoEvent::Load => self.work(server, StoreWork::Load),
+            ServerIoEvent::Poll(number) => {
+                let io = &self.servers[server].io;
+                if io.polling || io.polls != number { Ok(()) } else { self.poll_store(server) }
             }
-            Said::Doubted => self.settle_doubts(server),
-            Said::Told => self.look_at_store(server),
-            Said::Acked => match self.progress(server) {
+            ServerIoEvent::ConfirmPending => self.confirm_waiting_edges(server),
+            ServerIoEvent::WatchEvent => self.poll_store(server),
+            ServerIoEvent::Acked => match self.progress(server) {
                 Some(progress) => self.feed(server, progress),
                 None => Ok(()),
             },
@@ -267,104 +268,119 @@ impl World {
 
     /// Whether this request is still pending.
     fn waits(&self, server: usize, call: u64, step: usize) -> bool {
-        self.servers[server].shell.calls.get(&call).is_some_and(|c| c.answers.len() == step)
+        self.servers[server].io.calls.get(&call).is_some_and(|c| c.answers.len() == step)
     }
 
-    fn answered(&mut self, server: usize, number: u64, answer: Answer) -> Result<()> {
-        if let Some(call) = self.servers[server].shell.calls.get_mut(&number) {
+    fn answered(&mut self, server: usize, number: u64, answer: StoreOpResult) -> Result<()> {
+        if let Some(call) = self.servers[server].io.calls.get_mut(&number) {
             call.answers.push(answer);
             call.open = None;
         }
-        self.go_on(server, number)
+        self.resume_work(server, number)
     }
 
     /// Handles a timeout by trying the next member, unless the request was a write that may have executed.
-    fn missed(&mut self, server: usize, number: u64, member: usize, doubt: bool) -> Result<()> {
-        let shell = &mut self.servers[server].shell;
+    fn missed(&mut self, server: usize, number: u64, member: usize, maybe_executed: bool) -> Result<()> {
+        let io = &mut self.servers[server].io;
         // Only the first of several calls that waited for this member switches to the next.
-        if shell.member == member {
-            (shell.member, shell.connected) = (member + 1, false);
+        if io.member == member {
+            (io.member, io.connected) = (member + 1, false);
         }
-        let since = shell.calls.get(&number).and_then(|c| c.open.as_ref()).map_or(0, |(_, since)| *since);
-        if !doubt && since + CALL > self.now {
-            return self.ask(server, number);
+        let since = io.calls.get(&number).and_then(|c| c.open.as_ref()).map_or(0, |(_, since)| *since);
+        if !maybe_executed && since + CALL_TIMEOUT > self.now {
+            return self.send_request(server, number);
         }
-        shell.fence += u64::from(doubt);
-        let changed = if doubt { Changed::Perhaps } else { Changed::No };
-        let fault = StoreError::unavailable(Reason::TimedOut, "no answer", changed);
-        self.answered(server, number, Answer::Fault(fault))
+        io.fence += u64::from(maybe_executed);
+        let changed = if maybe_executed { WriteEffect::Perhaps } else { WriteEffect::No };
+        let fault = StoreError::unavailable(UnavailableReason::TimedOut, "no answer", changed);
+        self.answered(server, number, StoreOpResult::Error(fault))
     }
 
     /// Sends a call's pending request to the current member.
-    fn ask(&mut self, server: usize, number: u64) -> Result<()> {
+    fn send_request(&mut self, server: usize, number: u64) -> Result<()> {
         let (process, now) = (self.server_at() + server, self.now);
-        self.caught(process, number);
-        let shell = &self.servers[server].shell;
-        let Some(call) = shell.calls.get(&number) else { return Ok(()) };
-        let Some((question, _)) = call.open.clone() else { return Ok(()) };
+        self.pause_before_write(process, number);
+        let io = &self.servers[server].io;
+        let Some(call) = io.calls.get(&number) else { return Ok(()) };
+        let Some((op, _)) = call.open.clone() else { return Ok(()) };
         let step = call.answers.len();
         if self.processes[process].paused > 0 {
-            self.processes[process].held.push(Next::Said(Said::Unsent { call: number, step }));
+            self.processes[process].held.push(ProcessEvent::Io(ServerIoEvent::Unsent { call: number, step }));
             return Ok(());
         }
-        let (member, connected, shut) = (shell.member, shell.connected, shell.shut);
-        let (fence, term) = (shell.fence, call.work.term());
+        let (member, connected, shut) = (io.member, io.connected, io.shut);
+        let (fence, term) = (io.fence, call.work.term());
         let Some(place) = self.member_at(member) else { return Ok(()) };
-        let writes = matches!(question, Question::Write(_));
+        let writes = matches!(op, StoreOp::Write(_));
         // Opening a connection needs both directions.
-        let reached = shut != Some(Shut::Both) && (connected || !self.network.is_lost(process, place));
+        let reached = shut != Some(StoreBlock::Both) && (connected || !self.network.is_lost(process, place));
         let way = if reached { self.network.there(process, place, now) } else { None };
-        let missed = |doubt| Next::Said(Said::Missed { call: number, step, member, doubt });
-        if way.is_some() && faults::machine(&self.faults, &self.fleet, place) == Machine::Gone {
+        let missed =
+            |maybe_executed| ProcessEvent::Io(ServerIoEvent::Missed { call: number, step, member, maybe_executed });
+        if way.is_some() && faults::host_state(&self.faults, &self.fleet, place) == HostState::Gone {
             self.send(REFUSED, process, missed(false));
             return Ok(());
         }
         if way.is_none() && !connected {
-            self.send(READ, process, missed(false));
+            self.send(READ_TIMEOUT, process, missed(false));
             return Ok(());
         }
-        self.send(if writes { WRITE } else { READ }, process, missed(writes));
+        self.send(if writes { WRITE_TIMEOUT } else { READ_TIMEOUT }, process, missed(writes));
         if let Some(after) = way {
-            let (life, lay) = (self.life(process), false);
-            let request = Request { server, life, call: number, step, member, sent: now, fence, term, question, lay };
-            self.push(now + after, Due::Store(Box::new(request)));
+            let (incarnation, queued) = (self.incarnation(process), false);
+            let request = StoreCallRequest {
+                server,
+                incarnation,
+                call: number,
+                step,
+                member,
+                sent: now,
+                fence,
+                term,
+                op,
+                queued,
+            };
+            self.push(now + after, WorldEvent::Store(Box::new(request)));
         }
         Ok(())
     }
 
     /// Handles a request at a member. It is answered once the member can reach a store leader.
-    pub(crate) fn at_store(&mut self, mut request: Box<Request>) {
+    pub(crate) fn at_store(&mut self, mut request: Box<StoreCallRequest>) {
         let (now, again) = (self.now, self.now + POLL);
         let Some(place) = self.member_at(request.member) else { return };
-        match faults::machine(&self.faults, &self.fleet, place) {
-            Machine::Gone => return,
-            Machine::Still => {
-                request.lay = true;
-                return self.push(again, Due::Store(request));
+        match faults::host_state(&self.faults, &self.fleet, place) {
+            HostState::Gone => return,
+            HostState::Frozen => {
+                request.queued = true;
+                return self.push(again, WorldEvent::Store(request));
             }
             // A quarter of the requests queued at a frozen member execute when it resumes.
-            Machine::Runs if std::mem::take(&mut request.lay) && self.rng.random_range(0..4) > 0 => return,
-            Machine::Runs => {}
+            HostState::Runs if std::mem::take(&mut request.queued) && self.rng.random_range(0..4) > 0 => return,
+            HostState::Runs => {}
         }
         let Some(after) = self.commits(place) else {
             if now < request.sent + HELD {
-                self.push(again, Due::Store(request));
+                self.push(again, WorldEvent::Store(request));
             }
             return;
         };
         let (call, step, process) = (request.call, request.step, self.server_at() + request.server);
-        let said = match self.carry_out(&request) {
-            Some(answer) => Said::Answered { call, step, answer },
-            None => Said::Unsent { call, step },
+        let event = match self.carry_out(&request) {
+            Some(answer) => ServerIoEvent::Answered { call, step, answer },
+            None => ServerIoEvent::Unsent { call, step },
         };
-        let open = self.servers[request.server].shell.shut.is_none();
+        let open = self.servers[request.server].io.shut.is_none();
         let Some(back) = self.network.back(process, place, now).filter(|_| open) else { return };
-        self.push(now + after + back, Due::To { process, life: request.life, next: Next::Said(said) });
+        self.push(
+            now + after + back,
+            WorldEvent::To { process, incarnation: request.incarnation, next: ProcessEvent::Io(event) },
+        );
     }
 
     /// Time for the member at `place` to get a majority's agreement. `None` if it cannot reach a leader.
     fn commits(&mut self, place: RegionIx) -> Option<Nanos> {
-        let stalls = self.faults.iter().any(|f| f.active && f.fault.what == What::StoreStall);
+        let stalls = self.faults.iter().any(|f| f.active && f.fault.what == FaultKind::StoreStall);
         let quorum = self.quorum.as_mut().filter(|_| !stalls)?;
         let leader = quorum.leader(self.now)?;
         let network = &self.network;
@@ -377,102 +393,104 @@ impl World {
     }
 
     /// Executes a request. Returns `None` for a write whose fence has since been raised.
-    fn carry_out(&mut self, request: &Request) -> Option<Answer> {
-        let fence = &mut self.shelf.fences[request.server];
+    fn carry_out(&mut self, request: &StoreCallRequest) -> Option<StoreOpResult> {
+        let fence = &mut self.store.fences[request.server];
         let late = request.fence < *fence;
         *fence = request.fence.max(*fence);
-        let store = &self.shelf.store;
-        let (asked, answer) = match &request.question {
-            Question::Get(key) => (key.as_str(), store.get(key).map(Answer::Row)),
-            Question::Several(keys) => {
+        let store = &self.store.memory;
+        let (label, answer) = match &request.op {
+            StoreOp::Get(key) => (key.as_str(), store.get(key).map(StoreOpResult::Row)),
+            StoreOp::Several(keys) => {
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-                ("several", store.get_all(&keys).map(Answer::Each))
+                ("several", store.get_all(&keys).map(StoreOpResult::Each))
             }
-            Question::Blobs(hashes) => ("blobs", Ok(Answer::Blobs(hashes.clone()))),
-            Question::Range(prefix) => (prefix.as_str(), store.range(prefix).map(|(at, rows)| Answer::Rows(at, rows))),
-            Question::Write(_) if late => return None,
-            Question::Write(txn) => {
-                let (wrote, outcome) = (Wrote::by(txn), self.shelf.transact(txn.clone()));
-                self.judge_write(request, wrote, outcome.as_ref().is_ok_and(|o| o.succeeded));
-                ("", outcome.map(Answer::Written))
+            StoreOp::Blobs(hashes) => ("blobs", Ok(StoreOpResult::Blobs(hashes.clone()))),
+            StoreOp::Range(prefix) => {
+                (prefix.as_str(), store.range(prefix).map(|(at, rows)| StoreOpResult::Rows(at, rows)))
+            }
+            StoreOp::Write(_) if late => return None,
+            StoreOp::Write(txn) => {
+                let (wrote, outcome) = (WrittenKeys::by(txn), self.store.transact(txn.clone()));
+                self.check_store_write(request, wrote, outcome.as_ref().is_ok_and(|o| o.succeeded));
+                ("", outcome.map(StoreOpResult::Written))
             }
         };
-        self.trace.event(self.now, "store", request.server, asked.as_bytes());
-        Some(answer.unwrap_or_else(Answer::Fault))
+        self.trace.event(self.now, "store", request.server, label.as_bytes());
+        Some(answer.unwrap_or_else(StoreOpResult::Error))
     }
 
     /// Checks I2 on a write and notifies watchers.
-    fn judge_write(&mut self, request: &Request, wrote: Wrote, kept: bool) {
-        let (now, terms) = (self.now, &mut self.watch.terms);
+    fn check_store_write(&mut self, request: &StoreCallRequest, wrote: WrittenKeys, accepted: bool) {
+        let (now, terms) = (self.now, &mut self.monitor.terms);
         terms.late += u64::from(wrote.term.is_none() && request.term.is_some_and(|t| t < terms.newest));
-        if !kept {
+        if !accepted {
             return;
         }
-        let (term, takes) = (wrote.term.or(request.term).unwrap_or(0), wrote.term.is_some());
-        let judged = newest_alone_writes(terms.newest, Kept { term, takes });
-        if takes {
-            terms.taken(term, request.server, now);
+        let (term, acquires) = (wrote.term.or(request.term).unwrap_or(0), wrote.term.is_some());
+        let checked = newest_alone_writes(terms.newest, StoreWrite { term, acquires });
+        if acquires {
+            terms.term_acquired(term, request.server, now);
             self.trace.note(now, || format!("server-{} takes term {term}", request.server + 1));
         }
-        if let Err(fault) = judged {
-            self.watch.fault(now, &fault);
+        if let Err(fault) = checked {
+            self.monitor.violation(now, &fault);
         }
-        for server in (0..self.servers.len()).filter(|_| wrote.driver || wrote.plan) {
-            self.tell_watch(server);
+        for server in (0..self.servers.len()).filter(|_| wrote.leader || wrote.plan) {
+            self.notify_watch(server);
         }
     }
 
     /// Sends a watch event to a server.
-    fn tell_watch(&mut self, server: usize) {
-        let (process, shell) = (self.server_at() + server, &self.servers[server].shell);
-        let watches = shell.loaded && shell.shut.is_none();
-        let Some(place) = self.member_at(shell.member).filter(|_| watches) else { return };
+    fn notify_watch(&mut self, server: usize) {
+        let (process, io) = (self.server_at() + server, &self.servers[server].io);
+        let watches = io.loaded && io.shut.is_none();
+        let Some(place) = self.member_at(io.member).filter(|_| watches) else { return };
         if self.commits(place).is_some()
             && let Some(after) = self.network.back(process, place, self.now)
         {
-            self.send(after, process, Next::Said(Said::Told));
+            self.send(after, process, ProcessEvent::Io(ServerIoEvent::WatchEvent));
         }
     }
 
     /// Whether a server is running, loaded and connected to the store.
-    pub(crate) fn can_drive(&mut self, server: usize) -> bool {
+    pub(crate) fn can_lead(&mut self, server: usize) -> bool {
         let process = self.server_at() + server;
-        let (of, shell) = (&self.processes[process], &self.servers[server].shell);
-        if of.node.is_none() || of.paused > 0 || !shell.loaded || shell.shut.is_some() {
+        let (of, io) = (&self.processes[process], &self.servers[server].io);
+        if of.node.is_none() || of.paused > 0 || !io.loaded || io.shut.is_some() {
             return false;
         }
         let places = self.quorum.as_ref().map_or_else(Vec::new, |q| q.places.clone());
         places.into_iter().any(|place| {
-            let runs = faults::machine(&self.faults, &self.fleet, place) == Machine::Runs;
+            let runs = faults::host_state(&self.faults, &self.fleet, place) == HostState::Runs;
             runs && !self.network.is_lost(process, place) && self.commits(place).is_some()
         })
     }
 
     /// Applies a pending pause between deciding on a write and sending it.
-    fn caught(&mut self, process: usize, number: u64) {
-        let shell = &self.servers[process - self.server_at()].shell;
-        let Some(call) = shell.calls.get(&number).filter(|c| matches!(c.open, Some((Question::Write(_), _)))) else {
+    fn pause_before_write(&mut self, process: usize, number: u64) {
+        let io = &self.servers[process - self.server_at()].io;
+        let Some(call) = io.calls.get(&number).filter(|c| matches!(c.open, Some((StoreOp::Write(_), _)))) else {
             return;
         };
         let of = &mut self.processes[process];
-        let here = match of.stops {
-            Some(Stops::Writing) => matches!(call.work, Work::Write { .. }),
-            Some(Stops::Asking) => true,
+        let here = match of.pause_at {
+            Some(PausePoint::DecisionWrite) => matches!(call.work, StoreWork::Write { .. }),
+            Some(PausePoint::AnyWrite) => true,
             None => false,
         };
         if here {
-            (of.stops, of.paused) = (None, of.paused + 1);
+            (of.pause_at, of.paused) = (None, of.paused + 1);
             self.trace.note(self.now, || format!("process {process} pauses just before sending a write"));
-            self.notice();
+            self.update_connections();
         }
     }
 
     /// Re-evaluates the store's leader after hosts or paths change.
-    pub(crate) fn turn_members(&mut self) {
+    pub(crate) fn update_store_leader(&mut self) {
         let Some(quorum) = &mut self.quorum else { return };
         let (faults, fleet, network) = (&self.faults, &self.fleet, &self.network);
-        let runs = |place| faults::machine(faults, fleet, place) == Machine::Runs;
-        quorum.turn(self.now, &mut self.rng, |a, b| runs(a) && runs(b) && network.is_open(a, b));
+        let runs = |place| faults::host_state(faults, fleet, place) == HostState::Runs;
+        quorum.reevaluate(self.now, &mut self.rng, |a, b| runs(a) && runs(b) && network.is_open(a, b));
     }
 }
 

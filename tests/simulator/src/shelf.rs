@@ -5,44 +5,44 @@ use crate::check;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidegate_controller::{Candidate, Head, Loaded, Stored, history, keys, persist};
+use tidegate_controller::{Candidate, HeadRead, LoadedState, WriteResult, history, keys, persist};
 use tidegate_domain::{CycleInput, Mono};
-use tidegate_store::record::{BlobHash, CommittedPlan, Decision, Entry, Link, decode_entry, read_input};
+use tidegate_store::record::{BlobHash, ChainLink, CommittedPlan, Decision, Entry, decode_entry, read_input};
 use tidegate_store::{Memory, Op, Store, StoreError, Txn, Urgency};
 
 /// The store's injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Trouble {
+pub(crate) enum StoreFault {
     #[default]
     None,
-    Away,
+    Unavailable,
     Full,
 }
 
 /// The version that the simulated server reports.
 pub(crate) const VERSION: &str = "simulated";
 
-pub(crate) struct Shelf {
-    pub(crate) store: Memory,
-    pub(crate) trouble: Trouble,
+pub(crate) struct SimStore {
+    pub(crate) memory: Memory,
+    pub(crate) fault: StoreFault,
     /// With several servers, every plan ever stored, by generation.
     pub(crate) plans: BTreeMap<u64, Arc<CommittedPlan>>,
     /// Per server, the minimum fence its writes must carry after one went unanswered.
     pub(crate) fences: Vec<u64>,
     /// For testing the checkers: accept every write regardless of its comparisons.
-    pub(crate) careless: bool,
+    pub(crate) ignore_compares: bool,
 }
 
 /// The watched keys that a transaction writes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Wrote {
+pub(crate) struct WrittenKeys {
     /// The term that it acquires.
     pub(crate) term: Option<u64>,
-    pub(crate) driver: bool,
+    pub(crate) leader: bool,
     pub(crate) plan: bool,
 }
 
-impl Wrote {
+impl WrittenKeys {
     pub(crate) fn by(txn: &Txn) -> Self {
         let (mut wrote, nothing) = (Self::default(), Vec::new());
         for op in &txn.ops {
@@ -52,7 +52,7 @@ impl Wrote {
             };
             match key.as_str() {
                 keys::TERM => wrote.term = value.as_slice().try_into().ok().map(u64::from_be_bytes),
-                keys::DRIVER => wrote.driver = true,
+                keys::LEADER => wrote.leader = true,
                 keys::PLAN => wrote.plan = true,
                 _ => {}
             }
@@ -61,12 +61,12 @@ impl Wrote {
     }
 }
 
-impl Shelf {
+impl SimStore {
     /// Creates a store for this many servers.
     pub(crate) fn new(servers: usize) -> Self {
         let clock: tidegate_store::Clock = Arc::new(|| Mono(0));
-        let (store, trouble) = (Memory::new(clock, 64), Trouble::None);
-        Self { store, trouble, plans: BTreeMap::new(), fences: vec![0; servers], careless: false }
+        let (memory, fault) = (Memory::new(clock, 64), StoreFault::None);
+        Self { memory, fault, plans: BTreeMap::new(), fences: vec![0; servers], ignore_compares: false }
     }
 
     /// Performs a write for a single server.
@@ -76,20 +76,22 @@ impl Shelf {
         puts: Vec<(String, Vec<u8>)>,
         blobs: &[(BlobHash, Vec<u8>)],
         safety: bool,
-    ) -> Stored {
-        match self.trouble {
-            Trouble::Away => Stored::Unavailable { words: "time-out".to_owned() },
-            Trouble::Full if !safety => Stored::Full { words: "no space left on device".to_owned() },
-            Trouble::Full | Trouble::None => persist::write(&self.store, end_revision, puts, blobs, safety, None),
+    ) -> WriteResult {
+        match self.fault {
+            StoreFault::Unavailable => WriteResult::Unavailable { message: "time-out".to_owned() },
+            StoreFault::Full if !safety => WriteResult::Full { message: "no space left on device".to_owned() },
+            StoreFault::Full | StoreFault::None => {
+                persist::write(&self.memory, end_revision, puts, blobs, safety, None)
+            }
         }
     }
 
-    pub(crate) fn head(&self) -> Result<Head> {
-        Ok(if self.trouble == Trouble::Away { Head::Unreadable } else { persist::head(&self.store)? })
+    pub(crate) fn head(&self) -> Result<HeadRead> {
+        Ok(if self.fault == StoreFault::Unavailable { HeadRead::Unreadable } else { persist::head(&self.memory)? })
     }
 
-    pub(crate) fn load(&self, candidate: &Candidate) -> Result<Loaded> {
-        Ok(persist::load(&self.store, candidate.clone(), VERSION)?)
+    pub(crate) fn load(&self, candidate: &Candidate) -> Result<LoadedState> {
+        Ok(persist::load(&self.memory, candidate.clone(), VERSION)?)
     }
 
     /// Runs a transaction for one of several servers, and records any plan in it.
@@ -97,33 +99,33 @@ impl Shelf {
     /// # Errors
     /// If the store is full and this is not a safety move, for which the end of etcd's quota is reserved.
     pub(crate) fn transact(&mut self, mut txn: Txn) -> Result<tidegate_store::TxnOutcome, StoreError> {
-        if self.trouble == Trouble::Full && txn.urgency == Urgency::Ordinary {
+        if self.fault == StoreFault::Full && txn.urgency == Urgency::Ordinary {
             return Err(StoreError::Full { works: "reads and safety moves" });
         }
-        if self.careless {
+        if self.ignore_compares {
             txn.compares.clear();
         }
-        let plan = Wrote::by(&txn).plan;
-        let outcome = self.store.txn(txn)?;
+        let plan = WrittenKeys::by(&txn).plan;
+        let outcome = self.memory.txn(txn)?;
         if plan
             && outcome.succeeded
-            && let Ok(Some(committed)) = persist::committed(&self.store)
+            && let Ok(Some(committed)) = persist::committed(&self.memory)
         {
             self.plans.insert(committed.generation, Arc::new(committed));
         }
         Ok(outcome)
     }
 
-    pub(crate) fn end(&self) -> Result<Link> {
-        Ok(history::end(&self.store)?)
+    pub(crate) fn end(&self) -> Result<ChainLink> {
+        Ok(history::end(&self.memory)?)
     }
 
     pub(crate) fn committed(&self) -> Result<Option<CommittedPlan>> {
-        Ok(persist::committed(&self.store)?)
+        Ok(persist::committed(&self.memory)?)
     }
 
     pub(crate) fn entries(&self) -> Result<Vec<Entry>> {
-        let (_, rows) = self.store.range(keys::JOURNAL)?;
+        let (_, rows) = self.memory.range(keys::JOURNAL)?;
         rows.iter().map(|(_, row)| decode_entry(&row.value).context("an entry of the journal")).collect()
     }
 
@@ -132,7 +134,7 @@ impl Shelf {
     /// # Errors
     /// If the stored data cannot be read.
     pub(crate) fn decided(&self, id: u64) -> Result<Option<(Decision, CycleInput)>> {
-        let Some(decision) = history::decision(&self.store, id)? else { return Ok(None) };
+        let Some(decision) = history::decision(&self.memory, id)? else { return Ok(None) };
         let input = read_input(decision.input, |hash| self.blob(hash))?;
         Ok(Some((decision, input)))
     }
@@ -147,6 +149,6 @@ impl Shelf {
     }
 
     pub(crate) fn blob(&self, hash: BlobHash) -> Option<Vec<u8>> {
-        self.store.get_blob(hash).ok().flatten()
+        self.memory.get_blob(hash).ok().flatten()
     }
 }

@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use tidegate_domain::Millis;
 use tidegate_store::{
-    BlobHash, Changed, LeaseId, Memory, Reason, Row, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome,
-    Urgency, Watch,
+    BlobHash, LeaseId, Memory, Row, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason,
+    Urgency, Watch, WriteEffect,
 };
 
 /// A request to the store.
 #[derive(Debug, Clone)]
-pub(crate) enum Question {
+pub(crate) enum StoreOp {
     Get(String),
     Several(Vec<String>),
     Range(String),
@@ -26,47 +26,47 @@ pub(crate) enum Question {
 
 /// The store's response.
 #[derive(Debug, Clone)]
-pub(crate) enum Answer {
+pub(crate) enum StoreOpResult {
     Row(Option<Row>),
     Each(Vec<Option<Row>>),
     Rows(u64, Vec<(String, Row)>),
     Written(TxnOutcome),
     Blobs(Vec<BlobHash>),
-    Fault(StoreError),
+    Error(StoreError),
 }
 
 /// The store as seen by one run of a function.
 #[derive(Debug)]
-pub(crate) struct Steps<'a> {
+pub(crate) struct ReplayStore<'a> {
     blobs: &'a Memory,
     /// Blobs that the process had cached when the function began.
     known: &'a BTreeSet<BlobHash>,
-    answers: &'a [Answer],
+    answers: &'a [StoreOpResult],
     /// The number of responses used, and the first request without one.
-    asked: Mutex<(usize, Option<Question>)>,
+    progress: Mutex<(usize, Option<StoreOp>)>,
 }
 
-impl<'a> Steps<'a> {
+impl<'a> ReplayStore<'a> {
     /// `answers` are the responses to the function's requests so far, in order.
-    pub(crate) fn new(blobs: &'a Memory, known: &'a BTreeSet<BlobHash>, answers: &'a [Answer]) -> Self {
-        Self { blobs, known, answers, asked: Mutex::default() }
+    pub(crate) fn new(blobs: &'a Memory, known: &'a BTreeSet<BlobHash>, answers: &'a [StoreOpResult]) -> Self {
+        Self { blobs, known, answers, progress: Mutex::default() }
     }
 
     /// The request the function is waiting on. `None` if it finished and its result is valid.
-    pub(crate) fn open(self) -> Option<Question> {
-        self.asked.into_inner().unwrap_or_else(PoisonError::into_inner).1
+    pub(crate) fn open(self) -> Option<StoreOp> {
+        self.progress.into_inner().unwrap_or_else(PoisonError::into_inner).1
     }
 
-    fn ask(&self, question: Question) -> Result<Answer, StoreError> {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        let (used, open) = &mut *asked;
+    fn request(&self, op: StoreOp) -> Result<StoreOpResult, StoreError> {
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let (used, open) = &mut *progress;
         let Some(answer) = self.answers.get(*used) else {
-            open.get_or_insert(question);
-            return Err(StoreError::unavailable(Reason::TimedOut, "not answered yet", Changed::Perhaps));
+            open.get_or_insert(op);
+            return Err(StoreError::unavailable(UnavailableReason::TimedOut, "not answered yet", WriteEffect::Perhaps));
         };
         *used += 1;
         match answer {
-            Answer::Fault(error) => Err(error.clone()),
+            StoreOpResult::Error(error) => Err(error.clone()),
             answer => Ok(answer.clone()),
         }
     }
@@ -78,28 +78,28 @@ fn no_answer<T>(to: &str) -> Result<T, StoreError> {
     Err(StoreError::Invalid { what: format!("{to} in virtual time") })
 }
 
-impl Store for Steps<'_> {
+impl Store for ReplayStore<'_> {
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError> {
-        match self.ask(Question::Get(key.to_owned()))? {
-            Answer::Row(row) => Ok(row),
+        match self.request(StoreOp::Get(key.to_owned()))? {
+            StoreOpResult::Row(row) => Ok(row),
             _ => no_answer(key),
         }
     }
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError> {
-        match self.ask(Question::Several(keys.iter().map(|key| (*key).to_owned()).collect()))? {
-            Answer::Each(rows) => Ok(rows),
+        match self.request(StoreOp::Several(keys.iter().map(|key| (*key).to_owned()).collect()))? {
+            StoreOpResult::Each(rows) => Ok(rows),
             _ => no_answer("other keys"),
         }
     }
     fn range(&self, prefix: &str) -> Result<(u64, Vec<(String, Row)>), StoreError> {
-        match self.ask(Question::Range(prefix.to_owned()))? {
-            Answer::Rows(revision, rows) => Ok((revision, rows)),
+        match self.request(StoreOp::Range(prefix.to_owned()))? {
+            StoreOpResult::Rows(revision, rows) => Ok((revision, rows)),
             _ => no_answer(prefix),
         }
     }
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
-        match self.ask(Question::Write(txn))? {
-            Answer::Written(outcome) => Ok(outcome),
+        match self.request(StoreOp::Write(txn))? {
+            StoreOpResult::Written(outcome) => Ok(outcome),
             _ => no_answer("another transaction"),
         }
     }
@@ -108,7 +108,7 @@ impl Store for Steps<'_> {
     }
     fn put_blobs(&self, blobs: &[(BlobHash, Vec<u8>)], urgency: Urgency) -> Result<(), StoreError> {
         if !blobs.is_empty() {
-            self.ask(Question::Blobs(blobs.iter().map(|(hash, _)| *hash).collect()))?;
+            self.request(StoreOp::Blobs(blobs.iter().map(|(hash, _)| *hash).collect()))?;
         }
         self.blobs.put_blobs(blobs, urgency)
     }
@@ -118,7 +118,7 @@ impl Store for Steps<'_> {
     fn get_blobs(&self, hashes: &[BlobHash]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         let new: Vec<BlobHash> = hashes.iter().copied().filter(|hash| !self.known.contains(hash)).collect();
         if !new.is_empty() {
-            self.ask(Question::Blobs(new))?;
+            self.request(StoreOp::Blobs(new))?;
         }
         self.blobs.get_blobs(hashes)
     }
@@ -152,11 +152,11 @@ impl Store for Steps<'_> {
 mod tests {
     use super::*;
     use tidegate_store::Op;
-    use tidegate_store::conformance::Hand;
+    use tidegate_store::conformance::ManualClock;
 
     #[test]
-    fn a_function_goes_on_where_it_waited_and_sees_what_others_wrote_meanwhile() {
-        let memory = Memory::new(Hand::default().clock(), 8);
+    fn function_resumes_and_sees_concurrent_writes() {
+        let memory = Memory::new(ManualClock::default().clock(), 8);
         let put = |key: &str, value: &str| memory.txn(Txn::of(vec![Op::put(key, value)])).unwrap();
         put("a", "old");
         put("b", "old");
@@ -165,10 +165,10 @@ mod tests {
         };
         let (known, mut answers) = (BTreeSet::new(), Vec::new());
         let read = loop {
-            let steps = Steps::new(&memory, &known, &answers);
+            let steps = ReplayStore::new(&memory, &known, &answers);
             let read = both(&steps);
             match steps.open() {
-                Some(Question::Get(key)) => answers.push(Answer::Row(memory.get(&key).unwrap())),
+                Some(StoreOp::Get(key)) => answers.push(StoreOpResult::Row(memory.get(&key).unwrap())),
                 Some(other) => panic!("{other:?}"),
                 None => break read.unwrap(),
             }

@@ -1,12 +1,12 @@
 //! Tests of the simulator itself: determinism, errors for invalid files, and that each checker trips when it should.
 
-use crate::run::{self, Outcome, Together};
+use crate::run::{self, AggregateFailure, Outcome};
 use crate::scenario::Scenario;
 use crate::units::{MILLI, SECOND};
 use crate::world::World;
 use std::path::Path;
-use tidegate_controller::ReportIn;
-use tidegate_domain::{Accused, Health, Mono, Name, TargetState, VantageSelf, Verdict};
+use tidegate_controller::IncomingReport;
+use tidegate_domain::{Health, Mono, Name, Subject, TargetState, VantageHealth, Verdict};
 
 fn shipped(name: &str) -> Scenario {
     Scenario::read(&Path::new(crate::SHIPPED).join(format!("{name}.yaml"))).unwrap()
@@ -57,16 +57,16 @@ fn an_expectation_that_cannot_be_met_is_reported() {
 }
 
 #[test]
-fn a_verdict_on_what_is_well_counts_as_false() {
+fn verdict_on_healthy_provider_counts_as_false() {
     let scenario = short(&[]).unwrap();
     let candidate = run::fleet(&scenario).unwrap();
     let fleet = candidate.fleet.clone();
     let mut world = World::new(&scenario, candidate, 1, false).unwrap();
     let down = |name: &str| Verdict {
-        accused: Accused::Provider(fleet.provider(&Name::new(name).unwrap()).unwrap()),
+        subject: Subject::Provider(fleet.provider(&Name::new(name).unwrap()).unwrap()),
         health: Health::Down,
         since: Mono(0),
-        electorate: 6,
+        voters: 6,
         eligible: 6,
         agreeing: 6,
         agreeing_providers: 3,
@@ -74,56 +74,56 @@ fn a_verdict_on_what_is_well_counts_as_false() {
     };
     // In the middle of the fault, AWS is down and Azure is healthy.
     world.run_until(50 * SECOND).unwrap();
-    assert_eq!(world.watch.false_verdicts, 0);
-    world.watch.verdict(&fleet, 0, &down("aws"), (Mono(u64::MAX), 50 * SECOND));
-    assert_eq!(world.watch.false_verdicts, 0);
+    assert_eq!(world.monitor.false_verdicts, 0);
+    world.monitor.verdict(&fleet, 0, &down("aws"), (Mono(u64::MAX), 50 * SECOND));
+    assert_eq!(world.monitor.false_verdicts, 0);
     assert!(
-        world.watch.faults.iter().all(|f| f.contains("I15: aws")),
+        world.monitor.violations.iter().all(|f| f.contains("I15: aws")),
         "no report supports it: {:?}",
-        world.watch.faults
+        world.monitor.violations
     );
-    world.watch.verdict(&fleet, 0, &down("azure"), (Mono(u64::MAX), 50 * SECOND));
-    assert_eq!((world.watch.false_verdicts, world.watch.false_region_verdicts), (1, 1));
-    let unmet = world.watch.unmet(&fleet, 0);
+    world.monitor.verdict(&fleet, 0, &down("azure"), (Mono(u64::MAX), 50 * SECOND));
+    assert_eq!((world.monitor.false_verdicts, world.monitor.false_region_verdicts), (1, 1));
+    let unmet = world.monitor.unmet(&fleet, 0);
     assert!(unmet.iter().any(|u| u.contains("1 false Down verdicts")), "{unmet:?}");
 }
 
 /// `falseVerdicts` covers gray subjects too. `grayDowns` exempts gray endpoints, but not regions.
 #[test]
-fn a_verdict_on_what_is_only_gray_counts_as_false() {
-    let errs = ("what: down, of: aws, how: refuse", "what: errs, of: aws, share: 30 %");
-    let told = |changes: &[(&str, &str)]| {
-        let scenario = short(&[&[errs], changes].concat()).unwrap();
+fn down_verdict_on_gray_subject_counts_as_false() {
+    let gray_fault = ("what: down, of: aws, how: refuse", "what: errs, of: aws, share: 30 %");
+    let reported = |changes: &[(&str, &str)]| {
+        let scenario = short(&[&[gray_fault], changes].concat()).unwrap();
         let candidate = run::fleet(&scenario).unwrap();
         let fleet = candidate.fleet.clone();
         let mut world = World::new(&scenario, candidate, 1, false).unwrap();
         world.run_until(36 * SECOND).unwrap();
-        let down = |accused| {
+        let down = |subject| {
             let (health, since, votes) = (Health::Down, Mono(0), Vec::new());
-            let (electorate, eligible, agreeing, agreeing_providers) = (7, 7, 7, 3);
-            Verdict { accused, health, since, electorate, eligible, agreeing, agreeing_providers, votes }
+            let (voters, eligible, agreeing, agreeing_providers) = (7, 7, 7, 3);
+            Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes }
         };
         let aws = fleet.provider(&Name::new("aws").unwrap()).unwrap();
         let endpoint = fleet.endpoints.iter().position(|e| fleet.provider_of(e.region) == aws).unwrap();
-        let mut said = Vec::new();
-        for accused in [Accused::Endpoint(endpoint.into()), Accused::Provider(aws)] {
+        let mut output = Vec::new();
+        for subject in [Subject::Endpoint(endpoint.into()), Subject::Provider(aws)] {
             let at = (Mono(u64::MAX), 36 * SECOND);
-            assert!(world.watch.verdict(&fleet, 0, &down(accused), at), "{accused:?}");
-            said.push(world.watch.unmet(&fleet, 0).join("; "));
+            assert!(world.monitor.verdict(&fleet, 0, &down(subject), at), "{subject:?}");
+            output.push(world.monitor.unmet(&fleet, 0).join("; "));
         }
-        said
+        output
     };
     let is_false = |count: u64| format!("{count} false Down verdicts, expected at most 0");
-    let strict = told(&[]);
+    let strict = reported(&[]);
     assert!(strict[0].contains(&is_false(1)) && strict[1].contains(&is_false(2)), "{strict:?}");
-    let lenient = told(&[("falseVerdicts: 0", "falseVerdicts: 0, grayDowns: 1")]);
+    let lenient = reported(&[("falseVerdicts: 0", "falseVerdicts: 0, grayDowns: 1")]);
     assert!(!lenient[0].contains("false Down") && lenient[1].contains(&is_false(1)), "{lenient:?}");
     // A target so slow that half of the probes time out counts as down.
     assert!(!crate::faults::is_hanging(60) && crate::faults::is_hanging(200));
 }
 
 #[test]
-fn what_is_lost_one_way_arrives_the_other() {
+fn one_way_faults_leave_the_other_direction_open() {
     let ways = |what: &str| {
         let scenario = short(&[("what: down, of: aws, how: refuse", what), ("loss: 1 %", "loss: 0 %")]).unwrap();
         let candidate = run::fleet(&scenario).unwrap();
@@ -133,13 +133,13 @@ fn what_is_lost_one_way_arrives_the_other() {
         let mut world = World::new(&scenario, candidate, 1, false).unwrap();
         world.run_until(40 * SECOND).unwrap();
         let network = &mut world.network;
-        let asked = network.exchange(aws, fleet.vantages[gcp].region, 0).is_some();
+        let completes = network.exchange(aws, fleet.vantages[gcp].region, 0).is_some();
         assert_eq!(
             network.exchange(gcp, fleet.vantages[aws].region, 0).is_some(),
-            asked,
+            completes,
             "{what}: a request needs both directions"
         );
-        (!network.datagram(aws, gcp, 0).is_empty(), !network.datagram(gcp, aws, 0).is_empty(), asked)
+        (!network.datagram(aws, gcp, 0).is_empty(), !network.datagram(gcp, aws, 0).is_empty(), completes)
     };
     assert_eq!(ways("what: cut, of: azure"), (true, true, true));
     assert_eq!(ways("what: cut, of: aws"), (false, false, false));
@@ -166,50 +166,50 @@ fn a_clock_that_drifts_wakes_its_process_at_other_times() {
 
 /// A verdict is reported one write after it was made, so the set of fresh reports may have changed since.
 #[test]
-fn a_verdict_is_held_against_what_was_fresh_when_it_was_made() {
+fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
     let scenario = short(&[]).unwrap();
     let candidate = run::fleet(&scenario).unwrap();
     let fleet = candidate.fleet.clone();
     let place = fleet.regions.iter().position(|r| r.name.to_string() == "azure/eastus").unwrap();
-    let told_at = |ms: u64| {
+    let violations_at = |ms: u64| {
         let mut world = World::new(&scenario, candidate.clone(), 1, false).unwrap();
-        let fresh = fleet.rules.report_fresh.0;
+        let fresh = fleet.rules.report_max_age.0;
         // Seven vantages may vote. Three see it fail. Two that see it healthy expire at 4.000 s and one at 4.010 s. In
         // between four are fresh: three of four agree, and four is half of seven.
         let all = [("aws-1", 4_000, true), ("aws-2", 4_000, true), ("gcp-1", 4_010, true)];
         let fail = ["gcp-2", "outside-1", "outside-2"].map(|name| (name, 5_000, false));
-        for (sequence, (name, stale, well)) in all.into_iter().chain(fail).enumerate() {
-            let sees = |e: &tidegate_domain::Endpoint| match well || e.region.at() != place {
+        for (sequence, (name, stale, healthy)) in all.into_iter().chain(fail).enumerate() {
+            let sees = |e: &tidegate_domain::Endpoint| match healthy || e.region.at() != place {
                 true => TargetState::Ok,
                 false => TargetState::Failing,
             };
-            let report = ReportIn {
+            let report = IncomingReport {
                 vantage: name.to_owned(),
                 incarnation: 1,
                 sequence: sequence as u64,
                 revision: fleet.revision.short(),
-                own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+                own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
                 targets: fleet.endpoints.iter().map(sees).collect(),
                 rtt: Vec::new(),
                 causes: Vec::new(),
             };
             let arrived = (stale - fresh) * MILLI;
-            world.watch.reported(&fleet, 0, &report, Mono(arrived));
+            world.monitor.reported(&fleet, 0, &report, Mono(arrived));
         }
-        let (electorate, eligible, agreeing, agreeing_providers) = (7, 4, 3, 2);
-        let (accused, health, since) = (Accused::Region(place.into()), Health::Down, Mono(0));
+        let (voters, eligible, agreeing, agreeing_providers) = (7, 4, 3, 2);
+        let (subject, health, since) = (Subject::Region(place.into()), Health::Down, Mono(0));
         let verdict =
-            Verdict { accused, health, since, electorate, eligible, agreeing, agreeing_providers, votes: Vec::new() };
-        world.watch.verdict(&fleet, 0, &verdict, (Mono(ms * MILLI), ms * MILLI));
-        world.watch.faults
+            Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes: Vec::new() };
+        world.monitor.verdict(&fleet, 0, &verdict, (Mono(ms * MILLI), ms * MILLI));
+        world.monitor.violations
     };
-    assert!(told_at(3_999)[0].contains("I15: azure/eastus"), "six are fresh, and three of them see it healthy");
-    assert_eq!((told_at(4_005), told_at(4_018)), (vec![], vec![]));
-    assert!(told_at(4_200)[0].contains("I15: azure/eastus"), "the quorum existed only long ago");
+    assert!(violations_at(3_999)[0].contains("I15: azure/eastus"), "six are fresh, and three of them see it healthy");
+    assert_eq!((violations_at(4_005), violations_at(4_018)), (vec![], vec![]));
+    assert!(violations_at(4_200)[0].contains("I15: azure/eastus"), "the quorum existed only long ago");
 }
 
 #[test]
-fn a_file_that_does_not_fit_says_where_and_how() {
+fn invalid_file_names_location_and_fix() {
     let refused = |changes: &[(&str, &str)]| match short(changes) {
         Err(error) => format!("{error:#}"),
         Ok(scenario) => match run::fleet(&scenario).and_then(|f| run::run(&scenario, &f, 0, false)) {
@@ -217,7 +217,7 @@ fn a_file_that_does_not_fit_says_where_and_how() {
             Ok(_) => String::new(),
         },
     };
-    for (changes, words) in [
+    for (changes, fragment) in [
         ([("lasts: 90s", "lasts: 90")], "is not a duration: write"),
         ([("loss: 1 %", "loss: 1")], "is not a share: write"),
         ([("delay: 1ms..2ms", "delay: 2ms..1ms")], "the shorter first"),
@@ -271,8 +271,8 @@ fn a_file_that_does_not_fit_says_where_and_how() {
             "2 at least",
         ),
     ] {
-        let said = refused(&changes);
-        assert!(said.contains(words) && said.contains("short"), "{changes:?}: {said}");
+        let output = refused(&changes);
+        assert!(output.contains(fragment) && output.contains("short"), "{changes:?}: {output}");
     }
 }
 
@@ -290,11 +290,11 @@ fn apis(changes: &[(&str, &str)]) -> anyhow::Result<Scenario> {
 }
 
 #[test]
-fn what_a_provider_carries_stays_while_its_api_is_in_trouble() {
+fn provider_keeps_its_traffic_while_its_api_is_impaired() {
     let outcome = play(&apis(&[]).unwrap(), 5);
     assert_eq!(outcome.broken, Vec::<String>::new());
-    let (told, verdicts) = (outcome.apis[0].found.unwrap(), outcome.verdicts);
-    assert!(outcome.apis.len() == 1 && told > 10 * SECOND && verdicts > 0, "three failures in a row: {outcome:?}");
+    let (reported, verdicts) = (outcome.apis[0].found.unwrap(), outcome.verdicts);
+    assert!(outcome.apis.len() == 1 && reported > 10 * SECOND && verdicts > 0, "three failures in a row: {outcome:?}");
     // The API outage is what holds the traffic: with another provider's outage, or none, traffic leaves the gray
     // region.
     for other in [("what: api, of: p1", "what: api, of: p2"), ("what: api, of: p1, how: refuse", "what: mute, of: v1")]
@@ -318,9 +318,9 @@ fn silent(changes: &[(&str, &str)]) -> Scenario {
 }
 
 #[test]
-fn a_user_path_finds_what_no_health_check_and_no_edge_tells() {
+fn user_path_detects_failure_without_health_checks_or_load_reports() {
     let outcome = play(&silent(&[]), 3);
-    assert_eq!((outcome.broken, outcome.lighter.len()), (vec![], 1));
+    assert_eq!((outcome.broken, outcome.reductions.len()), (vec![], 1));
     // Only the user path detects it.
     let blind = play(&silent(&[("userPath: true", "userPath: false")]), 3).broken;
     assert!(blind.iter().any(|b| b.contains("carried less never")), "{blind:?}");
@@ -331,17 +331,17 @@ fn a_user_path_finds_what_no_health_check_and_no_edge_tells() {
 }
 
 #[test]
-fn an_api_found_in_trouble_that_is_well_counts_as_false() {
+fn healthy_api_reported_impaired_counts_as_false() {
     let scenario = apis(&[]).unwrap();
     let candidate = run::fleet(&scenario).unwrap();
     let provider = |name: &str| candidate.fleet.provider(&Name::new(name).unwrap()).unwrap();
     let mut world = World::new(&scenario, candidate.clone(), 1, false).unwrap();
-    for (name, at, words) in [("p1", 100, ""), ("p2", 100, "1 healthy APIs"), ("p1", 240, "2 healthy APIs")] {
-        world.watch.apis.look([provider(name)].into(), at * SECOND);
-        world.watch.apis.look([].into(), at * SECOND + 1);
-        let unmet = world.watch.unmet(&candidate.fleet, 0).join("; ");
-        assert_eq!(unmet.contains("healthy APIs were reported impaired"), !words.is_empty(), "{name}: {unmet}");
-        assert!(unmet.contains(words), "{name}: {unmet}");
+    for (name, at, fragment) in [("p1", 100, ""), ("p2", 100, "1 healthy APIs"), ("p1", 240, "2 healthy APIs")] {
+        world.monitor.apis.observe([provider(name)].into(), at * SECOND);
+        world.monitor.apis.observe([].into(), at * SECOND + 1);
+        let unmet = world.monitor.unmet(&candidate.fleet, 0).join("; ");
+        assert_eq!(unmet.contains("healthy APIs were reported impaired"), !fragment.is_empty(), "{name}: {unmet}");
+        assert!(unmet.contains(fragment), "{name}: {unmet}");
     }
 }
 
@@ -366,13 +366,13 @@ fn gossip_alone_is_judged_by_its_own_expectations() {
     let (scenario, seed) = (mesh(MESH), 3);
     let outcome = play(&scenario, seed);
     assert_eq!(outcome.broken, Vec::<String>::new());
-    assert_eq!(run::over_all(&scenario, std::slice::from_ref(&outcome)), Vec::<Together>::new());
-    assert_eq!((outcome.faults, outcome.deaths.len(), outcome.met.len(), outcome.verdicts), (2, 1, 1, 0));
+    assert_eq!(run::over_all(&scenario, std::slice::from_ref(&outcome)), Vec::<AggregateFailure>::new());
+    assert_eq!((outcome.faults, outcome.deaths.len(), outcome.convergences.len(), outcome.verdicts), (2, 1, 1, 0));
     // Detecting the crash and converging after the split must both take some time.
     assert!(outcome.deaths[0].found.is_some_and(|after| after > SECOND), "{outcome:?}");
-    assert!(outcome.met[0].is_some_and(|after| after > 0), "{outcome:?}");
+    assert!(outcome.convergences[0].is_some_and(|after| after > 0), "{outcome:?}");
     assert!(outcome.steady.is_some_and(|p| p.mean > 50 && p.most >= p.mean), "{outcome:?}");
-    for (good, bad, words) in [
+    for (good, bad, fragment) in [
         ("allSeeP99: 6s", "allSeeP99: 100ms", "killed probers until all members knew"),
         ("convergedWithin: 15s", "convergedWithin: 1us", "membership converged"),
         ("steadyBytes: 5000", "steadyBytes: 5", "B/s outside of faults, expected at most 5"),
@@ -380,15 +380,15 @@ fn gossip_alone_is_judged_by_its_own_expectations() {
     ] {
         let scenario = mesh(&MESH.replace(good, bad));
         let outcome = play(&scenario, seed);
-        let mut said = outcome.broken.clone();
-        said.extend(run::over_all(&scenario, &[outcome]).into_iter().map(|t| t.what));
-        assert!(said.iter().any(|s| s.contains(words)), "{bad}: {said:?}");
+        let mut output = outcome.broken.clone();
+        output.extend(run::over_all(&scenario, &[outcome]).into_iter().map(|t| t.what));
+        assert!(output.iter().any(|s| s.contains(fragment)), "{bad}: {output:?}");
     }
 }
 
 /// The documentation has a runnable introductory scenario, and one that shows every key.
 #[test]
-fn the_files_on_the_page_are_taken_and_the_first_one_holds() {
+fn documented_scenarios_parse_and_the_first_passes() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/scenarios.md");
     let text = std::fs::read_to_string(page).unwrap();
     let blocks: Vec<&str> = text.split("```yaml\n").skip(1).filter_map(|b| b.split("```").next()).collect();
@@ -421,7 +421,7 @@ fn a_dense_trace_names_faults_and_verdicts() {
 }
 
 #[test]
-fn a_panic_of_the_product_is_what_came_of_its_seed() {
+fn product_panic_is_reported_as_the_seeds_outcome() {
     let scenario = short(&[]).unwrap();
     let mut candidate = run::fleet(&scenario).unwrap();
     // No configuration produces such a fleet, and the planner does not check for it.
@@ -429,7 +429,7 @@ fn a_panic_of_the_product_is_what_came_of_its_seed() {
     let outcomes = run::run_all(&scenario, &candidate, &[3, 4]).unwrap();
     assert_eq!(outcomes.iter().map(|o| o.seed).collect::<Vec<_>>(), [3, 4]);
     for outcome in outcomes {
-        let said = outcome.broken.join("; ");
-        assert!(said.contains(" s: panicked at crates/") && said.contains("out of bounds"), "{said}");
+        let output = outcome.broken.join("; ");
+        assert!(output.contains(" s: panicked at crates/") && output.contains("out of bounds"), "{output}");
     }
 }

@@ -32,9 +32,8 @@ impl fmt::Display for Length {
 impl<'de> Deserialize<'de> for Length {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
-        Self::read(&text).ok_or_else(|| {
-            D::Error::custom(format!("`{text}` is not a duration: write 500us, 200ms, 3s, 10min or 2h"))
-        })
+        Self::read(&text)
+            .ok_or_else(|| D::Error::custom(format!("`{text}` is not a duration: write 500us, 200ms, 3s, 10min or 2h")))
     }
 }
 
@@ -58,7 +57,9 @@ impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
         let bad = || {
-            D::Error::custom(format!("`{text}` is not a duration or range: write `3s`, or `50ms..500ms`, the shorter first"))
+            D::Error::custom(format!(
+                "`{text}` is not a duration or range: write `3s`, or `50ms..500ms`, the shorter first"
+            ))
         };
         let (from, to) = text.split_once("..").unwrap_or((&text, &text));
         let (from, to) = (Length::read(from).ok_or_else(bad)?.0, Length::read(to).ok_or_else(bad)?.0);
@@ -107,18 +108,18 @@ pub struct Drift(pub i32);
 
 impl Drift {
     /// 10 %, worse than any usable clock.
-    pub const MOST: i32 = 100_000;
+    pub const MAX: i32 = 100_000;
 
     fn read(text: &str) -> Option<Self> {
         let ppm = text.trim().strip_suffix("ppm")?.trim().parse().ok()?;
-        (1..=Self::MOST).contains(&ppm).then_some(Self(ppm))
+        (1..=Self::MAX).contains(&ppm).then_some(Self(ppm))
     }
 }
 impl<'de> Deserialize<'de> for Drift {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
         Self::read(&text).ok_or_else(|| {
-            let most = Self::MOST;
+            let most = Self::MAX;
             D::Error::custom(format!(
                 "`{text}` is not a clock drift: write `50 ppm`, from 1 to {most}; `back: true` makes the clock slow"
             ))
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_reads_as_it_is_written() {
+    fn values_display_with_their_units() {
         let texts = [(500_000, "0.5 ms"), (150 * MILLI, "150 ms"), (SECOND * 3 / 2, "1.5 s"), (90 * SECOND, "90 s")];
         for (nanos, text) in texts.into_iter().chain([(0, "0 ms"), (600 * SECOND, "10 min")]) {
             assert_eq!(Length(nanos).to_string(), text);

@@ -7,16 +7,16 @@ use rand::rngs::StdRng;
 
 /// The current good or bad period and its end.
 #[derive(Debug, Clone, Copy, Default)]
-struct Spell {
+struct Period {
     bad: bool,
     until: Nanos,
     /// Whether anything was dropped in this burst.
-    took: bool,
+    dropped: bool,
 }
 
 /// Burst parameters for links or for hosts.
 #[derive(Debug, Clone, Copy)]
-struct Climate {
+struct BurstModel {
     /// The long-run fraction of time in the bad state, derived from the mean loss.
     part: f64,
     /// Mean burst length in nanoseconds.
@@ -26,60 +26,60 @@ struct Climate {
 
 /// Burst state for each direction of each link, and for each host. Hosts are numbered like link ends.
 #[derive(Debug)]
-pub(crate) struct Weather {
-    link: Climate,
-    host: Climate,
-    links: Vec<Option<Spell>>,
-    hosts: Vec<Option<Spell>>,
+pub(crate) struct BurstLoss {
+    link: BurstModel,
+    host: BurstModel,
+    links: Vec<Option<Period>>,
+    hosts: Vec<Option<Period>>,
     /// Link bursts that dropped something.
-    pub(crate) bad_links: u64,
+    pub(crate) link_bursts: u64,
     /// Host bursts that dropped something.
-    pub(crate) bad_hosts: u64,
+    pub(crate) host_bursts: u64,
 }
 
-impl Weather {
+impl BurstLoss {
     /// Models links from `senders` hosts to `ends` hosts, which include the senders.
     pub(crate) fn new(bursts: Bursts, senders: usize, ends: usize) -> Self {
         // The pass rates of a link and its two hosts must multiply to one minus the mean loss.
         let through = 1.0 - bursts.mean.part();
         let (lasts, loss, of_hosts) = (bursts.lasts.0 as f64, bursts.loss, bursts.hosts.part());
-        let climate = |share: f64| Climate { part: (1.0 - through.powf(share)) / loss.part(), lasts, loss };
+        let model = |share: f64| BurstModel { part: (1.0 - through.powf(share)) / loss.part(), lasts, loss };
         Self {
-            link: climate(1.0 - of_hosts),
-            host: climate(of_hosts / 2.0),
+            link: model(1.0 - of_hosts),
+            host: model(of_hosts / 2.0),
             links: vec![None; senders * ends],
             hosts: vec![None; ends],
-            bad_links: 0,
-            bad_hosts: 0,
+            link_bursts: 0,
+            host_bursts: 0,
         }
     }
 
     /// Whether a burst drops a packet sent now.
-    pub(crate) fn takes(&mut self, from: usize, to: usize, now: Nanos, rng: &mut StdRng) -> bool {
+    pub(crate) fn drops(&mut self, from: usize, to: usize, now: Nanos, rng: &mut StdRng) -> bool {
         let link = from * self.hosts.len() + to;
-        if self.link.takes(&mut self.links[link], now, rng, &mut self.bad_links) {
+        if self.link.drops(&mut self.links[link], now, rng, &mut self.link_bursts) {
             return true;
         }
-        [from, to].into_iter().any(|host| self.host.takes(&mut self.hosts[host], now, rng, &mut self.bad_hosts))
+        [from, to].into_iter().any(|host| self.host.drops(&mut self.hosts[host], now, rng, &mut self.host_bursts))
     }
 }
 
-impl Climate {
-    fn takes(&self, spell: &mut Option<Spell>, now: Nanos, rng: &mut StdRng, count: &mut u64) -> bool {
+impl BurstModel {
+    fn drops(&self, period: &mut Option<Period>, now: Nanos, rng: &mut StdRng, count: &mut u64) -> bool {
         let &Self { part, lasts, loss } = self;
         if part <= 0.0 {
             return false;
         }
         // Start in the stationary distribution. This initial period ends at once and flips the state.
-        let spell = spell.get_or_insert_with(|| Spell { bad: rng.random::<f64>() >= part, ..Spell::default() });
-        while spell.until <= now {
-            let bad = !spell.bad;
+        let period = period.get_or_insert_with(|| Period { bad: rng.random::<f64>() >= part, ..Period::default() });
+        while period.until <= now {
+            let bad = !period.bad;
             let mean = if bad { lasts } else { lasts * (1.0 - part) / part };
-            *spell = Spell { bad, until: spell.until.max(1) + exponential(rng, mean), took: false };
+            *period = Period { bad, until: period.until.max(1) + exponential(rng, mean), dropped: false };
         }
-        let lost = spell.bad && loss.hits(rng);
-        *count += u64::from(lost && !spell.took);
-        spell.took |= lost;
+        let lost = period.bad && loss.hits(rng);
+        *count += u64::from(lost && !period.dropped);
+        period.dropped |= lost;
         lost
     }
 }
@@ -109,25 +109,25 @@ mod tests {
 
     /// Samples two links of one host every 20 ms for three hours. Returns one link's loss rate, and how much more often
     /// both lose together than if independent.
-    fn played(hosts: u32, mean: u32) -> (f64, f64, Weather) {
+    fn sample(hosts: u32, mean: u32) -> (f64, f64, BurstLoss) {
         let lasts = Length(150 * MILLI);
         let bursts = Bursts { mean: Share(mean), lasts, loss: Share(600_000), hosts: Share(hosts) };
-        let (mut weather, mut rng) = (Weather::new(bursts, 3, 3), StdRng::seed_from_u64(1));
+        let (mut burst_loss, mut rng) = (BurstLoss::new(bursts, 3, 3), StdRng::seed_from_u64(1));
         let (mut one, mut other, mut both, all) = (0.0, 0.0, 0.0, 540_000);
         for tick in 0..all {
             let now = tick * SECOND / 50;
-            let lost = [1, 2].map(|to| f64::from(weather.takes(0, to, now, &mut rng)));
+            let lost = [1, 2].map(|to| f64::from(burst_loss.drops(0, to, now, &mut rng)));
             (one, other, both) = (one + lost[0], other + lost[1], both + lost[0] * lost[1]);
         }
         let all = all as f64;
-        (one / all, both * all / (one * other), weather)
+        (one / all, both * all / (one * other), burst_loss)
     }
 
     #[test]
-    fn the_mean_comes_true_whoever_has_the_bad_times() {
+    fn mean_loss_is_met_for_any_host_share() {
         for mean in [50_000, 100_000] {
             for hosts in [0, 500_000, 1_000_000] {
-                let (loss, _, _) = played(hosts, mean);
+                let (loss, _, _) = sample(hosts, mean);
                 let wanted = f64::from(mean) / 1e6;
                 assert!((loss / wanted - 1.0).abs() < 0.08, "{hosts}: {loss} instead of {wanted}");
             }
@@ -135,24 +135,24 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_time_of_a_host_takes_from_all_of_its_links_at_once() {
-        let (_, alone, of_links) = played(0, 50_000);
+    fn host_burst_hits_all_its_links() {
+        let (_, alone, of_links) = sample(0, 50_000);
         assert!((0.8..1.2).contains(&alone), "links are independent: {alone}");
-        assert!(of_links.bad_hosts == 0 && of_links.bad_links > 0);
-        let (_, together, of_hosts) = played(1_000_000, 50_000);
+        assert!(of_links.host_bursts == 0 && of_links.link_bursts > 0);
+        let (_, together, of_hosts) = sample(1_000_000, 50_000);
         assert!(together > 5.0, "{together}");
-        assert!(of_hosts.bad_links == 0 && of_hosts.bad_hosts > 0);
+        assert!(of_hosts.link_bursts == 0 && of_hosts.host_bursts > 0);
     }
 
     #[test]
-    fn a_bad_time_counts_once_and_only_if_it_took_something() {
+    fn burst_counts_once_and_only_if_it_dropped_something() {
         let bursts = Bursts { mean: Share(500_000), lasts: Length(SECOND), loss: Share(990_000), hosts: Share(0) };
-        let (mut weather, mut rng) = (Weather::new(bursts, 2, 2), StdRng::seed_from_u64(1));
+        let (mut burst_loss, mut rng) = (BurstLoss::new(bursts, 2, 2), StdRng::seed_from_u64(1));
         // Sampled once an hour: thousands of bursts pass in between, and about half of the samples hit one.
-        let lost = (1..=100).filter(|hour| weather.takes(0, 1, hour * 3_600 * SECOND, &mut rng)).count() as u64;
-        assert!((30..70).contains(&lost) && weather.bad_links == lost, "{lost}: {}", weather.bad_links);
+        let lost = (1..=100).filter(|hour| burst_loss.drops(0, 1, hour * 3_600 * SECOND, &mut rng)).count() as u64;
+        assert!((30..70).contains(&lost) && burst_loss.link_bursts == lost, "{lost}: {}", burst_loss.link_bursts);
         let moment = 101 * 3_600 * SECOND;
-        let more = (0..1_000).filter(|_| weather.takes(0, 1, moment, &mut rng)).count();
-        assert!(more == 0 || weather.bad_links == lost + 1, "one instant is one burst: {more}");
+        let more = (0..1_000).filter(|_| burst_loss.drops(0, 1, moment, &mut rng)).count();
+        assert!(more == 0 || burst_loss.link_bursts == lost + 1, "one instant is one burst: {more}");
     }
 }

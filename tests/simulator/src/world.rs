@@ -3,21 +3,21 @@
 //! Every process runs production code: gossip, the prober, and the controller with its planner. All randomness comes
 //! from the seed.
 
-use crate::bytes::Bytes;
+use crate::bytes::BandwidthMeter;
 use crate::clock::Clock;
 use crate::edges::Edges;
-use crate::faults::{self, Backend, Planned};
+use crate::faults::{self, Backend, PlannedFault};
 use crate::network::Network;
 use crate::prober;
 use crate::quorum::Quorum;
-use crate::scenario::{Scenario, Stalls, What};
+use crate::scenario::{FaultKind, Scenario, Stalls};
 use crate::server::Server;
-use crate::servers::{Request, Said, Stops};
-use crate::shelf::Shelf;
-use crate::subscribers::{self, Heard, Subscriber};
+use crate::servers::{PausePoint, ServerIoEvent, StoreCallRequest};
+use crate::shelf::SimStore;
+use crate::subscribers::{self, EdgeEvent, Subscriber};
 use crate::trace::Trace;
 use crate::units::{MILLI, Nanos, SECOND};
-use crate::watch::Watch;
+use crate::watch::Monitor;
 use crate::weather::exponential;
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -27,11 +27,11 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_controller::{Candidate, Controller, Effect, Input, Now, ReportIn};
+use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, Input, Now};
 use tidegate_detector::gossip::{
-    Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, QUESTION_TRIES, Role, next_start,
+    CONFIRM_ATTEMPTS, Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, Role, next_start,
 };
-use tidegate_detector::probe::{Asked, Effect as Want, Ended, Event as Seen, Prober};
+use tidegate_detector::probe::{Effect as Want, Event as Seen, ProbeKind, ProbeResult, Prober};
 use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, VantageIx, Wall};
 
 /// 2023-11-14; every run begins then.
@@ -41,13 +41,13 @@ const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccdde
 const SOCKET_MAX: usize = 400;
 const WRITE: Nanos = 8 * MILLI;
 /// Interval of the membership convergence and leadership checks.
-const MET_EVERY: Nanos = 50 * MILLI;
+const CHECK_INTERVAL: Nanos = 50 * MILLI;
 /// Time from a publication to the last edge's acknowledgement.
 const ACK: Nanos = 40 * MILLI;
 
 /// An event for a process.
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum ProcessEvent {
     Wake,
     Datagram {
         from: SocketAddr,
@@ -60,16 +60,16 @@ pub(crate) enum Next {
     },
     Fed(Box<Input>),
     /// For the I/O task of one of several servers.
-    Said(Said),
+    Io(ServerIoEvent),
 }
 
 #[derive(Debug)]
-pub(crate) enum Due {
+pub(crate) enum WorldEvent {
     /// For one incarnation of a process.
     To {
         process: usize,
-        life: u64,
-        next: Next,
+        incarnation: u64,
+        next: ProcessEvent,
     },
     Begin(usize),
     End(usize),
@@ -77,19 +77,19 @@ pub(crate) enum Due {
     Resume(usize),
     Second,
     /// Check whether membership has converged.
-    Met,
+    CheckConvergence,
     /// A request arrives at the shared store.
-    Store(Box<Request>),
+    Store(Box<StoreCallRequest>),
     /// An event for an edge.
-    Edge(Heard),
+    Edge(EdgeEvent),
     /// Check whether there is a leader.
-    Driven,
+    CheckLeadership,
 }
 
 struct Entry {
     at: Nanos,
     order: u64,
-    due: Due,
+    due: WorldEvent,
 }
 impl PartialEq for Entry {
     fn eq(&self, other: &Self) -> bool {
@@ -113,15 +113,15 @@ pub(crate) struct Process {
     pub(crate) node: Option<Node>,
     prober: Option<Prober>,
     address: SocketAddr,
-    life: u64,
+    incarnation: u64,
     /// The number of its last start, as persisted on its disk or in the store.
     last_start: Option<u64>,
     pub(crate) clock: Clock,
     /// Number of active pauses.
     pub(crate) paused: u32,
     /// The store call at which it will pause.
-    pub(crate) stops: Option<Stops>,
-    pub(crate) held: Vec<Next>,
+    pub(crate) pause_at: Option<PausePoint>,
+    pub(crate) held: Vec<ProcessEvent>,
     wake_at: Option<Nanos>,
 }
 
@@ -137,24 +137,24 @@ pub(crate) struct World {
     pub(crate) processes: Vec<Process>,
     pub(crate) servers: Vec<Server>,
     /// Each server's region.
-    pub(crate) places: Vec<RegionIx>,
-    pub(crate) shelf: Shelf,
+    pub(crate) server_regions: Vec<RegionIx>,
+    pub(crate) store: SimStore,
     pub(crate) candidate: Candidate,
     /// The members of the shared store, with several servers.
     pub(crate) quorum: Option<Quorum>,
     /// The edges' subscriptions, where there are several servers.
     pub(crate) subscribers: Vec<Subscriber>,
     pub(crate) network: Network,
-    pub(crate) faults: Vec<Planned>,
+    pub(crate) faults: Vec<PlannedFault>,
     pub(crate) trace: Trace,
-    pub(crate) watch: Watch,
+    pub(crate) monitor: Monitor,
     queue: BinaryHeap<Reverse<Entry>>,
     order: u64,
     by_address: BTreeMap<SocketAddr, usize>,
     stalls: Option<Stalls>,
     /// Number of stalls so far.
     pub(crate) stalled: u64,
-    pub(crate) bytes: Bytes,
+    pub(crate) bytes: BandwidthMeter,
     pub(crate) edges: Edges,
     /// Process index of the first server. There are no servers in gossip-only runs.
     server_at: usize,
@@ -167,7 +167,7 @@ impl World {
         let fleet = Arc::clone(&candidate.fleet);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut places: Vec<RegionIx> = fleet.vantages.iter().map(|v| v.region).collect();
-        let servers = server_places(scenario, &fleet)?;
+        let servers = server_regions(scenario, &fleet)?;
         let whole = !scenario.spec.gossip_only;
         places.extend(servers.iter().filter(|_| whole));
         let addresses: Result<Vec<SocketAddr>> = fleet
@@ -186,22 +186,22 @@ impl World {
             node: None,
             prober: None,
             address: *address,
-            life: 0,
+            incarnation: 0,
             last_start: None,
             clock: Clock::default(),
             paused: 0,
-            stops: None,
+            pause_at: None,
             held: Vec::new(),
             wake_at: None,
         };
         let mut world = Self {
             now: 0,
-            watch: Watch::new(scenario, &fleet, &servers, &faults),
+            monitor: Monitor::new(scenario, &fleet, &servers, &faults),
             processes: addresses.iter().map(process).collect(),
             by_address: addresses.iter().enumerate().map(|(i, a)| (*a, i)).collect(),
             servers: (0..servers.len()).map(Server::numbered).collect(),
-            shelf: Shelf::new(servers.len()),
-            places: servers,
+            store: SimStore::new(servers.len()),
+            server_regions: servers,
             candidate,
             subscribers: subscribers::all(&fleet, several, &mut rng),
             quorum,
@@ -211,7 +211,7 @@ impl World {
             order: 0,
             stalls: scenario.spec.stalls.clone(),
             stalled: 0,
-            bytes: Bytes::new(addresses.len(), &faults),
+            bytes: BandwidthMeter::new(addresses.len(), &faults),
             edges: Edges::new(&fleet, whole && scenario.spec.load_reports),
             server_at: fleet.vantages.len(),
             faults,
@@ -232,27 +232,27 @@ impl World {
         for (i, (begins, ends)) in
             self.faults.iter().map(|f| (f.begins, f.ends)).collect::<Vec<_>>().into_iter().enumerate()
         {
-            self.push(begins, Due::Begin(i));
+            self.push(begins, WorldEvent::Begin(i));
             if ends > begins {
-                self.push(ends, Due::End(i));
+                self.push(ends, WorldEvent::End(i));
             }
         }
-        self.push(SECOND, Due::Second);
+        self.push(SECOND, WorldEvent::Second);
         if self.several() {
             self.subscribe();
-            self.push(MET_EVERY, Due::Driven);
+            self.push(CHECK_INTERVAL, WorldEvent::CheckLeadership);
         }
         Ok(())
     }
 
-    pub(crate) fn push(&mut self, at: Nanos, due: Due) {
+    pub(crate) fn push(&mut self, at: Nanos, due: WorldEvent) {
         self.order += 1;
         self.queue.push(Reverse(Entry { at: at.max(self.now), order: self.order, due }));
     }
 
-    pub(crate) fn send(&mut self, after: Nanos, process: usize, next: Next) {
-        let life = self.processes[process].life;
-        self.push(self.now + after, Due::To { process, life, next });
+    pub(crate) fn send(&mut self, after: Nanos, process: usize, next: ProcessEvent) {
+        let incarnation = self.processes[process].incarnation;
+        self.push(self.now + after, WorldEvent::To { process, incarnation, next });
     }
 
     pub(crate) fn server_at(&self) -> usize {
@@ -260,8 +260,8 @@ impl World {
     }
 
     /// A process's incarnation number.
-    pub(crate) fn life(&self, process: usize) -> u64 {
-        self.processes.get(process).map_or(0, |p| p.life)
+    pub(crate) fn incarnation(&self, process: usize) -> u64 {
+        self.processes.get(process).map_or(0, |p| p.incarnation)
     }
 
     pub(crate) fn mono(&self, process: usize) -> Mono {
@@ -289,7 +289,7 @@ impl World {
         let mut seed = [0; 32];
         seed[..8].copy_from_slice(&self.seed.to_be_bytes());
         seed[8..16].copy_from_slice(&(process as u64).to_be_bytes());
-        seed[16..24].copy_from_slice(&self.processes[process].life.to_be_bytes());
+        seed[16..24].copy_from_slice(&self.processes[process].incarnation.to_be_bytes());
         let config = Config {
             name,
             incarnation: self.processes[process].begin(wall),
@@ -303,20 +303,20 @@ impl World {
         let fleet = Arc::clone(&self.fleet);
         let (whole, several) = (self.processes.len() > self.server_at, self.several());
         if let Some(server) = server {
-            self.watch.begun(server);
+            self.monitor.server_started(server);
         }
         let of = &mut self.processes[process];
         of.node = Some(Node::new(config, now));
-        of.life += 1;
+        of.incarnation += 1;
         of.wake_at = None;
         match server {
             Some(server) if several => self.begin_among(server)?,
             Some(server) => {
                 self.servers[server].controller = Controller::new();
-                let loaded = self.shelf.load(&self.candidate)?;
+                let loaded = self.store.load(&self.candidate)?;
                 self.feed(server, Input::Loaded(Box::new(loaded)))?;
             }
-            None if whole => of.prober = Some(prober::begun(&fleet, VantageIx::from(process), now)?),
+            None if whole => of.prober = Some(prober::new_prober(&fleet, VantageIx::from(process), now)?),
             None => {}
         }
         self.rewake(process);
@@ -326,17 +326,17 @@ impl World {
     pub(crate) fn kill(&mut self, process: usize) {
         let of = &mut self.processes[process];
         (of.node, of.prober, of.wake_at) = (None, None, None);
-        of.life += 1;
+        of.incarnation += 1;
         of.held.clear();
         if let Some(server) = process.checked_sub(self.server_at) {
-            self.servers[server].shell.end();
+            self.servers[server].io.end();
         }
     }
 
     fn next_stall(&mut self, process: usize) {
         if let Some(every) = self.stalls.as_ref().map(|s| s.every.0) {
             let after = exponential(&mut self.rng, every as f64);
-            self.push(self.now + after, Due::Stall(process));
+            self.push(self.now + after, WorldEvent::Stall(process));
         }
     }
 
@@ -354,74 +354,74 @@ impl World {
         Ok(())
     }
 
-    fn happen(&mut self, due: Due) -> Result<()> {
+    fn happen(&mut self, due: WorldEvent) -> Result<()> {
         match due {
-            Due::To { process, life, next } => {
-                if self.processes[process].life != life || self.processes[process].node.is_none() {
+            WorldEvent::To { process, incarnation, next } => {
+                if self.processes[process].incarnation != incarnation || self.processes[process].node.is_none() {
                     return Ok(());
                 }
                 if self.processes[process].paused > 0 {
                     let of = &mut self.processes[process];
                     // Internal events are never lost, but the socket buffer is bounded.
-                    let fits = !matches!(next, Next::Datagram { .. }) || of.held.len() < SOCKET_MAX;
-                    if fits && !matches!(next, Next::Wake) {
+                    let fits = !matches!(next, ProcessEvent::Datagram { .. }) || of.held.len() < SOCKET_MAX;
+                    if fits && !matches!(next, ProcessEvent::Wake) {
                         of.held.push(next);
                     }
                     return Ok(());
                 }
                 self.deliver(process, next)
             }
-            Due::Begin(i) => self.turn_fault(i, true),
-            Due::End(i) => self.turn_fault(i, false),
-            Due::Stall(process) => {
+            WorldEvent::Begin(i) => self.toggle_fault(i, true),
+            WorldEvent::End(i) => self.toggle_fault(i, false),
+            WorldEvent::Stall(process) => {
                 self.next_stall(process);
                 let Some(span) = self.stalls.as_ref().map(|s| s.lasts) else { return Ok(()) };
                 let lasts = self.rng.random_range(span.from..=span.to);
                 self.stalled += u64::from(self.processes[process].node.is_some());
                 self.processes[process].paused += 1;
-                self.push(self.now + lasts, Due::Resume(process));
+                self.push(self.now + lasts, WorldEvent::Resume(process));
                 Ok(())
             }
-            Due::Resume(process) => self.resume(process),
-            Due::Second => {
-                self.push(self.now + SECOND, Due::Second);
-                self.bytes.turn(self.now);
+            WorldEvent::Resume(process) => self.resume(process),
+            WorldEvent::Second => {
+                self.push(self.now + SECOND, WorldEvent::Second);
+                self.bytes.end_second(self.now);
                 self.traffic();
-                self.hear()?;
+                self.feed_members()?;
                 (0..self.servers.len()).for_each(|server| self.findings(server));
                 self.second();
                 Ok(())
             }
-            Due::Met => {
-                self.meet();
+            WorldEvent::CheckConvergence => {
+                self.check_convergence();
                 Ok(())
             }
-            Due::Store(request) => {
+            WorldEvent::Store(request) => {
                 self.at_store(request);
                 Ok(())
             }
-            Due::Edge(heard) => {
-                self.heard(heard);
+            WorldEvent::Edge(heard) => {
+                self.handle_edge_event(heard);
                 Ok(())
             }
-            Due::Driven => {
-                self.driven();
+            WorldEvent::CheckLeadership => {
+                self.observe_leadership();
                 self.compare();
-                self.push(self.now + MET_EVERY, Due::Driven);
+                self.push(self.now + CHECK_INTERVAL, WorldEvent::CheckLeadership);
                 Ok(())
             }
         }
     }
 
     /// Checks whether membership has converged since the last partition healed.
-    fn meet(&mut self) {
-        let Some((_, met @ None)) = self.watch.heals.last_mut() else { return };
+    fn check_convergence(&mut self) {
+        let Some((_, met @ None)) = self.monitor.heals.last_mut() else { return };
         let running: Vec<&Process> = self.processes.iter().filter(|p| p.node.is_some()).collect();
         let all = running.iter().filter_map(|p| p.node.as_ref()).all(|n| n.members().len() + 1 == running.len());
         if all {
             *met = Some(self.now);
         } else {
-            self.push(self.now + MET_EVERY, Due::Met);
+            self.push(self.now + CHECK_INTERVAL, WorldEvent::CheckConvergence);
         }
     }
 
@@ -433,41 +433,43 @@ impl World {
             return Ok(());
         }
         let held = std::mem::take(&mut of.held);
-        self.deliver(process, Next::Wake)?;
+        self.deliver(process, ProcessEvent::Wake)?;
         for next in held {
             self.deliver(process, next)?;
         }
         Ok(())
     }
 
-    fn deliver(&mut self, process: usize, next: Next) -> Result<()> {
+    fn deliver(&mut self, process: usize, next: ProcessEvent) -> Result<()> {
         match next {
-            Next::Wake => {
+            ProcessEvent::Wake => {
                 self.trace.event(self.now, "wake", process, &[]);
                 self.gossip(process, Event::Tick)?;
-                self.look(process, Seen::Tick)?;
+                self.feed_prober(process, Seen::Tick)?;
                 if let Some(server) = process.checked_sub(self.server_at)
                     && self.servers[server].controller.next_deadline().is_some_and(|d| d <= self.mono(process))
                 {
                     self.feed(server, Input::Tick)?;
                 }
             }
-            Next::Datagram { from, bytes } => {
+            ProcessEvent::Datagram { from, bytes } => {
                 self.trace.event(self.now, "datagram", process, &bytes);
                 self.gossip(process, Event::Datagram { from, bytes: &bytes })?;
             }
-            Next::Confirmed { number, reached } => self.gossip(process, Event::Confirmed { number, reached })?,
-            Next::Seen(seen) => {
-                if let Seen::Probed { target, asked, ended, .. } = &*seen {
-                    let what = 2 * target + usize::from(*asked == Asked::UserPath);
+            ProcessEvent::Confirmed { number, reached } => {
+                self.gossip(process, Event::Confirmed { number, reached })?
+            }
+            ProcessEvent::Seen(seen) => {
+                if let Seen::Probed { target, kind, ended, .. } = &*seen {
+                    let what = 2 * target + usize::from(*kind == ProbeKind::UserPath);
                     self.trace.event(self.now, ended.as_str(), process, &what.to_be_bytes());
                 }
-                self.look(process, *seen)?;
+                self.feed_prober(process, *seen)?;
                 // The prober only reports on a tick.
-                self.look(process, Seen::Tick)?;
+                self.feed_prober(process, Seen::Tick)?;
             }
-            Next::Fed(input) => self.feed(process - self.server_at, *input)?,
-            Next::Said(said) => self.said(process - self.server_at, said)?,
+            ProcessEvent::Fed(input) => self.feed(process - self.server_at, *input)?,
+            ProcessEvent::Io(said) => self.handle_io_event(process - self.server_at, said)?,
         }
         self.rewake(process);
         Ok(())
@@ -486,7 +488,7 @@ impl World {
         let at = of.clock.when(next.0).max(self.now + 1);
         if of.wake_at.is_none_or(|w| w > at || w <= self.now) {
             self.processes[process].wake_at = Some(at);
-            self.send(at - self.now, process, Next::Wake);
+            self.send(at - self.now, process, ProcessEvent::Wake);
         }
     }
 
@@ -500,12 +502,12 @@ impl World {
                     let Some(to) = self.by_address.get(&to).copied() else { continue };
                     for after in self.network.datagram(process, to, self.now) {
                         let from = self.processes[process].address;
-                        self.send(after, to, Next::Datagram { from, bytes: bytes.clone() });
+                        self.send(after, to, ProcessEvent::Datagram { from, bytes: bytes.clone() });
                     }
                 }
                 Gossip::Confirm { to, number } => self.confirm(process, to, number),
                 Gossip::Output(GossipOutput::Report(report)) if process >= self.server_at => {
-                    self.report(process - self.server_at, taken(report))?;
+                    self.report(process - self.server_at, to_controller_report(report))?;
                 }
                 Gossip::Output(GossipOutput::MemberDown(name)) => self.member(process, &name, false),
                 Gossip::Output(GossipOutput::MemberUp(name)) => self.member(process, &name, true),
@@ -516,52 +518,56 @@ impl World {
     }
 
     /// Delivers a vantage's report to a server. One of several servers queues it until it has loaded.
-    pub(crate) fn report(&mut self, server: usize, report: ReportIn) -> Result<()> {
-        if self.several() && !self.servers[server].shell.loaded {
-            self.servers[server].shell.early.push(report);
+    pub(crate) fn report(&mut self, server: usize, report: IncomingReport) -> Result<()> {
+        if self.several() && !self.servers[server].io.loaded {
+            self.servers[server].io.early.push(report);
             return Ok(());
         }
         let (fleet, now) = (Arc::clone(&self.fleet), self.server_now(server).mono);
-        self.watch.reported(&fleet, server, &report, now);
+        self.monitor.reported(&fleet, server, &report, now);
         self.feed(server, Input::Report(report))
     }
 
     /// Simulates a direct TCP check. A paused process still accepts the connection; a dead one refuses it.
     fn confirm(&mut self, process: usize, to: SocketAddr, number: u64) {
         let Some(to) = self.by_address.get(&to).copied() else { return };
-        let tries = QUESTION_TRIES.map(|after| after.0 * MILLI);
+        let attempts = CONFIRM_ATTEMPTS.map(|after| after.0 * MILLI);
         let opened = |begun| Some(begun + self.network.connect(process, to, self.now + begun)?);
-        let Some(after) = tries.into_iter().filter_map(opened).min() else { return };
+        let Some(after) = attempts.into_iter().filter_map(opened).min() else { return };
         let reached = self.processes[to].node.is_some();
-        self.send(after, process, Next::Confirmed { number, reached });
+        self.send(after, process, ProcessEvent::Confirmed { number, reached });
     }
 
     /// Feeds an event to a prober and performs its effects.
-    fn look(&mut self, process: usize, seen: Seen) -> Result<()> {
+    fn feed_prober(&mut self, process: usize, seen: Seen) -> Result<()> {
         let started = self.mono(process);
         let Some(prober) = self.processes[process].prober.as_mut() else { return Ok(()) };
-        for want in prober.handle(seen, started) {
-            match want {
+        for effect in prober.handle(seen, started) {
+            match effect {
                 Want::Report(report) => self.gossip(process, Event::Publish(report))?,
-                Want::Probe { list, target, asked, timeout, .. } => {
+                Want::Probe { list, target, kind, timeout, .. } => {
                     let limit = timeout.0 * MILLI;
-                    let (after, ended, opened) = self.probe(process, (EndpointIx::from(target), asked), limit);
+                    let (after, ended, opened) = self.probe(process, (EndpointIx::from(target), kind), limit);
                     let took = Duration::from_nanos(after);
                     self.send(
                         after,
                         process,
-                        Next::Seen(Box::new(Seen::Probed { list, target, asked, started, ended, took, opened })),
+                        ProcessEvent::Seen(Box::new(Seen::Probed { list, target, kind, started, ended, took, opened })),
                     );
                 }
                 Want::Reference { list, index, timeout, .. } => {
                     let limit = timeout.0 * MILLI;
                     let reached = self.network.outside(process, self.now).filter(|t| *t <= limit);
                     let seen = Seen::Reference { list, index, started, reached: reached.is_some() };
-                    self.send(reached.unwrap_or(limit), process, Next::Seen(Box::new(seen)));
+                    self.send(reached.unwrap_or(limit), process, ProcessEvent::Seen(Box::new(seen)));
                 }
                 // Simulated fleets use addresses, so names never resolve.
                 Want::Resolve { host } => {
-                    self.send(MILLI, process, Next::Seen(Box::new(Seen::Resolved { host, addresses: Vec::new() })));
+                    self.send(
+                        MILLI,
+                        process,
+                        ProcessEvent::Seen(Box::new(Seen::Resolved { host, addresses: Vec::new() })),
+                    );
                 }
                 Want::Counted { .. } | Want::Skipped(..) | Want::Paused => {}
             }
@@ -573,14 +579,14 @@ impl World {
     fn probe(
         &mut self,
         process: usize,
-        (target, asked): (EndpointIx, Asked),
+        (target, kind): (EndpointIx, ProbeKind),
         limit: Nanos,
-    ) -> (Nanos, Ended, Option<Duration>) {
+    ) -> (Nanos, ProbeResult, Option<Duration>) {
         let all = self.fleet.endpoints.len();
         let (way, does) = match self.fleet.endpoints.get(target.at()) {
             Some(endpoint) => {
                 let way = self.network.exchange(process, endpoint.region, self.now);
-                (way, faults::backend(&self.faults, &self.fleet, target, asked))
+                (way, faults::backend(&self.faults, &self.fleet, target, kind))
             }
             // Provider APIs follow the endpoints in the target list.
             None => {
@@ -591,16 +597,16 @@ impl World {
         };
         let work = self.rng.random_range(faults::WORK);
         let (after, ended) = match (way, does) {
-            (None, _) | (_, Backend::Hangs) => (limit, Ended::Timeout),
-            (Some(way), Backend::Refuses) => (way / 2, Ended::Refused),
-            (Some(way), Backend::Errs) => (way + work, Ended::Status(503)),
-            (Some(way), Backend::Serves { times, errs }) => {
-                let good = self.rng.random_range(0..1_000_000) >= errs;
-                (way + work * u64::from(times), if good { Ended::Ok } else { Ended::Status(503) })
+            (None, _) | (_, Backend::Hangs) => (limit, ProbeResult::Timeout),
+            (Some(way), Backend::Refuses) => (way / 2, ProbeResult::Refused),
+            (Some(way), Backend::Errors) => (way + work, ProbeResult::Status(503)),
+            (Some(way), Backend::Serves { times, error_ppm }) => {
+                let good = self.rng.random_range(0..1_000_000) >= error_ppm;
+                (way + work * u64::from(times), if good { ProbeResult::Ok } else { ProbeResult::Status(503) })
             }
         };
-        let (after, ended) = if after >= limit { (limit, Ended::Timeout) } else { (after, ended) };
-        let refused = ended == Ended::Refused;
+        let (after, ended) = if after >= limit { (limit, ProbeResult::Timeout) } else { (after, ended) };
+        let refused = ended == ProbeResult::Refused;
         let opened = way.map(|way| way / 2).filter(|opened| *opened < limit && !refused).map(Duration::from_nanos);
         (after, ended, opened)
     }
@@ -620,20 +626,20 @@ impl World {
         match effect {
             Effect::Persist { .. }
             | Effect::ReadHead { .. }
-            | Effect::Lead { .. }
-            | Effect::Beat { .. }
+            | Effect::Campaign { .. }
+            | Effect::Heartbeat { .. }
             | Effect::Follow
                 if self.several() =>
             {
                 self.effect_among(server, effect)?;
             }
             Effect::Persist { number, end_revision, puts, blobs, safety, .. } => {
-                let answer = self.shelf.write(end_revision, puts, &blobs, safety);
-                self.send(self.writes_in(), process, Next::Fed(Box::new(Input::Stored { number, answer })));
+                let answer = self.store.write(end_revision, puts, &blobs, safety);
+                self.send(self.writes_in(), process, ProcessEvent::Fed(Box::new(Input::Stored { number, answer })));
             }
             Effect::ReadHead { number } => {
-                let head = self.shelf.head()?;
-                self.send(self.writes_in(), process, Next::Fed(Box::new(Input::Head { number, head })));
+                let head = self.store.head()?;
+                self.send(self.writes_in(), process, ProcessEvent::Fed(Box::new(Input::Head { number, head })));
             }
             Effect::Publish { fleet, plan, generation, decision } => {
                 self.trace.event(self.now, "publish", server, &generation.to_be_bytes());
@@ -643,36 +649,36 @@ impl World {
                 }
                 let acked = u32::try_from(fleet.groups.len()).unwrap_or(u32::MAX);
                 let progress = Input::Progress { generation, acked, outstanding: Vec::new() };
-                self.send(ACK, process, Next::Fed(Box::new(progress)));
+                self.send(ACK, process, ProcessEvent::Fed(Box::new(progress)));
                 self.published(&plan, generation, decision);
             }
-            Effect::Tell(told) => {
-                self.trace.event(self.now, told.kind, server, told.text.as_bytes());
+            Effect::Notify(notice) => {
+                self.trace.event(self.now, notice.kind, server, notice.text.as_bytes());
                 let several = self.several();
                 self.trace.note(self.now, || {
                     let who = if several { format!("server-{}: ", server + 1) } else { String::new() };
-                    format!("{who}{} {}", told.kind, told.text)
+                    format!("{who}{} {}", notice.kind, notice.text)
                 });
-                match told.kind {
+                match notice.kind {
                     "verdict" => self.verdicts(server),
                     "finding" => self.findings(server),
                     _ => {}
                 }
             }
-            Effect::Stop { why } => self.watch.fault(self.now, &format!("the server stopped: {why}")),
-            Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => {
-                self.watch.fault(self.now, "a single server attempted leader election");
+            Effect::Stop { why } => self.monitor.violation(self.now, &format!("the server stopped: {why}")),
+            Effect::Campaign { .. } | Effect::Heartbeat { .. } | Effect::Follow => {
+                self.monitor.violation(self.now, "a single server attempted leader election");
             }
             // Simulated edges do not run canaries.
-            Effect::Try(_) => {}
-            Effect::Targets(_) | Effect::Acked { .. } | Effect::Detected { .. } | Effect::Answer { .. } => {}
+            Effect::Canary(_) => {}
+            Effect::Targets(_) | Effect::Acked { .. } | Effect::Detected { .. } | Effect::Reply { .. } => {}
         }
         Ok(())
     }
 
     /// Write latency of a single server's disk.
     fn writes_in(&self) -> Nanos {
-        let stalls = self.faults.iter().filter(|f| f.active && f.fault.what == What::StoreStall);
+        let stalls = self.faults.iter().filter(|f| f.active && f.fault.what == FaultKind::StoreStall);
         stalls.map(|f| f.ends.saturating_sub(self.now)).max().unwrap_or(0) + WRITE
     }
 }
@@ -683,7 +689,7 @@ fn place(fleet: &Fleet, name: &str, of: &str) -> Result<RegionIx> {
 }
 
 /// The region of each server.
-pub(crate) fn server_places(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<RegionIx>> {
+pub(crate) fn server_regions(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<RegionIx>> {
     let spec = &scenario.spec;
     if !spec.servers.is_empty() {
         return spec.servers.iter().map(|name| place(fleet, name, "servers")).collect();
@@ -701,8 +707,8 @@ fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> 
     places.map(|places| Some(places).filter(|p| !p.is_empty()))
 }
 
-fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
-    let tidegate_detector::gossip::ReportIn {
+fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> IncomingReport {
+    let tidegate_detector::gossip::ReceivedReport {
         vantage,
         incarnation,
         sequence,
@@ -713,5 +719,5 @@ fn taken(report: tidegate_detector::gossip::ReportIn) -> ReportIn {
         causes,
     } = report;
     let vantage = vantage.to_string();
-    ReportIn { vantage, incarnation, sequence, revision: revision_short, own, targets: states, rtt, causes }
+    IncomingReport { vantage, incarnation, sequence, revision: revision_short, own, targets: states, rtt, causes }
 }

@@ -1,6 +1,6 @@
 //! Baseline policies to compare the controller with. All except static-best see one tick at a time.
 
-use crate::backtest::oracle::{Game, Hindsight, Hop, NEVER, Oracle, Route};
+use crate::backtest::oracle::{Game, Hindsight, Hop, Oracle, Route, UNREACHABLE_COST};
 use tidegate_domain::Millis;
 
 /// A baseline policy.
@@ -61,17 +61,17 @@ impl Baseline {
         }
         let mut player = Player::new(self, game);
         game.rows().for_each(|row| player.play(row));
-        player.walker.route()
+        player.tracker.route()
     }
 }
 
 /// A player's current layout, and the rules that restrict its moves.
 #[derive(Debug)]
-pub struct Walker<'a> {
+pub struct MoveTracker<'a> {
     game: &'a Game,
     /// None: no flap budget.
     optimum: Option<Hindsight<'a>>,
-    ruled: bool,
+    constrained: bool,
     hops: Vec<Hop>,
     flaps: u32,
     /// Number of ticks seen.
@@ -80,14 +80,14 @@ pub struct Walker<'a> {
     pub at: usize,
 }
 
-impl<'a> Walker<'a> {
+impl<'a> MoveTracker<'a> {
     /// Starts at the home layout, with all rules enforced. Does not read the game's costs.
     #[must_use]
     pub fn new(game: &'a Game) -> Self {
         Self {
             game,
             optimum: Some(Hindsight::new(game, Oracle::Optimum)),
-            ruled: true,
+            constrained: true,
             hops: Vec::new(),
             flaps: 0,
             seen: 0,
@@ -107,9 +107,9 @@ impl<'a> Walker<'a> {
     #[must_use]
     pub fn may(&self, to: usize) -> bool {
         let (hop, flap) = self.hop(to);
-        let rested = self.hops.last().is_none_or(|last| self.game.time(hop.tick - last.tick) >= self.game.residency);
+        let rested = self.hops.last().is_none_or(|last| self.game.time(hop.tick - last.tick) >= self.game.dwell_time);
         let spent = flap && self.optimum.as_ref().is_some_and(|o| o.flaps() <= self.flaps);
-        !self.ruled || (rested && !spent && !self.game.is_frozen(hop.tick))
+        !self.constrained || (rested && !spent && !self.game.is_frozen(hop.tick))
     }
     /// Moves, whether allowed or not.
     pub fn go(&mut self, to: usize) {
@@ -127,7 +127,7 @@ impl<'a> Walker<'a> {
 pub struct Player<'a> {
     rule: Baseline,
     /// Its current position.
-    pub walker: Walker<'a>,
+    pub tracker: MoveTracker<'a>,
     /// By layout: the regret, or the work function.
     memory: Vec<i128>,
     uniform: bool,
@@ -137,27 +137,27 @@ impl<'a> Player<'a> {
     /// Starts at the home layout. Does not read the game's costs, so static-best stays there.
     #[must_use]
     pub fn new(rule: Baseline, game: &'a Game) -> Self {
-        let (mut walker, mut memory) = (Walker::new(game), vec![0; game.open.len()]);
-        walker.optimum.take_if(|_| !matches!(rule, Baseline::RentOrBuy | Baseline::WorkFunction));
+        let (mut tracker, mut memory) = (MoveTracker::new(game), vec![0; game.open.len()]);
+        tracker.optimum.take_if(|_| !matches!(rule, Baseline::RentOrBuy | Baseline::WorkFunction));
         if rule == Baseline::WorkFunction {
             memory = (0..memory.len())
-                .map(|k| if game.open[k] || k == game.home { game.moves[game.home][k] } else { NEVER })
+                .map(|k| if game.open[k] || k == game.home { game.moves[game.home][k] } else { UNREACHABLE_COST })
                 .collect();
         }
-        Self { rule, walker, memory, uniform: game.is_uniform() }
+        Self { rule, tracker, memory, uniform: game.is_uniform() }
     }
 
     /// Removes the dwell time, freezes and flap budget.
     #[must_use]
-    pub fn unruled(self) -> Self {
-        Self { walker: Walker { optimum: None, ruled: false, ..self.walker }, ..self }
+    pub fn unconstrained(self) -> Self {
+        Self { tracker: MoveTracker { optimum: None, constrained: false, ..self.tracker }, ..self }
     }
 
     /// Sees the costs of a tick by layout, and moves or stays.
     pub fn play(&mut self, row: &[i128]) {
-        self.walker.see(row);
-        let (game, at, memory) = (self.walker.game, self.walker.at, &mut self.memory);
-        let (moves, walker) = (&game.moves[at], &self.walker);
+        self.tracker.see(row);
+        let (game, at, memory) = (self.tracker.game, self.tracker.at, &mut self.memory);
+        let (moves, tracker) = (&game.moves[at], &self.tracker);
         let others = (0..row.len()).filter(|k| *k != at && game.open[*k]);
         let cheapest = || others.clone().filter(|k| row[*k] < row[at]).min_by_key(|k| row[*k]);
         let much_cheaper = || cheapest().filter(|k| 5 * row[*k] < 4 * row[at]);
@@ -166,12 +166,12 @@ impl<'a> Player<'a> {
             Baseline::StaticHome | Baseline::StaticBest => None,
             Baseline::Greedy => cheapest(),
             Baseline::Greedy20 => much_cheaper(),
-            Baseline::Greedy20Dwell => much_cheaper().filter(|k| walker.may(*k)),
-            Baseline::FourHour => cheapest().filter(|k| pays(*k) && walker.may(*k)),
+            Baseline::Greedy20Dwell => much_cheaper().filter(|k| tracker.may(*k)),
+            Baseline::FourHour => cheapest().filter(|k| pays(*k) && tracker.may(*k)),
             Baseline::RentOrBuy => {
                 memory.iter_mut().zip(row).for_each(|(regret, cost)| *regret = (*regret + row[at] - cost).max(0));
                 let to = others
-                    .filter(|k| memory[*k] >= moves[*k].max(1) && walker.may(*k))
+                    .filter(|k| memory[*k] >= moves[*k].max(1) && tracker.may(*k))
                     .min_by_key(|k| moves[*k] - memory[*k]);
                 to.inspect(|_| memory.fill(0))
             }
@@ -184,11 +184,11 @@ impl<'a> Player<'a> {
                 }
                 let supports =
                     |k: usize| memory[k] + game.moves[k][at] <= memory[at] && (moves[k] > 0 || row[k] < row[at]);
-                others.filter(|k| supports(*k) && walker.may(*k)).min_by_key(|k| (memory[*k], row[*k]))
+                others.filter(|k| supports(*k) && tracker.may(*k)).min_by_key(|k| (memory[*k], row[*k]))
             }
         };
         if let Some(to) = to {
-            self.walker.go(to);
+            self.tracker.go(to);
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::backtest::seeded;
 use rand::seq::SliceRandom;
 use serde::Serialize;
 use std::sync::{Arc, LazyLock};
-use tidegate_domain::{Economics, Fact, Fleet, Millis, Reading, RegionIx, Signal, Wall};
+use tidegate_domain::{Economics, FeedFact, FeedReading, FeedValue, Fleet, Millis, RegionIx, Wall};
 
 /// Provenance of a result's data.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
@@ -35,7 +35,7 @@ pub struct Case {
     /// Number of ticks; at least one.
     pub ticks: usize,
     /// Sorted by `available_at`.
-    pub readings: Vec<Reading>,
+    pub readings: Vec<FeedReading>,
     /// Vantage × region.
     pub rtts: Vec<Vec<Millis>>,
     /// Caveats that its report must include.
@@ -67,10 +67,10 @@ impl Case {
 
     /// A reading available from this tick on. It never expires, because an expiry would reveal when the next one comes.
     #[must_use]
-    pub fn reading(&self, tick: usize, region: RegionIx, signal: Signal) -> Reading {
+    pub fn reading(&self, tick: usize, region: RegionIx, signal: FeedValue) -> FeedReading {
         let (fact, at) =
-            (Fact::Region(self.fleet.regions[region.at()].name.clone(), signal), self.start + self.time(tick));
-        Reading { fact, at, available_at: at, fresh_until: Wall(i64::MAX) }
+            (FeedFact::Region(self.fleet.regions[region.at()].name.clone(), signal), self.start + self.time(tick));
+        FeedReading { fact, at, available_at: at, fresh_until: Wall(i64::MAX) }
     }
 
     /// A copy that is identical up to `time`, with later readings shuffled.
@@ -78,7 +78,7 @@ impl Case {
     pub fn shuffled_after(&self, time: Millis, seed: u64) -> Self {
         let mut other = self.clone();
         let future = &mut other.readings[self.readings.partition_point(|r| r.available_at <= self.start + time)..];
-        let mut facts: Vec<Fact> = future.iter().map(|r| r.fact.clone()).collect();
+        let mut facts: Vec<FeedFact> = future.iter().map(|r| r.fact.clone()).collect();
         facts.shuffle(&mut seeded(seed));
         future.iter_mut().zip(facts).for_each(|(reading, fact)| reading.fact = fact);
         other

@@ -1,7 +1,7 @@
 //! Arguments and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
 
 use crate::args::Output;
-use crate::backtest::{Against, Error, Options, Policy, Traces};
+use crate::backtest::{Against, BacktestError, Options, Policy, Traces};
 use crate::failure::{Failure, PENDING};
 use crate::show;
 use crate::ui::{out, out_raw, state};
@@ -13,7 +13,7 @@ const DENIED: u8 = 4;
 const UNSAFE: u8 = 6;
 
 #[derive(Debug, Args)]
-struct Replayed {
+struct ReplayArgs {
     /// Directory of traces or of a server's exported readings (docs/how-to/backtest.md). By default, a month of data is
     /// generated.
     #[arg(long, value_name = "DIR")]
@@ -32,7 +32,7 @@ struct Replayed {
 #[derive(Debug, Args)]
 pub(crate) struct Backtest {
     #[command(flatten)]
-    replayed: Replayed,
+    replayed: ReplayArgs,
     /// A Rego file or directory. Defaults to the fleet's policy, or the built-in one.
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
@@ -55,21 +55,22 @@ pub(crate) struct PolicyDiff {
     /// The new policy, in the same forms.
     new: PathBuf,
     #[command(flatten)]
-    replayed: Replayed,
+    replayed: ReplayArgs,
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
+impl From<BacktestError> for Failure {
+    fn from(error: BacktestError) -> Self {
         match &error {
-            Error::Input { mend, .. } => Self::usage(error.to_string(), mend),
-            Error::Policy(_) => {
-                Self::new(format!("TG-2004 {error}"), "fix the policy; see `tidegate explain TG-2004`").with_code(DENIED)
+            BacktestError::Input { hint, .. } => Self::usage(error.to_string(), hint),
+            BacktestError::Policy(_) => {
+                Self::new(format!("TG-2004 {error}"), "fix the policy; see `tidegate explain TG-2004`")
+                    .with_code(DENIED)
             }
         }
     }
 }
 
-impl Replayed {
+impl ReplayArgs {
     fn load(&self) -> Result<(Traces, Options), Failure> {
         let traces = self.traces.as_deref().map_or_else(|| Ok(Traces::generated(self.seed)), Traces::read)?;
         let fleet = self.fleet.as_deref().map(crate::config::load).transpose()?.map(|loaded| loaded.fleet);
@@ -77,18 +78,17 @@ impl Replayed {
     }
 }
 
-pub(crate) fn backtest(out: Output, wish: &Backtest) -> Result<u8, Failure> {
-    let (traces, options) = wish.replayed.load()?;
+pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
+    let (traces, options) = args.replayed.load()?;
     let policy =
-        wish.policy.as_deref().or(wish.replayed.fleet.as_deref()).map_or_else(Policy::shipped, Policy::read)?;
-    let named: Vec<Against> = wish.against.iter().map(|word| Against::named(word)).collect::<Result<_, _>>()?;
+        args.policy.as_deref().or(args.replayed.fleet.as_deref()).map_or_else(Policy::shipped, Policy::read)?;
+    let named: Vec<Against> = args.against.iter().map(|word| Against::named(word)).collect::<Result<_, _>>()?;
     let against = if named.is_empty() { Against::baselines() } else { named };
-    let report = crate::backtest::backtest(&traces, &Options { sweep: wish.sweep, ..options }, &policy, &against)?;
+    let report = crate::backtest::backtest(&traces, &Options { sweep: args.sweep, ..options }, &policy, &against)?;
     // Write the HTML first, because the reader of stdout may exit early. Report a failure only after the text, so that
     // the results are not lost.
-    let written = wish.html.iter().try_for_each(|file| {
-        let unwritten =
-            |e| Failure::new(format!("{}: {e}", file.display()), "pass a writable file to --html");
+    let written = args.html.iter().try_for_each(|file| {
+        let unwritten = |e| Failure::new(format!("{}: {e}", file.display()), "pass a writable file to --html");
         std::fs::write(file, report.html(&[])).map_err(unwritten)
     });
     show(out, &report, |report| out_raw!("{report}"))?;
@@ -99,9 +99,9 @@ pub(crate) fn backtest(out: Output, wish: &Backtest) -> Result<u8, Failure> {
     Ok(if report.studies.iter().all(|study| study.unserved.is_empty()) { 0 } else { DENIED })
 }
 
-pub(crate) fn diff(out: Output, wish: &PolicyDiff) -> Result<u8, Failure> {
-    let (traces, options) = wish.replayed.load()?;
-    let diff = crate::backtest::diff(&traces, &options, &Policy::read(&wish.old)?, &Policy::read(&wish.new)?)?;
+pub(crate) fn diff(out: Output, args: &PolicyDiff) -> Result<u8, Failure> {
+    let (traces, options) = args.replayed.load()?;
+    let diff = crate::backtest::diff(&traces, &options, &Policy::read(&args.old)?, &Policy::read(&args.new)?)?;
     show(out, &diff, |diff| out_raw!("{diff}"))?;
     Ok(if diff.is_empty() { 0 } else { PENDING })
 }
@@ -110,11 +110,8 @@ pub(crate) fn test(out: Output, path: &Path, run: &str) -> Result<u8, Failure> {
     let mut tests = Policy::read(path)?.test()?;
     tests.retain(|test| test.name.contains(run));
     if tests.is_empty() {
-        let next = if run.is_empty() {
-            "add rules named test_… to NAME_test.rego next to NAME.rego"
-        } else {
-            "omit --run"
-        };
+        let next =
+            if run.is_empty() { "add rules named test_… to NAME_test.rego next to NAME.rego" } else { "omit --run" };
         return Err(Failure::usage(format!("{}: no test to run", path.display()), next));
     }
     let failed = tests.iter().filter(|test| !test.passed).count();

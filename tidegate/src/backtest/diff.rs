@@ -1,18 +1,18 @@
 //! Compares two policies on the same traces: which permissions widen or narrow, and which decisions differ.
 
 use crate::backtest::case::{Case, Origin};
-use crate::backtest::market::{Market, Subject};
+use crate::backtest::market::{Market, MoveUnit};
 use crate::backtest::recipe::{Options, series};
 use crate::backtest::replay::replay;
-use crate::backtest::score::Judge;
+use crate::backtest::score::PathScorer;
 use crate::backtest::tables::Table;
-use crate::backtest::{Error, FORMAT, Policy, Traces, dollars, fleets};
+use crate::backtest::{BacktestError, FORMAT, Policy, Traces, dollars, fleets};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{Fleet, Jurisdiction, Permitted, Region};
-use tidegate_planner::why::{sentence, shares_sentence};
+use tidegate_planner::why::{reason_message, shares_message};
 
 /// Number of decisions shown in the text output. The JSON has all of them.
 const SHOWN: usize = 20;
@@ -50,7 +50,7 @@ pub struct Difference {
 
 /// What changes from one policy to another.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
-pub struct Diff {
+pub struct PolicyDiff {
     /// Version of this JSON format.
     pub api_version: &'static str,
     /// What was replayed.
@@ -77,7 +77,7 @@ pub struct Diff {
     pub slo_minutes: [f64; 2],
 }
 
-impl Diff {
+impl PolicyDiff {
     /// Whether nothing changes, and that can be relied on.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -87,18 +87,18 @@ impl Diff {
 
 /// A policy's decision for a class, a country and a kind of move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Leave {
+enum PolicyOutcome {
     Denied,
     Overruled,
-    Given,
+    Allowed,
 }
-type Leaves = BTreeMap<(String, Jurisdiction, &'static str), Leave>;
+type PolicyOutcomes = BTreeMap<(String, Jurisdiction, &'static str), PolicyOutcome>;
 
 /// Results of one policy in one case, keyed by name because the two policies may have different fleets.
 struct Side {
     origin: Origin,
     unplaced: Vec<String>,
-    leaves: Leaves,
+    outcomes: PolicyOutcomes,
     /// By class and time: where to, and why.
     steps: BTreeMap<(String, u64), (String, String)>,
     score: crate::backtest::score::Score,
@@ -108,27 +108,30 @@ struct Side {
 ///
 /// # Errors
 /// A fleet does not fit the traces, or a policy evaluation fails.
-pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> Result<Diff, Error> {
+pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> Result<PolicyDiff, BacktestError> {
     let with = |own: &Policy, other: &Policy| Options {
         fleet: [&options.fleet, &own.fleet, &other.fleet].into_iter().find_map(Clone::clone),
         ..*options
     };
     let (before, after) = (with(old, new), with(new, old));
     let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
-    let mut diff = Diff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..Diff::default() };
+    let mut diff = PolicyDiff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..PolicyDiff::default() };
     diff.notes.extend(traces.notes.iter().cloned());
     let mut changed: BTreeMap<(bool, bool, String, Jurisdiction), BTreeSet<&str>> = BTreeMap::new();
-    for ((title, olds), (_, news)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
-        let pairs =
-            olds.par_iter().zip(news).map(|(a, b)| Ok([side(&a(), old, &countries)?, side(&b(), new, &countries)?]));
-        for sides in pairs.collect::<Result<Vec<_>, Error>>()? {
+    for ((title, old_cases), (_, new_cases)) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
+        let pairs = old_cases
+            .par_iter()
+            .zip(new_cases)
+            .map(|(a, b)| Ok([side(&a(), old, &countries)?, side(&b(), new, &countries)?]));
+        for sides in pairs.collect::<Result<Vec<_>, BacktestError>>()? {
             let Origin { trace, source, prices, .. } = &sides[0].origin;
             diff.replayed.insert(format!("{title}: {trace} ({source}; prices {prices})"));
-            for key in sides.iter().flat_map(|side| side.leaves.keys()) {
-                let [was, is] = sides.each_ref().map(|side| side.leaves.get(key).copied().unwrap_or(Leave::Denied));
+            for key in sides.iter().flat_map(|side| side.outcomes.keys()) {
+                let [was, is] =
+                    sides.each_ref().map(|side| side.outcomes.get(key).copied().unwrap_or(PolicyOutcome::Denied));
                 if was != is {
                     changed
-                        .entry((is > was, was.max(is) != Leave::Given, key.0.clone(), key.1))
+                        .entry((is > was, was.max(is) != PolicyOutcome::Allowed, key.0.clone(), key.1))
                         .or_default()
                         .insert(key.2);
                 }
@@ -172,29 +175,30 @@ fn countries<'a>(
     (all, other)
 }
 
-fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Side, Error> {
+fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Side, BacktestError> {
     let (fleet, done, market) = (&case.fleet, replay(case, policy)?, Market::of(case, |r| r.at));
     let mut steps = BTreeMap::new();
     for ((class, group), path) in &done.paths {
         let name = format!("{}@{}", fleet.class_name(*class), fleet.groups[group.at()].name);
         for step in path {
-            let place = match (shares_sentence(&step.weights, fleet), step.shed.get()) {
+            let place = match (shares_message(&step.weights, fleet), step.shed.get()) {
                 _ if step.weights.is_empty() => "nowhere".to_owned(),
                 (shares, 0) => shares,
                 (shares, _) => format!("{shares}, {} shed", step.shed),
             };
-            let why = step.cause.as_ref().map_or_else(|| "the first plan".to_owned(), |cause| sentence(cause, fleet));
+            let why =
+                step.cause.as_ref().map_or_else(|| "the first plan".to_owned(), |cause| reason_message(cause, fleet));
             steps.insert((name.clone(), step.at.0), (place, why));
         }
     }
-    let bill = |subject: &Subject| {
-        Judge { subject, rates: &subject.rates(&market), mask: &done.mask }.score(&subject.path(&done))
+    let bill = |subject: &MoveUnit| {
+        PathScorer { subject, rates: &subject.rates(&market), mask: &done.mask }.score(&subject.path(&done))
     };
-    let score = Subject::all(case, &market).iter().map(bill).reduce(|sum, one| sum.plus(&one)).unwrap_or_default();
+    let score = MoveUnit::all(case, &market).iter().map(bill).reduce(|sum, one| sum.plus(&one)).unwrap_or_default();
     Ok(Side {
         origin: case.origin.clone(),
-        unplaced: fleets::unplaced(fleet).collect(),
-        leaves: leaves(fleet, policy, countries)?,
+        unplaced: fleets::unknown_country_notes(fleet).collect(),
+        outcomes: policy_outcomes(fleet, policy, countries)?,
         steps,
         score,
     })
@@ -202,7 +206,11 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
 
 /// Evaluates permissions, including for countries where the fleet has no region yet: a permission granted today applies
 /// once one is added.
-fn leaves(fleet: &Fleet, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Leaves, Error> {
+fn policy_outcomes(
+    fleet: &Fleet,
+    policy: &Policy,
+    countries: &BTreeSet<Jurisdiction>,
+) -> Result<PolicyOutcomes, BacktestError> {
     let mut wider = fleet.clone();
     let serving = || fleet.regions.iter().filter(|r| !r.vantage_only);
     let absent = countries.iter().filter(|country| serving().all(|r| r.jurisdiction != **country));
@@ -210,23 +218,28 @@ fn leaves(fleet: &Fleet, policy: &Policy, countries: &BTreeSet<Jurisdiction>) ->
         .regions
         .extend(absent.filter_map(|country| Some(Region { jurisdiction: *country, ..serving().next()?.clone() })));
     // Recompile, because cached decisions are not logged again.
-    let answers = Policy::of(&policy.name, policy.texts.clone())?.ask(&wider)?.decisions;
+    let answers = Policy::of(&policy.name, policy.texts.clone())?.evaluate(&wider)?.decisions;
     let allowed = answers.into_iter().filter(|d| d.answer.allow || d.widening_refused);
     Ok(allowed
-        .map(|d| ((d.class, d.place, d.kind.word()), if d.answer.allow { Leave::Given } else { Leave::Overruled }))
+        .map(|d| {
+            (
+                (d.class, d.place, d.kind.as_str()),
+                if d.answer.allow { PolicyOutcome::Allowed } else { PolicyOutcome::Overruled },
+            )
+        })
         .collect())
 }
 
-fn compare(sides: &[Side; 2], diff: &mut Diff) {
+fn compare(sides: &[Side; 2], diff: &mut PolicyDiff) {
     let moments: BTreeSet<(u64, &String)> =
         sides.iter().flat_map(|side| side.steps.keys()).map(|(class, at)| (*at, class)).collect();
     diff.decisions += moments.len();
     for (after_ms, class) in moments {
         let now = (class.clone(), after_ms);
-        let stands = |side: &Side| {
+        let placement = |side: &Side| {
             side.steps.range((class.clone(), 0)..=now.clone()).next_back().map(|(_, step)| step.0.clone())
         };
-        let [old, new] = sides.each_ref().map(|side| stands(side).unwrap_or_else(|| "nowhere".to_owned()));
+        let [old, new] = sides.each_ref().map(|side| placement(side).unwrap_or_else(|| "nowhere".to_owned()));
         if old != new {
             let whys = sides
                 .iter()
@@ -251,7 +264,7 @@ fn compare(sides: &[Side; 2], diff: &mut Diff) {
     }
 }
 
-impl fmt::Display for Diff {
+impl fmt::Display for PolicyDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.replayed.iter().chain(&self.notes).try_for_each(|what| writeln!(f, "{what}"))?;
         if self.classes_made_up {

@@ -1,10 +1,10 @@
 //! Synthetic fleets for traces that come without one: one instance per service, ample capacity, and single-step moves.
 
-use crate::backtest::money;
+use crate::backtest::from_dollars;
 use tidegate_domain::{
-    Area, Bps, Check, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, GB, Jurisdiction,
-    Listener, MilliRps, Millis, Name, Permitted, PicoDollars, Pool, Provider, Region, RegionName, Service, Tariff,
-    Tier, Vantage, Workload,
+    Area, Bps, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, GB, HealthCheck,
+    InstancePool, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars, PriceTier, Provider, Region,
+    RegionName, Service, Tariff, Vantage, Workload,
 };
 
 /// On-demand price of an instance-hour, in dollars.
@@ -76,14 +76,14 @@ pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
 }
 
 /// A note for each site whose country is unknown, since rules about its real country would not apply.
-pub(crate) fn unplaced(fleet: &Fleet) -> impl Iterator<Item = String> {
+pub(crate) fn unknown_country_notes(fleet: &Fleet) -> impl Iterator<Item = String> {
     let unknown = fleet.regions.iter().filter(|r| !r.vantage_only && r.jurisdiction.as_str() == "ZZ");
     unknown.map(|r| format!("The country of {} is not known: the policy is asked about ZZ.", r.name))
 }
 
 /// One service for each of `migrations` (dollars), all at site `home` to begin with. The sites are its first regions.
 #[must_use]
-pub fn made_up(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: &[f64], tick: Millis) -> Fleet {
+pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: &[f64], tick: Millis) -> Fleet {
     let mut fleet = Fleet::default();
     fleet.rules.share_cap = Bps::FULL;
     fleet.areas.push(Area { name: name("world"), rings: vec![vec![0.into()]] });
@@ -110,14 +110,14 @@ pub fn made_up(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: &[
             capacity: MilliRps(if vantage_only { 0 } else { 10 * LOAD.0 * migrations.len() as u64 }),
             safe_utilisation: Bps::clamped(8_000),
             // This places the first plan, which is made before any price is known.
-            cost_per_million: money(if at == home { 1.0 } else { 2.0 + at as f64 }),
+            cost_per_million: from_dollars(if at == home { 1.0 } else { 2.0 + at as f64 }),
             vantage_only,
         });
     }
     for migration in migrations {
-        add_service(&mut fleet, sites.len(), money(*migration));
+        add_service(&mut fleet, sites.len(), from_dollars(*migration));
     }
-    fleet.economics = Some(made_up_economics(&fleet, tick));
+    fleet.economics = Some(synthetic_economics(&fleet, tick));
     fleet
 }
 
@@ -131,7 +131,7 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
         routes: Vec::new(),
         classes: vec![at.into()],
         unmatched: Some(at.into()),
-        check: Check {
+        check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: second,
             timeout: second,
@@ -161,10 +161,10 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
 }
 
 /// One-kilowatt spot instances everywhere, and no other costs.
-pub(crate) fn made_up_economics(fleet: &Fleet, tick: Millis) -> Economics {
-    let pool = |at: usize| Pool {
+pub(crate) fn synthetic_economics(fleet: &Fleet, tick: Millis) -> Economics {
+    let pool = |at: usize| InstancePool {
         region: at.into(),
-        list_price: money(ON_DEMAND),
+        list_price: from_dollars(ON_DEMAND),
         spot_share: Bps::FULL,
         spare: Bps::ZERO,
         watts: 1_000,
@@ -173,31 +173,31 @@ pub(crate) fn made_up_economics(fleet: &Fleet, tick: Millis) -> Economics {
     Economics {
         tick,
         pools: (0..fleet.regions.len()).filter(|at| !fleet.regions[*at].vantage_only).map(pool).collect(),
-        workloads: (0..fleet.classes.len()).map(|class| Workload::plain(class.into(), LOAD)).collect(),
+        workloads: (0..fleet.classes.len()).map(|class| Workload::compute_only(class.into(), LOAD)).collect(),
         ..Economics::default()
     }
 }
 
 /// A region in each zone, with every term of the full cost. Half of the services must stay in the first two zones' countries.
-pub(crate) fn made_up_world(zones: &[String], tick: Millis) -> Fleet {
+pub(crate) fn synthetic_world(zones: &[String], tick: Millis) -> Fleet {
     let providers = ["aws", "azure", "gcp"].into_iter().cycle();
     let sites: Vec<_> =
         zones.iter().zip(providers).map(|(zone, provider)| (site(provider, zone).0, country(zone))).collect();
-    let mut fleet = made_up(&sites, 0, &[MIGRATIONS, MIGRATIONS].concat(), tick);
+    let mut fleet = synthetic(&sites, 0, &[MIGRATIONS, MIGRATIONS].concat(), tick);
     for class in &mut fleet.classes[..MIGRATIONS.len()] {
         (class.name, class.permitted) = (name("eu"), Permitted::Only(sites.iter().take(2).map(|s| s.1).collect()));
     }
     let tariff = |provider: usize| Tariff {
         provider: provider.into(),
-        internet: vec![Tier { from_gb: 0, per_gb: money(0.08 + 0.01 * provider as f64) }],
+        internet: vec![PriceTier { from_gb: 0, per_gb: from_dollars(0.08 + 0.01 * provider as f64) }],
         base_gb: 0,
-        same_area: money(0.02),
-        other_area: money(0.05),
-        nat_per_gb: money(0.045),
-        nat_hourly: money(0.045),
-        dns_per_million: money(0.4),
-        address_hourly: money(0.005),
-        snapshot_per_gb: money(0.05),
+        same_area: from_dollars(0.02),
+        other_area: from_dollars(0.05),
+        nat_per_gb: from_dollars(0.045),
+        nat_hourly: from_dollars(0.045),
+        dns_per_million: from_dollars(0.4),
+        address_hourly: from_dollars(0.005),
+        snapshot_per_gb: from_dollars(0.05),
     };
     let workload = |class: usize| Workload {
         response_bytes: 4_096,
@@ -207,11 +207,11 @@ pub(crate) fn made_up_world(zones: &[String], tick: Millis) -> Fleet {
         replication_bytes: GB / 4,
         replicas: vec![0.into()],
         overlap: Millis(120_000),
-        latency_price: money(0.003),
-        ..Workload::plain(class.into(), LOAD)
+        latency_price: from_dollars(0.003),
+        ..Workload::compute_only(class.into(), LOAD)
     };
     let (tariffs, workloads) = ((0..3).map(tariff).collect(), (0..fleet.classes.len()).map(workload).collect());
     fleet.economics =
-        Some(Economics { carbon_price: money(200.0), tariffs, workloads, ..made_up_economics(&fleet, tick) });
+        Some(Economics { carbon_price: from_dollars(200.0), tariffs, workloads, ..synthetic_economics(&fleet, tick) });
     fleet
 }

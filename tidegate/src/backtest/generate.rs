@@ -22,9 +22,9 @@ impl Availability {
         let mut made = Self { name: format!("generated-{seed}"), generated: true, tick, sites: Vec::new() };
         let ticks = made.ticks_of(days);
         for site in 0..sites {
-            let (mut counts, mut up, usual) = (Vec::new(), rng.random_bool(0.5), rng.random_range(0.3..0.8));
+            let (mut counts, mut up, uptime_share) = (Vec::new(), rng.random_bool(0.5), rng.random_range(0.3..0.8));
             while counts.len() < ticks {
-                let scale = 3.0 * if up { usual } else { 1.0 - usual };
+                let scale = 3.0 * if up { uptime_share } else { 1.0 - uptime_share };
                 let hours = scale * (rng.random_range(0.005..1.0_f64).powf(-0.8) - 1.0);
                 let spell = (hours * Millis::HOUR.0 as f64 / tick.0 as f64) as usize + 1;
                 counts.resize(ticks.min(counts.len() + spell), u32::from(up));

@@ -60,7 +60,7 @@ fn figure(title: &str, caption: &str, svg: &str) -> String {
 fn study(study: &Study) -> String {
     let head = format!("<h2>{}</h2><p>{}</p>\n", escaped(&study.title), escaped(&study.notes().join(" ")));
     let (rows, coloured) = (&study.rows, plots::coloured(&study.rows));
-    let (Some((own, colour)), Some(picture)) = (coloured.first(), &study.picture) else { return head };
+    let (Some((own, colour)), Some(picture)) = (coloured.first(), &study.timeline) else { return head };
     let above = |ratio: f64| format!("{:.1} %", (ratio - 1.0) * 100.0);
     let days: f64 = study.cells.iter().map(|cell| cell.days).sum();
     let figures = [

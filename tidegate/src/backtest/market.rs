@@ -5,10 +5,10 @@ use crate::backtest::dollars;
 use crate::backtest::replay::{Replay, Step, class_of};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, ClassIx, Fact, GroupIx, MilliRps, Millis, PicoDollars, Quote, Reading, RegionIx, Term, Wall, Weight, Workload,
-    apportion,
+    Bps, ClassIx, CostTerm, FeedFact, FeedReading, GroupIx, MilliRps, Millis, PicoDollars, Quote, RegionIx, Wall,
+    Weight, Workload, apportion,
 };
-use tidegate_planner::weigh::{Costing, Price, believe};
+use tidegate_planner::weigh::{CostModel, InstancePrice, accept_reading};
 
 /// A step function: each value applies from its tick on, and the first from tick 0.
 pub(crate) type Changes<T> = Vec<(usize, T)>;
@@ -26,7 +26,7 @@ fn note<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Market {
     /// By region. `None` if the region has no pool.
-    pub(crate) prices: Vec<Changes<Option<Price>>>,
+    pub(crate) prices: Vec<Changes<Option<InstancePrice>>>,
     /// Total ticks, across all pools, in which a value was stale or missing.
     stale: usize,
     /// Demand readings, for the splits that have any.
@@ -36,47 +36,52 @@ pub(crate) struct Market {
 impl Market {
     /// Builds the market with each reading effective from the time that `from` returns. A value applies until the next
     /// one, however stale.
-    pub(crate) fn of(case: &Case, from: fn(&Reading) -> Wall) -> Self {
+    pub(crate) fn of(case: &Case, from: fn(&FeedReading) -> Wall) -> Self {
         let (fleet, economics, regions) = (&*case.fleet, case.economics(), case.fleet.regions.len());
         let classes: BTreeMap<String, ClassIx> =
             (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect();
         let capacity = fleet.regions.iter().fold(0, |sum, r| r.capacity.0.saturating_add(sum));
-        let mut readings: Vec<&Reading> = case.readings.iter().collect();
+        let mut readings: Vec<&FeedReading> = case.readings.iter().collect();
         readings.sort_by_key(|r| from(r));
         let mut readings = readings.into_iter().peekable();
-        let (mut quotes, mut evicting, mut asked) = (vec![Quote::default(); regions], BTreeMap::new(), BTreeMap::new());
+        let (mut quotes, mut evicting, mut demands) =
+            (vec![Quote::default(); regions], BTreeMap::new(), BTreeMap::new());
         let mut market = Self { prices: vec![Vec::new(); regions], stale: 0, demand: BTreeMap::new() };
         for tick in 0..case.ticks {
             let now = case.start + case.time(tick);
             while let Some(reading) = readings.next_if(|r| from(r) <= now) {
                 match &reading.fact {
                     // Readings that the controller rejects are not billed; the replay counts them.
-                    Fact::Region(..) => {
-                        drop(reading.clone().arrive(reading.available_at).map(|r| believe(fleet, &mut quotes, &r)))
-                    }
-                    Fact::Eviction { endpoint } => {
+                    FeedFact::Region(..) => drop(
+                        reading.clone().arrive(reading.available_at).map(|r| accept_reading(fleet, &mut quotes, &r)),
+                    ),
+                    FeedFact::Eviction { endpoint } => {
                         let all = fleet.endpoints.iter().enumerate();
                         for (at, e) in all.filter(|(_, e)| e.name.as_str() == endpoint || e.host == *endpoint) {
                             evicting.insert((e.region.at(), at), reading.fresh_until.min(now + Millis::HOUR));
                         }
                     }
-                    Fact::Demand { class, group, load } => {
+                    FeedFact::Demand { class, group, load } => {
                         let split = classes.get(class).copied().zip(fleet.group(group)).filter(|_| load.0 <= capacity);
-                        asked.extend(split.map(|split| (split, (*load, reading.fresh_until))));
+                        demands.extend(split.map(|split| (split, (*load, reading.fresh_until))));
                     }
                 }
             }
             evicting.retain(|_, until| *until > now);
             for (at, changes) in market.prices.iter_mut().enumerate() {
-                let price = economics.pool(at.into()).map(|pool| Price::of(economics, pool, &quotes[at]));
+                let price = economics.pool(at.into()).map(|pool| InstancePrice::of(economics, pool, &quotes[at]));
                 market.stale += usize::from(price.is_some_and(|p| p.until <= now));
                 // As in the planner: single instances are evicted daily, so the pool counts as on-demand only while
                 // most have a notice.
                 let noticed = evicting.range((at, 0)..(at + 1, 0)).count();
                 let gone = noticed > 0 && 2 * noticed > fleet.endpoints.iter().filter(|e| e.region.at() == at).count();
-                note(changes, tick, price.map(|p| Price { available: p.available && !gone, until: Wall(0), ..p }));
+                note(
+                    changes,
+                    tick,
+                    price.map(|p| InstancePrice { available: p.available && !gone, until: Wall(0), ..p }),
+                );
             }
-            for (split, (load, until)) in &asked {
+            for (split, (load, until)) in &demands {
                 let changes = market.demand.entry(*split).or_insert_with(|| vec![(0, MilliRps(0))]);
                 note(changes, tick, if *until > now { *load } else { MilliRps(0) });
             }
@@ -97,23 +102,23 @@ format!("Prices were stale or missing for {share:.1} % of the pools' time: basel
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rate {
     pub(crate) cost: PicoDollars,
-    /// Dollars by [`Term`].
-    pub(crate) terms: [f64; Term::ALL.len()],
+    /// Dollars by [`CostTerm`].
+    pub(crate) terms: [f64; CostTerm::ALL.len()],
     pub(crate) kilograms: f64,
 }
 
 /// Traffic that moves together: one split, or all splits of a single-site class.
 #[derive(Debug)]
-pub(crate) struct Subject<'a> {
+pub(crate) struct MoveUnit<'a> {
     pub(crate) case: &'a Case,
     pub(crate) groups: Vec<GroupIx>,
     /// Uses the mean demand, so a move costs the same at any time and for every player.
-    pub(crate) costing: Costing<'a>,
+    pub(crate) costing: CostModel<'a>,
     /// By group of the fleet: the mean demand of the class.
     loads: Vec<u64>,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> MoveUnit<'a> {
     /// All units that have demand.
     pub(crate) fn all(case: &'a Case, market: &Market) -> Vec<Self> {
         let (fleet, economics, mut all) = (&*case.fleet, case.economics(), Vec::new());
@@ -123,10 +128,10 @@ impl<'a> Subject<'a> {
             };
             let loads: Vec<u64> = (0..fleet.groups.len()).map(|group| sum(group).div_ceil(case.ticks as u64)).collect();
             let busy: Vec<GroupIx> = (0..loads.len()).filter(|g| loads[*g] > 0).map(GroupIx::from).collect();
-            for groups in busy.chunks(if workload.one_site { usize::MAX } else { 1 }) {
+            for groups in busy.chunks(if workload.single_site { usize::MAX } else { 1 }) {
                 let (demand, whole) =
                     (MilliRps(groups.iter().map(|g| loads[g.at()]).sum()), MilliRps(loads.iter().sum()));
-                let costing = Costing { fleet, economics, workload, demand, whole };
+                let costing = CostModel { fleet, economics, workload, demand, whole };
                 all.push(Self { case, groups: groups.to_vec(), costing, loads: loads.clone() });
             }
         }
@@ -152,10 +157,10 @@ impl<'a> Subject<'a> {
     /// Round-trip time as probers report it, averaged over the unit's requests.
     pub(crate) fn rtt(&self, region: RegionIx) -> Option<Millis> {
         let of = |group: &GroupIx| {
-            let near = tidegate_planner::health::near(&self.case.fleet, *group);
+            let near = tidegate_planner::health::probers_near(&self.case.fleet, *group);
             let mut rtts: Vec<Millis> = near.iter().map(|v| self.case.rtts[v.at()][region.at()]).collect();
             rtts.sort();
-            Some(class_of(*rtts.get(rtts.len() / 2)?).middle()?.0 * self.loads[group.at()])
+            Some(class_of(*rtts.get(rtts.len() / 2)?).midpoint()?.0 * self.loads[group.at()])
         };
         Some(Millis(self.groups.iter().map(of).sum::<Option<u64>>()? / self.costing.demand.0))
     }
@@ -165,7 +170,7 @@ impl<'a> Subject<'a> {
         let (span, workload) = (self.case.time(1), self.costing.workload);
         let hours = span.0 as f64 / Millis::HOUR.0 as f64;
         let read = market.demand.iter().filter(|(split, _)| split.0 == self.class()).flat_map(|(_, changes)| changes);
-        let of = |(region, prices): (usize, &Changes<Option<Price>>)| {
+        let of = |(region, prices): (usize, &Changes<Option<InstancePrice>>)| {
             let ticks: BTreeSet<usize> = prices.iter().map(|p| p.0).chain(read.clone().map(|d| d.0)).collect();
             let rtt = self.rtt(region.into());
             let rate = |tick: usize| {
@@ -173,14 +178,14 @@ impl<'a> Subject<'a> {
                 let demand = MilliRps(self.groups.iter().copied().map(load).sum());
                 let whole = MilliRps((0..self.loads.len()).map(|g| load(g.into())).sum());
                 let (costing, price) =
-                    (Costing { demand, whole, ..self.costing }, prices[index(prices, tick)].1.as_ref());
+                    (CostModel { demand, whole, ..self.costing }, prices[index(prices, tick)].1.as_ref());
                 let hourly = costing.hourly(region.into(), price, rtt);
                 let kilograms = price.map_or(0, |p| costing.carbon(p)) as f64 / 1e6 * hours;
                 (
                     tick,
                     Rate {
                         cost: hourly.total().over(span),
-                        terms: Term::ALL.map(|t| dollars(hourly[t]) * hours),
+                        terms: CostTerm::ALL.map(|t| dollars(hourly[t]) * hours),
                         kilograms,
                     },
                 )
@@ -197,10 +202,10 @@ impl<'a> Subject<'a> {
         if paths.len() < 2 {
             return paths.first().map(|only| only.0.clone()).unwrap_or_default();
         }
-        let mut stands: Vec<&Step> = paths.iter().map(|(path, _)| &path[0]).collect();
-        let together = |stands: &[&Step], step: &Step| {
+        let mut current: Vec<&Step> = paths.iter().map(|(path, _)| &path[0]).collect();
+        let together = |current: &[&Step], step: &Step| {
             let (mut amounts, mut shed) = (vec![0; self.case.fleet.regions.len()], 0);
-            for (step, (_, load)) in stands.iter().zip(&paths) {
+            for (step, (_, load)) in current.iter().zip(&paths) {
                 step.weights.iter().for_each(|w| amounts[w.region.at()] += load * u64::from(w.share.get()));
                 shed += load * u64::from(step.shed.get());
             }
@@ -214,10 +219,10 @@ impl<'a> Subject<'a> {
         let mut steps: Vec<_> =
             paths.iter().enumerate().flat_map(|(of, (path, _))| path[1..].iter().map(move |s| (of, s))).collect();
         steps.sort_by_key(|(_, step)| step.at);
-        let mut path = vec![together(&stands, stands[0])];
+        let mut path = vec![together(&current, current[0])];
         for at_once in steps.chunk_by(|a, b| a.1.at == b.1.at) {
-            at_once.iter().for_each(|(of, step)| stands[*of] = step);
-            path.push(together(&stands, at_once[0].1));
+            at_once.iter().for_each(|(of, step)| current[*of] = step);
+            path.push(together(&current, at_once[0].1));
         }
         path
     }

@@ -2,11 +2,11 @@
 //! mix at each moment if limits require one. Each unit gets the fleet's whole capacity here, which favours baselines
 //! and oracles.
 
-use crate::backtest::market::{Changes, Rate, Subject, index};
+use crate::backtest::market::{Changes, MoveUnit, Rate, index};
 use crate::backtest::oracle::{Game, Route};
 use crate::backtest::replay::Step;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Bps, Mask, MoveKind, Term, Terms, Weight};
+use tidegate_domain::{Bps, CostTerm, CostTerms, MoveKind, PolicyMask, Weight};
 
 /// Maximum mixes kept: those that are cheapest most often.
 const MIXES_MAX: usize = 24;
@@ -18,29 +18,29 @@ pub(crate) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<I
 }
 
 /// Cost of a move. Each region's loss is distributed proportionally over the regions that gain.
-pub(crate) fn moving(subject: &Subject, from: &[Weight], to: &[Weight]) -> Terms {
-    let (mut sum, moved) = (Terms::default(), gains(from, to).map(|w| u64::from(w.share.get())).sum());
+pub(crate) fn moving(subject: &MoveUnit, from: &[Weight], to: &[Weight]) -> CostTerms {
+    let (mut sum, moved) = (CostTerms::default(), gains(from, to).map(|w| u64::from(w.share.get())).sum());
     for (lost, won) in gains(to, from).flat_map(|lost| gains(from, to).map(move |won| (lost, won))) {
         let terms = subject.costing.moving(lost.region, won.region);
-        Term::ALL
+        CostTerm::ALL
             .into_iter()
-            .for_each(|t| sum[t] += terms[t].share(lost.share).part(u64::from(won.share.get()), moved));
+            .for_each(|t| sum[t] += terms[t].share(lost.share).mul_div(u64::from(won.share.get()), moved));
     }
     sum
 }
 
 /// Builds the unit's game at these rates. Layouts that residency forbids are included, but not `open`.
-pub(crate) fn game(subject: &Subject, rates: &[Changes<Rate>], mask: &Mask, home: &[Weight]) -> Game {
+pub(crate) fn game(subject: &MoveUnit, rates: &[Changes<Rate>], mask: &PolicyMask, home: &[Weight]) -> Game {
     let (case, fleet, class) = (subject.case, &subject.case.fleet, subject.class());
     let may = |r: usize| {
         fleet.permits(class, r.into()) && mask.allows(class, fleet.regions[r].jurisdiction, MoveKind::Economic)
     };
-    let mut lawful = layouts(subject, rates, may);
+    let mut permitted = layouts(subject, rates, may);
     if home.iter().all(|w| may(w.region.at())) {
-        lawful.insert(home.to_vec());
+        permitted.insert(home.to_vec());
     }
     let mut all = layouts(subject, rates, |_| true);
-    all.extend(lawful.iter().cloned().chain([home.to_vec()]));
+    all.extend(permitted.iter().cloned().chain([home.to_vec()]));
     let layouts: Vec<Vec<Weight>> = all.into_iter().collect();
     let mut costs = vec![0; case.ticks * layouts.len()];
     for (k, w) in layouts.iter().enumerate().flat_map(|(k, layout)| layout.iter().map(move |w| (k, w))) {
@@ -55,28 +55,28 @@ pub(crate) fn game(subject: &Subject, rates: &[Changes<Rate>], mask: &Mask, home
     Game {
         tick: case.time(1),
         home: layouts.partition_point(|layout| layout.as_slice() < home),
-        open: layouts.iter().map(|layout| lawful.contains(layout)).collect(),
+        open: layouts.iter().map(|layout| permitted.contains(layout)).collect(),
         moves: layouts
             .iter()
             .map(|from| layouts.iter().map(|to| moving(subject, from, to).total().0).collect())
             .collect(),
-        residency: fleet.rules.min_residency,
+        dwell_time: fleet.rules.min_dwell,
         frozen: fleet.rules.freeze.iter().map(|f| f.from - case.start..f.until - case.start).collect(),
         costs,
         layouts,
     }
 }
 
-fn layouts(subject: &Subject, rates: &[Changes<Rate>], may: impl Fn(usize) -> bool) -> BTreeSet<Vec<Weight>> {
+fn layouts(subject: &MoveUnit, rates: &[Changes<Rate>], may: impl Fn(usize) -> bool) -> BTreeSet<Vec<Weight>> {
     let (fleet, w) = (&subject.case.fleet, subject.costing.workload);
     let class = &fleet.classes[w.class.at()];
-    let room = |r: usize| {
+    let capacity_bps = |r: usize| {
         let limit = fleet.regions[r].safe_utilisation.of(fleet.regions[r].capacity.0);
         (limit.saturating_mul(10_000) / subject.costing.demand.0).min(10_000)
     };
     let near = |r: usize| w.rtt_max.is_none_or(|most| subject.rtt(r.into()).is_some_and(|rtt| rtt <= most));
     let serves = |r: usize| fleet.endpoints.iter().any(|e| e.service == class.service && e.region.at() == r);
-    let usable = |r: &usize| may(*r) && serves(*r) && near(*r) && (!w.one_site || room(*r) == 10_000);
+    let usable = |r: &usize| may(*r) && serves(*r) && near(*r) && (!w.single_site || capacity_bps(*r) == 10_000);
     let mut order: Vec<usize> = (0..fleet.regions.len()).filter(usable).collect();
     let ring =
         |r: usize| if w.rtt_max.or(w.rtt_mean_max).is_some() { 0 } else { fleet.ring(subject.busiest(), r.into()) };
@@ -84,7 +84,7 @@ fn layouts(subject: &Subject, rates: &[Changes<Rate>], may: impl Fn(usize) -> bo
         let (mut left, mut free, mut weights) = (10_000, vec![most; fleet.providers.len()], Vec::new());
         for r in order {
             let free = &mut free[fleet.regions[*r].provider.at()];
-            let share = room(*r).min(left).min(*free);
+            let share = capacity_bps(*r).min(left).min(*free);
             (left, *free) = (left - share, *free - share);
             weights.extend((share > 0).then(|| Weight { region: (*r).into(), share: Bps::clamped(share) }));
         }
@@ -93,7 +93,7 @@ fn layouts(subject: &Subject, rates: &[Changes<Rate>], may: impl Fn(usize) -> bo
     };
     // A provider's share cap applies only if the other providers can carry the rest.
     let most =
-        Some(u64::from(class.provider_share_max.get())).filter(|most| !w.one_site && fill(&order, *most).is_some());
+        Some(u64::from(class.provider_share_max.get())).filter(|most| !w.single_site && fill(&order, *most).is_some());
     let (most, nearest) = (most.unwrap_or(10_000), order.iter().map(|r| ring(*r)).min());
     let alone: Vec<_> = order.iter().filter(|r| Some(ring(**r)) == nearest).map(|r| fill(&[*r], most)).collect();
     let mut mixes: BTreeMap<Vec<Weight>, usize> = BTreeMap::new();

@@ -24,7 +24,7 @@ pub mod summary;
 pub mod tables;
 pub mod traces;
 
-pub use diff::{Diff, Difference, Permission, diff};
+pub use diff::{Difference, Permission, PolicyDiff, diff};
 pub use policy::Policy;
 pub use recipe::Options;
 pub use study::{Against, Report, backtest};
@@ -39,24 +39,24 @@ const FORMAT: &str = "tidegate-backtest/v1";
 
 /// Backtest error. Nothing was changed, and retrying helps only after fixing the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum BacktestError {
     /// A trace, a fleet or a name is wrong.
-    #[error("{place}: {what}")]
+    #[error("{location}: {what}")]
     Input {
         /// File, line and column, as far as known.
-        place: String,
+        location: String,
         /// What is wrong there.
         what: String,
         /// How to fix it.
-        mend: String,
+        hint: String,
     },
     /// A policy does not compile, or fails to answer.
     #[error("{0}")]
     Policy(String),
 }
 
-fn wrong(place: impl std::fmt::Display, what: impl std::fmt::Display, mend: &str) -> Error {
-    Error::Input { place: place.to_string(), what: what.to_string(), mend: mend.to_owned() }
+fn input_error(place: impl std::fmt::Display, what: impl std::fmt::Display, hint: &str) -> BacktestError {
+    BacktestError::Input { location: place.to_string(), what: what.to_string(), hint: hint.to_owned() }
 }
 
 /// The median; for an even count, the lower of the two middle values.
@@ -68,8 +68,8 @@ fn median<T: Ord + Copy>(values: impl IntoIterator<Item = T>) -> Option<T> {
 
 /// Converts dollars to `PicoDollars`, rounded to a billionth of a dollar.
 #[must_use]
-pub fn money(dollars: f64) -> PicoDollars {
-    PicoDollars((dollars * 1e9).round() as i128).part(1_000, 1)
+pub fn from_dollars(dollars: f64) -> PicoDollars {
+    PicoDollars((dollars * 1e9).round() as i128).mul_div(1_000, 1)
 }
 
 /// For reports: no decision is made in floats.

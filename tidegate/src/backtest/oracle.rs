@@ -9,7 +9,7 @@ use tidegate_domain::{Bps, Millis, Weight};
 use tidegate_planner::weigh::FLAP_WINDOW;
 
 /// Cost of an unreachable state.
-pub(crate) const NEVER: i128 = 1 << 120;
+pub(crate) const UNREACHABLE_COST: i128 = 1 << 120;
 
 /// Moves: in which tick, to which layout.
 pub type Route = Vec<(usize, usize)>;
@@ -28,7 +28,7 @@ pub struct Game {
     /// Cost of a move, from × to.
     pub moves: Vec<Vec<i128>>,
     /// Minimum time between two moves, for players that follow the rules.
-    pub residency: Millis,
+    pub dwell_time: Millis,
     /// Freeze windows, relative to the start, in which those players do not move.
     pub frozen: Vec<Range<Millis>>,
     /// Running cost, tick × layout.
@@ -45,7 +45,7 @@ impl Game {
             home: 0,
             open: vec![true; sites],
             moves: (0..sites).map(|a| (0..sites).map(|b| if a == b { 0 } else { migration }).collect()).collect(),
-            residency: Millis(1_800_000),
+            dwell_time: Millis(1_800_000),
             frozen: Vec::new(),
             costs: Vec::new(),
         }
@@ -164,13 +164,13 @@ pub(crate) struct Hindsight<'a> {
 impl<'a> Hindsight<'a> {
     pub(crate) fn new(game: &'a Game, oracle: Oracle) -> Self {
         let n = game.layouts.len();
-        let hold = if oracle == Oracle::SameRules { game.residency.0.div_ceil(game.tick.0).max(1) } else { 1 };
+        let hold = if oracle == Oracle::SameRules { game.dwell_time.0.div_ceil(game.tick.0).max(1) } else { 1 };
         Self {
             game,
             oracle,
             uniform: oracle == Oracle::FreeMoves || game.is_uniform(),
             tick: 0,
-            best: (0..n).map(|k| if k == game.home { 0 } else { NEVER }).collect(),
+            best: (0..n).map(|k| if k == game.home { 0 } else { UNREACHABLE_COST }).collect(),
             last: vec![None; n],
             links: Vec::new(),
             sums: vec![0; n],
@@ -218,7 +218,7 @@ impl<'a> Hindsight<'a> {
 
     /// Lower bound on the optimum's flap count, whatever the future holds.
     pub(crate) fn flaps(&self) -> u32 {
-        let reached = self.last.iter().zip(&self.best).filter(|(_, best)| **best < NEVER);
+        let reached = self.last.iter().zip(&self.best).filter(|(_, best)| **best < UNREACHABLE_COST);
         reached.map(|(last, _)| last.map_or(0, |at| self.links[at].flaps)).min().unwrap_or_default()
     }
 }

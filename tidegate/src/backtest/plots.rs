@@ -2,7 +2,7 @@
 
 use crate::backtest::DAY;
 use crate::backtest::oracle::Oracle;
-use crate::backtest::study::Picture;
+use crate::backtest::study::TimelineData;
 use crate::backtest::summary::{Role, Row};
 use plotters::coord::{Shift, types::RangedCoordf64};
 use plotters::prelude::*;
@@ -51,8 +51,8 @@ fn chart<'a, 'b>(area: &'a Area<'b>, left: u32, x: Axis, y: Axis) -> Drawn<Chart
 
 fn around(values: impl Iterator<Item = f64>) -> Range<f64> {
     let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), value| (low.min(value), high.max(value)));
-    let room = ((high - low) * 0.08).max(0.01);
-    low - room..high + room
+    let margin = ((high - low) * 0.08).max(0.01);
+    low - margin..high + margin
 }
 
 /// The label at an integer position.
@@ -122,11 +122,11 @@ pub(crate) fn by_migration(rows: &[Row]) -> String {
 /// Billed dollars against another metric, for the players that followed the rules.
 pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> String {
     let mut rows = coloured(rows);
-    rows.retain(|(row, _)| row.role == Role::Product || (row.role == Role::Rival && !row.disqualified));
+    rows.retain(|(row, _)| row.role == Role::Product || (row.role == Role::Alternative && !row.disqualified));
     svg(HALF, |area| {
-        let words = |value: &f64| format!("{}", (value * 1e3).round() / 1e3 + 0.0);
+        let label = |value: &f64| format!("{}", (value * 1e3).round() / 1e3 + 0.0);
         let (x, y) = (around(rows.iter().map(|r| r.0.total.billed())), around(rows.iter().map(|r| figure(r.0))));
-        let mut chart = chart(area, 80, ("billed dollars", x, 6, &words), (title, y, 6, &words))?;
+        let mut chart = chart(area, 80, ("billed dollars", x, 6, &label), (title, y, 6, &label))?;
         for (row, colour) in rows.iter().rev() {
             let at = (row.total.billed(), figure(row));
             chart
@@ -136,7 +136,7 @@ pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> Strin
     })
 }
 
-pub(crate) fn timeline(picture: &Picture, product: RGBColor) -> String {
+pub(crate) fn timeline(picture: &TimelineData, product: RGBColor) -> String {
     let names: Vec<String> = picture.lanes.iter().map(|lane| lane.1.clone()).collect();
     let day = |time: Millis| time.0 as f64 / DAY.0 as f64;
     svg((1_160, 64 + 30 * names.len() as u32), |area| {

@@ -1,6 +1,6 @@
 //! A policy as the command line names it: a Rego file, a folder of them, or a configuration.
 
-use crate::backtest::{Error, wrong};
+use crate::backtest::{BacktestError, input_error};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,8 +27,8 @@ impl Policy {
     ///
     /// # Errors
     /// They do not compile.
-    pub fn of(name: &str, texts: Texts) -> Result<Self, Error> {
-        let bundle = Bundle::compile(texts.clone()).map_err(|e| Error::Policy(format!("{name}: {e}")))?;
+    pub fn of(name: &str, texts: Texts) -> Result<Self, BacktestError> {
+        let bundle = Bundle::compile(texts.clone()).map_err(|e| BacktestError::Policy(format!("{name}: {e}")))?;
         Ok(Self { name: name.to_owned(), fleet: None, bundle: Arc::new(bundle), texts, tests: Vec::new() })
     }
 
@@ -36,7 +36,7 @@ impl Policy {
     ///
     /// # Errors
     /// As [`Self::of`].
-    pub fn shipped() -> Result<Self, Error> {
+    pub fn shipped() -> Result<Self, BacktestError> {
         Self::of("the shipped policy", vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())])
     }
 
@@ -45,20 +45,21 @@ impl Policy {
     ///
     /// # Errors
     /// The path cannot be read, is an invalid configuration, or does not compile.
-    pub fn read(path: &Path) -> Result<Self, Error> {
+    pub fn read(path: &Path) -> Result<Self, BacktestError> {
         let name = path.display().to_string();
-        let unread =
-            |at: &Path, e| wrong(at.display(), e, "name a Rego file, a folder of them, or a configuration directory");
+        let unread = |at: &Path, e| {
+            input_error(at.display(), e, "name a Rego file, a folder of them, or a configuration directory")
+        };
         let ends = |file: &PathBuf, end: &str| file.to_string_lossy().ends_with(end);
         let mut files = vec![path.to_owned()];
         if path.is_dir() {
-            files = below(path, &mut BTreeSet::new())?;
+            files = list_files(path, &mut BTreeSet::new())?;
             let (yaml, rego) = (|f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml"), |f: &PathBuf| ends(f, ".rego"));
             // The shallowest file decides which it is: a configuration keeps its Rego beside or below its YAML.
             let highest = files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
             if highest.is_none_or(yaml) {
-                let loaded =
-                    tidegate_config::load_dir(path).map_err(|faults| wrong(&name, faults, "fix the configuration"))?;
+                let loaded = tidegate_config::load_dir(path)
+                    .map_err(|diagnostics| input_error(&name, diagnostics, "fix the configuration"))?;
                 return Ok(Self {
                     fleet: Some(loaded.fleet),
                     tests: loaded.policy_tests,
@@ -85,8 +86,8 @@ impl Policy {
     ///
     /// # Errors
     /// They do not compile.
-    pub fn test(&self) -> Result<Vec<TestOutcome>, Error> {
-        run_tests(&self.bundle, &self.tests).map_err(|e| Error::Policy(format!("{}: {e}", self.name)))
+    pub fn test(&self) -> Result<Vec<TestOutcome>, BacktestError> {
+        run_tests(&self.bundle, &self.tests).map_err(|e| BacktestError::Policy(format!("{}: {e}", self.name)))
     }
 
     /// Evaluates the policy for a fleet. Results are cached by input hash, so `decisions` holds only those evaluated by
@@ -94,26 +95,31 @@ impl Policy {
     ///
     /// # Errors
     /// An evaluation fails. A server would reject the policy too.
-    pub fn ask(&self, fleet: &Fleet) -> Result<MaskOutcome, Error> {
+    pub fn evaluate(&self, fleet: &Fleet) -> Result<MaskOutcome, BacktestError> {
         let outcome = self.bundle.mask(fleet, None);
-        match outcome.faults.first() {
-            Some(f) => {
-                Err(Error::Policy(format!("{}: {} to {} ({}): {}", self.name, f.class, f.place, f.kind.word(), f.what)))
-            }
+        match outcome.errors.first() {
+            Some(f) => Err(BacktestError::Policy(format!(
+                "{}: {} to {} ({}): {}",
+                self.name,
+                f.class,
+                f.place,
+                f.kind.as_str(),
+                f.message
+            ))),
             None => Ok(outcome),
         }
     }
 }
 
 /// All non-hidden files under a folder. `seen` prevents symlink loops.
-fn below(folder: &Path, seen: &mut BTreeSet<PathBuf>) -> Result<Vec<PathBuf>, Error> {
-    let unread = |e| wrong(folder.display(), e, "make it readable");
+fn list_files(folder: &Path, seen: &mut BTreeSet<PathBuf>) -> Result<Vec<PathBuf>, BacktestError> {
+    let unread = |e| input_error(folder.display(), e, "make it readable");
     let mut files = Vec::new();
     if seen.insert(folder.canonicalize().map_err(unread)?) {
         let shown =
             folder.read_dir().map_err(unread)?.flatten().filter(|e| !e.file_name().to_string_lossy().starts_with('.'));
         for path in shown.map(|entry| entry.path()).collect::<BTreeSet<_>>() {
-            files.extend(if path.is_dir() { below(&path, seen)? } else { vec![path] });
+            files.extend(if path.is_dir() { list_files(&path, seen)? } else { vec![path] });
         }
     }
     Ok(files)

@@ -3,16 +3,16 @@
 use crate::backtest::case::{Case, Origin};
 use crate::backtest::fleets::{self, MIGRATIONS, SPOT};
 use crate::backtest::traces::{Availability, Grid, Traces};
-use crate::backtest::{DAY, Error, dollars, median, money, seeded, wrong};
+use crate::backtest::{BacktestError, DAY, dollars, from_dollars, input_error, median, seeded};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use tidegate_domain::{Bps, CarbonMethod, Fact, Fleet, Millis, Pool, RegionName, Signal, Workload};
+use tidegate_domain::{Bps, CarbonMethod, FeedFact, FeedValue, Fleet, InstancePool, Millis, RegionName, Workload};
 
 /// Lengths in days of a sweep's short runs, used in rotation.
-const LIVES: [u64; 4] = [2, 4, 8, 16];
+const SHORT_RUN_DAYS: [u64; 4] = [2, 4, 8, 16];
 /// Short runs per set of sites.
-const LIVES_EACH: usize = 17;
+const SHORT_RUNS_PER_SET: usize = 17;
 /// A year of minutes.
 const TICKS_MAX: u64 = 527_040;
 
@@ -39,21 +39,21 @@ impl Default for Options {
 struct Prices {
     name: &'static str,
     /// Sites differ by up to ±30 % instead.
-    apart: bool,
+    widely_spread: bool,
     /// Between steps of a random walk.
     drift: Option<Millis>,
     /// Carbon costs a dollar a kilogram.
     carbon: bool,
 }
-const BASE: Prices = Prices { name: "base", apart: false, drift: None, carbon: false };
+const BASE: Prices = Prices { name: "base", widely_spread: false, drift: None, carbon: false };
 const PRICES: [Prices; 7] = [
     BASE,
-    Prices { name: "apart-1", apart: true, ..BASE },
-    Prices { name: "apart-2", apart: true, ..BASE },
+    Prices { name: "apart-1", widely_spread: true, ..BASE },
+    Prices { name: "apart-2", widely_spread: true, ..BASE },
     Prices { name: "drift", drift: Some(Millis::HOUR), ..BASE },
     Prices { name: "fast-drift", drift: Some(Millis(300_000)), ..BASE },
     Prices { name: "carbon", carbon: true, ..BASE },
-    Prices { name: "all", apart: true, drift: Some(Millis::HOUR), carbon: true },
+    Prices { name: "all", widely_spread: true, drift: Some(Millis::HOUR), carbon: true },
 ];
 
 /// Builds a case on demand. A whole sweep at once would take gigabytes.
@@ -66,9 +66,13 @@ pub type Series<'a> = (&'static str, Vec<Recipe<'a>>);
 ///
 /// # Errors
 /// The fleet and the traces do not fit each other.
-pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series<'a>>, Error> {
+pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series<'a>>, BacktestError> {
     if options.fleet.iter().flat_map(|f| &f.economics).any(|e| e.hour != Millis::HOUR) {
-        return Err(wrong("--fleet", "its hour of prices is that of a rehearsal", "leave `hour` out of its economics"));
+        return Err(input_error(
+            "--fleet",
+            "its hour of prices is that of a rehearsal",
+            "leave `hour` out of its economics",
+        ));
     }
     let mut all: Vec<Series> = Vec::new();
     if !traces.readings.is_empty() {
@@ -76,7 +80,7 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
         let title = if options.fleet.is_some() { "Your fleet on its history" } else { "A made-up fleet on a history" };
         all.push((title, vec![Box::new(move || case.clone())]));
     }
-    let wholes = traces.availability.iter().map(|file| Cut::whole(traces, file, options));
+    let wholes = traces.availability.iter().map(|file| TraceSlice::whole(traces, file, options));
     if let Some(fleet) = &options.fleet {
         let title = if fleet.economics.is_some() {
             "Your fleet on lent availability"
@@ -98,18 +102,24 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
 pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) -> Vec<Recipe<'a>> {
     let (mut rng, mut cuts, mut turn) = (seeded(options.seed), Vec::new(), 0);
     for file in &traces.availability {
-        let lives: Vec<usize> =
-            LIVES.iter().map(|days| file.ticks_of(*days)).filter(|ticks| *ticks < file.ticks()).collect();
+        let run_lengths: Vec<usize> =
+            SHORT_RUN_DAYS.iter().map(|days| file.ticks_of(*days)).filter(|ticks| *ticks < file.ticks()).collect();
         for (name, columns) in sets(file) {
-            let whole = Cut { name, columns, ..Cut::whole(traces, file, options) };
+            let whole = TraceSlice { name, columns, ..TraceSlice::whole(traces, file, options) };
             for prices in PRICES.into_iter().take(if options.sweep { PRICES.len() } else { 1 }) {
-                cuts.push(Cut { prices, seed: rng.random(), ..whole.clone() });
+                cuts.push(TraceSlice { prices, seed: rng.random(), ..whole.clone() });
             }
-            for life in lives.iter().cycle().take(if options.sweep { LIVES_EACH } else { 0 }) {
+            for run_length in run_lengths.iter().cycle().take(if options.sweep { SHORT_RUNS_PER_SET } else { 0 }) {
                 let (first, home) =
-                    (rng.random_range(0..=file.ticks() - life), rng.random_range(0..whole.columns.len()));
+                    (rng.random_range(0..=file.ticks() - run_length), rng.random_range(0..whole.columns.len()));
                 let prices = PRICES[turn % PRICES.len()];
-                cuts.push(Cut { rows: first..first + life, home, prices, seed: rng.random(), ..whole.clone() });
+                cuts.push(TraceSlice {
+                    rows: first..first + run_length,
+                    home,
+                    prices,
+                    seed: rng.random(),
+                    ..whole.clone()
+                });
                 turn += 1;
             }
         }
@@ -141,7 +151,7 @@ fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
 
 /// Some rows and columns of a file.
 #[derive(Debug, Clone)]
-struct Cut<'a> {
+struct TraceSlice<'a> {
     traces: &'a Traces,
     file: &'a Availability,
     name: String,
@@ -153,7 +163,7 @@ struct Cut<'a> {
     seed: u64,
 }
 
-impl<'a> Cut<'a> {
+impl<'a> TraceSlice<'a> {
     fn whole(traces: &'a Traces, file: &'a Availability, options: &Options) -> Self {
         let (name, columns) = ("all".to_owned(), (0..file.sites.len()).collect());
         Self {
@@ -172,11 +182,14 @@ impl<'a> Cut<'a> {
     fn spot(&self, migrations: &[f64]) -> Case {
         let provider = ["aws", "azure", "gcp"].into_iter().find(|p| self.file.name.starts_with(p)).unwrap_or("cloud");
         let sites: Vec<_> = self.columns.iter().map(|c| fleets::site(provider, &self.file.sites[*c].0)).collect();
-        let mut fleet = fleets::made_up(&sites, self.home, migrations, self.file.tick);
-        fleet.economics.iter_mut().for_each(|e| e.carbon_price = money(if self.prices.carbon { 1_000.0 } else { 0.0 }));
+        let mut fleet = fleets::synthetic(&sites, self.home, migrations, self.file.tick);
+        fleet
+            .economics
+            .iter_mut()
+            .for_each(|e| e.carbon_price = from_dollars(if self.prices.carbon { 1_000.0 } else { 0.0 }));
         let grid =
             |at: usize| self.traces.grids.iter().cycle().nth(at).map_or_else(|| at.to_string(), |g| g.zone.clone());
-        self.told(fleet, &(0..sites.len()).map(grid).collect::<Vec<_>>())
+        self.with_readings(fleet, &(0..sites.len()).map(grid).collect::<Vec<_>>())
     }
 
     fn world(&self) -> Case {
@@ -184,7 +197,7 @@ impl<'a> Cut<'a> {
         let more: BTreeSet<_> =
             self.traces.grids.iter().map(|g| g.zone.clone()).filter(|zone| !zones.contains(zone)).collect();
         zones.extend(more.into_iter().take(8));
-        let mut case = self.told(fleets::made_up_world(&zones, self.file.tick), &zones);
+        let mut case = self.with_readings(fleets::synthetic_world(&zones, self.file.tick), &zones);
         for (rtt, zone) in case.rtts.iter_mut().flat_map(|row| row.iter_mut().zip(&zones)) {
             *rtt = self.traces.rtt(&zones[0], zone).unwrap_or(Millis(if zone.starts_with("US") { 150 } else { 25 }));
         }
@@ -193,9 +206,10 @@ impl<'a> Cut<'a> {
 
     /// Each pool uses the column named after its region, or else the next one in rotation.
     fn own(&self, fleet: &Fleet) -> Case {
-        let mut economics = fleet.economics.clone().unwrap_or_else(|| fleets::made_up_economics(fleet, self.file.tick));
+        let mut economics =
+            fleet.economics.clone().unwrap_or_else(|| fleets::synthetic_economics(fleet, self.file.tick));
         economics.tick = self.file.tick;
-        let called = |pool: &Pool| {
+        let called = |pool: &InstancePool| {
             self.file.sites.iter().position(|s| s.0.starts_with(fleet.regions[pool.region.at()].name.region.as_str()))
         };
         let columns = economics
@@ -206,11 +220,11 @@ impl<'a> Cut<'a> {
             .collect();
         let zones: Vec<String> = fleet.regions.iter().map(|r| r.jurisdiction.to_string()).collect();
         let fleet = Fleet { economics: Some(economics), ..fleet.clone() };
-        measured(Self { columns, ..self.clone() }.told(fleet, &zones), self.traces)
+        with_measured_rtts(Self { columns, ..self.clone() }.with_readings(fleet, &zones), self.traces)
     }
 
     /// Builds the case with readings for every pool. `zones` gives each region's grid or country.
-    fn told(&self, fleet: Fleet, zones: &[String]) -> Case {
+    fn with_readings(&self, fleet: Fleet, zones: &[String]) -> Case {
         let mut case = Case::new(fleet, self.rows.len());
         let (mut readings, mut generated, mut rng) = (Vec::new(), BTreeSet::new(), seeded(self.seed));
         let (economics, grids) = (case.economics(), &self.traces.grids);
@@ -227,19 +241,19 @@ impl<'a> Cut<'a> {
             let by_column = 1.0 + 0.12 * *column as f64 / (self.file.sites.len() - 1) as f64;
             let mut spot = dollars(pool.list_price)
                 * SPOT
-                * if self.prices.apart { rng.random_range(0.7..1.3) } else { by_column };
-            let mut said = [None; 3];
+                * if self.prices.widely_spread { rng.random_range(0.7..1.3) } else { by_column };
+            let mut observed = [None; 3];
             for (tick, row) in self.rows.clone().enumerate() {
                 let (direct, lifecycle) = grid.hours[(case.time(row).0 / Millis::HOUR.0) as usize % grid.hours.len()];
                 let carbon =
-                    Signal::Carbon(if method == CarbonMethod::AverageDirect { direct } else { lifecycle }, method);
+                    FeedValue::Carbon(if method == CarbonMethod::AverageDirect { direct } else { lifecycle }, method);
                 let now = [
-                    Signal::Spot(money(spot)),
-                    Signal::Available(self.file.sites[*column].1[row] >= self.need),
+                    FeedValue::Spot(from_dollars(spot)),
+                    FeedValue::Available(self.file.sites[*column].1[row] >= self.need),
                     carbon,
                 ];
-                for (said, signal) in said.iter_mut().zip(now) {
-                    if said.replace(signal) != Some(signal) {
+                for (observed, signal) in observed.iter_mut().zip(now) {
+                    if observed.replace(signal) != Some(signal) {
                         readings.push(case.reading(tick, pool.region, signal));
                     }
                 }
@@ -261,11 +275,11 @@ impl<'a> Cut<'a> {
             prices: format!("synthetic {}", self.prices.name),
             carbon: if generated.len() > 1 { "partly generated" } else { word(generated.contains(&true)) },
         };
-        Case { readings, caveats: self.needs().into_iter().collect(), ..case }
+        Case { readings, caveats: self.need_caveat().into_iter().collect(), ..case }
     }
 
     /// A caveat about the effect of `need` on this file, if that is not obvious.
-    fn needs(&self) -> Option<String> {
+    fn need_caveat(&self) -> Option<String> {
         let (name, need) = (&self.file.name, self.need);
         match self.file.sites.iter().flat_map(|site| &site.1).max() {
             Some(most) if *most < need => Some(format!(
@@ -277,7 +291,7 @@ impl<'a> Cut<'a> {
 }
 
 /// With the traces' round trips between countries, where they have them.
-fn measured(mut case: Case, traces: &Traces) -> Case {
+fn with_measured_rtts(mut case: Case, traces: &Traces) -> Case {
     let minds = |w: &Workload| w.rtt_max.or(w.rtt_mean_max).is_some() || w.latency_price.0 > 0;
     if case.economics().workloads.iter().any(minds) {
         let made_up =
@@ -294,23 +308,23 @@ fn measured(mut case: Case, traces: &Traces) -> Case {
 }
 
 /// A case from recorded readings, from the first arrival to the last.
-fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
-    let mut said: BTreeMap<&RegionName, Vec<Signal>> = BTreeMap::new();
+fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, BacktestError> {
+    let mut observed: BTreeMap<&RegionName, Vec<FeedValue>> = BTreeMap::new();
     for reading in &traces.readings {
-        if let Fact::Region(name, signal) = &reading.fact {
-            said.entry(name).or_default().push(*signal);
+        if let FeedFact::Region(name, signal) = &reading.fact {
+            observed.entry(name).or_default().push(*signal);
         }
     }
-    if !said.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
-        return Err(wrong(
+    if !observed.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
+        return Err(input_error(
             "readings",
             "none is of a region of the fleet",
             "name the configuration that they were recorded under with --fleet",
         ));
     }
-    let fleet = own.cloned().unwrap_or_else(|| stand_in(&said));
+    let fleet = own.cloned().unwrap_or_else(|| fleet_from_readings(&observed));
     let Some(economics) = &fleet.economics else {
-        return Err(wrong(
+        return Err(input_error(
             "--fleet",
             "it has no economics, so no reading counts",
             "declare machines and workloads (docs/concepts/cost.md)",
@@ -320,15 +334,18 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
     let ticks = (end - start).0 / economics.tick.0 + 1;
     if ticks > TICKS_MAX {
         let what = format!("from {} to {} are {ticks} ticks, more than {TICKS_MAX}", start.0, end.0);
-        return Err(wrong(
+        return Err(input_error(
             "readings, column `available_at_ms`",
             what,
             "replay a shorter time, or lengthen the fleet's tick",
         ));
     }
     let (trace, sites, source) = ("readings".to_owned(), format!("all ({})", economics.pools.len()), "recorded");
-    let counts = |signal: &Signal| matches!(signal, Signal::Carbon(_, method) if *method == economics.carbon_method);
-    let read = |pool: &&Pool| said.get(&fleet.regions[pool.region.at()].name).is_some_and(|all| all.iter().any(counts));
+    let counts =
+        |signal: &FeedValue| matches!(signal, FeedValue::Carbon(_, method) if *method == economics.carbon_method);
+    let read = |pool: &&InstancePool| {
+        observed.get(&fleet.regions[pool.region.at()].name).is_some_and(|all| all.iter().any(counts))
+    };
     let carbon = match economics.pools.iter().filter(read).count() {
         0 => "not recorded",
         pools if pools < economics.pools.len() => "partly recorded",
@@ -336,26 +353,27 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, Error> {
     };
     let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon };
     let mut case = Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) };
-    if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, Fact::Demand { .. })) {
+    if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, FeedFact::Demand { .. })) {
         case.caveats.push("Demand is as declared: a history has that of a feed, not what edges measured.".to_owned());
     }
-    Ok(measured(case, traces))
+    Ok(with_measured_rtts(case, traces))
 }
 
 /// A synthetic fleet of the regions in the readings. A list price is the median of the on-demand readings, or derived
 /// from spot. It determines which readings are accepted, so no single reading may set it.
-fn stand_in(said: &BTreeMap<&RegionName, Vec<Signal>>) -> Fleet {
-    let sites: Vec<_> = said.keys().map(|name| ((*name).clone(), fleets::site("", name.region.as_str()).1)).collect();
-    let mut fleet = fleets::made_up(&sites, 0, &MIGRATIONS, Millis(300_000));
+fn fleet_from_readings(observed: &BTreeMap<&RegionName, Vec<FeedValue>>) -> Fleet {
+    let sites: Vec<_> =
+        observed.keys().map(|name| ((*name).clone(), fleets::site("", name.region.as_str()).1)).collect();
+    let mut fleet = fleets::synthetic(&sites, 0, &MIGRATIONS, Millis(300_000));
     let economics = fleet.economics.get_or_insert_default();
-    for (pool, signals) in economics.pools.iter_mut().zip(said.values()) {
+    for (pool, signals) in economics.pools.iter_mut().zip(observed.values()) {
         let (mut list, mut by_spot) = (Vec::new(), Vec::new());
         for signal in signals.iter().rev() {
             match *signal {
-                Signal::OnDemand(price) if price.0 > 0 => list.push(price),
-                Signal::Spot(price) if price.0 > 0 => by_spot.push(money(dollars(price) / SPOT)),
-                Signal::Carbon(_, method) => economics.carbon_method = method,
-                Signal::OnDemand(_) | Signal::Spot(_) | Signal::Available(_) => {}
+                FeedValue::OnDemand(price) if price.0 > 0 => list.push(price),
+                FeedValue::Spot(price) if price.0 > 0 => by_spot.push(from_dollars(dollars(price) / SPOT)),
+                FeedValue::Carbon(_, method) => economics.carbon_method = method,
+                FeedValue::OnDemand(_) | FeedValue::Spot(_) | FeedValue::Available(_) => {}
             }
         }
         let (list, by_spot) = (median(list), median(by_spot));

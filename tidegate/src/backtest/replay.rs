@@ -1,17 +1,17 @@
 //! Runs the controller in virtual time, with probers that always report healthy, a store that commits instantly, and
 //! feeds.
 //!
-//! The controller accepts only an [`Arrived`], which a reading becomes only once it is available, so it cannot look
+//! The controller accepts only an [`AvailableReading`], which a reading becomes only once it is available, so it cannot look
 //! ahead.
 
 use crate::backtest::case::Case;
-use crate::backtest::{Error, Policy};
+use crate::backtest::{BacktestError, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tidegate_controller::{Candidate, Controller, Effect, Input, Loaded, Now, ReportIn, Stored, keys};
+use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, Input, LoadedState, Now, WriteResult, keys};
 use tidegate_domain::{
-    Arrived, Bps, ClassIx, Fact, GroupIx, Mask, Millis, Mono, MoveKind, Plan, Reading, Reason, RttClass, Serving,
-    TargetState, VantageSelf, Wall, Weight,
+    AvailableReading, Bps, ClassIx, FeedFact, FeedReading, GroupIx, Millis, Mono, MoveKind, Plan, PolicyMask, Reason,
+    RttClass, Serving, TargetState, VantageHealth, Wall, Weight,
 };
 
 /// Weights from some moment on.
@@ -39,13 +39,13 @@ pub struct Replay {
     /// The end of the journal after each write. Its hash covers every decision so far, with all its input and output.
     pub journal: Vec<(Millis, Vec<u8>)>,
     /// The policy's answers.
-    pub mask: Mask,
+    pub mask: PolicyMask,
     /// Number of policy evaluations that were not cached.
     pub evaluations: usize,
     /// Plans that the linter refused.
     pub refused: u64,
     /// Rejected readings, by reason.
-    pub unbelieved: BTreeMap<&'static str, u64>,
+    pub rejected_readings: BTreeMap<&'static str, u64>,
 }
 
 impl Replay {
@@ -62,19 +62,22 @@ impl Replay {
 ///
 /// # Errors
 /// A policy evaluation fails.
-pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, Error> {
-    let mut shell = Shell::start(case, policy)?;
+pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, BacktestError> {
+    let mut runner = ReplayRunner::start(case, policy)?;
     // Prices are delivered at the next tick, eviction notices immediately.
-    let notices =
-        case.readings.iter().filter(|r| matches!(r.fact, Fact::Eviction { .. })).map(|r| r.available_at - case.start);
+    let notices = case
+        .readings
+        .iter()
+        .filter(|r| matches!(r.fact, FeedFact::Eviction { .. }))
+        .map(|r| r.available_at - case.start);
     let times: BTreeSet<Millis> = (0..case.ticks).map(|tick| case.time(tick)).chain(notices).collect();
     let mut rest = case.readings.as_slice();
     for time in times.range(..case.time(case.ticks)) {
         let (due, later) = rest.split_at(rest.partition_point(|r| r.available_at <= case.start + *time));
-        shell.advance(*time, due);
+        runner.advance(*time, due);
         rest = later;
     }
-    Ok(shell.finish())
+    Ok(runner.finish())
 }
 
 /// The RTT class that a prober would report.
@@ -84,10 +87,10 @@ pub(crate) fn class_of(rtt: Millis) -> RttClass {
 
 /// A running controller, for callers that generate readings step by step.
 #[derive(Debug)]
-pub struct Shell<'a> {
+pub struct ReplayRunner<'a> {
     case: &'a Case,
     controller: Controller,
-    reports: Vec<ReportIn>,
+    reports: Vec<IncomingReport>,
     /// How long before the case the server starts, so that its first plan does not impose a dwell time on the first
     /// minutes.
     lead: u64,
@@ -97,48 +100,48 @@ pub struct Shell<'a> {
     done: Replay,
 }
 
-impl<'a> Shell<'a> {
+impl<'a> ReplayRunner<'a> {
     /// Runs the controller up to just before the case's first tick, without using any of its readings.
     ///
     /// # Errors
     /// A policy evaluation fails.
-    pub fn start(case: &'a Case, policy: &Policy) -> Result<Self, Error> {
-        let (fleet, asked, tick) = (&case.fleet, policy.ask(&case.fleet)?, case.time(1).0);
-        let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| ReportIn {
+    pub fn start(case: &'a Case, policy: &Policy) -> Result<Self, BacktestError> {
+        let (fleet, outcome, tick) = (&case.fleet, policy.evaluate(&case.fleet)?, case.time(1).0);
+        let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| IncomingReport {
             vantage: vantage.name.to_string(),
             incarnation: 1,
             sequence: 0,
             revision: fleet.revision.short(),
-            own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             targets: vec![TargetState::Ok; fleet.targets()],
             rtt: fleet.endpoints.iter().map(|e| class_of(rtts[e.region.at()])).collect(),
             causes: Vec::new(),
         });
-        let early = fleet.rules.min_residency.0.div_ceil(tick) + fleet.rules.up_after.0.div_ceil(tick) + 1;
-        let mut shell = Self {
+        let early = fleet.rules.min_dwell.0.div_ceil(tick) + fleet.rules.up_after.0.div_ceil(tick) + 1;
+        let mut runner = Self {
             case,
             controller: Controller::new(),
             reports: reports.collect(),
             lead: early * tick,
             clock: 0,
             ramps: BTreeSet::new(),
-            done: Replay { mask: asked.mask, evaluations: asked.decisions.len(), ..Replay::default() },
+            done: Replay { mask: outcome.mask, evaluations: outcome.decisions.len(), ..Replay::default() },
         };
         let candidate = Candidate { fleet: Arc::clone(fleet), bundle: Arc::clone(&policy.bundle), sources: Vec::new() };
-        shell.turn(0, Input::Loaded(Box::new(Loaded::empty(candidate, "backtest"))));
-        (1..early).for_each(|n| shell.turn(n * tick, Input::Tick));
-        Ok(shell)
+        runner.step(0, Input::Loaded(Box::new(LoadedState::empty(candidate, "backtest"))));
+        (1..early).for_each(|n| runner.step(n * tick, Input::Tick));
+        Ok(runner)
     }
 
     /// Runs ramps until `time` from the start, then delivers those readings that are available by then.
-    pub fn advance(&mut self, time: Millis, readings: &[Reading]) {
+    pub fn advance(&mut self, time: Millis, readings: &[FeedReading]) {
         let settle = self.case.fleet.rules.settle.0.max(1_000);
         while !self.ramps.is_empty() && self.clock + settle < self.lead + time.0 {
-            self.turn(self.clock + settle, Input::Tick);
+            self.step(self.clock + settle, Input::Tick);
         }
-        let arrived: Vec<Arrived> =
+        let arrived: Vec<AvailableReading> =
             readings.iter().filter_map(|r| r.clone().arrive(self.case.start + time).ok()).collect();
-        self.turn(self.lead + time.0, Input::Readings(arrived));
+        self.step(self.lead + time.0, Input::Readings(arrived));
     }
 
     /// What was published so far.
@@ -148,11 +151,12 @@ impl<'a> Shell<'a> {
     }
 
     fn finish(self) -> Replay {
-        let unbelieved = self.controller.economy().unbelieved.iter().map(|(why, count)| (why.word(), *count)).collect();
-        Replay { refused: self.controller.model().map_or(0, |model| model.refused), unbelieved, ..self.done }
+        let rejected_readings =
+            self.controller.economy().rejected.iter().map(|(why, count)| (why.as_str(), *count)).collect();
+        Replay { refused: self.controller.model().map_or(0, |model| model.refused), rejected_readings, ..self.done }
     }
 
-    fn turn(&mut self, clock: u64, input: Input) {
+    fn step(&mut self, clock: u64, input: Input) {
         self.clock = clock;
         let wall = Wall(self.case.start.0.saturating_sub_unsigned(self.lead)) + Millis(clock);
         let now = Now { mono: Mono(0) + Millis::HOUR + Millis(clock), wall };
@@ -167,7 +171,7 @@ impl<'a> Shell<'a> {
                 if let Effect::Persist { number, end_revision, puts, .. } = effect {
                     let end = puts.into_iter().find(|(key, _)| key == keys::END).unwrap_or_default().1;
                     self.done.journal.push((wall - self.case.start, end));
-                    let answer = Stored::Done { revision: end_revision + 1 };
+                    let answer = WriteResult::Done { revision: end_revision + 1 };
                     effects.extend(self.controller.handle(Input::Stored { number, answer }, now));
                 } else if let Effect::Publish { plan, .. } = effect {
                     self.follow(&plan);
@@ -192,7 +196,7 @@ impl<'a> Shell<'a> {
         for split in &plan.splits {
             let shed = match split.serving {
                 Serving::Routed { shed } => shed,
-                Serving::NoPlace => Bps::FULL,
+                Serving::NoRegion => Bps::FULL,
                 Serving::WrongJurisdiction => continue,
             };
             let path = self.done.paths.entry((split.class, split.group)).or_default();
@@ -202,17 +206,17 @@ impl<'a> Shell<'a> {
             if self.clock < self.lead {
                 path.clear();
             }
-            let told =
+            let reported =
                 model.iter().flat_map(|m| &m.report.moves).find(|m| (m.class, m.group) == (split.class, split.group));
             // A move without a recorded reason is held to the strictest rules.
-            let kind = told.map_or(MoveKind::Economic, |m| m.kind);
+            let kind = reported.map_or(MoveKind::Economic, |m| m.kind);
             path.push(Step {
                 at: Millis(self.clock.saturating_sub(self.lead)),
                 weights: split.weights.clone(),
                 shed,
                 kind,
                 continues: self.ramps.contains(&(split.class, split.group, kind)),
-                cause: told.map(|m| m.cause.clone()),
+                cause: reported.map(|m| m.cause.clone()),
             });
         }
         self.note_ramps();

@@ -1,11 +1,11 @@
 //! Scores every player the same way: what a path of weights cost, and which rules it broke.
 
-use crate::backtest::market::{Changes, Rate, Subject, index};
+use crate::backtest::market::{Changes, MoveUnit, Rate, index};
 use crate::backtest::menu::{gains, moving};
 use crate::backtest::replay::Step;
 use crate::backtest::{DAY, dollars};
 use serde::{Serialize, Serializer};
-use tidegate_domain::{Bps, Mask, Millis, MoveKind, PicoDollars, Term, Weight};
+use tidegate_domain::{Bps, CostTerm, Millis, MoveKind, PicoDollars, PolicyMask, Weight};
 use tidegate_planner::weigh::FLAP_WINDOW;
 
 /// Upper bounds of the stay-length histogram, in minutes. The last bucket is unbounded.
@@ -19,9 +19,9 @@ pub struct Score {
     /// Every term; dollars in JSON.
     #[serde(serialize_with = "in_dollars")]
     pub cost: PicoDollars,
-    /// Dollars by [`Term`].
+    /// Dollars by [`CostTerm`].
     #[serde(serialize_with = "by_term")]
-    pub terms: [f64; Term::ALL.len()],
+    pub terms: [f64; CostTerm::ALL.len()],
     /// Kilograms of CO₂e.
     pub carbon_kg: f64,
     /// Moves made to save cost. A ramp counts as one.
@@ -39,7 +39,8 @@ pub struct Score {
     /// Steps with weight where configuration or policy forbid it.
     pub forbidden: u32,
     /// Economic moves within the dwell time.
-    pub hasty: u32,
+    #[serde(rename = "hasty")]
+    pub dwell_violations: u32,
     /// Economic moves in a freeze.
     pub frozen: u32,
     /// Paths that start with no location. Their zero cost is not a saving.
@@ -53,19 +54,19 @@ fn in_dollars<S: Serializer>(cost: &PicoDollars, to: S) -> Result<S::Ok, S::Erro
     to.serialize_f64(dollars(*cost))
 }
 fn by_term<S: Serializer>(terms: &[f64], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(Term::ALL.map(Term::word).into_iter().zip(terms))
+    to.collect_map(CostTerm::ALL.map(CostTerm::as_str).into_iter().zip(terms))
 }
 
 impl Score {
     /// Number of rule violations. Any disqualifies the player.
     #[must_use]
     pub fn violations(&self) -> u32 {
-        self.forbidden + self.hasty + self.frozen
+        self.forbidden + self.dwell_violations + self.frozen
     }
     /// Dollars that providers bill.
     #[must_use]
     pub fn billed(&self) -> f64 {
-        Term::ALL.into_iter().zip(self.terms).filter(|(term, _)| term.is_billed()).map(|(_, cost)| cost).sum()
+        CostTerm::ALL.into_iter().zip(self.terms).filter(|(term, _)| term.is_billed()).map(|(_, cost)| cost).sum()
     }
     pub(crate) fn plus(self, other: &Self) -> Self {
         Self {
@@ -79,13 +80,13 @@ impl Score {
             weight_variation: self.weight_variation + other.weight_variation,
             slo_minutes: self.slo_minutes + other.slo_minutes,
             forbidden: self.forbidden + other.forbidden,
-            hasty: self.hasty + other.hasty,
+            dwell_violations: self.dwell_violations + other.dwell_violations,
             frozen: self.frozen + other.frozen,
             unserved: self.unserved + other.unserved,
             daily: Vec::new(),
         }
     }
-    fn pay(&mut self, at: u64, cost: PicoDollars, terms: [f64; Term::ALL.len()]) {
+    fn pay(&mut self, at: u64, cost: PicoDollars, terms: [f64; CostTerm::ALL.len()]) {
         self.cost += cost;
         self.daily[(at / DAY.0) as usize] += dollars(cost);
         self.terms.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
@@ -97,19 +98,19 @@ fn part(share: Bps) -> f64 {
 }
 
 /// Scores paths against actual prices and the residency rules.
-pub(crate) struct Judge<'a> {
-    pub(crate) subject: &'a Subject<'a>,
+pub(crate) struct PathScorer<'a> {
+    pub(crate) subject: &'a MoveUnit<'a>,
     pub(crate) rates: &'a [Changes<Rate>],
-    pub(crate) mask: &'a Mask,
+    pub(crate) mask: &'a PolicyMask,
 }
 
-impl Judge<'_> {
+impl PathScorer<'_> {
     /// Scores a path, including its migration costs.
     pub(crate) fn score(&self, path: &[Step]) -> Score {
         let mut score = self.running(path);
         for pair in path.windows(2) {
             let terms = moving(self.subject, &pair[0].weights, &pair[1].weights);
-            score.pay(pair[1].at.0, terms.total(), Term::ALL.map(|term| dollars(terms[term])));
+            score.pay(pair[1].at.0, terms.total(), CostTerm::ALL.map(|term| dollars(terms[term])));
         }
         score
     }
@@ -126,7 +127,7 @@ impl Judge<'_> {
             step.weights.iter().for_each(|w| self.stay(&mut score, *w, step.at.0, until));
         }
         score.unserved = u32::from(path.first().is_none_or(|step| step.weights.is_empty()));
-        self.conduct(&mut score, path);
+        self.count_moves_and_violations(&mut score, path);
         score
     }
 
@@ -138,23 +139,24 @@ impl Judge<'_> {
                 rates.get(at + 1).map_or(until, |next| next.0 as u64 * tick).min(until).min((from / DAY.0 + 1) * DAY.0);
             let (rate, ticks) = (&rates[at].1, part(weight.share) * (to - from) as f64 / tick as f64);
             // As a difference, so that rounding does not depend on where a stay is cut.
-            let upto = |time: u64| rate.cost.share(weight.share).part(time, tick);
+            let upto = |time: u64| rate.cost.share(weight.share).mul_div(time, tick);
             score.pay(from, upto(to) - upto(from), rate.terms.map(|term| term * ticks));
             score.carbon_kg += rate.kilograms * ticks;
             from = to;
         }
     }
 
-    fn conduct(&self, score: &mut Score, path: &[Step]) {
+    fn count_moves_and_violations(&self, score: &mut Score, path: &[Step]) {
         let (case, fleet, class) = (self.subject.case, &self.subject.case.fleet, self.subject.class());
         let may = |w: &Weight, kind| {
             fleet.permits(class, w.region) && self.mask.allows(class, fleet.regions[w.region.at()].jurisdiction, kind)
         };
-        let unlawful = |step: &Step| step.weights.iter().any(|w| !MoveKind::ALL.into_iter().any(|kind| may(w, kind)));
-        score.forbidden = u32::from(path.first().is_some_and(unlawful));
+        let is_forbidden =
+            |step: &Step| step.weights.iter().any(|w| !MoveKind::ALL.into_iter().any(|kind| may(w, kind)));
+        score.forbidden = u32::from(path.first().is_some_and(is_forbidden));
         for (was, step) in path.iter().zip(path.iter().skip(1)) {
             let won = || gains(&was.weights, &step.weights);
-            score.forbidden += u32::from(unlawful(step) || won().any(|w| !may(&w, step.kind)));
+            score.forbidden += u32::from(is_forbidden(step) || won().any(|w| !may(&w, step.kind)));
             score.weight_variation += won().map(|w| part(w.share)).sum::<f64>();
             let frozen = fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&(case.start + step.at)));
             score.frozen += u32::from(frozen && step.kind == MoveKind::Economic && won().next().is_some());
@@ -166,13 +168,13 @@ impl Judge<'_> {
             if was.weights == last.weights {
                 continue;
             }
-            let stood = moved.replace(last.at.0).map(|then| first.at.0 - then);
-            if let Some(stood) = stood {
-                score.residencies[STAYS.partition_point(|end| end * 60_000 <= stood)] += 1;
+            let stay_ms = moved.replace(last.at.0).map(|then| first.at.0 - then);
+            if let Some(stay_ms) = stay_ms {
+                score.residencies[STAYS.partition_point(|end| end * 60_000 <= stay_ms)] += 1;
             }
             if first.kind == MoveKind::Economic {
                 score.economic_moves += 1;
-                score.hasty += u32::from(stood.is_some_and(|stood| stood < fleet.rules.min_residency.0));
+                score.dwell_violations += u32::from(stay_ms.is_some_and(|stay_ms| stay_ms < fleet.rules.min_dwell.0));
                 let lately = |w: Weight| left[w.region.at()].is_some_and(|then: u64| first.at.0 - then < FLAP_WINDOW.0);
                 score.flaps += u32::from(gains(&was.weights, &last.weights).any(lately));
                 gains(&last.weights, &was.weights).for_each(|w| left[w.region.at()] = Some(first.at.0));

@@ -2,13 +2,13 @@
 
 use crate::backtest::baseline::Baseline;
 use crate::backtest::case::{Case, Origin};
-use crate::backtest::market::{Market, Subject};
+use crate::backtest::market::{Market, MoveUnit};
 use crate::backtest::oracle::Oracle;
 use crate::backtest::recipe::{Options, Recipe, series};
 use crate::backtest::replay::{Replay, Step, replay};
-use crate::backtest::score::{Judge, Score};
+use crate::backtest::score::{PathScorer, Score};
 use crate::backtest::summary::{Role, Row, summarise};
-use crate::backtest::{DAY, Error, FORMAT, Policy, Traces, dollars, fleets, menu, wrong};
+use crate::backtest::{BacktestError, DAY, FORMAT, Policy, Traces, dollars, fleets, input_error, menu};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,22 +37,22 @@ impl Against {
     ///
     /// # Errors
     /// It is neither, or the policy is invalid.
-    pub fn named(word: &str) -> Result<Self, Error> {
+    pub fn named(word: &str) -> Result<Self, BacktestError> {
         if let Some(baseline) = Baseline::ALL.into_iter().find(|b| b.name() == word) {
             return Ok(Self::Baseline(baseline));
         }
         if !Path::new(word).exists() {
-            let mend = format!("name a Rego file or one of {}", Baseline::ALL.map(Baseline::name).join(", "));
-            return Err(wrong("--against", format!("`{word}` is neither a baseline nor a file"), &mend));
+            let hint = format!("name a Rego file or one of {}", Baseline::ALL.map(Baseline::name).join(", "));
+            return Err(input_error("--against", format!("`{word}` is neither a baseline nor a file"), &hint));
         }
         Ok(Self::Policy(Box::new(Policy::read(Path::new(word))?)))
     }
     fn player(&self) -> (String, Role) {
         match self {
             Self::Baseline(b) => {
-                (b.name().to_owned(), if *b == Baseline::StaticBest { Role::Hindsight } else { Role::Rival })
+                (b.name().to_owned(), if *b == Baseline::StaticBest { Role::Hindsight } else { Role::Alternative })
             }
-            Self::Policy(policy) => (format!("{PRODUCT} under {}", policy.name), Role::Rival),
+            Self::Policy(policy) => (format!("{PRODUCT} under {}", policy.name), Role::Alternative),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Cell {
 
 /// Data for the timeline plot of one cell.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Picture {
+pub(crate) struct TimelineData {
     pub(crate) caption: String,
     pub(crate) end: Millis,
     /// Regions that serve: index, name, and when they had no spot machines.
@@ -118,7 +118,8 @@ pub struct Study {
     /// Plans that the controller's linter refused.
     pub refused_plans: u64,
     /// Rejected readings, by reason.
-    pub unbelieved: BTreeMap<&'static str, u64>,
+    #[serde(rename = "unbelieved")]
+    pub rejected_readings: BTreeMap<&'static str, u64>,
     /// Classes for which the policy permits no location. They have no cell.
     pub unserved: BTreeSet<String>,
     /// Limitations of the results.
@@ -130,7 +131,7 @@ pub struct Study {
     /// All single results.
     pub cells: Vec<Cell>,
     #[serde(skip)]
-    pub(crate) picture: Option<Picture>,
+    pub(crate) timeline: Option<TimelineData>,
 }
 
 /// A whole backtest.
@@ -163,12 +164,21 @@ impl Report {
 ///
 /// # Errors
 /// The fleet does not fit the traces or has no workload with demand, or a policy evaluation fails.
-pub fn backtest(traces: &Traces, options: &Options, policy: &Policy, against: &[Against]) -> Result<Report, Error> {
+pub fn backtest(
+    traces: &Traces,
+    options: &Options,
+    policy: &Policy,
+    against: &[Against],
+) -> Result<Report, BacktestError> {
     let studies =
         series(traces, options)?.into_iter().map(|(title, recipes)| Study::run(title, &recipes, policy, against));
     let studies: Vec<Study> = studies.collect::<Result<_, _>>()?;
     if studies.iter().all(|study| study.cells.is_empty() && study.unserved.is_empty()) {
-        return Err(wrong("--fleet", "no class has both a workload and demand", "declare them (docs/concepts/cost.md)"));
+        return Err(input_error(
+            "--fleet",
+            "no class has both a workload and demand",
+            "declare them (docs/concepts/cost.md)",
+        ));
     }
     Ok(Report::of(traces, policy, studies))
 }
@@ -178,18 +188,20 @@ impl Study {
     ///
     /// # Errors
     /// A policy evaluation fails.
-    pub fn run(title: &str, recipes: &[Recipe], policy: &Policy, against: &[Against]) -> Result<Self, Error> {
+    pub fn run(title: &str, recipes: &[Recipe], policy: &Policy, against: &[Against]) -> Result<Self, BacktestError> {
         let parts: Vec<Self> =
             recipes.par_iter().with_max_len(1).map(|make| play(&make(), policy, against)).collect::<Result<_, _>>()?;
         let mut all = Self { title: title.to_owned(), cases: parts.len(), ..Self::default() };
         for part in parts {
             all.policy_evaluations += part.policy_evaluations;
             all.refused_plans += part.refused_plans;
-            part.unbelieved.into_iter().for_each(|(why, count)| *all.unbelieved.entry(why).or_default() += count);
+            part.rejected_readings
+                .into_iter()
+                .for_each(|(why, count)| *all.rejected_readings.entry(why).or_default() += count);
             all.unserved.extend(part.unserved);
             all.caveats.extend(part.caveats);
             all.cells.extend(part.cells);
-            all.picture = all.picture.or(part.picture);
+            all.timeline = all.timeline.or(part.timeline);
         }
         let saved = all.cells.iter().map(|cell| cell.optimum().cost - cell.scores[Oracle::NoCompliance.name()].cost);
         all.price_of_compliance = dollars(saved.sum());
@@ -201,33 +213,33 @@ impl Study {
     }
 }
 
-fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Error> {
+fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, BacktestError> {
     let (own, mut others) = (replay(case, policy)?, Vec::new());
-    for rival in against {
-        if let Against::Policy(policy) = rival {
-            others.push((rival.player().0, replay(case, policy)?));
+    for opponent in against {
+        if let Against::Policy(policy) = opponent {
+            others.push((opponent.player().0, replay(case, policy)?));
         }
     }
     let market = Market::of(case, |r| r.at);
     let known = case.readings.iter().any(|r| r.at != r.available_at).then(|| Market::of(case, |r| r.available_at));
-    let served = |subject: &Subject| subject.path(&own).first().is_some_and(|step| !step.weights.is_empty());
-    let (subjects, unserved): (Vec<_>, Vec<_>) = Subject::all(case, &market).into_iter().partition(served);
-    let field = Field { market: &market, known: known.as_ref(), own: &own, others: &others, against };
-    let caveats = fleets::unplaced(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case));
+    let served = |subject: &MoveUnit| subject.path(&own).first().is_some_and(|step| !step.weights.is_empty());
+    let (subjects, unserved): (Vec<_>, Vec<_>) = MoveUnit::all(case, &market).into_iter().partition(served);
+    let field = CaseContext { market: &market, known: known.as_ref(), own: &own, others: &others, against };
+    let caveats = fleets::unknown_country_notes(&case.fleet).chain(known.as_ref().unwrap_or(&market).staleness(case));
     Ok(Study {
         policy_evaluations: own.evaluations + others.iter().map(|other| other.1.evaluations).sum::<usize>(),
         refused_plans: own.refused,
-        unbelieved: own.unbelieved.clone(),
-        unserved: unserved.iter().map(Subject::name).collect(),
+        rejected_readings: own.rejected_readings.clone(),
+        unserved: unserved.iter().map(MoveUnit::name).collect(),
         caveats: caveats.chain(case.caveats.iter().cloned()).collect(),
         cells: subjects.par_iter().map(|subject| field.cell(subject)).collect(),
-        picture: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.picture(subject)),
+        timeline: subjects.get(subjects.len().saturating_sub(3)).map(|subject| field.timeline(subject)),
         ..Study::default()
     })
 }
 
 /// Inputs shared by all units of a case.
-struct Field<'a> {
+struct CaseContext<'a> {
     /// Actual prices, for scoring and oracles.
     market: &'a Market,
     /// Prices as known at the time, if they differ, for baselines.
@@ -237,26 +249,26 @@ struct Field<'a> {
     against: &'a [Against],
 }
 
-impl Field<'_> {
-    fn cell(&self, subject: &Subject) -> Cell {
+impl CaseContext<'_> {
+    fn cell(&self, subject: &MoveUnit) -> Cell {
         let (case, mask, path, rates) =
             (subject.case, &self.own.mask, subject.path(self.own), subject.rates(self.market));
-        let judge = Judge { subject, rates: &rates, mask };
+        let scorer = PathScorer { subject, rates: &rates, mask };
         let game = menu::game(subject, &rates, mask, &path[0].weights);
         let seen = self.known.map(|known| menu::game(subject, &subject.rates(known), mask, &path[0].weights));
-        let mut scores = BTreeMap::from([(PRODUCT.to_owned(), judge.score(&path))]);
-        scores.extend(self.others.iter().map(|(name, replay)| (name.clone(), judge.score(&subject.path(replay)))));
-        for rival in self.against {
-            if let Against::Baseline(rule) = rival {
+        let mut scores = BTreeMap::from([(PRODUCT.to_owned(), scorer.score(&path))]);
+        scores.extend(self.others.iter().map(|(name, replay)| (name.clone(), scorer.score(&subject.path(replay)))));
+        for opponent in self.against {
+            if let Against::Baseline(rule) = opponent {
                 let game = seen.as_ref().filter(|_| *rule != Baseline::StaticBest).unwrap_or(&game);
-                scores.insert(rule.name().to_owned(), judge.score(&menu::path(game, &rule.route(game))));
+                scores.insert(rule.name().to_owned(), scorer.score(&menu::path(game, &rule.route(game))));
             }
         }
         for oracle in Oracle::ALL {
             let path = menu::path(&game, &oracle.route(&game));
             scores.insert(
                 oracle.name().to_owned(),
-                if oracle == Oracle::FreeMoves { judge.running(&path) } else { judge.score(&path) },
+                if oracle == Oracle::FreeMoves { scorer.running(&path) } else { scorer.score(&path) },
             );
         }
         let migration = dollars(case.fleet.classes[subject.class().at()].migration_cost);
@@ -265,13 +277,13 @@ impl Field<'_> {
             days: case.time(case.ticks).0 as f64 / DAY.0 as f64,
             class: subject.name(),
             migration,
-            shares: !subject.costing.workload.one_site
+            shares: !subject.costing.workload.single_site
                 && game.layouts.iter().zip(&game.open).any(|(layout, open)| *open && layout.len() > 1),
             scores,
         }
     }
 
-    fn picture(&self, subject: &Subject) -> Picture {
+    fn timeline(&self, subject: &MoveUnit) -> TimelineData {
         let (case, path) = (subject.case, subject.path(self.own));
         let game = menu::game(subject, &subject.rates(self.market), &self.own.mask, &path[0].weights);
         let lane = |at: usize| {
@@ -285,7 +297,7 @@ impl Field<'_> {
             (at, case.fleet.regions[at].name.to_string(), gaps.collect())
         };
         let migration = case.fleet.classes[subject.class().at()].migration_cost;
-        Picture {
+        TimelineData {
             caption: format!("{} on {}, at {migration} a move", subject.name(), case.origin.trace),
             end: case.time(case.ticks),
             lanes: (0..case.fleet.regions.len()).filter(|at| !case.fleet.regions[*at].vantage_only).map(lane).collect(),

@@ -18,7 +18,8 @@ pub enum Role {
     /// The controller under the policy.
     Product,
     /// A policy that could run instead.
-    Rival,
+    #[serde(rename = "rival")]
+    Alternative,
     /// Knows the future. A reference, not a contestant.
     Hindsight,
 }

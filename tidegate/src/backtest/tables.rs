@@ -5,7 +5,7 @@ use crate::backtest::study::{Cell, PRODUCT, Report, Study};
 use crate::backtest::summary::{Role, Row, Spread};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use tidegate_domain::Term;
+use tidegate_domain::CostTerm;
 
 /// Cells of text.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -72,12 +72,14 @@ impl Study {
         let shares = self.cells.iter().filter(|cell| cell.shares).count();
         if shares > 0 {
             let why = "it may take a mix before Tidegate is offered it, so its count is no bound";
-            notes.push(format!("Cells with shares: {shares}. Their flaps above the optimum's are counted separately: {why}."));
+            notes.push(format!(
+                "Cells with shares: {shares}. Their flaps above the optimum's are counted separately: {why}."
+            ));
         }
         notes.extend(self.caveats.iter().cloned());
         notes.extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy leaves {class} no place.")));
         notes.extend(
-            self.unbelieved.iter().map(|(why, count)| format!("Readings that were rejected ({why}): {count}.")),
+            self.rejected_readings.iter().map(|(why, count)| format!("Readings that were rejected ({why}): {count}.")),
         );
         notes.extend(
             (self.refused_plans > 0).then(|| format!("Plans that the linter refused: {}.", self.refused_plans)),
@@ -94,9 +96,9 @@ impl Study {
             Table::new(title, &format!("player|{header}|traces"), rows)
         };
         let migrations: Vec<String> = product.by_migration.iter().map(|(cost, _)| format!("${cost}")).collect();
-        let paid = |term: &Term| self.rows.iter().any(|row| row.total.terms[*term as usize] > 0.0);
-        let terms: Vec<Term> = Term::ALL.into_iter().filter(paid).collect();
-        let words: Vec<&str> = terms.iter().map(|term| term.word()).chain(["total", "kg CO2e"]).collect();
+        let paid = |term: &CostTerm| self.rows.iter().any(|row| row.total.terms[*term as usize] > 0.0);
+        let terms: Vec<CostTerm> = CostTerm::ALL.into_iter().filter(paid).collect();
+        let columns: Vec<&str> = terms.iter().map(|term| term.as_str()).chain(["total", "kg CO2e"]).collect();
         vec![
             table("Cost over the optimum's", "mean|p95|worst|mean, 95 %|above tidegate, 95 %|standing", &ratios),
             table("By the declared cost of a move: mean / p95 / worst", &migrations.join("|"), &|row| {
@@ -105,7 +107,7 @@ impl Study {
                     .map(|(_, s)| [shown(s.mean, 3), shown(s.p95, 2), shown(s.worst, 2)].join(" / "))
                     .collect()
             }),
-            table("Dollars by term, all cells together", &words.join("|"), &|Row { total, .. }| {
+            table("Dollars by term, all cells together", &columns.join("|"), &|Row { total, .. }| {
                 let figures =
                     terms.iter().map(|t| total.terms[*t as usize]).chain([dollars(total.cost), total.carbon_kg]);
                 figures.map(|figure| format!("{figure:.2}")).collect()
@@ -130,7 +132,11 @@ impl Study {
                 "Residencies, and violations",
                 "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden|hasty|in a freeze",
                 &|Row { total: t, .. }| {
-                    t.residencies.into_iter().chain([t.forbidden, t.hasty, t.frozen]).map(|n| n.to_string()).collect()
+                    t.residencies
+                        .into_iter()
+                        .chain([t.forbidden, t.dwell_violations, t.frozen])
+                        .map(|n| n.to_string())
+                        .collect()
                 },
             ),
             self.by_trace(),
@@ -163,7 +169,7 @@ fn ratios(row: &Row) -> Vec<String> {
         _ if row.disqualified => "DISQUALIFIED",
         _ if row.total.unserved > 0 => "NOT SERVED",
         _ if row.pareto => "Pareto front",
-        Role::Product | Role::Rival => "dominated",
+        Role::Product | Role::Alternative => "dominated",
     };
     let none = if row.total.unserved > 0 { "-" } else { "too few days" };
     let interval = row.interval.map_or_else(|| none.to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));

@@ -1,11 +1,11 @@
 //! Reads trace files. A file's first column determines its type (`docs/how-to/backtest.md`).
 
-use crate::backtest::{DAY, Error, median, money, wrong};
+use crate::backtest::{BacktestError, DAY, from_dollars, input_error, median};
 use csv::StringRecord;
 use std::cmp::Reverse;
 use std::ops::Range;
 use std::path::Path;
-use tidegate_domain::{CarbonMethod, Fact, MilliRps, Millis, Name, Reading, RegionName, Signal, Wall};
+use tidegate_domain::{CarbonMethod, FeedFact, FeedReading, FeedValue, MilliRps, Millis, Name, RegionName, Wall};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 /// Maximum depth of subfolders searched.
@@ -67,7 +67,7 @@ pub struct Traces {
     /// From, to, round trip.
     pub rtts: Vec<(String, String, Millis)>,
     /// A server's history, by `available_at`.
-    pub readings: Vec<Reading>,
+    pub readings: Vec<FeedReading>,
     /// What was skipped, filled in or chosen.
     pub notes: Vec<String>,
 }
@@ -77,14 +77,15 @@ impl Traces {
     ///
     /// # Errors
     /// The first error, with file, line and column; or there is neither availability nor a history.
-    pub fn read(path: &Path) -> Result<Self, Error> {
+    pub fn read(path: &Path) -> Result<Self, BacktestError> {
         let mut traces = Self::default();
-        traces.take(path, 0)?;
+        traces.read_path(path, 0)?;
         traces.readings.sort_by_key(|r| r.available_at);
         if traces.availability.is_empty() && traces.readings.is_empty() {
-            let mend = "add a .csv that begins with `elapsed_s` or `at_ms` (docs/how-to/backtest.md), or leave --traces out";
+            let hint =
+                "add a .csv that begins with `elapsed_s` or `at_ms` (docs/how-to/backtest.md), or leave --traces out";
             traces.notes.insert(0, "no trace of availability and no readings".to_owned());
-            return Err(wrong(path.display(), traces.notes.join("; "), mend));
+            return Err(input_error(path.display(), traces.notes.join("; "), hint));
         }
         traces.choose_years();
         Ok(traces)
@@ -112,13 +113,13 @@ impl Traces {
         exact.or_else(|| self.rtts.iter().find(|(a, b, _)| alike(a, from) && alike(b, to))).map(|found| found.2)
     }
 
-    fn take(&mut self, path: &Path, depth: usize) -> Result<(), Error> {
+    fn read_path(&mut self, path: &Path, depth: usize) -> Result<(), BacktestError> {
         if path.is_dir() && depth <= DEPTH {
-            let entries = path.read_dir().map_err(|e| wrong(path.display(), e, "make it readable"))?.flatten();
+            let entries = path.read_dir().map_err(|e| input_error(path.display(), e, "make it readable"))?.flatten();
             let mut paths: Vec<_> =
                 entries.filter(|e| !e.file_name().to_string_lossy().starts_with('.')).map(|e| e.path()).collect();
             paths.sort();
-            return paths.iter().try_for_each(|below| self.take(below, depth + 1));
+            return paths.iter().try_for_each(|below| self.read_path(below, depth + 1));
         }
         if depth > 0 && path.extension().is_none_or(|e| !e.eq_ignore_ascii_case("csv")) {
             return Ok(());
@@ -129,7 +130,7 @@ impl Traces {
             return Ok(());
         }
         if file.rows.is_empty() {
-            return Err(wrong(path.display(), "it has no rows", "fill it, or take it away"));
+            return Err(input_error(path.display(), "it has no rows", "fill it, or take it away"));
         }
         match &file.header[0] {
             "elapsed_s" if file.header.len() == 2 => {
@@ -162,9 +163,9 @@ impl Traces {
                 }
             }
             _ => {
-                let mend =
+                let hint =
                     format!("begin with `elapsed_s`, `datetime_utc` or `origin`, or write `{}`", READINGS.join(","));
-                return Err(wrong(format!("{}:1", path.display()), "no trace has such a header", &mend));
+                return Err(input_error(format!("{}:1", path.display()), "no trace has such a header", &hint));
             }
         }
         Ok(())
@@ -179,12 +180,12 @@ struct File<'a> {
 }
 
 impl<'a> File<'a> {
-    fn read(path: &'a Path) -> Result<Self, Error> {
+    fn read(path: &'a Path) -> Result<Self, BacktestError> {
         let text = std::fs::read_to_string(path)
-            .map_err(|e| wrong(path.display(), e, "name a folder of .csv files in UTF-8"))?;
+            .map_err(|e| input_error(path.display(), e, "name a folder of .csv files in UTF-8"))?;
         // The reader counts a line too few after a carriage return.
         let text = text.replace("\r\n", "\n");
-        let broken = |e| wrong(path.display(), e, "give every row as many fields as the header has");
+        let broken = |e| input_error(path.display(), e, "give every row as many fields as the header has");
         let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
         let header = reader.headers().map_err(broken)?.clone();
         let rows: Vec<StringRecord> = reader.records().collect::<Result<_, _>>().map_err(broken)?;
@@ -203,31 +204,31 @@ impl<'a> File<'a> {
         (count > 0).then(|| self.note(&format!("{what}: {count}")))
     }
 
-    fn fault(&self, row: &StringRecord, column: usize, wanted: &str) -> Error {
+    fn cell_error(&self, row: &StringRecord, column: usize, wanted: &str) -> BacktestError {
         let line = row.position().map_or(0, csv::Position::line);
         let place = format!("{}:{line}, column `{}`", self.path.display(), &self.header[column]);
-        wrong(place, format!("`{}` is not valid here", &row[column]), &format!("write {wanted}"))
+        input_error(place, format!("`{}` is not valid here", &row[column]), &format!("write {wanted}"))
     }
 
-    fn number(&self, row: &StringRecord, column: usize) -> Result<f64, Error> {
+    fn number(&self, row: &StringRecord, column: usize) -> Result<f64, BacktestError> {
         let number = row[column].parse().ok().filter(|n| (0.0..1e12).contains(n));
-        number.ok_or_else(|| self.fault(row, column, "a number, 0 or more and below 10¹²"))
+        number.ok_or_else(|| self.cell_error(row, column, "a number, 0 or more and below 10¹²"))
     }
 
-    fn thousandths(&self, row: &StringRecord, column: usize) -> Result<u64, Error> {
+    fn thousandths(&self, row: &StringRecord, column: usize) -> Result<u64, BacktestError> {
         Ok((self.number(row, column)? * 1_000.0).round() as u64)
     }
 
     /// The median time between rows. Small sampling jitter is tolerated; a missing row is not, since it would shift all
     /// later ones.
-    fn tick(&self, notes: &mut Vec<String>) -> Result<Millis, Error> {
+    fn tick(&self, notes: &mut Vec<String>) -> Result<Millis, BacktestError> {
         let times: Vec<u64> = self.rows.iter().map(|row| self.thousandths(row, 0)).collect::<Result<_, _>>()?;
         let gaps = || times.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
         let tick = median(gaps()).filter(|tick| (1_000..=DAY.0).contains(tick));
-        let tick = tick.ok_or_else(|| self.fault(&self.rows[1], 0, "times between a second and a day apart"))?;
+        let tick = tick.ok_or_else(|| self.cell_error(&self.rows[1], 0, "times between a second and a day apart"))?;
         if let Some(at) = gaps().position(|gap| gap.abs_diff(tick) > tick / 10) {
             let due = (times[at] + tick) as f64 / 1e3;
-            return Err(self.fault(
+            return Err(self.cell_error(
                 &self.rows[at + 1],
                 0,
                 &format!("{due}: rows are evenly spaced, and none is missing"),
@@ -237,9 +238,9 @@ impl<'a> File<'a> {
         Ok(Millis(tick))
     }
 
-    fn availability(&self, notes: &mut Vec<String>) -> Result<Availability, Error> {
+    fn availability(&self, notes: &mut Vec<String>) -> Result<Availability, BacktestError> {
         if !(3..=65).contains(&self.header.len()) || self.rows.len() < 2 {
-            return Err(wrong(
+            return Err(input_error(
                 self.path.display(),
                 "too few rows, or too few or many sites",
                 "give 2 to 64 sites, and two rows at least",
@@ -262,7 +263,7 @@ impl<'a> File<'a> {
     }
 
     /// An hour without a value repeats the previous one.
-    fn grid(&self, notes: &mut Vec<String>) -> Result<Grid, Error> {
+    fn grid(&self, notes: &mut Vec<String>) -> Result<Grid, BacktestError> {
         let column = |name: &str| {
             self.header.iter().position(|h| h == name).filter(|at| self.rows.iter().any(|row| !row[*at].is_empty()))
         };
@@ -273,8 +274,8 @@ impl<'a> File<'a> {
                 (only, only)
             }
             (None, None) => {
-                let mend = "fill a column `direct_g_per_kwh` or `lifecycle_g_per_kwh`";
-                return Err(wrong(format!("{}:1", self.path.display()), "no figure of carbon", mend));
+                let hint = "fill a column `direct_g_per_kwh` or `lifecycle_g_per_kwh`";
+                return Err(input_error(format!("{}:1", self.path.display()), "no figure of carbon", hint));
             }
         };
         let mut missing = 0;
@@ -283,8 +284,9 @@ impl<'a> File<'a> {
             let text = row[0].replacen(' ', "T", 1);
             let at = [format!("{text}Z"), text].iter().find_map(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
             let at = at.map(OffsetDateTime::unix_timestamp).filter(|at| *at > last);
-            last =
-                at.ok_or_else(|| self.fault(row, 0, "a time like `2021-01-01 00:00:00`, later than the row before"))?;
+            last = at.ok_or_else(|| {
+                self.cell_error(row, 0, "a time like `2021-01-01 00:00:00`, later than the row before")
+            })?;
             let hour = ((last - *first.get_or_insert(last)) / 3_600) as usize;
             if hour >= hours.len() {
                 missing += hour - hours.len();
@@ -293,7 +295,7 @@ impl<'a> File<'a> {
             }
         }
         if hours.is_empty() {
-            return Err(self.fault(&self.rows[0], lifecycle, "both figures in one row at least"));
+            return Err(self.cell_error(&self.rows[0], lifecycle, "both figures in one row at least"));
         }
         notes.extend(self.counted("missing hours that have the figure before", missing));
         let stem = self.stem();
@@ -303,35 +305,35 @@ impl<'a> File<'a> {
         Ok(Grid { zone: zone.join("-"), year: middle.map_or(0, OffsetDateTime::year), generated: false, hours })
     }
 
-    fn reading(&self, row: &StringRecord) -> Result<Reading, Error> {
+    fn reading(&self, row: &StringRecord) -> Result<FeedReading, BacktestError> {
         let time = |column: usize| {
             let ms = row[column].parse().ok().filter(|ms| *ms >= 0);
-            ms.map(Wall).ok_or_else(|| self.fault(row, column, "whole milliseconds since 1970"))
+            ms.map(Wall).ok_or_else(|| self.cell_error(row, column, "whole milliseconds since 1970"))
         };
         let of = |signal| match RegionName::new(&row[3]) {
-            Ok(region) => Ok(Fact::Region(region, signal)),
-            Err(_) => Err(self.fault(row, 3, "a region, like `aws/us-east-1`")),
+            Ok(region) => Ok(FeedFact::Region(region, signal)),
+            Err(_) => Err(self.cell_error(row, 3, "a region, like `aws/us-east-1`")),
         };
-        let carbon = |method| of(Signal::Carbon(self.thousandths(row, 5)?, method));
+        let carbon = |method| of(FeedValue::Carbon(self.thousandths(row, 5)?, method));
         let fact = match &row[4] {
-            "on_demand" => of(Signal::OnDemand(money(self.number(row, 5)?)))?,
-            "spot" => of(Signal::Spot(money(self.number(row, 5)?)))?,
-            "available" => of(Signal::Available(self.number(row, 5)? > 0.0))?,
+            "on_demand" => of(FeedValue::OnDemand(from_dollars(self.number(row, 5)?)))?,
+            "spot" => of(FeedValue::Spot(from_dollars(self.number(row, 5)?)))?,
+            "available" => of(FeedValue::Available(self.number(row, 5)? > 0.0))?,
             "carbon_average_lifecycle" => carbon(CarbonMethod::AverageLifecycle)?,
             "carbon_average_direct" => carbon(CarbonMethod::AverageDirect)?,
             "carbon_marginal" => carbon(CarbonMethod::Marginal)?,
-            "eviction" => Fact::Eviction { endpoint: row[3].to_owned() },
+            "eviction" => FeedFact::Eviction { endpoint: row[3].to_owned() },
             "demand" => {
                 let named =
                     row[3].split_once('@').and_then(|(class, group)| Some((class.to_owned(), Name::new(group).ok()?)));
-                let (class, group) = named.ok_or_else(|| self.fault(row, 3, "`service/class@group`"))?;
-                Fact::Demand { class, group, load: MilliRps(self.thousandths(row, 5)?) }
+                let (class, group) = named.ok_or_else(|| self.cell_error(row, 3, "`service/class@group`"))?;
+                FeedFact::Demand { class, group, load: MilliRps(self.thousandths(row, 5)?) }
             }
             _ => {
                 let known = "on_demand, spot, available, carbon_average_lifecycle, carbon_average_direct, carbon_marginal, eviction or demand";
-                return Err(self.fault(row, 4, known));
+                return Err(self.cell_error(row, 4, known));
             }
         };
-        Ok(Reading { fact, at: time(0)?, available_at: time(1)?, fresh_until: time(2)? })
+        Ok(FeedReading { fact, at: time(0)?, available_at: time(1)?, fresh_until: time(2)? })
     }
 }

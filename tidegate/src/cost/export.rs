@@ -24,8 +24,7 @@ pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u6
     if let Some((_, there, _)) = files.iter().find(|(_, file, _)| file.exists()) {
         return Err(Failure::usage(format!("{} already exists", there.display()), "use another directory"));
     }
-    let unwritten =
-        |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
+    let unwritten = |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
     fs::create_dir_all(dir).map_err(unwritten)?;
     let (spans, mut rows) = (spans(super::now_ms(), last), [0, 0]);
     for ((what, _, part), rows) in files.iter().zip(&mut rows) {

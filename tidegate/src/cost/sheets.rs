@@ -7,40 +7,44 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::show;
 use crate::ui::{age, out, percent, table};
-use tidegate_api::{Cost, CostExplanation, CostSheet, RegionCost};
+use tidegate_api::{Cost, CostBreakdown, CostExplanation, RegionCost};
 use tidegate_domain::Name;
 
 pub(super) async fn explain(client: &Client, out: Output, name: &str) -> Result<(), Failure> {
     let service = name.split('/').next().unwrap_or(name);
-    let unknown =
-        |what| Failure::usage(format!("`{name}` is not a {what}"), "`tidegate cost report` lists the classes evaluated for cost");
+    let unknown = |what| {
+        Failure::usage(
+            format!("`{name}` is not a {what}"),
+            "`tidegate cost report` lists the classes evaluated for cost",
+        )
+    };
     Name::new(service).map_err(|_| unknown("service"))?;
     let mut all: CostExplanation = client.get(&format!("/v1/cost/explain/{service}")).await?;
     if name != service {
-        all.sheets.retain(|sheet| sheet.class == name);
-        all.unweighed.retain(|class| class == name);
-        if all.sheets.is_empty() && all.unweighed.is_empty() {
+        all.breakdowns.retain(|breakdown| breakdown.class == name);
+        all.unevaluated.retain(|class| class == name);
+        if all.breakdowns.is_empty() && all.unevaluated.is_empty() {
             return Err(unknown("known class"));
         }
     }
     show(out, &all, |all| {
-        all.sheets.iter().for_each(print);
-        if !all.unweighed.is_empty() {
-            out!("no workload, so placed by `costPerMillion`: {}", all.unweighed.join(", "));
+        all.breakdowns.iter().for_each(print);
+        if !all.unevaluated.is_empty() {
+            out!("no workload, so placed by `costPerMillion`: {}", all.unevaluated.join(", "));
         }
         footnote(&all.accounting);
     })
 }
 
-fn print(sheet: &CostSheet) {
-    let clients = sheet.group.as_ref().map_or_else(|| "as one site".to_owned(), |group| format!("at {group}"));
+fn print(breakdown: &CostBreakdown) {
+    let clients = breakdown.group.as_ref().map_or_else(|| "as one site".to_owned(), |group| format!("at {group}"));
     out!(
         "{} {clients}: {} rps, {} an hour",
-        sheet.class,
-        sheet.demand_milli_rps as f64 / 1e3,
-        dollars(sheet.hourly_micros)
+        breakdown.class,
+        breakdown.demand_milli_rps as f64 / 1e3,
+        dollars(breakdown.hourly_micros)
     );
-    let mut regions: Vec<&RegionCost> = sheet.regions.iter().collect();
+    let mut regions: Vec<&RegionCost> = breakdown.regions.iter().collect();
     regions.sort_by_key(|r| (r.barred.is_some(), r.hourly.total_micros));
     terms(
         "HOURLY IF ALL IN",
@@ -54,14 +58,14 @@ fn print(sheet: &CostSheet) {
         &regions,
         |r| &r.moving,
         &["RTT", "HAS", "MAX SHARE"],
-        |r| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.room_bps)],
+        |r| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.max_share_bps)],
     );
     for (region, why) in regions.iter().filter_map(|r| Some((&r.region, r.barred.as_ref()?))) {
         out!(" x {region}: {why}");
     }
-    match &sheet.ruling {
-        Some(ruling) if ruling.outcome == "moves" => out!("moving: {}\n", ruling.sentence),
-        Some(ruling) => out!("staying: {}\n", ruling.sentence),
+    match &breakdown.decision {
+        Some(decision) if decision.outcome == "moves" => out!("moving: {}\n", decision.message),
+        Some(decision) => out!("staying: {}\n", decision.message),
         None => out!("not evaluated yet; wait for the next tick\n"),
     }
 }

@@ -6,10 +6,10 @@ use crate::show;
 use crate::ui::{out, state, table, when};
 use serde_json::json;
 use tidegate_config::{TariffRow, exact_dollars};
-use tidegate_domain::Tier;
+use tidegate_domain::PriceTier;
 
 /// Age in days after which a price should be reviewed.
-const OLD: i64 = 365;
+const REVIEW_AFTER_DAYS: i64 = 365;
 
 pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
     let day = |row: &TariffRow| when(row.date.0)[..10].to_owned();
@@ -24,7 +24,7 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
         if rows.is_empty() {
             return out!("this fleet has no tariffs; `tidegate cost tariffs --shipped` shows the built-in ones");
         }
-        let tier = |tier: &Tier| match tier.from_gb {
+        let tier = |tier: &PriceTier| match tier.from_gb {
             0 => exact_dollars(tier.per_gb),
             from => format!("{} from {from} GB", exact_dollars(tier.per_gb)),
         };
@@ -35,7 +35,8 @@ pub(super) fn print(out: Output, rows: &[TariffRow]) -> Result<(), Failure> {
             vec![row.provider.clone(), row.item.to_owned(), prices, row.unit.to_owned(), dated, source]
         });
         out!("{}", table(&["PROVIDER", "ITEM", "PRICE", "PER", "DATED", "SOURCE"], cells.collect()));
-        let (weak, all) = (rows.iter().filter(|row| row.unverified || days(row) > OLD).count(), rows.len());
+        let (weak, all) =
+            (rows.iter().filter(|row| row.unverified || days(row) > REVIEW_AFTER_DAYS).count(), rows.len());
         if weak > 0 {
             out!(
                 "{} {weak} of {all} are unverified or older than a year: declare your own prices in Tariff documents",

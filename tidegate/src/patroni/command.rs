@@ -5,7 +5,7 @@ use crate::args::{Global, duration_ms};
 use crate::client::read_secret;
 use crate::config::{bundle, load};
 use crate::failure::Failure;
-use crate::patroni::{Cluster, Fence, PromoteError, Promotion, Refusal, Request, promote};
+use crate::patroni::{Cluster, Fence, PromoteError, PromoteRequest, Promotion, PromotionRefusal, promote};
 use crate::show;
 use crate::ui::{out, when};
 use clap::{Args, Subcommand};
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 use tidegate_domain::{ClassIx, LossBound, Millis, MoveKind, RegionIx, Wall};
-use tidegate_identity::{is_near, refuse_plain_text};
+use tidegate_identity::{is_local_address, refuse_plain_text};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PatroniVerb {
@@ -62,18 +62,17 @@ pub(crate) struct Promote {
 
 fn url(text: &str) -> Result<String, &'static str> {
     let url = reqwest::Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let url = url
-        .filter(|url| url.password().is_none())
-        .ok_or("use https://HOST:8008; put any password in --login-file")?;
+    let url =
+        url.filter(|url| url.password().is_none()).ok_or("use https://HOST:8008; put any password in --login-file")?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
 fn loss_bound(text: &str) -> Result<LossBound, tidegate_process::duration::DurationError> {
-    if text == "unknown" { Ok(LossBound::Whatever) } else { duration_ms(text).map(|ms| LossBound::UpTo(Millis(ms))) }
+    if text == "unknown" { Ok(LossBound::Unbounded) } else { duration_ms(text).map(|ms| LossBound::UpTo(Millis(ms))) }
 }
 
 #[derive(Serialize)]
-struct Told {
+struct PromotionOutput {
     api_version: &'static str,
     dry_run: bool,
     #[serde(flatten)]
@@ -81,33 +80,37 @@ struct Told {
 }
 
 pub(crate) async fn patroni(global: &Global, verb: &PatroniVerb) -> Result<u8, Failure> {
-    let PatroniVerb::Promote(wish) = verb;
+    let PatroniVerb::Promote(args) = verb;
     let now = UNIX_EPOCH.elapsed().ok().and_then(|since| i64::try_from(since.as_millis()).ok());
-    let request = Request {
-        permitted: permitted(wish)?,
-        max_lag: Millis(wish.max_lag),
-        fenced: wish.fenced,
-        loss: wish.loss_bound,
-        dry_run: wish.dry_run,
-        timeout: Millis(wish.timeout),
+    let request = PromoteRequest {
+        permitted: permitted(args)?,
+        max_lag: Millis(args.max_lag),
+        fenced: args.fenced,
+        loss: args.loss_bound,
+        dry_run: args.dry_run,
+        timeout: Millis(args.timeout),
         now: Wall(now.ok_or_else(|| Failure::new("this host's clock is before 1970", "correct the system clock"))?),
     };
-    if let Some(twice) = wish.primary.iter().find(|url| wish.standby.contains(url)) {
+    if let Some(twice) = args.primary.iter().find(|url| args.standby.contains(url)) {
         return Err(Failure::usage(format!("{twice} is listed for both clusters"), "check --primary and --standby"));
     }
-    let (primary, standby) = (cluster(global, wish, &wish.primary)?, cluster(global, wish, &wish.standby)?);
+    let (primary, standby) = (cluster(global, args, &args.primary)?, cluster(global, args, &args.standby)?);
     let promotion = promote(&primary, &standby, &request).await.map_err(|error| failure(&error))?;
-    show(global.output, &Told { api_version: tidegate_api::VERSION, dry_run: wish.dry_run, promotion }, tell)?;
+    show(
+        global.output,
+        &PromotionOutput { api_version: tidegate_api::VERSION, dry_run: args.dry_run, promotion },
+        print_promotion,
+    )?;
     Ok(0)
 }
 
 /// The regions that both the class's permitted set and the policy allow.
-fn permitted(wish: &Promote) -> Result<BTreeSet<String>, Failure> {
-    let loaded = load(&wish.config)?;
+fn permitted(args: &Promote) -> Result<BTreeSet<String>, Failure> {
+    let loaded = load(&args.config)?;
     let (fleet, mask) = (&loaded.fleet, bundle(&loaded)?.mask(&loaded.fleet, None).mask);
     let names: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
-    let class = names.iter().position(|name| *name == wish.class).map(ClassIx::from).ok_or_else(|| {
-        let (dir, class) = (wish.config.display(), &wish.class);
+    let class = names.iter().position(|name| *name == args.class).map(ClassIx::from).ok_or_else(|| {
+        let (dir, class) = (args.config.display(), &args.class);
         Failure::usage(format!("--class: {dir} has no class `{class}`"), format!("use one of {}", names.join(", ")))
     })?;
     let allowed = fleet.regions.iter().enumerate().filter(|(at, region)| {
@@ -116,27 +119,27 @@ fn permitted(wish: &Promote) -> Result<BTreeSet<String>, Failure> {
     Ok(allowed.map(|(_, region)| region.name.to_string()).collect())
 }
 
-fn cluster(global: &Global, wish: &Promote, urls: &[String]) -> Result<Cluster, Failure> {
+fn cluster(global: &Global, args: &Promote, urls: &[String]) -> Result<Cluster, Failure> {
     let mut login = None;
-    if let Some(file) = &wish.login_file {
+    if let Some(file) = &args.login_file {
         let text = read_secret(file, "login file", "--login-file")?;
-        let malformed = || Failure::usage(format!("login file {} has no colon", file.display()), "use the form USER:PASSWORD");
+        let malformed =
+            || Failure::usage(format!("login file {} has no colon", file.display()), "use the form USER:PASSWORD");
         let (user, password) = text.split_once(':').ok_or_else(malformed)?;
         login = Some((user.to_owned(), password.to_owned()));
-        if let Some(far) = urls.iter().find(|url| !url.starts_with("https:") && !is_near(url)) {
+        if let Some(far) = urls.iter().find(|url| !url.starts_with("https:") && !is_local_address(url)) {
             refuse_plain_text(&[format!("the password to {far}")], global.insecure_plaintext)?;
         }
     }
-    Ok(Cluster { http: http(wish)?, urls: urls.to_vec(), login })
+    Ok(Cluster { http: http(args)?, urls: urls.to_vec(), login })
 }
 
 /// Patroni does not use Tidegate's CA, so --tls-ca does not apply.
-fn http(wish: &Promote) -> Result<reqwest::Client, Failure> {
+fn http(args: &Promote) -> Result<reqwest::Client, Failure> {
     let mut http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
-    if let Some(file) = &wish.patroni_ca {
+    if let Some(file) = &args.patroni_ca {
         let read = std::fs::read(file).ok().and_then(|pem| reqwest::Certificate::from_pem_bundle(&pem).ok());
-        let unread =
-            || Failure::usage(format!("--patroni-ca: no certificate in {}", file.display()), "use a PEM file");
+        let unread = || Failure::usage(format!("--patroni-ca: no certificate in {}", file.display()), "use a PEM file");
         http = http.tls_certs_only(read.filter(|all| !all.is_empty()).ok_or_else(unread)?);
     }
     http.build().map_err(|e| Failure::new(format!("cannot create the HTTP client: {e}"), ""))
@@ -144,7 +147,9 @@ fn http(wish: &Promote) -> Result<reqwest::Client, Failure> {
 
 fn failure(error: &PromoteError) -> Failure {
     let (code, next) = match error {
-        PromoteError::Refused(all) if all.iter().any(|refusal| matches!(refusal, Refusal::Forbidden(..))) => (4, ""),
+        PromoteError::Refused(all) if all.iter().any(|refusal| matches!(refusal, PromotionRefusal::Forbidden(..))) => {
+            (4, "")
+        }
         PromoteError::Refused(_) => (6, ""),
         PromoteError::Denied(_) => (1, "check --login-file, and `restapi` in patroni.yml"),
         PromoteError::Demoting(_) => {
@@ -155,13 +160,15 @@ fn failure(error: &PromoteError) -> Failure {
     Failure::new(error.to_string(), next).with_code(code)
 }
 
-fn tell(told: &Told) {
-    let Promotion { leader, fence_proof, bound_bytes, safe_until_ms } = &told.promotion;
+fn print_promotion(output: &PromotionOutput) {
+    let Promotion { leader, fence_proof, bound_bytes, safe_until_ms } = &output.promotion;
     let Some(fence) = fence_proof else { return out!("{leader} is already promoted; nothing was changed") };
-    out!("{leader} {}", if told.dry_run { "would be promoted; nothing was changed" } else { "is accepting writes" });
+    out!("{leader} {}", if output.dry_run { "would be promoted; nothing was changed" } else { "is accepting writes" });
     match fence {
         Fence::Demoted => out!("fence: demotion, confirmed by every member of the old cluster"),
-        Fence::Vouched => out!("fence: NOT PROVEN, attested by --fenced only; an unreachable member that restarts may accept writes"),
+        Fence::Attested => {
+            out!("fence: NOT PROVEN, attested by --fenced only; an unreachable member that restarts may accept writes")
+        }
     }
     match (bound_bytes, safe_until_ms) {
         (Some(bytes), _) => out!("loss: {bytes} bytes"),

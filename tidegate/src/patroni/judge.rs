@@ -1,7 +1,7 @@
 //! Pure checks that find reasons to refuse a promotion in both clusters' state. Anything unknown is a refusal.
 
-use crate::patroni::Request;
-use crate::patroni::rest::{Listed, Status, View};
+use crate::patroni::PromoteRequest;
+use crate::patroni::rest::{ClusterView, Listed, Status};
 use tidegate_domain::{LossBound, Millis, Wall};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -11,7 +11,7 @@ const REGION: &str = "tidegate_region";
 
 /// One reason not to promote. Each message ends with the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum PromotionRefusal {
     /// The standby cluster has no responding leader. Holds the unresponsive addresses.
     #[error("the standby cluster has no leader that answers (silent: [{}]): name all its members with --standby", .0.join(", "))]
     NoLeader(Vec<String>),
@@ -38,7 +38,7 @@ pub(crate) enum Refusal {
     Unfenced(String),
     /// Patroni lists this member of the primary cluster, but it was not queried.
     #[error("no fence: the primary cluster has a member {0} that was not asked; add it to --primary")]
-    Unasked(String),
+    NotQueried(String),
     /// The primary cluster cannot be configured to stay in recovery.
     #[error(
         "no fence: the primary cluster answers, but its configuration store does not; fix that, or stop all its members"
@@ -64,13 +64,13 @@ pub(crate) enum Refusal {
 }
 
 /// Returns the members that are not proven to be read-only.
-pub(crate) fn unproven(old: &View) -> Vec<String> {
+pub(crate) fn unproven(old: &ClusterView) -> Vec<String> {
     let mute = old.answers.iter().filter(|status| status.lsn().is_none());
     old.silent.iter().cloned().chain(mute.map(|status| status.patroni.name.clone())).collect()
 }
 
 /// Whether the responses include the end of the primary's WAL.
-pub(crate) fn knows_the_end(old: &View) -> bool {
+pub(crate) fn knows_the_end(old: &ClusterView) -> bool {
     old.writer().is_some() || (unproven(old).is_empty() && !old.answers.is_empty())
 }
 
@@ -81,19 +81,21 @@ pub(crate) fn newest_commit(leader: &Status) -> Option<Wall> {
 }
 
 /// Returns all refusals that can be determined without waiting.
-pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal> {
-    let Some((_, leader)) = new.leader() else { return vec![Refusal::NoLeader(new.silent.clone())] };
+pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRequest) -> Vec<PromotionRefusal> {
+    let Some((_, leader)) = new.leader() else { return vec![PromotionRefusal::NoLeader(new.silent.clone())] };
     // Patroni may make any member the leader later.
     let misplaced = new.listed.iter().filter_map(|member| match member.tags[REGION].as_str() {
-        None => Some(Refusal::Unplaced(member.name.clone())),
+        None => Some(PromotionRefusal::Unplaced(member.name.clone())),
         Some(region) if request.permitted.contains(region) => None,
-        Some(region) => Some(Refusal::Forbidden(member.name.clone(), region.to_owned())),
+        Some(region) => Some(PromotionRefusal::Forbidden(member.name.clone(), region.to_owned())),
     });
-    let mut all: Vec<Refusal> = misplaced.collect();
+    let mut all: Vec<PromotionRefusal> = misplaced.collect();
     let paused = [("primary", old), ("standby", new)].into_iter().filter(|(_, view)| view.setting("pause") == true);
-    all.extend(paused.map(|(which, _)| Refusal::Paused(which)));
+    all.extend(paused.map(|(which, _)| PromotionRefusal::Paused(which)));
     let foreign = |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
-    all.extend(old.answers.iter().filter(foreign).map(|status| Refusal::OtherSystem(status.patroni.name.clone())));
+    all.extend(
+        old.answers.iter().filter(foreign).map(|status| PromotionRefusal::OtherSystem(status.patroni.name.clone())),
+    );
     all.extend(fence(old, request));
     let source = old.setting("standby_cluster");
     let is_source = |member: &Listed| {
@@ -101,9 +103,9 @@ pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal
         address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
     };
     // An interrupted run may have left it following the standby cluster.
-    all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(Refusal::FollowsAnother));
+    all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(PromotionRefusal::FollowsAnother));
     if !new.is_standby() {
-        all.extend(old.writer().map(|writer| Refusal::TwoPrimaries(writer.patroni.name.clone())));
+        all.extend(old.writer().map(|writer| PromotionRefusal::TwoPrimaries(writer.patroni.name.clone())));
     } else if !knows_the_end(old) {
         all.extend(loss(leader, request));
     }
@@ -111,42 +113,44 @@ pub(crate) fn refusals(old: &View, new: &View, request: &Request) -> Vec<Refusal
 }
 
 /// Returns the reasons that a demotion would not fence the primary cluster.
-fn fence(old: &View, request: &Request) -> Vec<Refusal> {
-    let mut all: Vec<Refusal> = unproven(old).into_iter().filter(|_| !request.fenced).map(Refusal::Unfenced).collect();
-    let unheard: Vec<_> = old.listed.iter().filter(|m| old.answers.iter().all(|s| s.patroni.name != m.name)).collect();
-    if unheard.len() > old.silent.len() {
-        all.extend(unheard.iter().map(|member| Refusal::Unasked(member.name.clone())));
+fn fence(old: &ClusterView, request: &PromoteRequest) -> Vec<PromotionRefusal> {
+    let mut all: Vec<PromotionRefusal> =
+        unproven(old).into_iter().filter(|_| !request.fenced).map(PromotionRefusal::Unfenced).collect();
+    let unqueried: Vec<_> =
+        old.listed.iter().filter(|m| old.answers.iter().all(|s| s.patroni.name != m.name)).collect();
+    if unqueried.len() > old.silent.len() {
+        all.extend(unqueried.iter().map(|member| PromotionRefusal::NotQueried(member.name.clone())));
     }
-    all.extend((old.config.is_none() && !old.answers.is_empty()).then_some(Refusal::NoStore));
+    all.extend((old.config.is_none() && !old.answers.is_empty()).then_some(PromotionRefusal::NoStore));
     all
 }
 
 /// Checks the loss bound. If the primary is gone, everything that it wrote after the standby's last commit may be lost.
-fn loss(leader: &Status, request: &Request) -> Option<Refusal> {
+fn loss(leader: &Status, request: &PromoteRequest) -> Option<PromotionRefusal> {
     match (request.loss, newest_commit(leader).map(|at| request.now - at)) {
-        (None, _) => Some(Refusal::LagUnknown),
-        (Some(LossBound::Whatever), _) => None,
-        (Some(LossBound::UpTo(_)), None) => Some(Refusal::NoCommit),
-        (Some(LossBound::UpTo(bound)), Some(age)) => (age > bound).then_some(Refusal::OverBound(age, bound)),
+        (None, _) => Some(PromotionRefusal::LagUnknown),
+        (Some(LossBound::Unbounded), _) => None,
+        (Some(LossBound::UpTo(_)), None) => Some(PromotionRefusal::NoCommit),
+        (Some(LossBound::UpTo(bound)), Some(age)) => (age > bound).then_some(PromotionRefusal::OverBound(age, bound)),
     }
 }
 
 /// Whether the standby leader lacks anything that a member of the primary cluster held when `old` was read.
-pub(crate) fn lag(old: &View, new: &View, limit: Millis) -> Option<Refusal> {
-    let Some((_, leader)) = new.leader() else { return Some(Refusal::NoLeader(new.silent.clone())) };
+pub(crate) fn lag(old: &ClusterView, new: &ClusterView, limit: Millis) -> Option<PromotionRefusal> {
+    let Some((_, leader)) = new.leader() else { return Some(PromotionRefusal::NoLeader(new.silent.clone())) };
     let timeline = old.answers.iter().filter_map(|status| status.timeline).max();
     if leader.timeline.is_none() || leader.timeline != timeline {
-        return Some(Refusal::OtherTimeline);
+        return Some(PromotionRefusal::OtherTimeline);
     }
     let Some((end, has)) = old.answers.iter().filter_map(Status::lsn).max().zip(leader.lsn()) else {
-        return Some(Refusal::LagUnknown);
+        return Some(PromotionRefusal::LagUnknown);
     };
-    (has < end).then(|| Refusal::Lagging(end - has, limit))
+    (has < end).then(|| PromotionRefusal::Lagging(end - has, limit))
 }
 
 /// Returns what is still missing to prove the demotion. The operator's attestation covers only members that were silent
 /// `before`.
-pub(crate) fn undemoted(before: &View, now: &View, request: &Request) -> Option<String> {
+pub(crate) fn undemoted(before: &ClusterView, now: &ClusterView, request: &PromoteRequest) -> Option<String> {
     if let Some(writer) = now.writer() {
         return Some(format!("{} still takes writes", writer.patroni.name));
     }

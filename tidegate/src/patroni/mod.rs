@@ -11,10 +11,10 @@ mod rest;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use judge::Refusal;
+pub(crate) use judge::PromotionRefusal;
 pub(crate) use rest::Cluster;
 
-use rest::View;
+use rest::ClusterView;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -23,11 +23,11 @@ use tidegate_domain::{LossBound, Millis, Wall};
 use tokio::time::{Instant, sleep};
 
 /// Interval between polls of a cluster.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An operator's promotion request.
 #[derive(Debug, Clone)]
-pub(crate) struct Request {
+pub(crate) struct PromoteRequest {
     /// The regions in which this data may be, such as `aws/eu-central-1`.
     pub permitted: BTreeSet<String>,
     /// Time within which the primary's writes must reach the standby leader.
@@ -51,7 +51,8 @@ pub(crate) enum Fence {
     /// Its configuration makes it a standby cluster, and every member was seen in recovery.
     Demoted,
     /// An operator attested to some or all members. Nothing was proven about them.
-    Vouched,
+    #[serde(rename = "vouched")]
+    Attested,
 }
 
 /// A promotion that was made, or in a dry run would be.
@@ -73,7 +74,7 @@ pub(crate) struct Promotion {
 pub(crate) enum PromoteError {
     /// All reasons for refusing. Nothing was changed.
     #[error("refused, and nothing was changed:{}", .0.iter().map(|r| format!("\n  - {r}")).collect::<String>())]
-    Refused(Vec<Refusal>),
+    Refused(Vec<PromotionRefusal>),
     /// The standby cluster rejects configuration changes. Nothing was changed.
     #[error("the standby cluster rejects configuration changes, and nothing was changed: {0}")]
     Denied(String),
@@ -94,7 +95,7 @@ pub(crate) enum PromoteError {
 pub(crate) async fn promote(
     primary: &Cluster,
     standby: &Cluster,
-    request: &Request,
+    request: &PromoteRequest,
 ) -> Result<Promotion, PromoteError> {
     let (mut old, mut new) = tokio::join!(primary.view(), standby.view());
     let mut refusals = judge::refusals(&old, &new, request);
@@ -117,44 +118,49 @@ pub(crate) async fn promote(
         }
         standby.set_standby(&new, &Value::Null).await.map_err(PromoteError::Promoting)?;
     }
-    let mut judged = new.leader().map(|(_, status)| status);
-    let mut leader = judged.map(|status| status.patroni.name.clone()).unwrap_or_default();
+    let mut checked = new.leader().map(|(_, status)| status);
+    let mut leader = checked.map(|status| status.patroni.name.clone()).unwrap_or_default();
     if !request.dry_run {
         let writer =
-            |view: View| view.writer().map(|w| w.patroni.name.clone()).ok_or("all are still in recovery".into());
+            |view: ClusterView| view.writer().map(|w| w.patroni.name.clone()).ok_or("all are still in recovery".into());
         leader = until(standby, request.timeout, writer).await.map_err(PromoteError::Promoting)?;
     }
     // Patroni may have changed its leader at the last moment, and nothing is known about the new one.
-    judged = judged.filter(|status| new.is_standby() && status.patroni.name == leader);
-    lossless &= judged.is_some();
-    let fence = if judge::unproven(&old).is_empty() { Fence::Demoted } else { Fence::Vouched };
+    checked = checked.filter(|status| new.is_standby() && status.patroni.name == leader);
+    lossless &= checked.is_some();
+    let fence = if judge::unproven(&old).is_empty() { Fence::Demoted } else { Fence::Attested };
     Ok(Promotion {
         leader,
         fence_proof: new.is_standby().then_some(fence),
         bound_bytes: lossless.then_some(0),
-        safe_until_ms: judged.filter(|_| !lossless).and_then(judge::newest_commit).map(|at| at.0),
+        safe_until_ms: checked.filter(|_| !lossless).and_then(judge::newest_commit).map(|at| at.0),
     })
 }
 
 /// Makes the primary cluster follow the standby leader. Returns a view read after all its members were in recovery.
-async fn demote(primary: &Cluster, old: &View, new: &View, request: &Request) -> Result<View, String> {
+async fn demote(
+    primary: &Cluster,
+    old: &ClusterView,
+    new: &ClusterView,
+    request: &PromoteRequest,
+) -> Result<ClusterView, String> {
     let (host, port) =
         new.leader().and_then(|(l, _)| l.host.as_ref().zip(l.port)).ok_or("the standby leader has no address")?;
     primary.set_standby(old, &json!({ "host": host, "port": port })).await?;
     until(primary, request.timeout, |view| judge::undemoted(old, &view, request).map_or(Ok(view), Err)).await
 }
 
-async fn caught_up(old: &View, standby: &Cluster, within: Millis) -> Result<View, Refusal> {
+async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Result<ClusterView, PromotionRefusal> {
     until(standby, within, |new| judge::lag(old, &new, within).map_or(Ok(new), Err)).await
 }
 
 /// Polls a cluster until `judge` accepts it. After `within`, returns its last error.
-async fn until<T, E>(cluster: &Cluster, within: Millis, judge: impl Fn(View) -> Result<T, E>) -> Result<T, E> {
+async fn until<T, E>(cluster: &Cluster, within: Millis, judge: impl Fn(ClusterView) -> Result<T, E>) -> Result<T, E> {
     let begun = Instant::now();
     loop {
         match judge(cluster.view().await) {
-            Err(_) if begun.elapsed() < Duration::from_millis(within.0) => sleep(LOOK).await,
-            judged => return judged,
+            Err(_) if begun.elapsed() < Duration::from_millis(within.0) => sleep(POLL_INTERVAL).await,
+            checked => return checked,
         }
     }
 }

@@ -11,7 +11,7 @@ use std::error::Error;
 use std::time::Duration;
 
 /// A member that takes longer to answer counts as silent.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One Patroni cluster.
 pub(crate) struct Cluster {
@@ -82,7 +82,7 @@ pub(crate) struct Listed {
 
 /// A cluster's state as reported by its members.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct View {
+pub(crate) struct ClusterView {
     pub(crate) answers: Vec<Status>,
     /// Each address without an answer, and why.
     pub(crate) silent: Vec<String>,
@@ -91,7 +91,7 @@ pub(crate) struct View {
     pub(crate) config: Option<(String, Value)>,
 }
 
-impl View {
+impl ClusterView {
     pub(crate) fn setting(&self, key: &str) -> &Value {
         self.config.as_ref().map_or(&Value::Null, |(_, config)| &config[key])
     }
@@ -121,15 +121,15 @@ fn cause(error: &reqwest::Error) -> String {
 
 impl Cluster {
     async fn get<T: DeserializeOwned>(&self, url: &str, path: &str) -> reqwest::Result<T> {
-        self.http.get(format!("{url}/{path}")).timeout(ANSWER).send().await?.error_for_status()?.json().await
+        self.http.get(format!("{url}/{path}")).timeout(REQUEST_TIMEOUT).send().await?.error_for_status()?.json().await
     }
 
-    pub(crate) async fn view(&self) -> View {
+    pub(crate) async fn view(&self) -> ClusterView {
         #[derive(Deserialize)]
         struct Members {
             members: Vec<Listed>,
         }
-        let mut view = View::default();
+        let mut view = ClusterView::default();
         let answers = join_all(self.urls.iter().map(|url| self.get::<Status>(url, "patroni"))).await;
         for (url, answer) in self.urls.iter().zip(answers) {
             match answer {
@@ -149,13 +149,13 @@ impl Cluster {
     }
 
     /// Sets `standby_cluster` in the dynamic configuration; null removes it.
-    pub(crate) async fn set_standby(&self, view: &View, to: &Value) -> Result<(), String> {
+    pub(crate) async fn set_standby(&self, view: &ClusterView, to: &Value) -> Result<(), String> {
         let (url, _) = view.config.as_ref().ok_or("no member reaches its configuration store")?;
         let mut request = self.http.patch(format!("{url}/config")).json(&json!({ "standby_cluster": to }));
         if let Some((user, password)) = &self.login {
             request = request.basic_auth(user, Some(password));
         }
-        let answer = request.timeout(ANSWER).send().await.and_then(reqwest::Response::error_for_status);
+        let answer = request.timeout(REQUEST_TIMEOUT).send().await.and_then(reqwest::Response::error_for_status);
         answer.map(drop).map_err(|error| format!("PATCH {url}/config: {}", cause(&error)))
     }
 }

@@ -1,43 +1,56 @@
 //! Tests every refusal against responses in Patroni's format. End-to-end tests against Patroni itself are in `tests/`.
 
-use crate::patroni::Refusal::*;
+use crate::patroni::PromotionRefusal::*;
 use crate::patroni::judge::{lag, refusals, undemoted};
-use crate::patroni::rest::{Status, View};
-use crate::patroni::{Refusal, Request};
+use crate::patroni::rest::{ClusterView, Status};
+use crate::patroni::{PromoteRequest, PromotionRefusal};
 use serde_json::{Value, from_value, json};
 use tidegate_domain::{LossBound, Millis, Wall};
 
 const LIMIT: Millis = Millis(10_000);
 
-fn view(name: &str, role: &str, xlog: &Value, config: Value) -> View {
+fn view(name: &str, role: &str, xlog: &Value, config: Value) -> ClusterView {
     let status = json!({ "patroni": { "name": name }, "timeline": 1, "database_system_identifier": "7", "xlog": xlog });
     let listed = json!([{ "name": name, "role": role, "tags": { "tidegate_region": "aws/eu-central-1" } }]);
     let answers = vec![Status { url: name.to_owned(), ..from_value(status).unwrap() }];
-    View { answers, silent: Vec::new(), listed: from_value(listed).unwrap(), config: Some((name.to_owned(), config)) }
+    ClusterView {
+        answers,
+        silent: Vec::new(),
+        listed: from_value(listed).unwrap(),
+        config: Some((name.to_owned(), config)),
+    }
 }
 
-fn primary() -> View {
+fn primary() -> ClusterView {
     view("a", "leader", &json!({ "location": 900 }), json!({}))
 }
 
-fn standby(name: &str, received: u64) -> View {
+fn standby(name: &str, received: u64) -> ClusterView {
     let committed = "1970-01-01 01:00:40.250000+01:00";
     let xlog = json!({ "received_location": received, "replayed_location": 500, "replayed_timestamp": committed });
     view(name, "standby_leader", &xlog, json!({ "standby_cluster": { "port": 5432 } }))
 }
 
-fn request() -> Request {
+fn request() -> PromoteRequest {
     let permitted = ["aws/eu-central-1".to_owned()].into();
-    Request { permitted, max_lag: LIMIT, fenced: false, loss: None, dry_run: false, timeout: LIMIT, now: Wall(60_250) }
+    PromoteRequest {
+        permitted,
+        max_lag: LIMIT,
+        fenced: false,
+        loss: None,
+        dry_run: false,
+        timeout: LIMIT,
+        now: Wall(60_250),
+    }
 }
 
 #[test]
-fn no_word_of_a_person_lifts_these() {
-    let check = |change: fn(&mut View, &mut View), expected: &[Refusal]| {
+fn operator_flags_cannot_override_these_refusals() {
+    let check = |change: fn(&mut ClusterView, &mut ClusterView), expected: &[PromotionRefusal]| {
         let (mut old, mut new) = (primary(), standby("b", 900));
         change(&mut old, &mut new);
         assert_eq!(
-            refusals(&old, &new, &Request { fenced: true, loss: Some(LossBound::Whatever), ..request() }),
+            refusals(&old, &new, &PromoteRequest { fenced: true, loss: Some(LossBound::Unbounded), ..request() }),
             expected
         );
     };
@@ -46,18 +59,18 @@ fn no_word_of_a_person_lifts_these() {
     check(|_, new| new.listed[0].tags = Value::Null, &[Unplaced("b".into())]);
     check(|_, new| new.listed[0].tags["tidegate_region"] = json!("x/y"), &[Forbidden("b".into(), "x/y".into())]);
     check(|old, _| old.config = Some(("a".into(), json!({ "pause": true }))), &[Paused("primary")]);
-    check(|old, _| *old = standby("a", 900), &[Refusal::FollowsAnother]);
+    check(|old, _| *old = standby("a", 900), &[PromotionRefusal::FollowsAnother]);
     check(|old, _| old.config = None, &[NoStore]);
     check(|old, _| old.answers[0].database_system_identifier = None, &[OtherSystem("a".into())]);
-    check(|old, _| old.listed.extend(standby("c", 0).listed), &[Unasked("c".into())]);
+    check(|old, _| old.listed.extend(standby("c", 0).listed), &[NotQueried("c".into())]);
     check(|old, new| new.config = old.config.clone(), &[TwoPrimaries("a".into())]);
 }
 
 #[test]
-fn a_silent_primary_needs_a_word_for_the_fence_and_one_for_the_loss() {
-    let (old, mut new) = (View { silent: vec!["a".into()], ..View::default() }, standby("b", 900));
+fn silent_primary_needs_both_fenced_and_loss_bound() {
+    let (old, mut new) = (ClusterView { silent: vec!["a".into()], ..ClusterView::default() }, standby("b", 900));
     assert_eq!(refusals(&old, &new, &request()), [Unfenced("a".into()), LagUnknown]);
-    let up_to = |ms| Request { fenced: true, loss: Some(LossBound::UpTo(Millis(ms))), ..request() };
+    let up_to = |ms| PromoteRequest { fenced: true, loss: Some(LossBound::UpTo(Millis(ms))), ..request() };
     assert_eq!(refusals(&old, &new, &up_to(19_999)), [OverBound(Millis(20_000), Millis(19_999))]);
     assert_eq!(refusals(&old, &new, &up_to(20_000)), []);
     new.answers[0].xlog.replayed_timestamp = None;
@@ -75,9 +88,14 @@ fn lag_is_what_was_neither_received_nor_replayed_on_the_same_timeline() {
 
 #[test]
 fn a_demotion_is_proven_only_by_the_old_primary_in_recovery() {
-    let missing = |now: View| undemoted(&primary(), &now, &Request { fenced: true, ..request() }).unwrap_or_default();
+    let missing = |now: ClusterView| {
+        undemoted(&primary(), &now, &PromoteRequest { fenced: true, ..request() }).unwrap_or_default()
+    };
     assert_eq!(missing(standby("a", 1000)), "");
     assert_eq!(missing(primary()), "a still takes writes");
-    assert_eq!(missing(View { silent: vec!["a".into()], ..View::default() }), "a is not back in recovery");
-    assert!(missing(View { config: primary().config, ..standby("a", 1000) }).contains("no `standby_cluster`"));
+    assert_eq!(
+        missing(ClusterView { silent: vec!["a".into()], ..ClusterView::default() }),
+        "a is not back in recovery"
+    );
+    assert!(missing(ClusterView { config: primary().config, ..standby("a", 1000) }).contains("no `standby_cluster`"));
 }

@@ -2,7 +2,7 @@
 
 use crate::{TICK, designed, shipped};
 use tidegate::backtest::traces::Availability;
-use tidegate::backtest::{Against, Error, Options, Policy, Traces, backtest, money};
+use tidegate::backtest::{Against, BacktestError, Options, Policy, Traces, backtest, from_dollars};
 use tidegate_domain::Millis;
 
 const READINGS: &str = "at_ms,available_at_ms,fresh_until_ms,subject,signal,value\n";
@@ -10,11 +10,11 @@ const CARBON: &str = "datetime_utc,direct_g_per_kwh,lifecycle_g_per_kwh\n";
 
 const SPOT: (&str, &str) = ("spot.csv", "elapsed_s,eu-west-3a,moon-1a\n0,0,1\n600,0,1\n");
 
-fn told(traces: &Traces) -> String {
+fn report_text(traces: &Traces) -> String {
     backtest(traces, &Options::default(), &shipped(), &[]).unwrap().to_string()
 }
 
-fn read(files: &[(&str, &str)]) -> Result<Traces, Error> {
+fn read(files: &[(&str, &str)]) -> Result<Traces, BacktestError> {
     Traces::read(folder(files).path())
 }
 
@@ -46,25 +46,25 @@ fn files_are_read_as_spreadsheets_write_them() {
     for (need, cost) in [(3, 0.3315), (4, 0.51)] {
         let report =
             backtest(&traces, &Options { need, ..Options::default() }, &shipped(), &Against::baselines()).unwrap();
-        assert_eq!(report.studies[0].cells[0].scores["static-home"].cost, money(cost));
+        assert_eq!(report.studies[0].cells[0].scores["static-home"].cost, from_dollars(cost));
         assert!(report.html(&[]).contains("too few days"));
     }
 }
 
 #[test]
-fn files_of_one_name_stay_apart_and_one_without_any_spot_is_told() {
+fn same_named_files_stay_separate_and_missing_spot_is_noted() {
     let traces = read(&[("aws.csv", SPOT.1), ("below/aws.csv", "elapsed_s,a,b\n0,0,16\n600,0,16\n")]).unwrap();
-    let said = backtest(&traces, &Options { need: 16, ..Options::default() }, &shipped(), &[]).unwrap().to_string();
+    let output = backtest(&traces, &Options { need: 16, ..Options::default() }, &shipped(), &[]).unwrap().to_string();
     assert!(
-        said.contains("aws: NO SPOT") && said.contains("counts 16 machines") && !said.contains("below: NO"),
-        "{said}"
+        output.contains("aws: NO SPOT") && output.contains("counts 16 machines") && !output.contains("below: NO"),
+        "{output}"
     );
     assert_eq!(traces.availability[1].name, "aws in below");
 }
 
 #[test]
-fn a_fault_is_named_by_file_line_and_column() {
-    for (text, says) in [
+fn error_names_file_line_and_column() {
+    for (text, expected) in [
         ("elapsed_s,a,b\r\n0,1,1\r\n60,1,NaN\r\n", "t.csv:3, column `b`: `NaN`"),
         ("elapsed_s,a,b\n0,1,1\n60,1,1\n180,1,1\n", "t.csv:4, column `elapsed_s`"),
         ("elapsed_s,a,b\n0,1,1\n0,1,1\n", "t.csv:3, column `elapsed_s`"),
@@ -78,8 +78,8 @@ fn a_fault_is_named_by_file_line_and_column() {
         (&format!("{READINGS}0,0,1,aws/a,spot,-1\n"), "column `value`"),
         (&format!("{READINGS}0,0,1,payroll/eu,demand,1\n"), "column `subject`"),
     ] {
-        let said = read(&[("t.csv", text)]).unwrap_err().to_string();
-        assert!(said.contains(says), "{text:?}: {said}");
+        let output = read(&[("t.csv", text)]).unwrap_err().to_string();
+        assert!(output.contains(expected), "{text:?}: {output}");
     }
 }
 
@@ -95,13 +95,13 @@ fn a_history_is_replayed_at_its_own_prices() {
         "$25.00 4.00 $5.10 recorded"
     );
     assert_eq!(
-        (cell.scores["tidegate"].economic_moves, &study.unbelieved),
+        (cell.scores["tidegate"].economic_moves, &study.rejected_readings),
         (1, &[("absurd", 1), ("unknown", 1)].into())
     );
 }
 
 #[test]
-fn what_a_server_exports_is_read() {
+fn server_export_is_readable() {
     let readings = include_str!("../../../crates/feeds/golden/readings.csv");
     let traces =
         read(&[("readings.csv", readings), ("focus.csv", include_str!("../../../crates/feeds/golden/focus.csv"))]);
@@ -122,7 +122,7 @@ fn tests_are_found_below_a_folder_and_find_their_policy() {
 }
 
 #[test]
-fn small_flaws_are_mended_and_noted() {
+fn small_flaws_are_repaired_and_noted() {
     let traces = read(&[
         SPOT,
         ("one.csv", "elapsed_s,a\n0,1\n60,1\n"),
@@ -133,7 +133,7 @@ fn small_flaws_are_mended_and_noted() {
     let traces = traces.unwrap();
     assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(600_000), &vec![0, 2, 2, 0]));
     assert!(traces.grids.iter().all(|grid| grid.hours == [(3_000, 3_000)]));
-    let text = told(&traces);
+    let text = report_text(&traces);
     for note in ["one: skipped", "as even: 2.", "count before: 2.", "DE: `lifecycle", "NL: `direct"] {
         assert!(text.contains(note), "{note}: {text}");
     }
@@ -145,7 +145,7 @@ fn one_year_of_each_grid_is_used_and_named() {
     let traces =
         read(&[SPOT, ("ES-2021.csv", &a), ("ES-2022.csv", &b), ("ES-2023.csv", &c), ("NO-2022.csv", &b)]).unwrap();
     assert_eq!(traces.grids.iter().map(|grid| &grid.zone).collect::<Vec<_>>(), ["ES", "NO"]);
-    assert!(told(&traces).contains("ES 2022, NO 2022 (2 of 4 files)"));
+    assert!(report_text(&traces).contains("ES 2022, NO 2022 (2 of 4 files)"));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_site_has_a_country_or_a_note() {
     let countries = ["eu-west-3a", "europe-west10-a", "europe-west1-b"]
         .map(|zone| tidegate::backtest::fleets::site("", zone).1.to_string());
     assert_eq!(countries, ["FR", "DE", "BE"]);
-    let text = told(&read(&[SPOT]).unwrap());
+    let text = report_text(&read(&[SPOT]).unwrap());
     assert!(text.contains("cloud/moon-1a is not known") && text.matches("ZZ").count() == 1, "{text}");
 }
 
@@ -161,7 +161,7 @@ fn a_site_has_a_country_or_a_note() {
 fn one_bad_price_sets_no_list_price() {
     for (signal, bad) in [("spot", "9999"), ("on_demand", "0.0001")] {
         let rows = [bad, "1", "1"].map(|price| format!("0,0,9,aws/a,{signal},{price}\n")).concat();
-        let text = told(&read(&[("r.csv", &format!("{READINGS}{rows}"))]).unwrap());
+        let text = report_text(&read(&[("r.csv", &format!("{READINGS}{rows}"))]).unwrap());
         assert!(text.contains("(absurd): 1."), "{text}");
     }
 }
@@ -169,16 +169,19 @@ fn one_bad_price_sets_no_list_price() {
 #[test]
 fn carbon_is_called_recorded_only_where_it_was() {
     let mut rows = format!("{READINGS}0,0,9,aws/a,spot,1\n");
-    for (row, says) in
+    for (row, expected) in
         [("b,spot", "not recorded"), ("a,carbon_marginal", "partly recorded"), ("b,carbon_marginal", "recorded")]
     {
         rows.extend(["0,0,9,aws/", row, ",1\n"]);
-        assert!(told(&read(&[("r.csv", &rows)]).unwrap()).contains(&format!("Carbon: {says}.")), "{says}");
+        assert!(
+            report_text(&read(&[("r.csv", &rows)]).unwrap()).contains(&format!("Carbon: {expected}.")),
+            "{expected}"
+        );
     }
 }
 
 #[test]
-fn reference_rows_bind_only_their_own_files() {
+fn reference_rows_apply_only_to_their_own_files() {
     let mut files = designed::FILES.map(|(sites, rows, sum)| {
         let mut sites = vec![(String::new(), vec![0; rows]); sites];
         sites[0].1[0] = u32::try_from(sum).unwrap();

@@ -15,7 +15,7 @@ fn no_sequence_of_moves_beats_an_oracle() {
         let mut game = Game::uniform(3, rng.random_range(0..6), TICK);
         game.costs = (0..18).map(|_| rng.random_range(0..9)).collect();
         game.open = (0..3).map(|_| rng.random_bool(0.8)).collect();
-        (game.home, game.residency) = (round % 3, Millis(rng.random_range(0..4 * TICK.0)));
+        (game.home, game.dwell_time) = (round % 3, Millis(rng.random_range(0..4 * TICK.0)));
         let frozen = rng.random_range(0..9);
         game.frozen.push(Millis(frozen * TICK.0)..Millis((frozen + 1) * TICK.0));
         for (a, b) in [(0, 1), (1, 0), (2, 1), (0, 2)].into_iter().filter(|_| round % 2 == 0) {
@@ -29,7 +29,7 @@ fn no_sequence_of_moves_beats_an_oracle() {
             ((0..729).map(route).collect::<Vec<_>>(), Game { moves: vec![vec![0; 3]; 3], ..game.clone() });
         for oracle in Oracle::ALL {
             let allowed = |route: &&Route| {
-                let rested = route.windows(2).all(|pair| (pair[1].0 - pair[0].0) as u64 * TICK.0 >= game.residency.0);
+                let rested = route.windows(2).all(|pair| (pair[1].0 - pair[0].0) as u64 * TICK.0 >= game.dwell_time.0);
                 (oracle == Oracle::NoCompliance || route.iter().all(|hop| game.open[hop.1]))
                     && (oracle != Oracle::SameRules || (rested && route.iter().all(|hop| hop.0 as u64 != frozen)))
             };

@@ -5,31 +5,38 @@ use proptest::prelude::*;
 use tidegate::backtest::case::Case;
 use tidegate::backtest::replay::replay;
 use tidegate::backtest::study::PRODUCT;
-use tidegate::backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, money};
-use tidegate_domain::{Bps, Endpoint, Fact, FreezeWindow, MilliRps, Millis, Name, Reading, Signal, Term};
+use tidegate::backtest::{Against, DAY, Options, backtest, diff, dollars, fleets, from_dollars};
+use tidegate_domain::{
+    Bps, CostTerm, Endpoint, FeedFact, FeedReading, FeedValue, FreezeWindow, MilliRps, Millis, Name,
+};
 
 /// Ten hours, with a move costing $2. Home costs $3 an hour; `other` gives the other site's price from each tick on.
 fn two_sites(other: &[(usize, f64)]) -> Case {
     let sites = ["us-east-1", "eu-central-1"].map(|region| fleets::site("aws", region));
-    let case = Case::new(fleets::made_up(&sites, 0, &[2.0], TICK), 40);
+    let case = Case::new(fleets::synthetic(&sites, 0, &[2.0], TICK), 40);
     let prices = [(0, 0, 3.0)].into_iter().chain(other.iter().map(|(tick, price)| (*tick, 1, *price)));
     Case {
-        readings: prices.map(|(tick, at, price)| case.reading(tick, at.into(), Signal::Spot(money(price)))).collect(),
+        readings: prices
+            .map(|(tick, at, price)| case.reading(tick, at.into(), FeedValue::Spot(from_dollars(price))))
+            .collect(),
         ..case
     }
 }
 
 #[test]
-fn the_bill_is_what_a_hand_would_sum() {
+fn cost_matches_hand_calculation() {
     let case = two_sites(&[(0, 1.0), (20, 5.0), (21, 1.0)]);
     let scores = study(&case, &shipped(), &Against::baselines()).cells.remove(0).scores;
     let costs = ["static-home", "optimum", "optimum-free-moves", "greedy"].map(|player| dollars(scores[player].cost));
     assert_eq!(costs, [30.0, 13.0, 10.5, 16.5]);
     let greedy = &scores["greedy"];
-    assert_eq!((greedy.economic_moves, greedy.flaps, greedy.hasty, greedy.residencies), (3, 1, 1, [1, 0, 1, 0, 0]));
-    assert_eq!((greedy.weight_variation, greedy.terms[Term::Migration as usize]), (3.0, 6.0));
+    assert_eq!(
+        (greedy.economic_moves, greedy.flaps, greedy.dwell_violations, greedy.residencies),
+        (3, 1, 1, [1, 0, 1, 0, 0])
+    );
+    assert_eq!((greedy.weight_variation, greedy.terms[CostTerm::Migration as usize]), (3.0, 6.0));
     let path = replay(&case, &shipped()).unwrap().paths.pop_first().unwrap().1;
-    assert_eq!((path.len(), scores[PRODUCT].cost), (2, money(13.0) + money(2.0).over(path[1].at)));
+    assert_eq!((path.len(), scores[PRODUCT].cost), (2, from_dollars(13.0) + from_dollars(2.0).over(path[1].at)));
 }
 
 #[test]
@@ -38,36 +45,39 @@ fn a_ramp_is_one_move() {
     let path = replay(&case, &shipped()).unwrap().paths.pop_first().unwrap().1;
     assert_eq!((path.len(), path[3].at.0 - path[1].at.0), (4, 20_000));
     let own = study(&case, &shipped(), &[]).rows.remove(0).total;
-    assert_eq!((own.economic_moves, own.violations(), money(own.terms[Term::Migration as usize])), (1, 0, money(2.0)));
+    assert_eq!(
+        (own.economic_moves, own.violations(), from_dollars(own.terms[CostTerm::Migration as usize])),
+        (1, 0, from_dollars(2.0))
+    );
 }
 
 #[test]
-fn a_figure_that_comes_late_is_billed_from_its_time_and_used_from_its_arrival() {
+fn late_reading_is_billed_from_its_time_and_used_from_its_arrival() {
     let mut case = two_sites(&[(0, 4.0), (4, 1.0)]);
     case.readings[2].available_at = case.start + case.time(20);
     let scores = study(&case, &shipped(), &Against::baselines()).cells.remove(0).scores;
     assert_eq!(["optimum", "greedy"].map(|player| dollars(scores[player].cost)), [14.0, 22.0]);
-    assert!(scores[PRODUCT].economic_moves == 1 && scores[PRODUCT].cost > money(22.0));
+    assert!(scores[PRODUCT].economic_moves == 1 && scores[PRODUCT].cost > from_dollars(22.0));
 }
 
 #[test]
 fn demand_is_billed_and_a_notice_between_two_ticks_moves() {
     let mut case = two_sites(&[(0, 3.0)]);
     let (start, group) = (case.start, case.fleet.groups[0].name.clone());
-    let said = |fact, from, until| Reading {
+    let reading_of = |fact, from, until| FeedReading {
         fact,
         at: start + Millis(from),
         available_at: start + Millis(from),
         fresh_until: start + Millis(until),
     };
-    case.readings.push(said(
-        Fact::Demand { class: "service-1/any".to_owned(), group, load: MilliRps(200_000) },
+    case.readings.push(reading_of(
+        FeedFact::Demand { class: "service-1/any".to_owned(), group, load: MilliRps(200_000) },
         0,
         3_600_000,
     ));
-    case.readings.push(said(Fact::Eviction { endpoint: "service-1-0".to_owned() }, 7_260_000, 7_290_000));
+    case.readings.push(reading_of(FeedFact::Eviction { endpoint: "service-1-0".to_owned() }, 7_260_000, 7_290_000));
     let own = study(&case, &shipped(), &[]).rows.remove(0).total;
-    assert_eq!((own.other_moves, own.economic_moves, own.cost), (1, 0, money(35.0)));
+    assert_eq!((own.other_moves, own.economic_moves, own.cost), (1, 0, from_dollars(35.0)));
 }
 
 #[test]
@@ -77,11 +87,11 @@ fn a_pool_is_billed_on_demand_only_while_most_of_its_machines_have_a_notice() {
         fleet.endpoints.extend(["b", "c"].map(|name| Endpoint { name: Name::new(name).unwrap(), ..home.clone() }));
     });
     let costs = ["b", "c"].map(|endpoint| {
-        let (fact, at) = (Fact::Eviction { endpoint: endpoint.to_owned() }, case.start);
-        case.readings.push(Reading { fact, at, available_at: at, fresh_until: at + Millis::HOUR });
+        let (fact, at) = (FeedFact::Eviction { endpoint: endpoint.to_owned() }, case.start);
+        case.readings.push(FeedReading { fact, at, available_at: at, fresh_until: at + Millis::HOUR });
         study(&case, &shipped(), &Against::baselines()).cells[0].scores["static-home"].cost
     });
-    assert_eq!(costs, [money(30.0), money(30.06)]);
+    assert_eq!(costs, [from_dollars(30.0), from_dollars(30.06)]);
 }
 
 #[test]
@@ -103,7 +113,7 @@ fn a_shift_in_time_changes_nothing() {
     for case in cases(2) {
         // Crosses a month boundary and is not a whole number of minutes.
         let by = Millis(394 * DAY.0 + 12_345_678);
-        let shift = |r: &Reading| Reading { at: r.at + by, available_at: r.available_at + by, ..r.clone() };
+        let shift = |r: &FeedReading| FeedReading { at: r.at + by, available_at: r.available_at + by, ..r.clone() };
         let later =
             Case { start: case.start + by, readings: case.readings.iter().map(shift).collect(), ..case.clone() };
         let [now, then] = [case, later].map(|case| study(&case, &shipped(), &[]));
@@ -118,12 +128,12 @@ fn no_price_and_no_carbon_buys_a_forbidden_region() {
     for price in [0.0, 0.07] {
         let [_, mut case] = cases(3);
         for reading in &mut case.readings {
-            if let Fact::Region(region, signal) = &mut reading.fact
+            if let FeedFact::Region(region, signal) = &mut reading.fact
                 && region.region.as_str() == "be"
             {
                 *signal = match *signal {
-                    Signal::Carbon(_, method) => Signal::Carbon(0, method),
-                    _ => Signal::Spot(money(price)),
+                    FeedValue::Carbon(_, method) => FeedValue::Carbon(0, method),
+                    _ => FeedValue::Spot(from_dollars(price)),
                 };
             }
         }
@@ -172,15 +182,15 @@ fn costs_are_ordered_and_rules_kept(seed: u64) {
 }
 
 #[test]
-fn a_dearer_region_more_never_raises_the_cost_past_the_bound() {
+fn adding_a_more_expensive_region_keeps_cost_within_the_bound() {
     for seed in 20..24 {
         let [mut four, _] = cases(seed);
         // The fourth has machines when the first has, at a higher price.
         let [first, fourth] = [0, 3].map(|at| four.fleet.regions[at].name.clone());
-        let twin = |r: &Reading| match &r.fact {
-            Fact::Region(name, Signal::Available(_)) if *name == fourth => vec![],
-            Fact::Region(name, is @ Signal::Available(_)) if *name == first => {
-                vec![r.clone(), Reading { fact: Fact::Region(fourth.clone(), *is), ..r.clone() }]
+        let twin = |r: &FeedReading| match &r.fact {
+            FeedFact::Region(name, FeedValue::Available(_)) if *name == fourth => vec![],
+            FeedFact::Region(name, is @ FeedValue::Available(_)) if *name == first => {
+                vec![r.clone(), FeedReading { fact: FeedFact::Region(fourth.clone(), *is), ..r.clone() }]
             }
             _ => vec![r.clone()],
         };
@@ -192,15 +202,15 @@ fn a_dearer_region_more_never_raises_the_cost_past_the_bound() {
             // 1.5 (2n − 1) with the previous n, plus four moves, plus the most that half an hour of dwell time can cost
             // per move.
             let bound = floor
-                + (without.optimum().cost - floor).part(15, 2)
-                + money(4.0 * with.migration + 1.07 * f64::from(own.economic_moves));
-            assert!(own.cost <= bound.min(without.scores[PRODUCT].cost.part(110, 100)), "{with:?}");
+                + (without.optimum().cost - floor).mul_div(15, 2)
+                + from_dollars(4.0 * with.migration + 1.07 * f64::from(own.economic_moves));
+            assert!(own.cost <= bound.min(without.scores[PRODUCT].cost.mul_div(110, 100)), "{with:?}");
         }
     }
 }
 
 #[test]
-fn who_cheats_is_disqualified_however_cheap() {
+fn rule_violation_disqualifies_regardless_of_cost() {
     let cheat = Against::Policy(Box::new(allowing("all", "true")));
     let rows = study(&two_sites(&[(0, 1.0)]), &allowing("us", "input.place.jurisdiction == \"US\""), &[cheat]).rows;
     assert_eq!((rows[0].ratio.worst, rows[0].disqualified, rows[0].pareto), (1.0, false, true));
@@ -220,12 +230,12 @@ fn who_cheats_is_disqualified_however_cheap() {
 #[test]
 fn a_fleet_with_shares_and_one_with_single_sites_are_replayed() {
     let mut fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
-    fleet.classes.iter_mut().for_each(|class| class.migration_cost = money(1.0));
+    fleet.classes.iter_mut().for_each(|class| class.migration_cost = from_dollars(1.0));
     let case = tidegate::backtest::recipe::series(&traces(4, 2), &Options { fleet: Some(fleet), ..Options::default() })
         .unwrap()[0]
         .1[0]();
     let single = edited(&case, |fleet| {
-        fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.one_site = true)
+        fleet.economics.iter_mut().flat_map(|e| &mut e.workloads).for_each(|w| w.single_site = true)
     });
     for (case, cells) in [(case, 8), (single, 5)] {
         let study = study(&case, &shipped(), &Against::baselines());
@@ -242,7 +252,7 @@ fn a_fleet_with_shares_and_one_with_single_sites_are_replayed() {
 }
 
 #[test]
-fn a_report_says_where_its_figures_come_from_and_needs_nothing_else() {
+fn report_states_provenance_and_is_self_contained() {
     let mut traces = traces(5, 7);
     traces.availability[0].name = "<script>".to_owned();
     let run = || backtest(&traces, &Options::default(), &shipped(), &Against::baselines()).unwrap();
@@ -267,7 +277,7 @@ fn a_report_says_where_its_figures_come_from_and_needs_nothing_else() {
 }
 
 #[test]
-fn a_diff_names_what_widens_and_what_comes_of_it() {
+fn diff_lists_widened_permissions_and_changed_decisions() {
     let old = allowing("old", "count({input.place.jurisdiction} & {\"BE\", \"CN\"}) == 0");
     let (traces, options, new) = (traces(6, 1), Options::default(), allowing("new", "true"));
     assert!(diff(&traces, &options, &old, &old).unwrap().is_empty());
@@ -290,7 +300,7 @@ fn a_list_of_countries_that_is_dropped_widens() {
 }
 
 #[test]
-fn made_up_classes_give_no_all_clear() {
+fn diff_on_synthetic_classes_is_inconclusive() {
     let [old, new, alike] = ["input.service != \"payroll\"", "true", "1 == 1"].map(|when| allowing("p", when));
     let found = diff(&traces(6, 1), &Options::default(), &old, &new).unwrap();
     assert!(!found.is_empty() && found.to_string().contains("INCONCLUSIVE"), "{found}");
@@ -300,7 +310,7 @@ fn made_up_classes_give_no_all_clear() {
 }
 
 #[test]
-fn a_rival_that_serves_nobody_wins_nothing() {
+fn policy_that_serves_nothing_cannot_win() {
     let idle = Against::Policy(Box::new(allowing("none", "false")));
     let report = backtest(&traces(6, 1), &Options::default(), &shipped(), &[idle]).unwrap();
     let row = serde_json::to_value(&report.studies[0].rows[1]).unwrap();
@@ -309,7 +319,7 @@ fn a_rival_that_serves_nobody_wins_nothing() {
 }
 
 #[test]
-fn a_report_tells_how_much_was_stale() {
+fn report_states_the_stale_share() {
     let mut case = two_sites(&[(0, 1.0)]);
     assert!(study(&case, &shipped(), &[]).caveats.is_empty());
     case.readings[1].fresh_until = case.start + case.time(20);
@@ -317,7 +327,7 @@ fn a_report_tells_how_much_was_stale() {
 }
 
 #[test]
-fn another_seed_draws_other_lives() {
+fn seed_changes_the_short_runs() {
     let traces = traces(1, 5);
     let first_days = |seed| {
         let options = Options { sweep: true, seed, ..Options::default() };

@@ -4,12 +4,12 @@
 use crate::server::{Reply, start};
 use crate::{code, golden, run, shown, stderr, stdout};
 
-fn kept(name: &str) -> String {
+fn read_golden(name: &str) -> String {
     std::fs::read_to_string(format!("{}/golden/{name}", env!("CARGO_MANIFEST_DIR"))).expect("a golden file")
 }
 
 #[test]
-fn money_is_shown_to_programs_and_to_people() {
+fn cost_commands_render_json_and_tables() {
     let cases: [(&str, &[&str], &str, &[&str]); 4] = [
         (
             "cost-explain.json",
@@ -26,29 +26,29 @@ fn money_is_shown_to_programs_and_to_people() {
             &["at azure=3x", "hourly cost: $"],
         ),
     ];
-    for (name, verb, path, words) in cases {
-        let (server, asked) = start(move |_, _| Reply::Json(200, kept(name)));
+    for (name, verb, path, expected) in cases {
+        let (server, requests) = start(move |_, _| Reply::Json(200, read_golden(name)));
         golden(name, stdout(&run(&[verb, &["--server", &server, "-o", "json"]].concat())));
         let out = run(&[verb, &["--server", &server]].concat());
-        assert!(code(&out) == 0 && words.iter().all(|word| stdout(&out).contains(word)), "{out:?}");
-        assert_eq!(asked.lock().unwrap()[0], format!("GET /v1/{path}"));
+        assert!(code(&out) == 0 && expected.iter().all(|word| stdout(&out).contains(word)), "{out:?}");
+        assert_eq!(requests.lock().unwrap()[0], format!("GET /v1/{path}"));
     }
 }
 
 #[test]
-fn a_bound_that_is_passed_and_a_price_that_is_ignored_are_said() {
+fn exceeded_bound_and_ignored_price_are_reported() {
     let (server, _) = start(|_, _| {
-        Reply::Json(200, kept("cost-report.json").replacen("\"paid_micros\": ", "\"paid_micros\": 999", 1))
+        Reply::Json(200, read_golden("cost-report.json").replacen("\"paid_micros\": ", "\"paid_micros\": 999", 1))
     });
     assert!(stdout(&run(&["cost", "report", "--server", &server])).contains("x failed certificate: payroll/eu"));
-    let (older, _) = start(|_, _| Reply::Json(200, kept("plan-live.json")));
+    let (older, _) = start(|_, _| Reply::Json(200, read_golden("plan-live.json")));
     assert!(
         stderr(&run(&["plan", "--lose", "aws", "--price", "gcp=2x", "--server", &older])).contains("ignored --price")
     );
 }
 
 #[test]
-fn an_export_has_one_header_and_is_whole_or_not_there() {
+fn export_is_atomic_and_has_one_header() {
     let home = tempfile::tempdir().unwrap();
     let export = |server: &str| run(&["cost", "export", shown(home.path()), "--last", "2d", "--server", server]);
     let (breaks, _) = start(|n, _| if n < 4 { Reply::Lines("head\n".into()) } else { Reply::Stream("head\n".into()) });
@@ -59,7 +59,7 @@ fn an_export_has_one_header_and_is_whole_or_not_there() {
 }
 
 #[test]
-fn a_notice_goes_to_every_server_though_one_is_away() {
+fn notice_reaches_all_servers_when_one_is_down() {
     let done =
         |_, _: &str| Reply::Json(200, r#"{"api_version":"tidegate/v1","changed":true,"sentences":["out"]}"#.into());
     let (a, b) = (start(done).0, start(done).0);

@@ -56,7 +56,7 @@ fn shown(path: &Path) -> &str {
 }
 
 #[test]
-fn a_diff_names_what_widens_and_the_policy() {
+fn diff_shows_widenings_and_policy_changes() {
     let home = tempfile::tempdir().expect("temporary folder");
     let old = fleet(home.path(), "old", &[]);
     let same = run(&["config", "diff", shown(&old), shown(&old)]);
@@ -93,7 +93,7 @@ fn a_diff_names_what_widens_and_the_policy() {
 }
 
 #[test]
-fn a_write_is_never_watched() {
+fn watch_is_rejected_for_writes() {
     // No server is needed, because the command fails before sending anything. Nothing listens at this address.
     let cases: &[&[&str]] = &[
         &["drain", "aws", "--reason", "x"],
@@ -125,7 +125,7 @@ fn a_write_is_never_watched() {
 }
 
 #[test]
-fn an_answer_that_cannot_be_written_is_a_failure_but_a_reader_that_left_is_none() {
+fn full_disk_fails_but_closed_pipe_does_not() {
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("/dev/full");
     for verb in [&["config", "schema"][..], &["completions", "bash"], &["explain", "TG-2001"]] {
         let out =
@@ -140,7 +140,7 @@ fn an_answer_that_cannot_be_written_is_a_failure_but_a_reader_that_left_is_none(
 }
 
 #[test]
-fn what_is_explained_is_checked_before_a_server_is_asked() {
+fn explain_validates_arguments_before_connecting() {
     let cases: &[(&[&str], &str)] = &[
         (&["explain", "region", "aws"], "PROVIDER/REGION"),
         (&["explain", "decision", "first"], "is not a decision ID"),
@@ -148,17 +148,17 @@ fn what_is_explained_is_checked_before_a_server_is_asked() {
         (&["explain", "service"], "needs a name"),
         (&["replay", "first"], "is not a decision ID"),
     ];
-    for (verb, words) in cases {
+    for (verb, expected) in cases {
         let out = run(&[*verb, &["--server", "http://127.0.0.1:1"]].concat());
         assert_eq!(code(&out), 2, "{verb:?}: {out:?}");
-        assert!(stderr(&out).contains(words), "{verb:?}: {out:?}");
+        assert!(stderr(&out).contains(expected), "{verb:?}: {out:?}");
     }
     let lower = run(&["explain", "tg-2001"]);
     assert!(code(&lower) == 0 && stdout(&lower).starts_with("# TG-2001"), "{lower:?}");
 }
 
 #[test]
-fn a_bootstrap_names_two_servers_and_no_far_one_unasked() {
+fn bootstrap_warns_on_one_server_and_rejects_remote_plaintext() {
     let base = ["bootstrap", "envoy", "--node", "edge-1", "--group", "edge-de"];
     let with = |more: &[&str]| run(&[&base[..], more].concat());
     let two = with(&["--xds", "127.0.0.1:8401", "--xds", "localhost:8402"]);
@@ -176,7 +176,7 @@ fn a_bootstrap_names_two_servers_and_no_far_one_unasked() {
 }
 
 #[test]
-fn certificates_are_made_in_four_commands_and_never_overwritten() {
+fn pki_issues_certificates_and_never_overwrites() {
     let home = tempfile::tempdir().expect("temporary folder");
     let pki =
         |args: &[&str]| tidegate(&[&["pki"][..], args].concat()).current_dir(home.path()).output().expect("it starts");
@@ -228,15 +228,15 @@ fn golden(name: &str, got: &str) {
         std::fs::create_dir_all(path.parent().expect("a parent")).expect("folder");
         std::fs::write(&path, got).expect("golden written");
     }
-    let kept = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(got, kept, "{name}: the JSON output changed");
+    let expected_json = std::fs::read_to_string(&path).unwrap_or_default();
+    assert_eq!(got, expected_json, "{name}: the JSON output changed");
     let first: serde_json::Value =
         serde_json::Deserializer::from_str(got).into_iter().next().expect("a document").expect("JSON");
     assert_eq!(first["api_version"], "tidegate/v1", "{name}");
 }
 
 #[test]
-fn json_of_the_verbs_that_need_no_server() {
+fn offline_commands_match_golden_json() {
     let home = tempfile::tempdir().expect("temporary folder");
     let good = fleet(home.path(), "good", &[]);
     let tight = fleet(home.path(), "tight", &[("places.yaml", "capacity: 120 rps", "capacity: 121 rps")]);

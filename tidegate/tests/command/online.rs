@@ -6,9 +6,9 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use tidegate_api::{
-    Audit, CheckLine, Checks, DatabaseLine, Databases, DecisionDetail, DecisionLine, DrainAnswer, DrainState, EdgeLine,
-    Edges, EventLine, Explanation, FindingLine, JoinToken, ObstacleLine, PlaceLine, RegionShare, Replay, ReplicaLine,
-    SplitLine, VERSION, VerdictLine, Verdicts, VoteLine, WhatIf,
+    Audit, BlockerLine, CheckLine, Checks, DatabaseLine, Databases, DecisionDetail, DecisionLine, DrainAnswer,
+    DrainState, EdgeLine, Edges, EventLine, Explanation, FindingLine, JoinToken, LocationLine, RegionShare, Replay,
+    ReplicaLine, SplitLine, VERSION, VerdictLine, Verdicts, VoteLine, WhatIf,
 };
 
 fn json<T: serde::Serialize>(value: &T) -> Reply {
@@ -33,7 +33,7 @@ fn answer() -> DrainAnswer {
 fn drain(phase: &str) -> DrainState {
     DrainState {
         id: 7,
-        place: "aws".to_owned(),
+        location: "aws".to_owned(),
         service: None,
         by: "anna".to_owned(),
         reason: "maintenance".to_owned(),
@@ -52,18 +52,18 @@ const WAIT: [&str; 5] = ["drain", "aws", "--reason", "maintenance", "--wait"];
 
 /// Runs `drain aws --wait`. The server answers the POST, then returns `states` in order, repeating the last.
 fn waited(more: &[&str], states: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
-    let (server, asked) = start(move |n, request| match request {
+    let (server, requests) = start(move |n, request| match request {
         "POST /v1/drains" => json(&answer()),
         _ => states[(n - 1).min(states.len() - 1)](),
     });
     let out = run(&[&WAIT[..], more, &["--server", &server]].concat());
-    let asked = asked.lock().expect("no panic").clone();
-    (out, asked)
+    let requests = requests.lock().expect("no panic").clone();
+    (out, requests)
 }
 
 #[test]
-fn a_drain_is_seen_through_a_restart_of_the_server() {
-    let (out, asked) = waited(
+fn drain_wait_survives_server_restart() {
+    let (out, requests) = waited(
         &["-o", "json"],
         vec![
             || json(&drain("stepping")),
@@ -77,11 +77,11 @@ fn a_drain_is_seen_through_a_restart_of_the_server() {
     assert!(stderr(&out).contains("retrying"), "{out:?}");
     // The output is one document, and `done` must be seen twice.
     golden("drain-wait.json", stdout(&out));
-    assert_eq!(asked.len(), 1 + 6, "{asked:?}");
+    assert_eq!(requests.len(), 1 + 6, "{requests:?}");
 }
 
 #[test]
-fn a_dry_run_of_a_restore_says_that_it_would_change_something() {
+fn restore_dry_run_reports_pending_changes() {
     let (server, _) = start(|_, _| json(&DrainAnswer { id: 0, changed: false, ..answer() }));
     let restore = ["restore", "aws", "--reason", "done", "--server", &server];
     assert_eq!(code(&run(&[&restore[..], &["--dry-run"]].concat())), 3);
@@ -89,24 +89,24 @@ fn a_dry_run_of_a_restore_says_that_it_would_change_something() {
 }
 
 #[test]
-fn a_drain_that_ended_is_said_to_have_ended() {
+fn drain_wait_fails_if_drain_is_removed() {
     let (out, _) = waited(&[], vec![|| json(&drain("stepping")), || refusal(tidegate_api::Code::NotFound)]);
     assert_eq!(code(&out), 1, "{out:?}");
     assert!(stderr(&out).contains("drain #7 ended before it finished"), "{out:?}");
 }
 
 #[test]
-fn a_drain_is_given_up_when_its_time_is_over() {
+fn drain_wait_times_out() {
     let (out, _) = waited(&["--timeout", "300ms"], vec![|| Reply::Nothing]);
     assert_eq!(code(&out), 5, "{out:?}");
     assert!(stderr(&out).contains("tidegate restore aws --reason"), "{out:?}");
 }
 
 #[test]
-fn a_question_goes_past_a_server_that_hangs_and_an_order_does_not() {
+fn reads_fail_over_but_interrupted_writes_do_not() {
     // Accepts connections but never responds.
     let hung = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (live, asked) = start(|_, request| match request {
+    let (live, requests) = start(|_, request| match request {
         "GET /v1/verdicts" => json(&samples::verdicts()),
         _ => Reply::Lines(event(1, "verdict")),
     });
@@ -119,24 +119,24 @@ fn a_question_goes_past_a_server_that_hangs_and_an_order_does_not() {
         let out = child.wait_with_output().expect("it ends");
         assert_eq!(code(&out), 0, "{out:?}");
     }
-    assert_eq!(asked.lock().expect("no panic").len(), 2);
+    assert_eq!(requests.lock().expect("no panic").len(), 2);
 
     let (broken, _) = start(|_, _| Reply::Nothing);
     let out = run(&["drain", "aws", "--reason", "maintenance", "--server", &format!("{broken},{live}")]);
     assert_eq!(code(&out), 1, "{out:?}");
     assert!(stderr(&out).contains("may have been applied"), "{out:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 2, "a write is not sent twice");
+    assert_eq!(requests.lock().expect("no panic").len(), 2, "a write is not sent twice");
 }
 
 /// One of several servers has lost the store or is starting.
 #[test]
-fn an_order_goes_past_a_server_that_sees_nobody_drive() {
+fn write_skips_server_without_leader() {
     for idle in [tidegate_api::Code::Follows, tidegate_api::Code::NotReady] {
         let (cut_off, _) = start(move |_, _| refusal(idle));
-        let (drives, asked) = start(|_, _| json(&answer()));
+        let (leader, requests) = start(|_, _| json(&answer()));
         let order = |servers: String| run(&["drain", "aws", "--reason", "maintenance", "--server", &servers]);
-        let out = order(format!("{cut_off},{drives}"));
-        assert_eq!((code(&out), asked.lock().expect("no panic").len()), (0, 1), "{out:?}");
+        let out = order(format!("{cut_off},{leader}"));
+        assert_eq!((code(&out), requests.lock().expect("no panic").len()), (0, 1), "{out:?}");
         // With no server left, the error from the one that responded is preferred over a connection failure.
         let out = order(format!("{cut_off},http://127.0.0.1:1"));
         assert!(code(&out) == 1 && stderr(&out).contains(idle.text()), "{out:?}");
@@ -144,32 +144,32 @@ fn an_order_goes_past_a_server_that_sees_nobody_drive() {
 }
 
 #[test]
-fn a_token_leaves_this_machine_in_plain_text_only_where_that_is_meant() {
+fn remote_plaintext_token_requires_insecure_flag() {
     let home = tempfile::tempdir().expect("temporary folder");
     let token = home.path().join("token");
     std::fs::write(&token, "secret").expect("a file");
     std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600)).expect("its mode");
-    let (driver, asked) = start(|_, _| json(&samples::verdicts()));
+    let (leader, requests) = start(|_, _| json(&samples::verdicts()));
     // This address is not recognized as local, but still reaches the test server.
-    let far = driver.replace("127.0.0.1", "[::ffff:127.0.0.1]");
+    let far = leader.replace("127.0.0.1", "[::ffff:127.0.0.1]");
     let elsewhere = tidegate_api::ApiError::new(tidegate_api::Code::Follows, "another server drives", "ask that one")
-        .with_elsewhere(Some(far.clone()));
+        .with_redirect(Some(far.clone()));
     let follows = serde_json::to_string(&elsewhere).expect("JSON");
     let (follower, _) = start(move |_, _| Reply::Json(503, follows.clone()));
     let token = token.to_str().expect("UTF-8");
     for server in [&far, &follower] {
-        let before = asked.lock().expect("no panic").len();
+        let before = requests.lock().expect("no panic").len();
         let ask = ["verdicts", "--server", server, "--token-file", token];
         let out = run(&ask);
         assert!(code(&out) == 2 && stderr(&out).contains("--insecure-plaintext"), "{out:?}");
-        assert_eq!(asked.lock().expect("no panic").len(), before, "nothing was sent");
+        assert_eq!(requests.lock().expect("no panic").len(), before, "nothing was sent");
         let out = run(&[&ask[..], &["--insecure-plaintext"]].concat());
-        assert_eq!((code(&out), asked.lock().expect("no panic").len()), (0, before + 1), "{out:?}");
+        assert_eq!((code(&out), requests.lock().expect("no panic").len()), (0, before + 1), "{out:?}");
     }
 }
 
 #[test]
-fn a_join_token_stands_alone_on_stdout_and_its_use_beside_it() {
+fn join_token_goes_to_stdout_and_instructions_to_stderr() {
     let made = JoinToken {
         api_version: VERSION.to_owned(),
         vantage: "aws-3".to_owned(),
@@ -189,16 +189,16 @@ fn a_join_token_stands_alone_on_stdout_and_its_use_beside_it() {
 /// Following the redirect would leak the token.
 #[test]
 fn a_redirect_is_not_followed() {
-    let (trap, asked) = start(|_, _| json(&samples::verdicts()));
-    let (server, _) = start(move |_, _| Reply::Elsewhere(trap.clone()));
+    let (trap, requests) = start(|_, _| json(&samples::verdicts()));
+    let (server, _) = start(move |_, _| Reply::Redirect(trap.clone()));
     let out = run(&["verdicts", "--server", &server]);
-    assert_eq!((code(&out), asked.lock().expect("no panic").len()), (1, 0), "{out:?}");
+    assert_eq!((code(&out), requests.lock().expect("no panic").len()), (1, 0), "{out:?}");
 }
 
 #[test]
-fn a_drain_goes_on_when_nobody_reads() {
+fn drain_wait_continues_after_stdout_fails() {
     let states: Vec<fn() -> Reply> = vec![|| json(&drain("stepping")), || json(&drain("done"))];
-    let (server, asked) = start(move |n, request| match request {
+    let (server, requests) = start(move |n, request| match request {
         "POST /v1/drains" => json(&answer()),
         _ => states[(n - 1).min(states.len() - 1)](),
     });
@@ -206,7 +206,7 @@ fn a_drain_goes_on_when_nobody_reads() {
     drop(reader);
     let out = tidegate(&WAIT).args(["--server", &server]).stdout(writer).output().expect("the program starts");
     assert_eq!(code(&out), 0, "{out:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 1 + 3);
+    assert_eq!(requests.lock().expect("no panic").len(), 1 + 3);
     // A full disk fails the command, but only after the drain is done.
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("/dev/full");
     let out = tidegate(&WAIT).args(["--server", &server]).stdout(full).output().expect("the program starts");
@@ -215,11 +215,11 @@ fn a_drain_goes_on_when_nobody_reads() {
 }
 
 #[test]
-fn a_check_waits_for_what_may_come_and_for_nothing_else() {
-    let (server, asked) = start(|_, _| refusal(tidegate_api::Code::Unauthenticated));
+fn check_wait_retries_only_transient_failures() {
+    let (server, requests) = start(|_, _| refusal(tidegate_api::Code::Unauthenticated));
     let out = run(&["check", "--wait", "1h", "--server", &server]);
     assert_eq!(code(&out), 1, "{out:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 1);
+    assert_eq!(requests.lock().expect("no panic").len(), 1);
 
     let (server, _) = start(|_, _| refusal(tidegate_api::Code::NotReady));
     let out = run(&["check", "--wait", "300ms", "--server", &server]);
@@ -230,7 +230,7 @@ fn a_check_waits_for_what_may_come_and_for_nothing_else() {
             name: name.to_owned(),
             grade: grade.to_owned(),
             found: "3 of 8".to_owned(),
-            mend: "`tidegate members` says why each does not vote".to_owned(),
+            hint: "`tidegate members` says why each does not vote".to_owned(),
         };
         json(&Checks { api_version: VERSION.to_owned(), checks: vec![line("vantages vote", grade)] })
     };
@@ -261,8 +261,8 @@ fn event(sequence: u64, kind: &str) -> String {
 }
 
 #[test]
-fn followed_events_are_taken_up_where_they_broke_off() {
-    let (server, asked) = start(|n, _| match n {
+fn followed_events_resume_after_interruption() {
+    let (server, requests) = start(|n, _| match n {
         0 => Reply::Stream(event(4, "verdict") + &event(5, "decision")),
         1 => Reply::Nothing,
         2 => Reply::Stream(event(6, "verdict")),
@@ -276,13 +276,16 @@ fn followed_events_are_taken_up_where_they_broke_off() {
         stderr(&out).contains("cut off after event 5") && stderr(&out).contains("cut off after event 6"),
         "{out:?}"
     );
-    let asked = asked.lock().expect("no panic").clone();
-    assert!(asked[0].ends_with("/v1/events?last=50&follow=true"), "{asked:?}");
-    assert!(asked[1].contains("from=5") && asked[2].contains("from=5") && asked[3].contains("from=6"), "{asked:?}");
+    let requests = requests.lock().expect("no panic").clone();
+    assert!(requests[0].ends_with("/v1/events?last=50&follow=true"), "{requests:?}");
+    assert!(
+        requests[1].contains("from=5") && requests[2].contains("from=5") && requests[3].contains("from=6"),
+        "{requests:?}"
+    );
 }
 
 #[test]
-fn refused_events_are_shown_alone() {
+fn denied_filter_shows_only_denials() {
     let (server, _) = start(|n, _| match n {
         0 => Reply::Lines(event(1, "verdict") + &event(2, "refused")),
         _ => Reply::Stream(event(3, "nacked") + &event(4, "verdict")),
@@ -303,15 +306,15 @@ fn refused_events_are_shown_alone() {
 }
 
 #[test]
-fn old_refusals_are_found_without_following() {
-    let (server, asked) =
+fn denied_filter_searches_the_whole_journal() {
+    let (server, requests) =
         start(|_, _| Reply::Lines((1..=9).map(|n| event(n, "refused")).collect::<String>() + &event(10, "verdict")));
     let out = run(&["events", "--denied", "--last", "2", "--server", &server]);
     assert_eq!(code(&out), 0, "{out:?}");
     let shown = stdout(&out);
     assert_eq!(shown.lines().count(), 2, "{shown}");
     assert!(shown.contains("event 8") && shown.contains("event 9"), "{shown}");
-    assert!(asked.lock().expect("no panic")[0].contains("from=0&denied=true"));
+    assert!(requests.lock().expect("no panic")[0].contains("from=0&denied=true"));
 }
 
 /// A minimal decision with this ID.
@@ -323,12 +326,12 @@ fn decision_of(id: u64) -> DecisionDetail {
         term: 1,
         fleet: String::new(),
         policy: String::new(),
-        kernel: String::new(),
+        planner: String::new(),
         input: String::new(),
         output: String::new(),
         verdicts: Vec::new(),
-        places: Vec::new(),
-        same_kernel: true,
+        locations: Vec::new(),
+        same_planner: true,
         acked_after_ms: None,
     }
 }
@@ -348,10 +351,10 @@ fn paged(request: &str) -> Reply {
             expected: "ee".to_owned(),
             got: "ee".to_owned(),
             bytes: 99,
-            other_kernel: None,
+            other_planner: None,
         });
     }
-    let (entries, fault, next) = match request {
+    let (entries, chain_error, next) = match request {
         "GET /v1/audit" => (4, None, Some(4)),
         "GET /v1/audit?after=4" => (4, Some("entry 6 does not follow"), Some(8)),
         "GET /v1/audit?after=8" => (1, None, None),
@@ -359,16 +362,16 @@ fn paged(request: &str) -> Reply {
     };
     json(&Audit {
         api_version: VERSION.to_owned(),
-        chain_intact: fault.is_none(),
-        chain_fault: fault.map(str::to_owned),
+        chain_intact: chain_error.is_none(),
+        chain_error: chain_error.map(str::to_owned),
         entries_checked: entries,
-        acts: vec![serde_json::from_str(&event(next.unwrap_or(9), "drain")).expect("an event")],
+        actions: vec![serde_json::from_str(&event(next.unwrap_or(9), "drain")).expect("an event")],
         next,
     })
 }
 
 #[test]
-fn verbs_that_list_go_through_all_pages() {
+fn list_commands_fetch_all_pages() {
     let (server, _) = start(|_, request| paged(request));
     let out = run(&["decisions", "--server", &server]);
     for id in 1..=5 {
@@ -384,7 +387,7 @@ fn verbs_that_list_go_through_all_pages() {
 fn verdict(kind: &str, name: &str, health: &str) -> VerdictLine {
     let vote = |vantage: &str| VoteLine {
         vantage: vantage.to_owned(),
-        place: "azure/westeurope".to_owned(),
+        location: "azure/westeurope".to_owned(),
         vote: "up".to_owned(),
         why: None,
         age_ms: Some(250),
@@ -394,7 +397,7 @@ fn verdict(kind: &str, name: &str, health: &str) -> VerdictLine {
         name: name.to_owned(),
         health: health.to_owned(),
         for_ms: 61_000,
-        electorate: 6,
+        voters: 6,
         eligible: 6,
         agreeing: 6,
         agreeing_providers: 3,
@@ -407,28 +410,28 @@ fn a_region_is_explained_with_the_votes_on_it_and_its_provider() {
     let explanation = || Explanation {
         api_version: VERSION.to_owned(),
         about: "region aws/us-east-1".to_owned(),
-        sentences: Vec::new(),
-        places: Vec::new(),
+        messages: Vec::new(),
+        locations: Vec::new(),
         verdicts: vec![
             verdict("provider", "aws", "healthy"),
             verdict("region", "aws/us-east-1", "healthy"),
             verdict("endpoint", "payroll-aws-us-east-1-0", "healthy"),
         ],
         would_change: vec!["it is down when 4 of its 6 see it failing".to_owned()],
-        lately: vec![serde_json::from_str(&event(7, "verdict")).expect("an event")],
+        recent_events: vec![serde_json::from_str(&event(7, "verdict")).expect("an event")],
     };
-    let (server, asked) = start(move |_, _| json(&explanation()));
+    let (server, requests) = start(move |_, _| json(&explanation()));
     let out = run(&["explain", "region", "aws/us-east-1", "--server", &server]);
     let shown = stdout(&out);
     assert!(shown.contains("votes on provider aws: azure-1 (azure/westeurope) up 250 ms"), "{shown}");
     assert!(shown.contains("6 of 6") && shown.contains("6, from 3 providers"), "{shown}");
     assert!(shown.contains("votes on region aws/us-east-1: ") && !shown.contains("votes on endpoint"), "{shown}");
-    assert_eq!(*asked.lock().expect("no panic"), ["GET /v1/explain/region/aws/us-east-1"]);
+    assert_eq!(*requests.lock().expect("no panic"), ["GET /v1/explain/region/aws/us-east-1"]);
     assert!(shown.contains("  would change it: it is down when") && shown.contains("\nlately\n"), "{shown}");
     for (kind, name) in [("provider", "aws"), ("endpoint", "payroll-aws-us-east-1-0")] {
         let out = run(&["explain", kind, name, "--server", &server]);
         assert!(stdout(&out).contains("votes on provider aws: "), "{out:?}");
-        assert_eq!(asked.lock().expect("no panic").last(), Some(&format!("GET /v1/explain/{kind}/{name}")));
+        assert_eq!(requests.lock().expect("no panic").last(), Some(&format!("GET /v1/explain/{kind}/{name}")));
     }
     let out = run(&["explain", "service", "payroll", "--server", &server]);
     assert!(!stdout(&out).contains("votes on"), "{out:?}");
@@ -445,7 +448,7 @@ fn cut_off() -> FindingLine {
 }
 
 #[test]
-fn what_was_found_stands_below_the_verdicts() {
+fn findings_are_listed_below_verdicts() {
     let (server, _) = start(|_, _| {
         json(&Verdicts { api_version: VERSION.to_owned(), verdicts: Vec::new(), findings: vec![cut_off()] })
     });
@@ -479,11 +482,11 @@ fn several_servers_are_listed_and_mixed_versions_warned_of() {
     }
     let versions = run(&["version", "--server", &server]);
     assert_eq!(code(&versions), 0, "{versions:?}");
-    let told: Vec<&str> = stdout(&versions).lines().collect();
+    let lines: Vec<&str> = stdout(&versions).lines().collect();
     // Dead servers and Envoys do not count towards mixed versions.
     let expected = ["servers  0.1.0 (server-1, server-3), 0.2.0 (server-2)", "probers  0.1.0", "edges    0.2.0"];
-    assert_eq!(told[1..4], expected, "{told:?}");
-    assert!(told[0].starts_with("tidegate ") && told[4].starts_with("! warning mixed versions"), "{told:?}");
+    assert_eq!(lines[1..4], expected, "{lines:?}");
+    assert!(lines[0].starts_with("tidegate ") && lines[4].starts_with("! warning mixed versions"), "{lines:?}");
 }
 
 /// One blocked database, and one whose record is not loaded yet.
@@ -498,7 +501,7 @@ fn databases() -> Databases {
         leased: false,
         position: (runs == "standby").then(|| "0/3000148 on timeline 1".to_owned()),
         lag_ms: (runs == "standby").then_some(12_000),
-        heard_ms: (runs == "standby").then_some(120),
+        last_seen_ms: (runs == "standby").then_some(120),
     };
     let database = |name: &str, phase: &str| DatabaseLine {
         name: name.to_owned(),
@@ -508,13 +511,13 @@ fn databases() -> Databases {
         ..DatabaseLine::default()
     };
     let blocked = DatabaseLine {
-        obstacles: vec![ObstacleLine {
+        blockers: vec![BlockerLine {
             member: Some("pg-b".to_owned()),
             why: "lacks the last 12.0 s (limit 10.0 s)".to_owned(),
-            lift: "the old primary comes back".to_owned(),
+            remedy: "the old primary comes back".to_owned(),
             runbook: "blocked-lag".to_owned(),
         }],
-        lifted_by: vec!["pg-b: the old primary comes back".to_owned()],
+        remedies: vec!["pg-b: the old primary comes back".to_owned()],
         members: vec![member("pg-a", 0, "unheard"), member("pg-b", 1, "standby")],
         ..database("payroll", "blocked")
     };
@@ -522,17 +525,17 @@ fn databases() -> Databases {
 }
 
 #[test]
-fn a_blocked_database_is_told_with_every_reason_and_what_lifts_it() {
+fn blocked_database_shows_blockers_and_remedies() {
     let (server, _) = start(|_, _| json(&databases()));
     let out = run(&["replicas", "--server", &server]);
-    for words in [
+    for expected in [
         "payroll  BLOCKED · epoch 4 · primary pg-a",
         "pg-b (1)",
         "12.0 s",
         "pg-b lacks the last 12.0 s (limit 10.0 s); clears when: the old primary comes back",
         "ledger  unread",
     ] {
-        assert!(stdout(&out).contains(words), "{words}: {}", stdout(&out));
+        assert!(stdout(&out).contains(expected), "{expected}: {}", stdout(&out));
     }
     let none = run(&["replicas", "other", "--server", &server]);
     assert_eq!(code(&none), 2, "{none:?}");
@@ -540,7 +543,7 @@ fn a_blocked_database_is_told_with_every_reason_and_what_lifts_it() {
 }
 
 #[test]
-fn json_of_verbs_that_ask_a_server() {
+fn online_commands_match_golden_json() {
     let line = || DecisionLine { id: 3, at_ms: 1_000, generation: 4, summary: "safety: aws is down".to_owned() };
     let decision = move || DecisionDetail {
         api_version: VERSION.to_owned(),
@@ -549,11 +552,11 @@ fn json_of_verbs_that_ask_a_server() {
         term: 1,
         fleet: "aa".to_owned(),
         policy: "bb".to_owned(),
-        kernel: "0.1.0".to_owned(),
+        planner: "0.1.0".to_owned(),
         input: "cc".to_owned(),
         output: "dd".to_owned(),
         verdicts: Vec::new(),
-        places: vec![PlaceLine {
+        locations: vec![LocationLine {
             class: "payroll/eu".to_owned(),
             group: "edge-de".to_owned(),
             region: "aws/eu-central-1".to_owned(),
@@ -562,7 +565,7 @@ fn json_of_verbs_that_ask_a_server() {
             disposition: "excluded".to_owned(),
             reasons: vec!["down".to_owned()],
         }],
-        same_kernel: true,
+        same_planner: true,
         acked_after_ms: Some(12),
     };
     let replay = || Replay {
@@ -572,7 +575,7 @@ fn json_of_verbs_that_ask_a_server() {
         expected: "ee".to_owned(),
         got: "ee".to_owned(),
         bytes: 99,
-        other_kernel: None,
+        other_planner: None,
     };
     let (server, _) = start(move |_, request| match request {
         "GET /v1/decisions/3" => json(&decision()),
@@ -583,9 +586,9 @@ fn json_of_verbs_that_ask_a_server() {
         "GET /v1/audit" => json(&Audit {
             api_version: VERSION.to_owned(),
             chain_intact: true,
-            chain_fault: None,
+            chain_error: None,
             entries_checked: 9,
-            acts: Vec::new(),
+            actions: Vec::new(),
             next: None,
         }),
         other => Reply::Json(404, format!("no {other}")),
@@ -617,8 +620,8 @@ fn split(weights: &[(&str, u16)]) -> SplitLine {
 }
 
 #[test]
-fn what_if_is_asked_of_a_server_where_no_configuration_is_named() {
-    let (server, asked) = start(|_, _| {
+fn plan_without_config_queries_server() {
+    let (server, requests) = start(|_, _| {
         let gaps = vec!["payroll/open would shed 12 %".to_owned()];
         let (before, after) =
             (vec![split(&[("aws/eu-central-1", 10_000)])], vec![split(&[("azure/westeurope", 10_000)])]);
@@ -642,35 +645,35 @@ fn what_if_is_asked_of_a_server_where_no_configuration_is_named() {
         assert!(shown.contains(word), "no `{word}` in\n{shown}");
     }
     golden("plan-live.json", stdout(&run(&[&verb[..], &["-o", "json"]].concat())));
-    assert_eq!(asked.lock().expect("no panic").first().expect("one"), "GET /v1/plan?lose=aws,gcp/europe-west4");
+    assert_eq!(requests.lock().expect("no panic").first().expect("one"), "GET /v1/plan?lose=aws,gcp/europe-west4");
 
     let none = run(&["plan", "--server", &server]);
     assert!(code(&none) == 2 && stderr(&none).contains("--lose"), "{none:?}");
     let bad = run(&["plan", "--lose", "a b&c", "--server", &server]);
     assert!(code(&bad) == 2 && stderr(&bad).contains("PROVIDER/REGION"), "{bad:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 2, "an invalid location is not sent");
+    assert_eq!(requests.lock().expect("no panic").len(), 2, "an invalid location is not sent");
 }
 
 #[test]
-fn a_word_on_a_providers_api_is_sent_and_one_of_three() {
+fn provider_api_sends_exactly_one_override() {
     let done = || tidegate_api::Done {
         api_version: VERSION.to_owned(),
         changed: true,
-        sentences: vec!["aws keeps its traffic; nothing but safety moves changes what it carries".to_owned()],
+        messages: vec!["aws keeps its traffic; nothing but safety moves changes what it carries".to_owned()],
     };
-    let (server, asked) = start(move |_, _| json(&done()));
+    let (server, requests) = start(move |_, _| json(&done()));
     let say = |more: &[&str]| run(&[&["provider", "api", "aws", "--server", &server][..], more].concat());
     let out = say(&["--trouble", "--for", "2h", "--reason", "their status page"]);
     assert_eq!(
         (code(&out), stdout(&out)),
         (0, "+ done aws keeps its traffic; nothing but safety moves changes what it carries\n")
     );
-    assert_eq!(*asked.lock().expect("no panic"), ["POST /v1/providers/aws/api"]);
+    assert_eq!(*requests.lock().expect("no panic"), ["POST /v1/providers/aws/api"]);
     golden("provider-api.json", stdout(&say(&["--forget", "--reason", "over", "-o", "json"])));
     for wrong in [&["--reason", "x"][..], &["--trouble", "--well", "--reason", "x"], &["--well"]] {
         assert_eq!(code(&say(wrong)), 2, "{wrong:?}");
     }
     let region = run(&["provider", "api", "aws/us-east-1", "--well", "--reason", "x", "--server", &server]);
     assert!(code(&region) == 2 && stderr(&region).contains("use `aws`"), "{region:?}");
-    assert_eq!(asked.lock().expect("no panic").len(), 2, "invalid arguments are not sent");
+    assert_eq!(requests.lock().expect("no panic").len(), 2, "invalid arguments are not sent");
 }

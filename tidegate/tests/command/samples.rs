@@ -18,7 +18,7 @@ fn report(fleet: &Fleet, vantage: usize, references_reached: u8) -> VantageRepor
         sequence: 7,
         revision: fleet.revision,
         arrived: Mono(99_750_000_000),
-        own: VantageSelf { references_reached, reference_networks: references_reached, self_doubt: false },
+        local_health: VantageHealth { references_reached, reference_networks: references_reached, unreliable: false },
         targets: vec![TargetState::Ok, TargetState::Failing, TargetState::Slow, TargetState::Failing],
         rtt: Vec::new(),
         causes: Vec::new(),
@@ -29,7 +29,7 @@ fn report(fleet: &Fleet, vantage: usize, references_reached: u8) -> VantageRepor
 pub(crate) fn members() -> Members {
     let fleet = example();
     let name = |v: usize| fleet.vantages[v].name.as_str();
-    let heard = [(name(0), false), (name(1), true), ("gate-1", false)];
+    let gossip_members = [(name(0), false), (name(1), true), ("gate-1", false)];
     let reports = [Some(report(&fleet, 0, 3)), Some(report(&fleet, 1, 1)), Some(report(&fleet, 2, 3))];
     let state = |v: usize| match v {
         0 => Ok(()),
@@ -37,7 +37,7 @@ pub(crate) fn members() -> Members {
         2 => Err("its report is older than 3 s".to_owned()),
         _ => Err("it has not reported yet".to_owned()),
     };
-    let mut members = Members { servers: servers(), ..words::members(&fleet, &heard, &reports, state, NOW) };
+    let mut members = Members { servers: servers(), ..words::members(&fleet, &gossip_members, &reports, state, NOW) };
     // The other probers are too old to report a version or have not sent a handshake yet.
     let greeted = &mut members.members[0];
     (greeted.version, greeted.ahead_ms, greeted.ahead_error_ms) = ("0.1.0".to_owned(), Some(13), 2);
@@ -50,12 +50,12 @@ fn servers() -> Vec<ServerLine> {
         name: format!("server-{number}"),
         api: format!("http://10.0.{number}.5:8400"),
         version: version.to_owned(),
-        drives: number == 1,
+        is_leader: number == 1,
         state: state.to_owned(),
         why_not: why_not.to_owned(),
         edges: if state == "alive" { 12 } else { 0 },
         generation: 7,
-        apart_ms: 0,
+        diverged_ms: 0,
         ahead_ms,
         ahead_error_ms: if number == 2 { 9 } else { 0 },
     };
@@ -69,91 +69,102 @@ fn servers() -> Vec<ServerLine> {
 
 /// Verdicts of every health and subject kind, with one vote of every kind.
 fn all_verdicts() -> Vec<Verdict> {
-    use VoteKind::{CutOff, Down, OtherRevision, SelfDoubt, Slow, Stale, Unseen, Up, UserPath};
-    let kinds = [Up, Slow, Down, Unseen, Stale, CutOff, SelfDoubt, OtherRevision, UserPath];
+    use VoteKind::{CutOff, Down, OtherRevision, Slow, Stale, Unreliable, Unseen, Up, UserPath};
+    let kinds = [Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath];
     let vote = |(v, kind): (usize, VoteKind)| {
         // The exhaustive match is a reminder to add new kinds to the list above.
         let age = match kind {
-            Up | Slow | UserPath | Down | Unseen | CutOff | SelfDoubt | OtherRevision => Some(Millis(250)),
+            Up | Slow | UserPath | Down | Unseen | CutOff | Unreliable | OtherRevision => Some(Millis(250)),
             Stale => None,
         };
         // There are more kinds than vantages, so the first vantage votes twice.
         Vote { vantage: VantageIx::from(v % 8), kind, age }
     };
     let votes: Vec<Vote> = kinds.into_iter().enumerate().map(vote).collect();
-    let of = |accused, health, votes: &[Vote]| Verdict {
-        accused,
+    let of = |subject, health, votes: &[Vote]| Verdict {
+        subject,
         health,
         since: SINCE,
-        electorate: 8,
+        voters: 8,
         eligible: 4,
         agreeing: 3,
         agreeing_providers: 2,
         votes: votes.to_vec(),
     };
     vec![
-        of(Accused::Provider(ProviderIx(0)), Health::Down, &votes),
-        of(Accused::Region(RegionIx(0)), Health::Unknown, &votes[3..5]),
-        of(Accused::Endpoint(EndpointIx(0)), Health::Degraded, &[votes[1], votes[8]]),
-        of(Accused::Endpoint(EndpointIx(1)), Health::Healthy, &[]),
+        of(Subject::Provider(ProviderIx(0)), Health::Down, &votes),
+        of(Subject::Region(RegionIx(0)), Health::Unknown, &votes[3..5]),
+        of(Subject::Endpoint(EndpointIx(0)), Health::Degraded, &[votes[1], votes[8]]),
+        of(Subject::Endpoint(EndpointIx(1)), Health::Healthy, &[]),
     ]
 }
 
-fn blame(region: u16, health: Health, slowness: Option<Slowness>) -> Blame {
+fn blame(region: u16, health: Health, slowness: Option<Slowness>) -> PassiveFailure {
     let (service, region) = (ServiceIx(0), RegionIx(region));
-    let (against, edges, rate) = (3, 4, Bps::new(if slowness.is_some() { 0 } else { 1_250 }).expect("a share"));
-    Blame { service, region, health, since: SINCE, seen: NOW, relapses: 0, against, edges, rate, slowness }
+    let (affected, edges, rate) = (3, 4, Bps::new(if slowness.is_some() { 0 } else { 1_250 }).expect("a share"));
+    PassiveFailure {
+        service,
+        region,
+        health,
+        since: SINCE,
+        last_seen: NOW,
+        relapses: 0,
+        affected,
+        edges,
+        rate,
+        slowness,
+    }
 }
 
 /// A state that produces every finding of `why::findings`.
-fn all_findings() -> State {
-    let cut = |vantage, cause| CutOff { vantage: VantageIx(vantage), since: SINCE, cause, well_since: None };
+fn all_findings() -> PlannerState {
+    let cut = |vantage, cause| CutOffProber { vantage: VantageIx(vantage), since: SINCE, cause, healthy_since: None };
     let path = |from| PathFailure {
         from,
         to: RegionIx(1),
         since: SINCE,
-        well_since: None,
+        healthy_since: None,
         failing: 2,
         near: 2,
-        well: 4,
+        healthy: 4,
         elsewhere: 4,
     };
-    let api = |provider, cause| ApiTrouble { provider: ProviderIx(provider), since: SINCE, cause };
-    let probed = |well_since| ApiCause::Probed { well_since, failing: 5, eligible: 6, electorate: 6 };
-    let told = ApiCause::Told { by: "anna".to_owned(), reason: "their status page".to_owned() };
-    let followed = |slow| Followed {
+    let api = |provider, cause| ApiImpairment { provider: ProviderIx(provider), since: SINCE, cause };
+    let probed = |well_since| ApiCause::Probed { healthy_since: well_since, failing: 5, eligible: 6, voters: 6 };
+    let overridden = ApiCause::Override { by: "anna".to_owned(), reason: "their status page".to_owned() };
+    let followed = |slow| FollowedFailure {
         service: ServiceIx(0),
         from: RegionIx(0),
         to: RegionIx(1),
         since: SINCE,
         until: NOW,
-        origin: Bps::new(1_250).expect("a share"),
+        origin_rate: Bps::new(1_250).expect("a share"),
         rate: Bps::new(900).expect("a share"),
         slow,
     };
     let contradicted = CutOffCause::Contradicted { failing: 9, targets: 10, providers: 2, others: 4 };
-    State {
+    PlannerState {
         cut_off: vec![cut(0, CutOffCause::References { reached: 1 }), cut(1, contradicted)],
         partition: Some(Partition { since: SINCE, lost: vec![VantageIx(2), VantageIx(3)] }),
-        apis: vec![api(0, probed(None)), api(1, probed(Some(NOW))), api(2, told)],
+        apis: vec![api(0, probed(None)), api(1, probed(Some(NOW))), api(2, overridden)],
         paths: vec![path(PathFrom::Group(GroupIx(0))), path(PathFrom::Provider(ProviderIx(2)))],
-        blamed: vec![
+        passive_failures: vec![
             blame(0, Health::Down, None),
             blame(1, Health::Degraded, None),
-            blame(2, Health::Degraded, Some(Slowness { took: Millis(410), usual: Millis(20) })),
+            blame(2, Health::Degraded, Some(Slowness { mean: Millis(410), baseline: Millis(20) })),
         ],
-        followed: vec![followed(false), followed(true)],
-        outliers: vec![Outlier { endpoint: EndpointIx(1), blame: blame(0, Health::Down, None) }],
-        ..State::default()
+        followed_failures: vec![followed(false), followed(true)],
+        outliers: vec![Outlier { endpoint: EndpointIx(1), failure: blame(0, Health::Down, None) }],
+        ..PlannerState::default()
     }
 }
 
 pub(crate) fn verdicts() -> Verdicts {
-    use Cause::{NoAnswer, NoConnection, NotServing, Protocol, Refused, Status, Tls, Unreachable};
+    use ProbeFailure::{NoAnswer, NoConnection, NotServing, Protocol, Refused, Status, Tls, Unreachable};
     let fleet = example();
     let causes = [NoAnswer, Status(503), Refused, NoConnection, Unreachable, Tls, Protocol, NotServing];
     let report =
-        |(v, cause): (usize, &Cause)| Some(VantageReport { causes: vec![(0, *cause)], ..report(&fleet, v, 3) });
+        |(v, cause): (usize, &ProbeFailure)| Some(VantageReport { causes: vec![(0, *cause)], ..report(&fleet, v, 3) });
     let reports: Vec<Option<VantageReport>> = causes.iter().enumerate().map(report).collect();
     words::verdicts(&fleet, &all_verdicts(), &reports, &why::findings(&all_findings(), &fleet), NOW)
 }

@@ -1,6 +1,6 @@
 //! Tests of `config diff`, `apply`, `history` and `rollback` against a mock server.
 
-use crate::server::{Asked, Reply, start};
+use crate::server::{Reply, RequestLog, start};
 use crate::{code, fleet, golden, run, shown, stderr, stdout};
 use tidegate_api::{Configuration, Document, Done, RolloutBegun, RolloutLine, Rollouts, VERSION};
 
@@ -30,71 +30,74 @@ fn line(id: u64, stage: &str, why: &str) -> RolloutLine {
         stage: stage.to_owned(),
         why: why.to_owned(),
         ended_ms: (!matches!(stage, "trying" | "watched")).then_some(1_700_000_012_000),
-        stands: false,
+        active: false,
     }
 }
 
 /// Runs `config apply` with a small capacity change, against a rollout that goes through `stages`.
 fn applied(more: &[&str], stages: Vec<fn() -> Reply>) -> (std::process::Output, Vec<String>) {
-    let (server, asked) = start(move |n, request| match request {
+    let (server, requests) = start(move |n, request| match request {
         "GET /v1/config" => json(&live()),
         "POST /v1/config/rollouts" => json(&RolloutBegun {
             api_version: VERSION.to_owned(),
             id: if n == 1 { 0 } else { 7 },
             changed: n != 1,
-            sentences: vec!["edge edge-de-1 tries it first".to_owned()],
+            messages: vec!["edge edge-de-1 tries it first".to_owned()],
         }),
         _ => stages[(n - 3).min(stages.len() - 1)](),
     });
     let home = tempfile::tempdir().expect("temporary folder");
     let new = fleet(home.path(), "new", &[("places.yaml", "capacity: 120 rps", "capacity: 121 rps")]);
     let out = run(&[&["config", "apply", shown(&new), "--reason", "more room", "--server", &server], more].concat());
-    (out, list(&asked))
+    (out, list(&requests))
 }
 
-fn list(asked: &Asked) -> Vec<String> {
-    asked.lock().expect("no panic").clone()
+fn list(requests: &RequestLog) -> Vec<String> {
+    requests.lock().expect("no panic").clone()
 }
 
 #[test]
-fn a_rollout_is_seen_through_a_restart_of_the_server() {
+fn apply_survives_server_restart() {
     let stages: Vec<fn() -> Reply> = vec![
         || json(&line(7, "trying", "")),
         || Reply::Nothing,
         || json(&line(7, "watched", "the edge has taken it, and its requests are watched")),
         || json(&line(7, "taken", "the edge's requests fared as before, and all edges take it")),
     ];
-    let (out, asked) = applied(&["--yes", "-o", "json"], stages);
+    let (out, requests) = applied(&["--yes", "-o", "json"], stages);
     assert_eq!(code(&out), 0, "{out:?}");
-    let said = stderr(&out);
-    assert!(said.contains("edge-de-1: trying") && said.contains("edge-de-1: watched (the edge has taken it"), "{said}");
+    let messages = stderr(&out);
+    assert!(
+        messages.contains("edge-de-1: trying") && messages.contains("edge-de-1: watched (the edge has taken it"),
+        "{messages}"
+    );
     golden("config-apply.json", stdout(&out));
-    assert_eq!(asked[..3], ["GET /v1/config", "POST /v1/config/rollouts", "POST /v1/config/rollouts"]);
+    assert_eq!(requests[..3], ["GET /v1/config", "POST /v1/config/rollouts", "POST /v1/config/rollouts"]);
 }
 
 #[test]
-fn what_was_rolled_back_is_a_failure_with_the_edges_words() {
+fn rolled_back_apply_fails_with_edge_error() {
     let stages: Vec<fn() -> Reply> =
         vec![|| json(&line(7, "rolled back", "the edge refused it: LDS: cannot bind '192.0.2.1:80'"))];
     let (out, _) = applied(&["--yes"], stages);
     assert_eq!(code(&out), 1, "{out:?}");
-    let said = stderr(&out);
-    assert!(said.contains("TG-2012") && said.contains("LDS: cannot bind '192.0.2.1:80'"), "{said}");
+    let messages = stderr(&out);
+    assert!(messages.contains("TG-2012") && messages.contains("LDS: cannot bind '192.0.2.1:80'"), "{messages}");
     assert!(stdout(&out).contains("capacity: 120.000 req/s -> 121.000 req/s"), "what changes is shown: {out:?}");
 }
 
 #[test]
-fn nothing_is_sent_without_a_word() {
-    let (out, asked) = applied(&[], vec![|| Reply::Nothing]);
+fn apply_requires_confirmation() {
+    let (out, requests) = applied(&[], vec![|| Reply::Nothing]);
     assert_eq!(code(&out), 2, "{out:?}");
     assert!(stderr(&out).contains("--yes"), "{out:?}");
-    assert_eq!(asked, ["GET /v1/config", "POST /v1/config/rollouts"], "the second was a dry run");
-    let (out, asked) = applied(&["--dry-run"], vec![|| Reply::Nothing]);
-    assert_eq!((code(&out), asked.len()), (3, 2), "{out:?}");
+    assert_eq!(requests, ["GET /v1/config", "POST /v1/config/rollouts"], "the second was a dry run");
+    let (out, requests) = applied(&["--dry-run"], vec![|| Reply::Nothing]);
+    assert_eq!((code(&out), requests.len()), (3, 2), "{out:?}");
 }
 
 #[test]
-fn a_widening_of_what_runs_stands_out() {
+fn diff_highlights_widening_of_active_configuration() {
     let (server, _) = start(|_, _| json(&live()));
     let home = tempfile::tempdir().expect("temporary folder");
     let wide = fleet(home.path(), "wide", &[("service.yaml", "permitted: [DE, NL]", "permitted: [DE, NL, BE]")]);
@@ -117,14 +120,14 @@ fn sent() -> Rollouts {
     ];
     // The same files were applied again.
     rollouts[3].documents = rollouts[1].documents.clone();
-    rollouts[3].stands = true;
+    rollouts[3].active = true;
     Rollouts { api_version: VERSION.to_owned(), rollouts }
 }
 
 #[test]
-fn a_rollback_sends_what_stood_before_or_what_is_named() {
+fn rollback_uses_previous_or_named_revision() {
     for (named, wanted) in [(None, 3), (Some("6"), 6), (Some("000000000005"), 5)] {
-        let (server, asked) = start(|_, request| match request {
+        let (server, requests) = start(|_, request| match request {
             "GET /v1/config/rollouts" => json(&sent()),
             _ => json(&live()),
         });
@@ -134,7 +137,7 @@ fn a_rollback_sends_what_stood_before_or_what_is_named() {
         // It equals the active configuration, so nothing is sent.
         assert_eq!(code(&out), 0, "{out:?}");
         let documents = format!("GET /v1/config/rollouts/{wanted}/documents");
-        assert_eq!(list(&asked), ["GET /v1/config/rollouts", &documents, "GET /v1/config"]);
+        assert_eq!(list(&requests), ["GET /v1/config/rollouts", &documents, "GET /v1/config"]);
     }
     let (server, _) = start(|_, _| json(&sent()));
     let out = run(&["config", "rollback", "nothing", "--reason", "x", "--server", &server]);
@@ -146,16 +149,16 @@ fn a_rollback_sends_what_stood_before_or_what_is_named() {
 }
 
 #[test]
-fn a_rollback_ends_a_trial_first() {
-    let (server, asked) = start(|_, request| match request {
+fn rollback_withdraws_running_canary() {
+    let (server, requests) = start(|_, request| match request {
         "GET /v1/config/rollouts" => {
             let mut all = sent();
             all.rollouts.push(line(11, "watched", ""));
             json(&all)
         }
-        _ => json(&Done { api_version: VERSION.to_owned(), changed: true, sentences: vec!["taken back".to_owned()] }),
+        _ => json(&Done { api_version: VERSION.to_owned(), changed: true, messages: vec!["taken back".to_owned()] }),
     });
     let out = run(&["config", "rollback", "--reason", "not now", "--server", &server]);
     assert_eq!(code(&out), 0, "{out:?}");
-    assert_eq!(list(&asked), ["GET /v1/config/rollouts", "POST /v1/config/withdraw"]);
+    assert_eq!(list(&requests), ["GET /v1/config/rollouts", "POST /v1/config/withdraw"]);
 }

@@ -12,21 +12,21 @@ pub(crate) enum Reply {
     /// Lines of a stream that ends cleanly.
     Lines(String),
     /// A redirect to this URL.
-    Elsewhere(String),
+    Redirect(String),
     /// The connection is closed without an answer.
     Nothing,
 }
 
 /// `METHOD PATH` of every request so far.
-pub(crate) type Asked = Arc<Mutex<Vec<String>>>;
+pub(crate) type RequestLog = Arc<Mutex<Vec<String>>>;
 
 /// Starts the server and returns its URL for `--server`. `answer` receives the zero-based request number and
 /// `METHOD PATH`. The thread ends with the test process.
-pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (String, Asked) {
+pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (String, RequestLog) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
-    let asked = Asked::default();
-    let log = Arc::clone(&asked);
+    let requests = RequestLog::default();
+    let log = Arc::clone(&requests);
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let Ok(stream) = stream else { return };
@@ -39,7 +39,7 @@ pub(crate) fn start(answer: impl Fn(usize, &str) -> Reply + Send + 'static) -> (
             reply(stream, answer(number, &request));
         }
     });
-    (address, asked)
+    (address, requests)
 }
 
 /// Reads one whole request. Each connection serves only one.
@@ -83,7 +83,7 @@ fn reply(mut stream: TcpStream, reply: Reply) {
         Reply::Lines(lines) => stream.write_all(
             format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{lines}", lines.len()).as_bytes(),
         ),
-        Reply::Elsewhere(url) => stream.write_all(
+        Reply::Redirect(url) => stream.write_all(
             format!("HTTP/1.1 307 X\r\nlocation: {url}/\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").as_bytes(),
         ),
         Reply::Nothing => Ok(()),

@@ -11,9 +11,9 @@ use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono, Wall};
 
 /// How long a resolved alert keeps being sent. Alertmanager resolves an alert itself after 5 min without an update.
-const ENDED: Millis = Millis(300_000);
+const RESOLVED_RETENTION: Millis = Millis(300_000);
 /// Maximum alerts sent per rule, oldest first. One extra alert counts the rest.
-pub(crate) const OF_ONE_RULE: usize = 50;
+pub(crate) const MAX_PER_RULE: usize = 50;
 
 /// An alert in Alertmanager's v2 API format. A firing alert has no start or end time, so only Alertmanager's clock
 /// matters.
@@ -34,76 +34,79 @@ impl Alert {
 }
 
 #[derive(Debug)]
-struct Standing {
-    words: String,
+struct TrackedAlert {
+    message: String,
     since: Mono,
     ended: Option<(Mono, Wall)>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Board {
+pub(crate) struct AlertTracker {
     server: String,
     rules: BTreeMap<String, Rule>,
-    standing: BTreeMap<Key, Standing>,
+    tracked: BTreeMap<Key, TrackedAlert>,
 }
 
-impl Board {
+impl AlertTracker {
     pub(crate) fn new(server: String, rules: BTreeMap<String, Rule>) -> Self {
-        Self { server, rules, standing: BTreeMap::new() }
+        Self { server, rules, tracked: BTreeMap::new() }
     }
 
-    fn patience(&self, key: &Key) -> Millis {
-        self.rules.get(key.rule).map_or(Millis(0), |rule| rule.patience)
+    fn delay(&self, key: &Key) -> Millis {
+        self.rules.get(key.rule).map_or(Millis(0), |rule| rule.delay)
     }
 
     /// Updates the set of active alerts.
-    pub(crate) fn see(&mut self, mut found: BTreeMap<Key, String>, now: Now) {
-        let mut standing = std::mem::take(&mut self.standing);
-        standing.retain(|key, held| match (found.remove(key), held.ended) {
-            (Some(words), None) => {
-                held.words = words;
+    pub(crate) fn update(&mut self, mut found: BTreeMap<Key, String>, now: Now) {
+        let mut tracked = std::mem::take(&mut self.tracked);
+        tracked.retain(|key, held| match (found.remove(key), held.ended) {
+            (Some(message), None) => {
+                held.message = message;
                 true
             }
-            (Some(words), Some(_)) => {
-                *held = Standing { words, since: now.mono, ended: None };
+            (Some(message), Some(_)) => {
+                *held = TrackedAlert { message, since: now.mono, ended: None };
                 true
             }
             (None, None) => {
                 // An alert that ended before its delay elapsed was never sent.
-                let told = now.mono.since(held.since) >= self.patience(key);
+                let sent = now.mono.since(held.since) >= self.delay(key);
                 held.ended = Some((now.mono, now.wall));
-                told
+                sent
             }
-            (None, Some((at, _))) => now.mono.since(at) < ENDED,
+            (None, Some((at, _))) => now.mono.since(at) < RESOLVED_RETENTION,
         });
-        standing.extend(found.into_iter().map(|(key, words)| (key, Standing { words, since: now.mono, ended: None })));
-        self.standing = standing;
+        tracked.extend(
+            found.into_iter().map(|(key, message)| (key, TrackedAlert { message, since: now.mono, ended: None })),
+        );
+        self.tracked = tracked;
     }
 
     /// The alerts to send to every Alertmanager.
     pub(crate) fn alerts(&self, now: Mono) -> Vec<Alert> {
-        let due = |(key, held): &(&Key, &Standing)| held.ended.is_some() || now.since(held.since) >= self.patience(key);
-        let mut all: Vec<(&Key, &Standing)> = self.standing.iter().filter(due).collect();
+        let due =
+            |(key, held): &(&Key, &TrackedAlert)| held.ended.is_some() || now.since(held.since) >= self.delay(key);
+        let mut all: Vec<(&Key, &TrackedAlert)> = self.tracked.iter().filter(due).collect();
         all.sort_by_key(|(key, held)| (key.rule, held.ended.is_some(), held.since));
         let mut alerts = Vec::new();
         for of_one in all.chunk_by(|a, b| a.0.rule == b.0.rule) {
-            let (told, rest) = of_one.split_at(of_one.len().min(OF_ONE_RULE));
-            alerts.extend(told.iter().map(|(key, held)| self.alert(key, held)));
+            let (sent, rest) = of_one.split_at(of_one.len().min(MAX_PER_RULE));
+            alerts.extend(sent.iter().map(|(key, held)| self.alert(key, held)));
             let more = rest.iter().filter(|(_, held)| held.ended.is_none()).count();
             if more > 0 {
-                let key = Key { rule: told[0].0.rule, labels: [("more", "yes".to_owned())].into() };
-                let words = format!("{more} more like this; see `tidegate status` and `tidegate verdicts`");
-                alerts.push(self.alert(&key, &Standing { words, since: now, ended: None }));
+                let key = Key { rule: sent[0].0.rule, labels: [("more", "yes".to_owned())].into() };
+                let message = format!("{more} more like this; see `tidegate status` and `tidegate verdicts`");
+                alerts.push(self.alert(&key, &TrackedAlert { message, since: now, ended: None }));
             }
         }
         alerts
     }
 
-    fn alert(&self, key: &Key, held: &Standing) -> Alert {
+    fn alert(&self, key: &Key, held: &TrackedAlert) -> Alert {
         let mut labels = key.labels.clone();
         labels.insert("alertname", key.rule.to_owned());
         labels.insert("server", self.server.clone());
-        let mut annotations = BTreeMap::from([("summary", format!("{}: {}", self.server, held.words))]);
+        let mut annotations = BTreeMap::from([("summary", format!("{}: {}", self.server, held.message))]);
         if let Some(Rule { severity, description, runbook, .. }) = self.rules.get(key.rule) {
             labels.insert("severity", severity.clone());
             annotations.extend([("description", description.clone()), ("runbook", runbook.clone())]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use tidegate_controller::{Model, Now, StoreState};
-use tidegate_domain::{Accused, Alarm, Fleet, Health, Millis, ProblemKind};
+use tidegate_domain::{Alarm, Fleet, Health, Millis, ProblemKind, Subject};
 
 /// A server with no cycle for this long is silent. Matches the rule `TidegateServerSilent`.
 const SILENT: Millis = Millis(15_000);
@@ -16,40 +16,44 @@ pub(crate) struct Key {
 }
 
 /// All active alerts, each with its message.
-pub(crate) fn found(model: &Model, databases: &[String], now: Now) -> BTreeMap<Key, String> {
+pub(crate) fn active_alerts(model: &Model, databases: &[String], now: Now) -> BTreeMap<Key, String> {
     let mut all = BTreeMap::new();
-    let mut tell = |rule, labels: Vec<(&'static str, String)>, words: String| {
-        all.insert(Key { rule, labels: labels.into_iter().collect() }, words);
+    let mut add = |rule, labels: Vec<(&'static str, String)>, message: String| {
+        all.insert(Key { rule, labels: labels.into_iter().collect() }, message);
     };
     let fleet = &model.fleet;
-    for (rule, labels, words) in places(model) {
-        tell(rule, labels, words);
+    for (rule, labels, message) in down_locations(model) {
+        add(rule, labels, message);
     }
     for line in &model.alarms {
         let (rule, labels) = alarm(fleet, &line.alarm);
-        tell(rule, labels, line.text.clone());
+        add(rule, labels, line.text.clone());
     }
     match &model.store {
-        StoreState::Well => {}
-        StoreState::Full { words } => tell("TidegateStoreNotWell", vec![], format!("the store is full: {words}")),
-        StoreState::Unavailable { words } => {
-            tell("TidegateStoreAway", vec![], format!("the store does not answer: {words}"));
+        StoreState::Healthy => {}
+        StoreState::Full { message } => add("TidegateStoreNotWell", vec![], format!("the store is full: {message}")),
+        StoreState::Unavailable { message } => {
+            add("TidegateStoreAway", vec![], format!("the store does not answer: {message}"));
         }
-        StoreState::Older { words } => {
-            tell("TidegateStoreNotWell", vec![], format!("the store was rolled back: {words}"));
+        StoreState::RolledBack { message } => {
+            add("TidegateStoreNotWell", vec![], format!("the store was rolled back: {message}"));
         }
     }
     if !databases.is_empty() {
-        tell("TidegateDatabaseDown", vec![], databases.join("; "));
+        add("TidegateDatabaseDown", vec![], databases.join("; "));
     }
-    if model.nobody_drives() {
-        tell("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());
+    if model.is_leaderless() {
+        add("TidegateNoDriver", vec![], "no Tidegate server is the leader".to_owned());
     }
     if now.mono.since(model.cycled) > SILENT {
-        tell("TidegateServerSilent", vec![], "no planning cycles are running, so this server makes no decisions".to_owned());
+        add(
+            "TidegateServerSilent",
+            vec![],
+            "no planning cycles are running, so this server makes no decisions".to_owned(),
+        );
     }
     if !model.intents.automation.safety.is_on(now.wall) {
-        tell("TidegateSafetyAutomationOff", vec![], "safety moves are switched off".to_owned());
+        add("TidegateSafetyAutomationOff", vec![], "safety moves are switched off".to_owned());
     }
     all
 }
@@ -57,23 +61,24 @@ pub(crate) fn found(model: &Model, databases: &[String], now: Now) -> BTreeMap<K
 type Line = (&'static str, Vec<(&'static str, String)>, String);
 
 /// Alerts for providers that are down, and for down regions whose provider is not.
-fn places(model: &Model) -> Vec<Line> {
+fn down_locations(model: &Model) -> Vec<Line> {
     let (fleet, findings) = (&model.fleet, model.findings());
     let down = || model.verdicts.iter().filter(|v| v.health == Health::Down);
-    let gone = |provider| down().any(|v| v.accused == Accused::Provider(provider));
+    let gone = |provider| down().any(|v| v.subject == Subject::Provider(provider));
     let lines = down().filter_map(|verdict| {
-        let words = format!("{} is down: {}", fleet.accused_name(verdict.accused), verdict.evidence(fleet, &findings));
-        match verdict.accused {
-            Accused::Provider(provider) => {
+        let message =
+            format!("{} is down: {}", fleet.subject_name(verdict.subject), verdict.evidence(fleet, &findings));
+        match verdict.subject {
+            Subject::Provider(provider) => {
                 let provider = fleet.providers[provider.at()].name.to_string();
-                Some(("TidegateProviderDown", vec![("provider", provider)], words))
+                Some(("TidegateProviderDown", vec![("provider", provider)], message))
             }
-            Accused::Region(region) if !gone(fleet.provider_of(region)) => {
+            Subject::Region(region) if !gone(fleet.provider_of(region)) => {
                 let provider = fleet.providers[fleet.provider_of(region).at()].name.to_string();
                 let region = fleet.regions[region.at()].name.to_string();
-                Some(("TidegateRegionDown", vec![("provider", provider), ("region", region)], words))
+                Some(("TidegateRegionDown", vec![("provider", provider), ("region", region)], message))
             }
-            Accused::Region(_) | Accused::Endpoint(_) => None,
+            Subject::Region(_) | Subject::Endpoint(_) => None,
         }
     });
     lines.collect()
@@ -85,8 +90,8 @@ pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'stati
     let service = |at: usize| ("service", fleet.services[at].name.to_string());
     match alarm {
         Alarm::AllDown { class: of } => ("TidegateAllDown", vec![class(*of)]),
-        Alarm::NoPlace { class: of } => ("TidegateNoPlace", vec![class(*of)]),
-        Alarm::Doubt { service: of } => ("TidegateDoubt", vec![service(of.at())]),
+        Alarm::NoRegion { class: of } => ("TidegateNoPlace", vec![class(*of)]),
+        Alarm::MassFailureHold { service: of } => ("TidegateDoubt", vec![service(of.at())]),
         Alarm::Shedding { class: of, group, shed: _ } => {
             ("TidegateShedding", vec![class(*of), ("group", fleet.groups[group.at()].name.to_string())])
         }
@@ -96,11 +101,11 @@ pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'stati
         Alarm::CutOff { vantage } => {
             ("TidegateProberCutOff", vec![("vantage", fleet.vantages[vantage.at()].name.to_string())])
         }
-        Alarm::ApiTrouble { provider } => {
+        Alarm::ApiImpaired { provider } => {
             ("TidegateProviderApiTrouble", vec![("provider", fleet.providers[provider.at()].name.to_string())])
         }
         Alarm::Partition => ("TidegateGossipCut", vec![]),
-        Alarm::Followed { service: of } => ("TidegateProblemFollowed", vec![service(of.at())]),
+        Alarm::FailureFollowed { service: of } => ("TidegateProblemFollowed", vec![service(of.at())]),
         Alarm::ClusterUnreachable { cluster, api_error: _ } => {
             ("TidegateClusterUnreachable", vec![("cluster", fleet.kubernetes.clusters[cluster.at()].name.to_string())])
         }
@@ -113,6 +118,6 @@ pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'stati
             ];
             (if forbidden { "TidegateForbiddenPods" } else { "TidegateWorkloadProblem" }, labels)
         }
-        Alarm::PlanRefused { fault: _ } => ("TidegatePlanRefused", vec![]),
+        Alarm::PlanRefused { violation: _ } => ("TidegatePlanRefused", vec![]),
     }
 }

@@ -12,7 +12,7 @@ const SHIPPED: &str = include_str!("../../../deploy/prometheus/alerts.yml");
 pub(crate) struct Rule {
     pub(crate) severity: String,
     /// The rule's `for` delay.
-    pub(crate) patience: Millis,
+    pub(crate) delay: Millis,
     pub(crate) description: String,
     pub(crate) runbook: String,
 }
@@ -29,7 +29,7 @@ struct Group {
 struct Raw {
     alert: String,
     #[serde(rename = "for", default)]
-    patience: Option<String>,
+    delay: Option<String>,
     labels: Labels,
     annotations: Annotations,
 }
@@ -50,9 +50,9 @@ pub(crate) fn shipped() -> Result<BTreeMap<String, Rule>> {
 }
 
 fn rule(raw: Raw) -> Result<(String, Rule)> {
-    let patience = raw.patience.as_deref().map_or(Ok(Millis(0)), duration).with_context(|| raw.alert.clone())?;
+    let delay = raw.delay.as_deref().map_or(Ok(Millis(0)), duration).with_context(|| raw.alert.clone())?;
     let Annotations { description, runbook } = raw.annotations;
-    Ok((raw.alert, Rule { severity: raw.labels.severity, patience, description, runbook }))
+    Ok((raw.alert, Rule { severity: raw.labels.severity, delay, description, runbook }))
 }
 
 fn duration(text: &str) -> Result<Millis> {

@@ -1,8 +1,8 @@
 //! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
 //! delay the others.
 
-use crate::alerting::board::{Alert, Board};
-use crate::alerting::found::found;
+use crate::alerting::board::{Alert, AlertTracker};
+use crate::alerting::found::active_alerts;
 use crate::alerting::rules;
 use anyhow::{Context, Result, bail, ensure};
 use backon::BackoffBuilder;
@@ -10,24 +10,24 @@ use reqwest::{Certificate, Url};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tidegate_api::checks::Pager;
+use tidegate_api::checks::AlertmanagerStatus;
 use tidegate_controller::{Model, Now};
 use tidegate_domain::Mono;
-use tidegate_identity::{is_near, whole};
+use tidegate_identity::{error_chain, is_local_address};
 use tidegate_process::secret;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// Interval between polls of the controller's snapshot.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Resend interval. Even an empty list is sent, so that delivery failures show before an alert is needed. Alertmanager
 /// resolves an alert after five minutes without an update.
-const REPEAT: Duration = Duration::from_secs(30);
+const RESEND_INTERVAL: Duration = Duration::from_secs(30);
 /// Request timeout.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum and maximum retry delay.
-const AGAIN: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 
 /// Alertmanager flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -68,7 +68,7 @@ impl Access {
                 );
             }
             ensure!(
-                url.scheme() == "https" || is_near(address) || insecure_plaintext,
+                url.scheme() == "https" || is_local_address(address) || insecure_plaintext,
                 "--alertmanager {address}: plaintext to another host; use https://, or --insecure-plaintext on a trusted network"
             );
         }
@@ -77,8 +77,9 @@ impl Access {
 
     fn client(&self) -> Result<Client> {
         // Do not follow redirects: a login page must not count as successful delivery.
-        let http = reqwest::Client::builder().no_proxy().timeout(ANSWER).redirect(reqwest::redirect::Policy::none());
-        let authorities = match &self.alertmanager_ca {
+        let http =
+            reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none());
+        let cas = match &self.alertmanager_ca {
             Some(file) => {
                 let shown = format!("--alertmanager-ca {}", file.display());
                 let text = std::fs::read(file).with_context(|| shown.clone())?;
@@ -90,22 +91,25 @@ impl Access {
             None if self.alertmanagers.iter().all(|a| a.starts_with("http://")) => Some(vec![]),
             None => None,
         };
-        let http = authorities.into_iter().fold(http, reqwest::ClientBuilder::tls_certs_only);
+        let http = cas.into_iter().fold(http, reqwest::ClientBuilder::tls_certs_only);
         let user = self.alertmanager_user.as_deref().map(|file| {
             let text = secret::read(file).context("--alertmanager-user")?;
             let pair = text.trim().split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
             pair.with_context(|| format!("--alertmanager-user {} must contain USER:PASSWORD", file.display()))
         });
-        Ok(Client { http: http.build().context("cannot create the HTTP client for Alertmanager")?, user: user.transpose()? })
+        Ok(Client {
+            http: http.build().context("cannot create the HTTP client for Alertmanager")?,
+            user: user.transpose()?,
+        })
     }
 }
 
 /// Delivery status of one Alertmanager.
 #[derive(Debug)]
-struct Line {
+struct AlertmanagerTarget {
     address: String,
     /// The start time and cause of the current delivery failure.
-    fault: Mutex<Option<(Mono, String)>>,
+    error: Mutex<Option<(Mono, String)>>,
 }
 
 /// A server's Alertmanagers and their delivery status.
@@ -114,7 +118,7 @@ pub(crate) struct Paging {
     server: String,
     access: Access,
     clock: fn() -> Now,
-    lines: Vec<Line>,
+    targets: Vec<AlertmanagerTarget>,
 }
 
 impl Paging {
@@ -122,31 +126,31 @@ impl Paging {
     #[must_use]
     pub(crate) fn new(server: &str, access: &Access, clock: fn() -> Now) -> Self {
         let since = clock().mono;
-        let line = |address: &String| Line {
+        let line = |address: &String| AlertmanagerTarget {
             address: address.trim_end_matches('/').to_owned(),
-            fault: Mutex::new(Some((since, "not contacted yet".to_owned()))),
+            error: Mutex::new(Some((since, "not contacted yet".to_owned()))),
         };
-        let lines = access.alertmanagers.iter().map(line).collect();
-        Self { server: server.to_owned(), access: access.clone(), clock, lines }
+        let targets = access.alertmanagers.iter().map(line).collect();
+        Self { server: server.to_owned(), access: access.clone(), clock, targets }
     }
 
     /// The status of each Alertmanager, for `tidegate check`.
     #[must_use]
-    pub(crate) fn pagers(&self) -> Vec<Pager> {
+    pub(crate) fn statuses(&self) -> Vec<AlertmanagerStatus> {
         let now = (self.clock)().mono;
-        let pager = |line: &Line| {
-            let fault = line.fault.lock().unwrap_or_else(PoisonError::into_inner);
-            let fault = fault.as_ref().map(|(since, why)| format!("{why}, for {}", now.since(*since)));
-            Pager { address: line.address.clone(), fault }
+        let pager = |line: &AlertmanagerTarget| {
+            let failure = line.error.lock().unwrap_or_else(PoisonError::into_inner);
+            let failure = failure.as_ref().map(|(since, why)| format!("{why}, for {}", now.since(*since)));
+            AlertmanagerStatus { address: line.address.clone(), error: failure }
         };
-        self.lines.iter().map(pager).collect()
+        self.targets.iter().map(pager).collect()
     }
 
     /// Renders the delivery metric in Prometheus text format.
     #[must_use]
     pub(crate) fn page(&self) -> String {
         let (name, failing) =
-            ("tidegate_alertmanagers_failing", self.pagers().iter().filter(|p| p.fault.is_some()).count());
+            ("tidegate_alertmanagers_failing", self.statuses().iter().filter(|p| p.error.is_some()).count());
         format!(
             "# HELP {name} Alertmanagers that are not accepting this server's alerts.\n# TYPE {name} gauge\n{name} {failing}\n"
         )
@@ -158,23 +162,23 @@ impl Paging {
     /// # Errors
     /// Fails if the shipped rules cannot be parsed.
     pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, Vec<String>)>) -> Result<()> {
-        if self.lines.is_empty() {
+        if self.targets.is_empty() {
             // There is nothing to send, but returning would stop the server.
             return std::future::pending().await;
         }
-        let mut board = Board::new(self.server.clone(), rules::shipped()?);
+        let mut board = AlertTracker::new(self.server.clone(), rules::shipped()?);
         let (out, alerts) = watch::channel(Vec::new());
-        let mut telling = JoinSet::new();
-        for at in 0..self.lines.len() {
-            telling.spawn(Arc::clone(&self).tell(at, alerts.clone()));
+        let mut deliveries = JoinSet::new();
+        for at in 0..self.targets.len() {
+            deliveries.spawn(Arc::clone(&self).deliver(at, alerts.clone()));
         }
-        let mut looks = interval(LOOK);
+        let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             looks.tick().await;
             let now = (self.clock)();
             if let Some((model, databases)) = model() {
-                board.see(found(&model, &databases, now), now);
+                board.update(active_alerts(&model, &databases, now), now);
             }
             let next = board.alerts(now.mono);
             out.send_if_modified(|held| {
@@ -186,26 +190,26 @@ impl Paging {
         }
     }
 
-    async fn tell(self: Arc<Self>, at: usize, mut alerts: watch::Receiver<Vec<Alert>>) {
-        let line = &self.lines[at];
+    async fn deliver(self: Arc<Self>, at: usize, mut alerts: watch::Receiver<Vec<Alert>>) {
+        let line = &self.targets[at];
         let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
-        let backoff = backoff.with_min_delay(AGAIN[0]).with_max_delay(AGAIN[1]);
+        let backoff = backoff.with_min_delay(RETRY_DELAYS[0]).with_max_delay(RETRY_DELAYS[1]);
         let (mut delays, mut client) = (backoff.build(), None);
         loop {
             let body = alerts.borrow_and_update().clone();
-            let told = self.post(&line.address, &mut client, &body).await;
-            let well = told.is_ok();
-            self.judge(line, told);
-            if well {
+            let result = self.post(&line.address, &mut client, &body).await;
+            let delivered = result.is_ok();
+            self.record_result(line, result);
+            if delivered {
                 delays = backoff.build();
                 // Wait for a change or the resend interval.
-                if let Ok(Err(_)) = timeout(REPEAT, alerts.changed()).await {
+                if let Ok(Err(_)) = timeout(RESEND_INTERVAL, alerts.changed()).await {
                     return;
                 }
             } else {
                 // Rebuild the client, so that the next attempt uses renewed files.
                 client = None;
-                sleep(delays.next().unwrap_or(AGAIN[1])).await;
+                sleep(delays.next().unwrap_or(RETRY_DELAYS[1])).await;
             }
         }
     }
@@ -219,30 +223,30 @@ impl Paging {
         if let Some((user, password)) = user {
             request = request.basic_auth(user, Some(password));
         }
-        let answer = request.send().await.map_err(|error| whole(&error.without_url()))?;
+        let answer = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
         let status = answer.status();
         if status.is_success() {
             return Ok(());
         }
-        let words: String = answer.text().await.unwrap_or_default().trim().chars().take(200).collect();
-        Err(format!("it answers {status} {words}").trim_end().to_owned())
+        let body_text: String = answer.text().await.unwrap_or_default().trim().chars().take(200).collect();
+        Err(format!("it answers {status} {body_text}").trim_end().to_owned())
     }
 
-    fn judge(&self, line: &Line, told: Result<(), String>) {
+    fn record_result(&self, line: &AlertmanagerTarget, result: Result<(), String>) {
         let (address, now) = (&line.address, (self.clock)().mono);
-        let mut fault = line.fault.lock().unwrap_or_else(PoisonError::into_inner);
-        match told {
+        let mut failure = line.error.lock().unwrap_or_else(PoisonError::into_inner);
+        match result {
             Ok(()) => {
-                if fault.take().is_some() {
+                if failure.take().is_some() {
                     tracing::info!(address, "Alertmanager is accepting alerts");
                 }
             }
             Err(why) => {
-                if fault.as_ref().is_none_or(|(_, before)| *before != why) {
+                if failure.as_ref().is_none_or(|(_, before)| *before != why) {
                     tracing::warn!(address, "Alertmanager is not accepting alerts: {why}");
                 }
-                let since = fault.as_ref().map_or(now, |(since, _)| *since);
-                *fault = Some((since, why));
+                let since = failure.as_ref().map_or(now, |(since, _)| *since);
+                *failure = Some((since, why));
             }
         }
     }

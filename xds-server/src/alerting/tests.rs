@@ -1,6 +1,6 @@
 //! Tests of alert delays and limits, flag validation, and delivery to failing Alertmanagers.
 
-use crate::alerting::board::{Alert, Board, OF_ONE_RULE};
+use crate::alerting::board::{Alert, AlertTracker, MAX_PER_RULE};
 use crate::alerting::found::Key;
 use crate::alerting::rules::{Rule, shipped};
 use crate::alerting::{Access, Paging};
@@ -22,12 +22,12 @@ fn key(class: usize) -> Key {
     Key { rule: "TidegateShedding", labels: [("class", format!("c{class}"))].into() }
 }
 
-fn board() -> Board {
-    Board::new("server-1".to_owned(), shipped().unwrap())
+fn board() -> AlertTracker {
+    AlertTracker::new("server-1".to_owned(), shipped().unwrap())
 }
 
-fn see(board: &mut Board, classes: std::ops::Range<usize>, ms: u64) -> Vec<Alert> {
-    board.see(classes.map(|c| (key(c), "sheds".to_owned())).collect(), at(ms));
+fn see(board: &mut AlertTracker, classes: std::ops::Range<usize>, ms: u64) -> Vec<Alert> {
+    board.update(classes.map(|c| (key(c), "sheds".to_owned())).collect(), at(ms));
     board.alerts(at(ms).mono)
 }
 
@@ -35,9 +35,9 @@ fn see(board: &mut Board, classes: std::ops::Range<usize>, ms: u64) -> Vec<Alert
 #[test]
 fn every_alert_has_its_rule_and_its_runbook() {
     let (rules, root) = (shipped().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    let told: Vec<&str> = include_str!("found.rs").split('"').filter(|w| w.starts_with("Tidegate")).collect();
-    assert!(told.len() > 10, "{told:?}");
-    for name in told {
+    let sent: Vec<&str> = include_str!("found.rs").split('"').filter(|w| w.starts_with("Tidegate")).collect();
+    assert!(sent.len() > 10, "{sent:?}");
+    for name in sent {
         let Rule { severity, description, runbook, .. } = rules.get(name).unwrap_or_else(|| panic!("no rule {name}"));
         assert!(["page", "ticket"].contains(&severity.as_str()), "{name}: {severity}");
         assert!(!description.contains("{{") && root.join(runbook).is_file(), "{name}: {description} {runbook}");
@@ -46,15 +46,15 @@ fn every_alert_has_its_rule_and_its_runbook() {
 
 /// The rule `TidegateShedding` has a 15 s delay.
 #[test]
-fn an_alert_is_told_after_its_patience_and_then_as_ended() {
+fn alert_fires_after_delay_then_resolves() {
     let mut board = board();
-    assert_eq!(shipped().unwrap()["TidegateShedding"].patience, Millis(15_000));
+    assert_eq!(shipped().unwrap()["TidegateShedding"].delay, Millis(15_000));
     assert!(see(&mut board, 0..1, 0).is_empty() && see(&mut board, 0..1, 14_999).is_empty());
-    let told = see(&mut board, 0..1, 15_000);
-    assert_eq!((told.len(), &told[0].ends_at), (1, &None));
-    let label = |name| told[0].labels[name].as_str();
+    let sent = see(&mut board, 0..1, 15_000);
+    assert_eq!((sent.len(), &sent[0].ends_at), (1, &None));
+    let label = |name| sent[0].labels[name].as_str();
     assert_eq!((label("severity"), label("server"), label("class")), ("page", "server-1", "c0"));
-    assert_eq!(told[0].annotations["runbook"], "docs/runbooks/shedding.md");
+    assert_eq!(sent[0].annotations["runbook"], "docs/runbooks/shedding.md");
     let ended = see(&mut board, 0..0, 20_000);
     assert_eq!(ended[0].ends_at.as_deref(), Some("2027-01-15T08:00:20Z"));
     assert_eq!(see(&mut board, 0..0, 319_000).len(), 1, "a reconnecting Alertmanager learns that it resolved");
@@ -64,21 +64,21 @@ fn an_alert_is_told_after_its_patience_and_then_as_ended() {
 }
 
 #[test]
-fn thousands_of_alerts_are_the_oldest_and_a_count() {
+fn excess_alerts_are_replaced_by_a_count() {
     let mut board = board();
-    see(&mut board, 500..500 + OF_ONE_RULE, 0);
-    let told = see(&mut board, 0..9_000, 1_000);
-    assert!(told.is_empty());
-    let told = see(&mut board, 0..9_000, 16_000);
-    assert_eq!(told.len(), OF_ONE_RULE + 1);
+    see(&mut board, 500..500 + MAX_PER_RULE, 0);
+    let sent = see(&mut board, 0..9_000, 1_000);
+    assert!(sent.is_empty());
+    let sent = see(&mut board, 0..9_000, 16_000);
+    assert_eq!(sent.len(), MAX_PER_RULE + 1);
     let old = |alert: &&Alert| alert.labels.get("class").is_some_and(|c| (500..550).any(|n| *c == format!("c{n}")));
-    assert_eq!(told.iter().filter(old).count(), OF_ONE_RULE, "alerts already sent keep being sent");
-    let more = told.last().unwrap();
+    assert_eq!(sent.iter().filter(old).count(), MAX_PER_RULE, "alerts already sent keep being sent");
+    let more = sent.last().unwrap();
     assert!(more.labels["more"] == "yes" && more.annotations["summary"].contains("8950 more"), "{more:?}");
 }
 
 #[test]
-fn flags_that_cannot_work_are_refused_with_the_mend() {
+fn invalid_flags_are_rejected_with_a_hint() {
     crypto();
     let check = |address: &str, insecure| {
         let access = Access { alertmanagers: vec![address.to_owned()], ..Access::default() };
@@ -110,14 +110,14 @@ async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
     let (sick, count): (_, Arc<AtomicUsize>) = (Arc::clone(&ill), Arc::clone(&taken));
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (mut part, mut asked) = ([0; 4_096], Vec::new());
+            let (mut part, mut request) = ([0; 4_096], Vec::new());
             while let Ok(read @ 1..) = stream.read(&mut part).await {
-                asked.extend_from_slice(&part[..read]);
+                request.extend_from_slice(&part[..read]);
                 // Headers and body may arrive separately. No alert is active, so the body is an empty list.
-                if !asked.ends_with(b"[]") {
+                if !request.ends_with(b"[]") {
                     continue;
                 }
-                asked.clear();
+                request.clear();
                 let ill = sick.load(Ordering::Relaxed);
                 count.fetch_add(usize::from(!ill), Ordering::Relaxed);
                 let status = if ill { "503 Service Unavailable" } else { "200 OK" };
@@ -135,22 +135,22 @@ fn crypto() {
 }
 
 #[tokio::test]
-async fn one_that_hangs_keeps_no_other_from_hearing_and_each_is_named() {
+async fn hung_alertmanager_does_not_block_others() {
     crypto();
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, ill, taken) = fake_alertmanager().await;
     let hangs = format!("http://{}", silent.local_addr().unwrap());
     let access = Access { alertmanagers: vec![hangs, address], ..Access::default() };
     let paging = Arc::new(Paging::new("server-1", &access, || at(0)));
-    let faults = || paging.pagers().into_iter().map(|p| p.fault).collect::<Vec<_>>();
+    let errors = || paging.statuses().into_iter().map(|p| p.error).collect::<Vec<_>>();
     let running = tokio::spawn(Arc::clone(&paging).run(|| None));
     let until = async |what: &dyn Fn(&[Option<String>]) -> bool| {
         let waited = tokio::time::timeout(Duration::from_secs(20), async {
-            while !what(&faults()) {
+            while !what(&errors()) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
-        assert!(waited.await.is_ok(), "{:?}", faults());
+        assert!(waited.await.is_ok(), "{:?}", errors());
     };
     until(&|f| f[1].as_ref().is_some_and(|why| why.starts_with("it answers 503 Service Unavailable word"))).await;
     assert!(paging.page().ends_with("\ntidegate_alertmanagers_failing 2\n"), "{}", paging.page());
@@ -158,17 +158,17 @@ async fn one_that_hangs_keeps_no_other_from_hearing_and_each_is_named() {
     until(&|f| f[1].is_none()).await;
     assert_eq!(taken.load(Ordering::Relaxed), 1, "an empty list is sent too");
     until(&|f| f[0].as_ref().is_some_and(|why| why.contains("timed out"))).await;
-    assert!(faults()[1].is_none() && !running.is_finished());
+    assert!(errors()[1].is_none() && !running.is_finished());
     running.abort();
 }
 
 #[test]
-fn what_is_sent_is_what_alertmanager_reads() {
-    let mut board = Board::new("server-1".to_owned(), BTreeMap::new());
-    let told = see(&mut board, 0..1, 0);
+fn payload_matches_alertmanager_format() {
+    let mut board = AlertTracker::new("server-1".to_owned(), BTreeMap::new());
+    let sent = see(&mut board, 0..1, 0);
     let text = "{\"labels\":{\"alertname\":\"TidegateShedding\",\"class\":\"c0\",\"server\":\"server-1\"},\
                 \"annotations\":{\"summary\":\"server-1: sheds\"}}";
-    assert_eq!(serde_json::to_string(&told[0]).unwrap(), text);
+    assert_eq!(serde_json::to_string(&sent[0]).unwrap(), text);
     let ended = see(&mut board, 0..0, 1);
     assert!(serde_json::to_string(&ended[0]).unwrap().ends_with("\"endsAt\":\"2027-01-15T08:00:00Z\"}"));
 }

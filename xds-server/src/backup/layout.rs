@@ -4,41 +4,41 @@
 //! Each batch of a step is conditional on the step's starting layout, so an interrupted migration resumes and
 //! concurrent ones apply it only once.
 
-use crate::backup::Fault;
+use crate::backup::BackupOperationError;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use tidegate_controller::keys::{self, LAYOUT_NOW};
-use tidegate_store::record::BackupHead;
+use tidegate_controller::keys::{self, CURRENT_LAYOUT};
+use tidegate_store::record::BackupHeader;
 use tidegate_store::{Condition, Op, Store, Txn};
 
 /// One migration step.
-struct Step {
+struct MigrationStep {
     to: u32,
     /// Returns the next batch of changes, or none when the step is complete. Called again after each batch, possibly by
     /// another server.
-    next: fn(&dyn Store) -> Result<Vec<Op>, Fault>,
+    next: fn(&dyn Store) -> Result<Vec<Op>, BackupOperationError>,
 }
 
 /// All steps in order. Unversioned stores are layout 0. The first step only adds the version, which locks out older
 /// builds.
-const STEPS: &[Step] = &[Step { to: 1, next: |_| Ok(Vec::new()) }];
+const STEPS: &[MigrationStep] = &[MigrationStep { to: 1, next: |_| Ok(Vec::new()) }];
 
 /// The result of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Brought {
+pub enum MigrationOutcome {
     /// The store already has this build's layout.
-    Stands,
+    Current,
     /// The store keeps this older layout, which this build can read, because no backup folder was given.
-    Left(u32),
+    Skipped(u32),
     /// The store was migrated from this layout, after a backup to this path.
-    Up(u32, PathBuf),
+    Migrated(u32, PathBuf),
 }
 
 /// Returns the store's layout, or `None` if it is empty.
 ///
 /// # Errors
 /// When the store does not answer.
-pub fn layout(store: &dyn Store) -> Result<Option<u32>, Fault> {
+pub fn layout(store: &dyn Store) -> Result<Option<u32>, BackupOperationError> {
     let number = store.get(keys::LAYOUT)?.map(|row| row.value.try_into().map(u32::from_be_bytes).unwrap_or(u32::MAX));
     if number.is_some() || store.get(keys::END)?.is_some() { Ok(Some(number.unwrap_or(0))) } else { Ok(None) }
 }
@@ -47,33 +47,37 @@ pub fn layout(store: &dyn Store) -> Result<Option<u32>, Fault> {
 /// left as it is.
 ///
 /// # Errors
-/// [`Fault::Newer`] when a newer build wrote the store, or when the backup cannot be written: nothing was changed. When
+/// [`BackupOperationError::Newer`] when a newer build wrote the store, or when the backup cannot be written: nothing was changed. When
 /// the store fails: call again to resume.
-pub fn bring_up(store: &dyn Store, folder: Option<&Path>, head: &BackupHead) -> Result<Brought, Fault> {
-    climb(store, folder, head, (LAYOUT_NOW, STEPS))
-}
-
-fn climb(
+pub fn migrate(
     store: &dyn Store,
     folder: Option<&Path>,
-    head: &BackupHead,
-    (last, steps): (u32, &[Step]),
-) -> Result<Brought, Fault> {
+    head: &BackupHeader,
+) -> Result<MigrationOutcome, BackupOperationError> {
+    run_steps(store, folder, head, (CURRENT_LAYOUT, STEPS))
+}
+
+fn run_steps(
+    store: &dyn Store,
+    folder: Option<&Path>,
+    head: &BackupHeader,
+    (last, steps): (u32, &[MigrationStep]),
+) -> Result<MigrationOutcome, BackupOperationError> {
     let Some(found) = layout(store)? else {
         // The store is new. Another server may be initialising it with the same version.
         store.txn(Txn::of(vec![Op::put(keys::LAYOUT, last.to_be_bytes())]).when(keys::LAYOUT, Condition::Absent))?;
-        return Ok(Brought::Stands);
+        return Ok(MigrationOutcome::Current);
     };
     if found > last {
-        return Err(Fault::Newer { found, known: last });
+        return Err(BackupOperationError::Newer { found, known: last });
     }
     if found == last {
-        return Ok(Brought::Stands);
+        return Ok(MigrationOutcome::Current);
     }
-    let Some(folder) = folder else { return Ok(Brought::Left(found)) };
+    let Some(folder) = folder else { return Ok(MigrationOutcome::Skipped(found)) };
     let file = backup(store, folder, head, found)?;
     for step in steps.iter().filter(|step| step.to > found) {
-        let stands = || match step.to - 1 {
+        let starting_layout = || match step.to - 1 {
             0 => Condition::Absent,
             number => Condition::Value(number.to_be_bytes().to_vec()),
         };
@@ -84,16 +88,16 @@ fn climb(
                 ops.push(Op::put(keys::LAYOUT, step.to.to_be_bytes()));
             }
             // If the condition fails, another server has already completed this step.
-            if !store.txn(Txn::of(ops).when(keys::LAYOUT, stands()))?.succeeded || done {
+            if !store.txn(Txn::of(ops).when(keys::LAYOUT, starting_layout()))?.succeeded || done {
                 break;
             }
         }
     }
-    Ok(Brought::Up(found, file))
+    Ok(MigrationOutcome::Migrated(found, file))
 }
 
 /// Atomically writes a backup under a unique name.
-fn backup(store: &dyn Store, folder: &Path, head: &BackupHead, found: u32) -> Result<PathBuf, Fault> {
+fn backup(store: &dyn Store, folder: &Path, head: &BackupHeader, found: u32) -> Result<PathBuf, BackupOperationError> {
     fs::create_dir_all(folder)?;
     let file = folder.join(format!("layout-{found}-{}.backup", head.at.0));
     let mut part = tempfile::NamedTempFile::new_in(folder)?;
@@ -110,17 +114,17 @@ mod tests {
     use std::cell::Cell;
     use tidegate_domain::Wall;
     use tidegate_store::Memory;
-    use tidegate_store::conformance::Hand;
-    use tidegate_store::record::Link;
+    use tidegate_store::conformance::ManualClock;
+    use tidegate_store::record::ChainLink;
 
-    fn head() -> BackupHead {
-        BackupHead { at: Wall(1_700_000_000_000), version: "0.2.0".to_owned() }
+    fn head() -> BackupHeader {
+        BackupHeader { at: Wall(1_700_000_000_000), version: "0.2.0".to_owned() }
     }
 
     /// An unversioned store with 250 keys that a later layout moves.
     fn old() -> Memory {
-        let store = Memory::new(Hand::default().clock(), 8);
-        let end = keys::encode_end(&Link { sequence: 0, hash: [0; 32] });
+        let store = Memory::new(ManualClock::default().clock(), 8);
+        let end = keys::encode_end(&ChainLink { sequence: 0, hash: [0; 32] });
         store.txn(Txn::of(vec![Op::put(keys::END, end)])).unwrap();
         for n in 0..250 {
             store.txn(Txn::of(vec![Op::put(format!("old/{n:03}"), "x")])).unwrap();
@@ -134,9 +138,9 @@ mod tests {
     }
 
     /// Moves the keys under `old/`, forty at a time.
-    fn moves(store: &dyn Store) -> Result<Vec<Op>, Fault> {
+    fn moves(store: &dyn Store) -> Result<Vec<Op>, BackupOperationError> {
         if LEFT.replace(LEFT.get() - 1) == 0 {
-            return Err(Fault::Io(std::io::Error::other("killed here")));
+            return Err(BackupOperationError::Io(std::io::Error::other("killed here")));
         }
         let (_, rows) = store.range("old/")?;
         let both = |(key, row): (String, tidegate_store::record::Row)| {
@@ -144,34 +148,38 @@ mod tests {
         };
         Ok(rows.into_iter().take(40).flat_map(both).collect())
     }
-    const LATER: (u32, &[Step]) = (2, &[Step { to: 1, next: |_| Ok(Vec::new()) }, Step { to: 2, next: moves }]);
+    const LATER: (u32, &[MigrationStep]) =
+        (2, &[MigrationStep { to: 1, next: |_| Ok(Vec::new()) }, MigrationStep { to: 2, next: moves }]);
 
     fn count(store: &dyn Store, prefix: &str) -> usize {
         store.range(prefix).unwrap().1.len()
     }
 
     #[test]
-    fn an_older_store_is_backed_up_and_then_brought_up() {
+    fn older_store_is_backed_up_then_migrated() {
         let (dir, store) = (tempfile::tempdir().unwrap(), old());
-        let Brought::Up(0, file) = climb(&store, Some(dir.path()), &head(), LATER).unwrap() else {
+        let MigrationOutcome::Migrated(0, file) = run_steps(&store, Some(dir.path()), &head(), LATER).unwrap() else {
             panic!("it was old")
         };
         assert_eq!((count(&store, "old/"), count(&store, "new/"), layout(&store).unwrap()), (0, 250, Some(2)));
-        let restored = Memory::new(Hand::default().clock(), 8);
+        let restored = Memory::new(ManualClock::default().clock(), 8);
         crate::backup::restore_from(&file, &restored, head().at, "0.1.0").unwrap();
         assert_eq!((count(&restored, "old/"), layout(&restored).unwrap()), (250, Some(0)), "it is as it was before");
-        assert_eq!(climb(&store, Some(dir.path()), &head(), LATER).unwrap(), Brought::Stands);
+        assert_eq!(run_steps(&store, Some(dir.path()), &head(), LATER).unwrap(), MigrationOutcome::Current);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "one backup, and nothing half written");
     }
 
     #[test]
-    fn one_that_was_broken_off_goes_on() {
+    fn interrupted_migration_resumes() {
         let (dir, store) = (tempfile::tempdir().unwrap(), old());
         LEFT.set(3);
-        assert!(climb(&store, Some(dir.path()), &head(), LATER).is_err());
+        assert!(run_steps(&store, Some(dir.path()), &head(), LATER).is_err());
         assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (130, Some(1)));
         LEFT.set(-1);
-        assert!(matches!(climb(&store, Some(dir.path()), &head(), LATER).unwrap(), Brought::Up(1, _)));
+        assert!(matches!(
+            run_steps(&store, Some(dir.path()), &head(), LATER).unwrap(),
+            MigrationOutcome::Migrated(1, _)
+        ));
         assert_eq!((count(&store, "new/"), layout(&store).unwrap()), (250, Some(2)));
     }
 
@@ -180,15 +188,18 @@ mod tests {
         let (dir, store) = (tempfile::tempdir().unwrap(), old());
         let file = dir.path().join("file");
         fs::write(&file, "").unwrap();
-        assert!(climb(&store, Some(&file.join("folder")), &head(), LATER).is_err());
+        assert!(run_steps(&store, Some(&file.join("folder")), &head(), LATER).is_err());
         assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (250, Some(0)));
-        assert_eq!(climb(&store, None, &head(), LATER).unwrap(), Brought::Left(0));
-        climb(&store, Some(dir.path()), &head(), LATER).unwrap();
-        let refused = bring_up(&store, None, &head()).unwrap_err();
-        assert!(refused.to_string().contains("layout 2") && matches!(refused, Fault::Newer { .. }), "{refused}");
-        let empty = Memory::new(Hand::default().clock(), 8);
+        assert_eq!(run_steps(&store, None, &head(), LATER).unwrap(), MigrationOutcome::Skipped(0));
+        run_steps(&store, Some(dir.path()), &head(), LATER).unwrap();
+        let refused = migrate(&store, None, &head()).unwrap_err();
+        assert!(
+            refused.to_string().contains("layout 2") && matches!(refused, BackupOperationError::Newer { .. }),
+            "{refused}"
+        );
+        let empty = Memory::new(ManualClock::default().clock(), 8);
         assert_eq!(layout(&empty).unwrap(), None);
-        assert_eq!(bring_up(&empty, None, &head()).unwrap(), Brought::Stands);
-        assert_eq!(layout(&empty).unwrap(), Some(LAYOUT_NOW));
+        assert_eq!(migrate(&empty, None, &head()).unwrap(), MigrationOutcome::Current);
+        assert_eq!(layout(&empty).unwrap(), Some(CURRENT_LAYOUT));
     }
 }

@@ -12,15 +12,15 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
-use tidegate_controller::history::{self, ReadError};
+use tidegate_controller::history::{self, JournalReadError};
 use tidegate_controller::{keys, persist};
-use tidegate_domain::{Millis, Mono, Subject, Wall};
+use tidegate_domain::{Millis, Mono, Principal, Wall};
 use tidegate_store::record::{
-    BackupError, BackupHead, BackupPart, BackupReader, BackupWriter, DATABASES, Entry, EntryBody, Event, EventKind,
+    BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter, DATABASES, Entry, EntryBody, Event, EventKind,
     INCARNATION, chunk, encode_committed_plan, encode_entry,
 };
 use tidegate_store::{
-    Changed, Condition, Embedded, OPS_MAX, Op, Options, Snapshot, Store, StoreError, TXN_MAX, Txn, Urgency,
+    Condition, Embedded, OPS_MAX, Op, Options, Snapshot, Store, StoreError, TXN_MAX, Txn, Urgency, WriteEffect,
 };
 use tokio::sync::mpsc;
 
@@ -34,7 +34,7 @@ const TICK: Millis = Millis(100);
 
 /// Why a store could not be backed up or restored.
 #[derive(Debug, thiserror::Error)]
-pub enum Fault {
+pub enum BackupOperationError {
     /// The backup cannot be read. Nothing was changed.
     #[error(transparent)]
     Backup(#[from] BackupError),
@@ -47,7 +47,7 @@ pub enum Fault {
     Store(#[from] StoreError),
     /// The stored data is damaged.
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] JournalReadError),
     /// The store was written by a newer build. Nothing was changed.
     #[error(
         "the store has layout {found}, this build knows {known}: use the newer build, or restore a backup of before"
@@ -66,14 +66,14 @@ pub enum Fault {
         "{0}. Only the last step was under way: run the same again; if it then says that the store is not empty, that step was done and \
          all is restored"
     )]
-    Doubt(StoreError),
+    OutcomeUnknown(StoreError),
 }
 
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The backup's header.
-    pub head: BackupHead,
+    pub head: BackupHeader,
     /// Number of journal entries, including the one that records the restore.
     pub entries: u64,
     /// The plan's generation in the backup and after the restore. `None` if no plan was committed.
@@ -82,7 +82,7 @@ pub struct Restored {
     pub term: (u64, u64),
 }
 
-impl fmt::Display for Restored {
+impl fmt::Display for RestoreSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { head, entries, generation, term } = self;
         writeln!(f, "restored a backup by version {}: {entries} entries of the journal", head.version)?;
@@ -94,15 +94,15 @@ impl fmt::Display for Restored {
 }
 
 /// Whether a key is durable state, and not tied to a running server or restore.
-fn lasts(key: &str) -> bool {
-    ![keys::DRIVER, keys::RESTORING].contains(&key) && !key.starts_with(keys::SERVERS)
+fn is_durable(key: &str) -> bool {
+    ![keys::LEADER, keys::RESTORING].contains(&key) && !key.starts_with(keys::SERVERS)
 }
 
 /// Writes `snapshot` to `out`, omitting keys tied to running servers.
 ///
 /// # Errors
 /// When the store or `out` fail. The backup then lacks its trailer and is rejected by readers.
-pub fn write(snapshot: &dyn Snapshot, head: &BackupHead, out: impl Write) -> Result<(), Fault> {
+pub fn write(snapshot: &dyn Snapshot, head: &BackupHeader, out: impl Write) -> Result<(), BackupOperationError> {
     let mut out = BackupWriter::begin(out, head)?;
     let mut after = None;
     loop {
@@ -118,8 +118,8 @@ pub fn write(snapshot: &dyn Snapshot, head: &BackupHead, out: impl Write) -> Res
         let rows = snapshot.rows(&after, ROWS)?;
         let Some((last, _)) = rows.last() else { break };
         after.clone_from(last);
-        let lasting = rows.into_iter().filter(|(key, row)| row.lease.is_none() && lasts(key));
-        for keys in portions(lasting.map(|(key, row)| (key, row.value))) {
+        let durable = rows.into_iter().filter(|(key, row)| row.lease.is_none() && is_durable(key));
+        for keys in batches(durable.map(|(key, row)| (key, row.value))) {
             out.part(&BackupPart::Keys(keys))?;
         }
     }
@@ -133,14 +133,15 @@ const PIECES: usize = 16;
 
 /// Streams a backup in chunks from its own thread, at the reader's pace. An error is always the last item.
 #[must_use]
-pub fn pieces(store: Arc<dyn Store>, head: BackupHead) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+pub fn pieces(store: Arc<dyn Store>, head: BackupHeader) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (send, pieces) = mpsc::channel(PIECES);
     tokio::task::spawn_blocking(move || {
         let out = io::BufWriter::with_capacity(PIECE, Pipe(send.clone()));
-        let written = store.snapshot().map_err(Fault::from).and_then(|snapshot| write(&*snapshot, &head, out));
-        if let Err(fault) = written {
-            tracing::warn!("a backup was aborted: {fault}");
-            let _ = send.blocking_send(Err(io::Error::other(fault)));
+        let written =
+            store.snapshot().map_err(BackupOperationError::from).and_then(|snapshot| write(&*snapshot, &head, out));
+        if let Err(error) = written {
+            tracing::warn!("a backup was aborted: {error}");
+            let _ = send.blocking_send(Err(io::Error::other(error)));
         }
     });
     pieces
@@ -159,7 +160,7 @@ impl Write for Pipe {
 }
 
 /// Splits keys into batches that each fit one transaction.
-fn portions(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, Vec<u8>)>> {
+fn batches(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, Vec<u8>)>> {
     let (mut portions, mut bytes) = (vec![Vec::new()], 0);
     for (key, value) in keys {
         let size = key.len() + value.len();
@@ -184,7 +185,11 @@ fn portions(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, V
 ///
 /// # Errors
 /// When the backup is damaged or the store is not empty, in which case nothing was changed. When the store fails.
-pub fn restore(mut input: impl Read + Seek, store: &dyn Store, now: Wall) -> Result<Restored, Fault> {
+pub fn restore(
+    mut input: impl Read + Seek,
+    store: &dyn Store,
+    now: Wall,
+) -> Result<RestoreSummary, BackupOperationError> {
     // Verify the whole backup first, so that damage is not discovered halfway.
     let head = each(&mut input, |_| Ok(()))?;
     input.seek(SeekFrom::Start(0))?;
@@ -196,15 +201,20 @@ pub fn restore(mut input: impl Read + Seek, store: &dyn Store, now: Wall) -> Res
             Ok(store.txn(Txn::of(puts)).map(|_| ())?)
         }
     })?;
-    lift_starts(store, now - head.at, now)?;
-    lift(store, head, now)
+    advance_starts(store, now - head.at, now)?;
+    finish_restore(store, head, now)
 }
 
 /// Restores from a backup file, or from a copy of an embedded store's directory. `version` is the software version.
 ///
 /// # Errors
 /// Those of [`restore`]; when the copy cannot be opened.
-pub fn restore_from(backup: &Path, store: &dyn Store, now: Wall, version: &str) -> Result<Restored, Fault> {
+pub fn restore_from(
+    backup: &Path,
+    store: &dyn Store,
+    now: Wall,
+    version: &str,
+) -> Result<RestoreSummary, BackupOperationError> {
     if !backup.is_dir() {
         return restore(File::open(backup)?, store, now);
     }
@@ -212,12 +222,15 @@ pub fn restore_from(backup: &Path, store: &dyn Store, now: Wall, version: &str) 
     let clock = Arc::new(move || Mono(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX)));
     let copy = Embedded::open(backup, Options::default(), clock)?;
     let mut whole = tempfile::tempfile()?;
-    write(&*copy.snapshot()?, &BackupHead { at: now, version: version.to_owned() }, &mut whole)?;
+    write(&*copy.snapshot()?, &BackupHeader { at: now, version: version.to_owned() }, &mut whole)?;
     whole.seek(SeekFrom::Start(0))?;
     restore(whole, store, now)
 }
 
-fn each(input: impl Read, mut take: impl FnMut(BackupPart) -> Result<(), Fault>) -> Result<BackupHead, Fault> {
+fn each(
+    input: impl Read,
+    mut take: impl FnMut(BackupPart) -> Result<(), BackupOperationError>,
+) -> Result<BackupHeader, BackupOperationError> {
     let mut reader = BackupReader::begin(io::BufReader::new(input))?;
     while let Some(part) = reader.part()? {
         take(part)?;
@@ -226,15 +239,19 @@ fn each(input: impl Read, mut take: impl FnMut(BackupPart) -> Result<(), Fault>)
 }
 
 /// Marks a store that was found empty.
-fn mark(store: &dyn Store, found: &dyn Snapshot) -> Result<(), Fault> {
+fn mark(store: &dyn Store, found: &dyn Snapshot) -> Result<(), BackupOperationError> {
     let mark = Txn::of(vec![Op::put(keys::RESTORING, "")]);
     // A server may have started on it meanwhile.
     let mark = mark.when(keys::END, Condition::Absent).when(keys::TERM, Condition::Absent);
-    if found.rows("", 1)?.is_empty() && store.txn(mark)?.succeeded { Ok(()) } else { Err(Fault::NotEmpty) }
+    if found.rows("", 1)?.is_empty() && store.txn(mark)?.succeeded {
+        Ok(())
+    } else {
+        Err(BackupOperationError::NotEmpty)
+    }
 }
 
 /// Marks the store as being restored, and deletes leftovers of an interrupted restore.
-fn begin(store: &dyn Store) -> Result<(), Fault> {
+fn begin(store: &dyn Store) -> Result<(), BackupOperationError> {
     if store.get(keys::RESTORING)?.is_none() {
         mark(store, &*store.snapshot()?)?;
     }
@@ -249,7 +266,7 @@ fn begin(store: &dyn Store) -> Result<(), Fault> {
     }
 }
 
-fn lifted(counter: u64, made: Wall, now: Wall) -> u64 {
+fn advanced(counter: u64, made: Wall, now: Wall) -> u64 {
     // A clock that was set back must not lower the counters.
     let ticks = u64::try_from(made.max(now).0).unwrap_or(0) / TICK.0;
     ticks.max(counter + 1)
@@ -257,7 +274,7 @@ fn lifted(counter: u64, made: Wall, now: Wall) -> u64 {
 
 /// Advances each server's start number by the backup's age. Otherwise two restores of one backup would reuse a start
 /// number, which gossip accepts only once.
-fn lift_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), Fault> {
+fn advance_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), BackupOperationError> {
     for (key, row) in store.range(keys::START)?.1 {
         let Ok(start) = row.value.try_into().map(u64::from_be_bytes) else { continue };
         // A directory copy has no age.
@@ -268,9 +285,9 @@ fn lift_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), Fault> {
 }
 
 /// In one transaction, advances the counters, journals the restore and removes the marker.
-fn lift(store: &dyn Store, head: BackupHead, now: Wall) -> Result<Restored, Fault> {
+fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<RestoreSummary, BackupOperationError> {
     let term = persist::term(store)?;
-    let term = (term, lifted(term, head.at, now));
+    let term = (term, advanced(term, head.at, now));
     let mut puts = BTreeMap::from([(keys::TERM.to_owned(), term.1.to_be_bytes().to_vec())]);
     if !store.range(DATABASES)?.1.is_empty() {
         // The records may name former primaries, so invalidate everything that this store issued to database members.
@@ -278,22 +295,22 @@ fn lift(store: &dyn Store, head: BackupHead, now: Wall) -> Result<Restored, Faul
     }
     let mut generation = None;
     if let Some(mut plan) = persist::committed(store)? {
-        let lifted = lifted(plan.generation, head.at, now);
+        let lifted = advanced(plan.generation, head.at, now);
         generation = Some((plan.generation, lifted));
         plan.generation = lifted;
-        let chunked =
-            chunk(&encode_committed_plan(&plan)).map_err(|e| ReadError::Damaged { what: format!("the plan ({e})") })?;
+        let chunked = chunk(&encode_committed_plan(&plan))
+            .map_err(|e| JournalReadError::Damaged { what: format!("the plan ({e})") })?;
         for (_, blob) in &chunked.blobs {
             store.put_blob(blob, Urgency::Ordinary)?;
         }
         puts.insert(keys::PLAN.to_owned(), chunked.root.0.to_vec());
     }
-    let stands =
+    let outcome =
         generation.map_or("no plan had been made".to_owned(), |(was, is)| format!("plan {was} is now generation {is}"));
     let alarm =
-        format!("the store was restored from a backup; {stands}; what was decided after the backup is not on record");
+        format!("the store was restored from a backup; {outcome}; what was decided after the backup is not on record");
     let event = Event {
-        subject: Subject("server".to_owned()),
+        subject: Principal("server".to_owned()),
         reason: String::new(),
         kind: EventKind::AlarmRaised { alarm },
         decision: None,
@@ -304,19 +321,21 @@ fn lift(store: &dyn Store, head: BackupHead, now: Wall) -> Result<Restored, Faul
     let mut ops: Vec<Op> = puts.into_iter().map(|(key, value)| Op::put(key, value)).collect();
     ops.push(Op::delete(keys::RESTORING));
     match store.txn(Txn::of(ops)) {
-        Err(error) if error.changed() == Changed::Perhaps => was_lifted(store, term.1, error)?,
+        Err(error) if error.changed() == WriteEffect::Perhaps => confirm_finished(store, term.1, error)?,
         answer => {
             answer?;
         }
     }
-    Ok(Restored { head, entries: entry.sequence, generation, term })
+    Ok(RestoreSummary { head, entries: entry.sequence, generation, term })
 }
 
 /// Resolves an unanswered last write by reading. Returns `error` if the write was lost or the read fails.
-fn was_lifted(store: &dyn Store, term: u64, error: StoreError) -> Result<(), Fault> {
-    let Ok(rows) = store.get_all(&[keys::TERM, keys::RESTORING]) else { return Err(Fault::Doubt(error)) };
-    let stands = rows.into_iter().map(|row| row.map(|row| row.value)).eq([Some(term.to_be_bytes().to_vec()), None]);
-    if stands { Ok(()) } else { Err(error.into()) }
+fn confirm_finished(store: &dyn Store, term: u64, error: StoreError) -> Result<(), BackupOperationError> {
+    let Ok(rows) = store.get_all(&[keys::TERM, keys::RESTORING]) else {
+        return Err(BackupOperationError::OutcomeUnknown(error));
+    };
+    let outcome = rows.into_iter().map(|row| row.map(|row| row.value)).eq([Some(term.to_be_bytes().to_vec()), None]);
+    if outcome { Ok(()) } else { Err(error.into()) }
 }
 
 #[cfg(test)]

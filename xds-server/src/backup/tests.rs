@@ -4,14 +4,14 @@ use super::*;
 use std::io::Cursor;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_domain::Millis;
-use tidegate_store::conformance::Hand;
+use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::BlobHash;
-use tidegate_store::{LeaseId, Memory, Reason, Row, StoreHealth, TxnOutcome, Watch};
+use tidegate_store::{LeaseId, Memory, Row, StoreHealth, TxnOutcome, UnavailableReason, Watch};
 
-const HEAD: BackupHead = BackupHead { at: Wall(1_700_000_000_000), version: String::new() };
+const HEAD: BackupHeader = BackupHeader { at: Wall(1_700_000_000_000), version: String::new() };
 
 fn memory() -> Memory {
-    Memory::new(Hand::default().clock(), 8)
+    Memory::new(ManualClock::default().clock(), 8)
 }
 /// A store with more rows than a page, some of them large, and a few blobs.
 fn filled() -> Memory {
@@ -23,7 +23,7 @@ fn filled() -> Memory {
     for n in 0..20_u8 {
         store.put_blob(&[n; 9], Urgency::Ordinary).unwrap();
     }
-    store.txn(Txn::of(vec![Op::put(keys::TERM, 12_u64.to_be_bytes()), Op::put(keys::DRIVER, "lives")])).unwrap();
+    store.txn(Txn::of(vec![Op::put(keys::TERM, 12_u64.to_be_bytes()), Op::put(keys::LEADER, "lives")])).unwrap();
     store.txn(Txn::of(vec![Op::put(format!("{}one", keys::SERVERS), "lives")])).unwrap();
     let lease = store.grant(Millis(1_000)).unwrap();
     store.txn(Txn::of(vec![Op::Put { key: "leased".into(), value: vec![], lease: Some(lease) }])).unwrap();
@@ -41,8 +41,8 @@ fn released_backup_opens_verifies_and_replays_identically() {
     use tidegate_controller::history;
     let store = memory();
     restore(Cursor::new(include_bytes!("../../fixtures/3ed9be9.backup")), &store, HEAD.at).unwrap();
-    let checked = history::checked(&store, 0, 10_000).unwrap();
-    assert_eq!((checked.fault, checked.next), (None, None));
+    let checked = history::verified_page(&store, 0, 10_000).unwrap();
+    assert_eq!((checked.chain_error, checked.next), (None, None));
     let decisions = history::decisions(&store, None, history::end(&store).unwrap().sequence, 10_000).unwrap();
     assert!(decisions.len() >= 10);
     for decision in &decisions {
@@ -58,16 +58,16 @@ fn rows(store: &dyn Store) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn what_lasts_comes_back_and_counters_go_on_above() {
+fn restore_brings_back_durable_keys_and_advances_counters() {
     let dir = tempfile::tempdir().unwrap();
     let old = filled();
-    let new = Embedded::open(&dir.path().join("store"), Options::default(), Hand::default().clock()).unwrap();
+    let new = Embedded::open(&dir.path().join("store"), Options::default(), ManualClock::default().clock()).unwrap();
     let now = Wall(HEAD.at.0 + 3_600_000);
     let ticks = 17_000_036_000_u64;
     let restored = restore(Cursor::new(backup(&old)), &new, now).unwrap();
     assert_eq!((restored.term, restored.generation, restored.entries), ((12, ticks), None, 1));
     let (mut was, mut is) = (rows(&old), rows(&new));
-    for gone in [keys::DRIVER, &format!("{}one", keys::SERVERS), "leased", keys::TERM] {
+    for gone in [keys::LEADER, &format!("{}one", keys::SERVERS), "leased", keys::TERM] {
         was.remove(gone);
     }
     // Exclude what the restore itself wrote.
@@ -80,7 +80,7 @@ fn what_lasts_comes_back_and_counters_go_on_above() {
 }
 
 #[test]
-fn two_restores_of_one_backup_number_no_start_alike() {
+fn two_restores_of_one_backup_use_different_start_numbers() {
     let old = memory();
     let start = |store: &Memory| persist::number_start(store, "one", |last| last.unwrap_or(0) + 100_000).unwrap();
     start(&old);
@@ -95,19 +95,22 @@ fn two_restores_of_one_backup_number_no_start_alike() {
 }
 
 #[test]
-fn nothing_is_written_over_and_nothing_damaged_is_begun() {
+fn restore_rejects_non_empty_store_and_damaged_backup() {
     let (whole, full, empty) = (backup(&filled()), filled(), memory());
     let before = rows(&full);
-    assert!(matches!(restore(Cursor::new(&whole), &full, HEAD.at), Err(Fault::NotEmpty)));
+    assert!(matches!(restore(Cursor::new(&whole), &full, HEAD.at), Err(BackupOperationError::NotEmpty)));
     assert!(rows(&full) == before);
     for cut in [0, 30, whole.len() / 2, whole.len() - 1] {
-        assert!(matches!(restore(Cursor::new(&whole[..cut]), &empty, HEAD.at), Err(Fault::Backup(_))), "cut at {cut}");
+        assert!(
+            matches!(restore(Cursor::new(&whole[..cut]), &empty, HEAD.at), Err(BackupOperationError::Backup(_))),
+            "cut at {cut}"
+        );
         assert_eq!(rows(&empty), BTreeMap::new());
     }
 }
 
 #[test]
-fn a_restore_that_was_broken_off_begins_anew() {
+fn interrupted_restore_starts_over() {
     let new = memory();
     new.txn(Txn::of(vec![Op::put(keys::RESTORING, ""), Op::put("left behind", "")])).unwrap();
     restore(Cursor::new(backup(&filled())), &new, HEAD.at).unwrap();
@@ -118,19 +121,19 @@ fn a_restore_that_was_broken_off_begins_anew() {
 /// A store that never answers the last step of a restore. `keeps` decides whether that write is applied, and `recovers`
 /// whether later reads succeed.
 #[derive(Debug)]
-struct Mute {
+struct UnansweringStore {
     store: Memory,
     keeps: bool,
     mute: AtomicBool,
     recovers: bool,
 }
-impl Mute {
+impl UnansweringStore {
     fn answer<T>(&self, answer: Result<T, StoreError>) -> Result<T, StoreError> {
-        let away = || StoreError::unavailable(Reason::TimedOut, "no answer in 2s", Changed::Perhaps);
+        let away = || StoreError::unavailable(UnavailableReason::TimedOut, "no answer in 2s", WriteEffect::Perhaps);
         if self.mute.load(Ordering::Relaxed) { Err(away()) } else { answer }
     }
 }
-impl Store for Mute {
+impl Store for UnansweringStore {
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         if !txn.ops.contains(&Op::delete(keys::RESTORING)) {
             return self.store.txn(txn);
@@ -185,22 +188,25 @@ impl Store for Mute {
 }
 
 #[test]
-fn a_last_step_without_an_answer_is_looked_up() {
+fn unanswered_last_step_is_resolved_by_a_read() {
     let whole = backup(&filled());
     let run = |keeps, recovers| {
-        let new = Mute { store: memory(), keeps, mute: AtomicBool::new(false), recovers };
+        let new = UnansweringStore { store: memory(), keeps, mute: AtomicBool::new(false), recovers };
         let first = restore(Cursor::new(&whole), &new, HEAD.at);
         (first, restore(Cursor::new(&whole), &new.store, HEAD.at))
     };
     let (kept, again) = run(true, true);
     assert_eq!(kept.unwrap().entries, 1);
-    assert!(matches!(again, Err(Fault::NotEmpty)));
+    assert!(matches!(again, Err(BackupOperationError::NotEmpty)));
     let (lost, again) = run(false, true);
-    assert!(matches!(lost, Err(Fault::Store(_))), "{lost:?}");
+    assert!(matches!(lost, Err(BackupOperationError::Store(_))), "{lost:?}");
     again.unwrap();
-    let (doubtful, again) = run(true, false);
-    let said = doubtful.unwrap_err().to_string();
-    assert!(said.contains("run the same again") && matches!(again, Err(Fault::NotEmpty)), "{said}");
+    let (unknown, again) = run(true, false);
+    let message = unknown.unwrap_err().to_string();
+    assert!(
+        message.contains("run the same again") && matches!(again, Err(BackupOperationError::NotEmpty)),
+        "{message}"
+    );
 }
 
 #[test]
@@ -209,35 +215,35 @@ fn a_store_on_which_a_server_begins_is_not_marked() {
     let store = memory();
     let looked = store.snapshot().unwrap();
     store.txn(Txn::of(vec![Op::put(keys::TERM, 1_u64.to_be_bytes())])).unwrap();
-    assert!(matches!(mark(&store, &*looked), Err(Fault::NotEmpty)));
+    assert!(matches!(mark(&store, &*looked), Err(BackupOperationError::NotEmpty)));
     assert_eq!(store.get(keys::RESTORING).unwrap(), None);
 }
 
 #[test]
-fn counters_pass_whatever_was_given_out_since() {
+fn counters_exceed_values_issued_since_the_backup() {
     let made = HEAD.at;
-    let first = lifted(57, made, Wall(made.0 + 60_000));
-    let again = lifted(57, made, Wall(made.0 + 120_000));
+    let first = advanced(57, made, Wall(made.0 + 60_000));
+    let again = advanced(57, made, Wall(made.0 + 120_000));
     assert!(first > 57 && again >= first + 600, "a second restore of the same backup: {first}, {again}");
-    assert_eq!(lifted(57, made, Wall(0)), lifted(57, made, made), "a clock that went back");
-    assert_eq!(lifted(u64::MAX / 2, made, made), u64::MAX / 2 + 1);
+    assert_eq!(advanced(57, made, Wall(0)), advanced(57, made, made), "a clock that went back");
+    assert_eq!(advanced(u64::MAX / 2, made, made), u64::MAX / 2 + 1);
 }
 
 #[test]
-fn a_restore_begins_a_new_life_for_databases() {
+fn restore_starts_a_new_database_incarnation() {
     let (old, new, again) = (memory(), memory(), memory());
     old.txn(Txn::of(vec![Op::put(format!("{DATABASES}payroll"), "record")])).unwrap();
-    let life = |store: &Memory| store.get(INCARNATION).unwrap().map(|row| row.value);
+    let incarnation = |store: &Memory| store.get(INCARNATION).unwrap().map(|row| row.value);
     restore(Cursor::new(backup(&old)), &new, HEAD.at).unwrap();
     restore(Cursor::new(backup(&new)), &again, HEAD.at).unwrap();
-    assert!(life(&old).is_none() && life(&new).is_some() && life(&again) > life(&new));
+    assert!(incarnation(&old).is_none() && incarnation(&new).is_some() && incarnation(&again) > incarnation(&new));
 }
 
 #[test]
 fn a_copied_directory_is_restored_too() {
     let dir = tempfile::tempdir().unwrap();
     let (old, new) = (dir.path().join("old"), dir.path().join("new"));
-    let open = |at: &Path| Embedded::open(at, Options::default(), Hand::default().clock()).unwrap();
+    let open = |at: &Path| Embedded::open(at, Options::default(), ManualClock::default().clock()).unwrap();
     open(&old).txn(Txn::of(vec![Op::put("a", "1")])).unwrap();
     let new = open(&new);
     restore_from(&old, &new, HEAD.at, "0.1.0").unwrap();

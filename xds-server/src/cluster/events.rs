@@ -6,44 +6,44 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use tidegate_api::tokens::hex;
 use tidegate_api::{self as api, EventLine};
-use tidegate_controller::{Told, told_again};
+use tidegate_controller::{EventNotification, notification_from_entry};
 use tidegate_store::record::{Decision, Entry, MoveSummary};
 use tokio::sync::broadcast;
 
 /// Number of events kept in memory. Older ones are in the journal.
-const KEPT: usize = 4_096;
+const CAPACITY: usize = 4_096;
 /// A subscriber that lags by this many events is disconnected.
-const BEHIND: usize = 1_024;
+const MAX_SUBSCRIBER_LAG: usize = 1_024;
 
 /// The newest events.
 #[derive(Debug)]
 pub struct Events {
-    kept: Mutex<VecDeque<EventLine>>,
+    recent: Mutex<VecDeque<EventLine>>,
     follow: broadcast::Sender<EventLine>,
 }
 
 impl Default for Events {
     fn default() -> Self {
-        Self { kept: Mutex::default(), follow: broadcast::channel(BEHIND).0 }
+        Self { recent: Mutex::default(), follow: broadcast::channel(MAX_SUBSCRIBER_LAG).0 }
     }
 }
 
 impl Events {
     /// Logs an event and broadcasts it. On a follower, only journaled events are broadcast.
-    pub fn tell(&self, told: Told, drives: bool) {
-        let line = line(told);
+    pub fn emit(&self, event: EventNotification, is_leader: bool) {
+        let line = line(event);
         let (decision, by) = (line.decision.unwrap_or(0), line.by.as_deref().unwrap_or(""));
         tracing::info!(target: "tidegate::event", kind = line.kind, decision, by, about = line.about, "{}", line.text);
-        if line.sequence > 0 || drives {
-            self.keep(&mut self.kept.lock().unwrap_or_else(PoisonError::into_inner), line);
+        if line.sequence > 0 || is_leader {
+            self.push(&mut self.recent.lock().unwrap_or_else(PoisonError::into_inner), line);
         }
     }
 
-    fn keep(&self, kept: &mut VecDeque<EventLine>, line: EventLine) {
-        if kept.len() >= KEPT {
-            kept.pop_front();
+    fn push(&self, recent: &mut VecDeque<EventLine>, line: EventLine) {
+        if recent.len() >= CAPACITY {
+            recent.pop_front();
         }
-        kept.push_back(line.clone());
+        recent.push_back(line.clone());
         // There may be no subscribers.
         let _ = self.follow.send(line);
     }
@@ -51,12 +51,12 @@ impl Events {
     /// Merges journal entries in order, skipping those already emitted. Drops events that were emitted but never
     /// journaled because another server took over.
     pub fn fill(&self, entries: &[Entry]) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         for line in entries.iter().map(event_line) {
-            let held = kept.iter().rfind(|k| k.sequence == line.sequence);
+            let held = recent.iter().rfind(|k| k.sequence == line.sequence);
             if held.is_none_or(|held| (held.at_ms, &held.text) != (line.at_ms, &line.text)) {
-                kept.retain(|k| k.sequence < line.sequence);
-                self.keep(&mut kept, line);
+                recent.retain(|k| k.sequence < line.sequence);
+                self.push(&mut recent, line);
             }
         }
     }
@@ -64,20 +64,20 @@ impl Events {
     /// Returns all events in memory and a receiver for exactly the events after them.
     #[must_use]
     pub fn all(&self) -> (Vec<EventLine>, broadcast::Receiver<EventLine>) {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        (kept.iter().cloned().collect(), self.follow.subscribe())
+        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        (recent.iter().cloned().collect(), self.follow.subscribe())
     }
 }
 
 /// Converts a journal entry to the event that was originally emitted.
 #[must_use]
 pub fn event_line(entry: &Entry) -> EventLine {
-    line(told_again(entry))
+    line(notification_from_entry(entry))
 }
 
-fn move_sentence(m: &MoveSummary) -> String {
+fn move_message(m: &MoveSummary) -> String {
     let MoveSummary { class, group, kind, share, why } = m;
-    format!("{}: {share} of {class} at {group} moves: {why}", kind.word())
+    format!("{}: {share} of {class} at {group} moves: {why}", kind.as_str())
 }
 
 /// The details of a decision that are available without replay.
@@ -91,21 +91,21 @@ pub fn decision_head(decision: &Decision) -> api::DecisionDetail {
             generation: decision.generation,
             summary: decision.summary.clone(),
         },
-        moves: decision.moves.iter().map(move_sentence).collect(),
+        moves: decision.moves.iter().map(move_message).collect(),
         term: decision.term,
         fleet: hex(&decision.fleet.0),
         policy: hex(&decision.policy),
-        kernel: decision.kernel_version.clone(),
+        planner: decision.planner_version.clone(),
         input: decision.input.to_string(),
         output: hex(&decision.output_hash),
         verdicts: Vec::new(),
-        places: Vec::new(),
+        locations: Vec::new(),
         acked_after_ms: None,
-        same_kernel: true,
+        same_planner: true,
     }
 }
 
-fn line(told: Told) -> EventLine {
-    let Told { sequence, at, mono, decision, kind, about, by, text } = told;
+fn line(event: EventNotification) -> EventLine {
+    let EventNotification { sequence, at, mono, decision, kind, about, by, text } = event;
     EventLine { sequence, at_ms: at.0, mono_ns: mono.0, kind: kind.to_owned(), decision, about, by, text }
 }

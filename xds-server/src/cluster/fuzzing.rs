@@ -1,6 +1,6 @@
 //! Entry points for fuzzers and corpus tests. Only built with the `fuzzing` feature.
 
-use crate::cluster::others::Others;
+use crate::cluster::others::PeerTable;
 use prost::Message;
 use tidegate_controller::{Input, Now};
 use tidegate_domain::{Mono, Wall};
@@ -9,13 +9,13 @@ use tidegate_proto::v1::{NewsTold, ServerRow};
 /// Processes `data` as another server's response and returns whether it was accepted. Checks that accepted data has no
 /// future timestamps and can be rendered.
 pub fn news(data: &[u8]) -> bool {
-    let Ok(told) = NewsTold::decode(data) else { return false };
-    let (name, now) = (told.name.clone(), Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) });
-    let mut others = Others::default();
-    others.roster(vec![(1, ServerRow { name: name.clone(), ..ServerRow::default() })], now.mono);
-    let Ok(heard) = others.told(&name, told, 7, (now, now)) else { return false };
-    for input in &heard.inputs {
-        assert!(!matches!(input, Input::LoadElsewhere { at, .. } if *at > now.mono), "{input:?}");
+    let Ok(response) = NewsTold::decode(data) else { return false };
+    let (name, now) = (response.name.clone(), Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) });
+    let mut others = PeerTable::default();
+    others.update_members(vec![(1, ServerRow { name: name.clone(), ..ServerRow::default() })], now.mono);
+    let Ok(update) = others.apply_response(&name, response, 7, (now, now)) else { return false };
+    for input in &update.inputs {
+        assert!(!matches!(input, Input::RemoteLoad { at, .. } if *at > now.mono), "{input:?}");
     }
     assert!(others.nodes(now.mono).iter().all(|(server, node)| *server == name && node.connected));
     assert_eq!(others.lines(now.mono).len(), 1);

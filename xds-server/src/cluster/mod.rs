@@ -22,9 +22,9 @@ mod vouch;
 mod wire;
 
 pub use events::{Events, decision_head, event_line};
-pub use follow::{Followed, Home, behind, lead, resign, tell_journal, watch};
-pub use greetings::Greetings;
-pub use names::Names;
+pub use follow::{FollowerState, ServerContext, emit_journal, lead, outdated_servers, resign, watch};
+pub use greetings::ProberHandshakes;
+pub use names::HostResolver;
 pub use refusal::refusal;
-pub use shell::{Me, Peers};
-pub use vouch::vouch;
+pub use shell::{LocalServer, Peers};
+pub use vouch::confirm_freshness;

@@ -5,17 +5,17 @@
 use tidegate_proto::v1::ServerRow;
 
 /// Consecutive foreign writes that prove a live duplicate. A dead process may leave one write in flight.
-const LIVES: u8 = 2;
+const CONFLICT_THRESHOLD: u8 = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Namesake {
+pub(crate) struct DuplicateNameDetector {
     /// Store revision of this server's last write to its row, if known.
     signed: Option<u64>,
     /// Number of consecutive times another process had overwritten the row.
     seen: u8,
 }
 
-impl Namesake {
+impl DuplicateNameDetector {
     /// Records this server's write.
     pub(crate) fn signed(&mut self, revision: u64) {
         self.signed = Some(revision);
@@ -24,9 +24,9 @@ impl Namesake {
     /// Checks the row and its revision before renewing it. Returns true if a live server with this name started before
     /// this one, whose incarnation is `own`, so this one must exit. If the incarnations are equal, both exit and
     /// restart with different ones.
-    pub(crate) fn is_in_the_way(&mut self, own: u64, row: Option<(u64, &ServerRow)>) -> bool {
-        let strange = self.signed.take().zip(row).is_some_and(|(signed, (written, _))| written != signed);
-        self.seen = if strange { self.seen.saturating_add(1) } else { 0 };
-        self.seen >= LIVES && row.is_some_and(|(_, row)| row.start <= own)
+    pub(crate) fn must_exit(&mut self, own: u64, row: Option<(u64, &ServerRow)>) -> bool {
+        let overwritten = self.signed.take().zip(row).is_some_and(|(signed, (written, _))| written != signed);
+        self.seen = if overwritten { self.seen.saturating_add(1) } else { 0 };
+        self.seen >= CONFLICT_THRESHOLD && row.is_some_and(|(_, row)| row.start <= own)
     }
 }

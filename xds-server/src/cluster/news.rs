@@ -2,31 +2,31 @@
 //!
 //! It keeps no per-reader state, so a slow or absent reader costs nothing and gets whatever is left when it returns.
 
-use crate::cluster::wire::{self, FORMAT, Names};
+use crate::cluster::wire::{self, FORMAT, NameTable};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use tidegate_controller::{LoadIn, Now};
+use tidegate_controller::{LoadEvent, Now};
 use tidegate_domain::{Millis, Mono, Revision};
 use tidegate_proto::v1::{NewsAsked, NewsTold, ToldEdge, ToldRoute};
 use tidegate_xds::server::NodeStatus;
 
 /// Retention of load reports: the longest window in which they are counted.
-const KEPT: Millis = Millis(12_000);
+const RETENTION: Millis = Millis(12_000);
 /// Maximum number of entries. The oldest are dropped first.
-const KEPT_MAX: usize = 65_536;
+const ENTRIES_MAX: usize = 65_536;
 /// Approximate limit on load report bytes per response. The rest follows in the next.
 const LOADS_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
-enum Word {
+enum LogEntry {
     /// An xDS stream closed.
     Gone(u64),
-    Load(LoadIn),
+    Load(LoadEvent),
 }
 
 /// The update log of one process.
 #[derive(Debug)]
-pub(crate) struct News {
+pub(crate) struct UpdateLog {
     name: String,
     process: u64,
     last: u64,
@@ -35,17 +35,17 @@ pub(crate) struct News {
     /// The latest change number of each stream.
     numbers: BTreeMap<u64, u64>,
     /// Numbered entries, oldest first.
-    words: VecDeque<(u64, Mono, Word)>,
+    entries: VecDeque<(u64, Mono, LogEntry)>,
     /// The highest number that has been dropped.
     forgotten: u64,
     /// The database routes served here.
     pub(crate) routes: Vec<ToldRoute>,
 }
 
-impl News {
+impl UpdateLog {
     pub(crate) fn new(name: String, process: u64) -> Self {
-        let (edges, numbers, words) = (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
-        Self { name, process, last: 0, edges, numbers, words, forgotten: 0, routes: Vec::new() }
+        let (edges, numbers, entries) = (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
+        Self { name, process, last: 0, edges, numbers, entries, forgotten: 0, routes: Vec::new() }
     }
 
     fn number(&mut self) -> u64 {
@@ -53,21 +53,23 @@ impl News {
         self.last
     }
 
-    fn say(&mut self, word: Word, now: Mono) {
+    fn append(&mut self, entry: LogEntry, now: Mono) {
         let number = self.number();
-        self.words.push_back((number, now, word));
+        self.entries.push_back((number, now, entry));
         self.forget(now);
     }
 
     fn forget(&mut self, now: Mono) {
-        while self.words.len() > KEPT_MAX || self.words.front().is_some_and(|(_, at, _)| now.since(*at) > KEPT) {
-            self.forgotten = self.words.pop_front().map_or(self.forgotten, |(number, ..)| number);
+        while self.entries.len() > ENTRIES_MAX
+            || self.entries.front().is_some_and(|(_, at, _)| now.since(*at) > RETENTION)
+        {
+            self.forgotten = self.entries.pop_front().map_or(self.forgotten, |(number, ..)| number);
         }
     }
 
     /// Appends a load report.
-    pub(crate) fn load(&mut self, load: LoadIn, now: Mono) {
-        self.say(Word::Load(load), now);
+    pub(crate) fn load(&mut self, load: LoadEvent, now: Mono) {
+        self.append(LogEntry::Load(load), now);
     }
 
     /// Records the streams that changed since the last call.
@@ -86,17 +88,17 @@ impl News {
         }
         for stream in gone {
             self.edges.remove(&self.numbers.remove(&stream).unwrap_or(0));
-            self.say(Word::Gone(stream), now);
+            self.append(LogEntry::Gone(stream), now);
         }
     }
 
     /// Returns the updates after the requester's position. `generation` is the one served to edges.
-    pub(crate) fn tell(&mut self, asked: &NewsAsked, generation: u64, now: Now) -> NewsTold {
+    pub(crate) fn respond(&mut self, request: &NewsAsked, generation: u64, now: Now) -> NewsTold {
         self.forget(now.mono);
-        let whole = asked.process != self.process || asked.after < self.forgotten || asked.after > self.last;
-        let after = if whole { 0 } else { asked.after };
+        let whole = request.process != self.process || request.after < self.forgotten || request.after > self.last;
+        let after = if whole { 0 } else { request.after };
         let edges = self.edges.range(after + 1..).map(|(_, (at, edge))| wire::later(edge, now.mono.since(*at)));
-        let mut told = NewsTold {
+        let mut response = NewsTold {
             format: FORMAT,
             name: self.name.clone(),
             process: self.process,
@@ -108,36 +110,36 @@ impl News {
             routes: self.routes.clone(),
             ..NewsTold::default()
         };
-        let first = self.words.partition_point(|(number, ..)| *number <= after);
-        let (mut names, mut bytes) = (Names::default(), 0);
+        let first = self.entries.partition_point(|(number, ..)| *number <= after);
+        let (mut names, mut bytes) = (NameTable::default(), 0);
         let revision = self.revision();
-        for (number, at, word) in self.words.range(first..) {
+        for (number, at, entry) in self.entries.range(first..) {
             if bytes >= LOADS_BYTES {
-                told.more = true;
+                response.more = true;
                 break;
             }
-            match word {
-                Word::Gone(stream) => told.gone.push(*stream),
-                Word::Load(load) => {
+            match entry {
+                LogEntry::Gone(stream) => response.gone.push(*stream),
+                LogEntry::Load(load) => {
                     let load = wire::load(&mut names, load, now.mono.since(*at), revision);
                     bytes += load.encoded_len();
-                    told.loads.push(load);
+                    response.loads.push(load);
                 }
             }
-            told.last = *number;
+            response.last = *number;
         }
-        if !told.more {
-            told.last = self.last;
+        if !response.more {
+            response.last = self.last;
         }
-        (told.names, told.revision) = (names.all, revision.0.to_vec());
-        told
+        (response.names, response.revision) = (names.all, revision.0.to_vec());
+        response
     }
 
     /// The fleet revision that the latest report's endpoint indexes refer to.
     fn revision(&self) -> Revision {
-        let newest = self.words.iter().rev().find_map(|(_, _, word)| match word {
-            Word::Load(LoadIn::Reported { endpoints, .. }) => Some(endpoints.revision),
-            Word::Load(_) | Word::Gone(_) => None,
+        let newest = self.entries.iter().rev().find_map(|(_, _, entry)| match entry {
+            LogEntry::Load(LoadEvent::Reported { endpoints, .. }) => Some(endpoints.revision),
+            LogEntry::Load(_) | LogEntry::Gone(_) => None,
         });
         newest.unwrap_or_default()
     }

@@ -13,32 +13,32 @@ use tidegate_xds::server::{NodeStatus, Progress};
 
 /// Member list polls (one per second) without renewal after which an unreachable server counts as gone. Failed polls do
 /// not count, and a server cut off from the store may still serve its edges.
-const MISSED: u32 = 5;
+const MISSED_POLLS_GONE: u32 = 5;
 /// Polls without renewal after which its row is deleted.
-const MISSED_LONG: u32 = 60;
+const MISSED_POLLS_DELETE: u32 = 60;
 /// A server is unreachable, and its edges unknown, after this long without a response.
-const UNHEARD: Millis = Millis(2_000);
+const UNREACHABLE_AFTER: Millis = Millis(2_000);
 
 /// The result of processing one response.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct PeerUpdate {
     /// Inputs for the controller.
     pub(crate) inputs: Vec<Input>,
     /// More updates are already waiting.
     pub(crate) more: bool,
     /// The server was unreachable before this response.
-    pub(crate) again: bool,
+    pub(crate) recovered: bool,
 }
 
 /// One other server.
 #[derive(Debug, Default)]
-struct Other {
+struct PeerState {
     row: ServerRow,
     /// Store revision of the row. `missed` counts the polls since it last changed.
     written: u64,
     missed: u32,
     /// Time of its last response.
-    heard: Option<Mono>,
+    last_seen: Option<Mono>,
     /// Reason it is unreachable; empty if it is reachable.
     why_not: String,
     process: u64,
@@ -55,36 +55,36 @@ struct Other {
     ahead: Option<(i64, u64)>,
 }
 
-impl Other {
-    fn is_there(&self, now: Mono) -> bool {
-        self.missed < MISSED || self.is_heard(now)
+impl PeerState {
+    fn is_live(&self, now: Mono) -> bool {
+        self.missed < MISSED_POLLS_GONE || self.is_reachable(now)
     }
-    fn is_heard(&self, now: Mono) -> bool {
-        self.heard.is_some_and(|at| now.since(at) < UNHEARD)
+    fn is_reachable(&self, now: Mono) -> bool {
+        self.last_seen.is_some_and(|at| now.since(at) < UNREACHABLE_AFTER)
     }
 
     /// Applies its edge updates and returns any new NACKs.
-    fn edges(&mut self, told: &mut NewsTold, now: Mono) -> Vec<Input> {
-        let whole = told.whole || told.process != self.process;
+    fn edges(&mut self, response: &mut NewsTold, now: Mono) -> Vec<Input> {
+        let whole = response.whole || response.process != self.process;
         let mut before = if whole { std::mem::take(&mut self.edges) } else { BTreeMap::new() };
-        if told.process != self.process {
+        if response.process != self.process {
             before.clear();
         }
         let mut refusals = Vec::new();
-        for edge in std::mem::take(&mut told.edges) {
+        for edge in std::mem::take(&mut response.edges) {
             let held = self.edges.get(&edge.stream).or_else(|| before.get(&edge.stream));
             for t in &edge.types {
                 let known = held.and_then(|(_, h)| h.types.iter().find(|h| h.kind == t.kind)).and_then(|h| h.nacked);
                 if let (Some(generation), Some(kind)) =
                     (t.nacked.filter(|n| known != Some(*n)), TypeUrl::ALL.get(t.kind as usize))
                 {
-                    let (node, resource_type, words) = (edge.node.clone(), kind.short().to_owned(), t.words.clone());
-                    refusals.push(Input::Nacked { node, resource_type, generation, words });
+                    let (node, resource_type, message) = (edge.node.clone(), kind.short().to_owned(), t.words.clone());
+                    refusals.push(Input::Nacked { node, resource_type, generation, message });
                 }
             }
             self.edges.insert(edge.stream, (now, edge));
         }
-        for stream in &told.gone {
+        for stream in &response.gone {
             self.edges.remove(stream);
         }
         refusals
@@ -93,11 +93,11 @@ impl Other {
 
 /// All other servers, by name.
 #[derive(Debug, Default)]
-pub(crate) struct Others(BTreeMap<String, Other>);
+pub(crate) struct PeerTable(BTreeMap<String, PeerState>);
 
-impl Others {
+impl PeerTable {
     /// Updates membership from the other servers' rows and their store revisions. Returns the rows to delete.
-    pub(crate) fn roster(&mut self, rows: Vec<(u64, ServerRow)>, now: Mono) -> Vec<(String, u64)> {
+    pub(crate) fn update_members(&mut self, rows: Vec<(u64, ServerRow)>, now: Mono) -> Vec<(String, u64)> {
         let signed: BTreeSet<&str> = rows.iter().map(|(_, row)| row.name.as_str()).collect();
         self.0.retain(|name, _| signed.contains(name.as_str()));
         for (written, row) in rows {
@@ -105,17 +105,17 @@ impl Others {
             other.missed = if other.written == written { other.missed.saturating_add(1) } else { 0 };
             (other.written, other.row) = (written, row);
         }
-        let long = self.0.iter().filter(|(_, o)| o.missed >= MISSED_LONG && !o.is_heard(now));
+        let long = self.0.iter().filter(|(_, o)| o.missed >= MISSED_POLLS_DELETE && !o.is_reachable(now));
         long.map(|(name, o)| (name.clone(), o.written)).collect()
     }
 
     /// Names and gRPC addresses of live servers.
-    pub(crate) fn there(&self, now: Mono) -> BTreeSet<(String, String)> {
-        self.0.iter().filter(|(_, o)| o.is_there(now)).map(|(name, o)| (name.clone(), o.row.grpc.clone())).collect()
+    pub(crate) fn live(&self, now: Mono) -> BTreeSet<(String, String)> {
+        self.0.iter().filter(|(_, o)| o.is_live(now)).map(|(name, o)| (name.clone(), o.row.grpc.clone())).collect()
     }
 
     /// The next request to send to a server.
-    pub(crate) fn question(&self, name: &str) -> NewsAsked {
+    pub(crate) fn next_request(&self, name: &str) -> NewsAsked {
         let (after, process) = self.0.get(name).map_or((0, 0), |o| (o.last, o.process));
         NewsAsked { format: wire::FORMAT, after, process }
     }
@@ -125,86 +125,86 @@ impl Others {
     ///
     /// # Errors
     /// Explains why the response is unusable.
-    pub(crate) fn told(
+    pub(crate) fn apply_response(
         &mut self,
         name: &str,
-        mut told: NewsTold,
+        mut response: NewsTold,
         generation: u64,
-        (asked, now): (Now, Now),
-    ) -> Result<Heard, String> {
-        let Some(other) = self.0.get_mut(name) else { return Ok(Heard::default()) };
-        if told.name != name {
-            let (found, at) = (&told.name, &other.row.grpc);
+        (sent_at, now): (Now, Now),
+    ) -> Result<PeerUpdate, String> {
+        let Some(other) = self.0.get_mut(name) else { return Ok(PeerUpdate::default()) };
+        if response.name != name {
+            let (found, at) = (&response.name, &other.row.grpc);
             return Err(format!("{at} leads to {found}: start {name} with an --xds-url that other servers can reach"));
         }
-        let loads = wire::loads(&told)?;
-        let way = now.mono.since(asked.mono).0;
-        let answered = asked.mono + Millis(way / 2);
-        if told.process != other.process {
-            other.named = format!("{name} {}", told.process).into();
+        let loads = wire::loads(&response)?;
+        let round_trip = now.mono.since(sent_at.mono).0;
+        let answered = sent_at.mono + Millis(round_trip / 2);
+        if response.process != other.process {
+            other.named = format!("{name} {}", response.process).into();
         }
-        let mut inputs = other.edges(&mut told, answered);
+        let mut inputs = other.edges(&mut response, answered);
         inputs.extend(loads.into_iter().map(|(age, load)| {
             let at = Mono(answered.0.saturating_sub(age.0.saturating_mul(1_000_000)));
-            Input::LoadElsewhere { server: Arc::clone(&other.named), at, load }
+            Input::RemoteLoad { server: Arc::clone(&other.named), at, load }
         }));
-        let (then, half) = (asked.wall + Millis(way / 2), way / 2 + 1);
-        other.ahead = Some((told.wall_ms.saturating_sub(then.0), half));
-        (other.process, other.last, other.generation) = (told.process, told.last, told.generation);
-        if told.generation == generation || other.heard.is_none() {
+        let (then, half) = (sent_at.wall + Millis(round_trip / 2), round_trip / 2 + 1);
+        other.ahead = Some((response.wall_ms.saturating_sub(then.0), half));
+        (other.process, other.last, other.generation) = (response.process, response.last, response.generation);
+        if response.generation == generation || other.last_seen.is_none() {
             other.same = now.mono;
         }
-        other.heard = Some(now.mono);
-        other.routes = told.routes;
-        let again = !std::mem::take(&mut other.why_not).is_empty();
-        Ok(Heard { inputs, more: told.more, again })
+        other.last_seen = Some(now.mono);
+        other.routes = response.routes;
+        let recovered = !std::mem::take(&mut other.why_not).is_empty();
+        Ok(PeerUpdate { inputs, more: response.more, recovered })
     }
 
     /// Records a failed request. Returns true if the server was reachable before.
-    pub(crate) fn silent(&mut self, name: &str, why: String) -> bool {
+    pub(crate) fn mark_unreachable(&mut self, name: &str, why: String) -> bool {
         let Some(other) = self.0.get_mut(name) else { return false };
         std::mem::replace(&mut other.why_not, why).is_empty()
     }
 
-    fn heard(&self, now: Mono) -> impl Iterator<Item = (&String, &Other)> {
-        self.0.iter().filter(move |(_, o)| o.is_heard(now))
+    fn reachable(&self, now: Mono) -> impl Iterator<Item = (&String, &PeerState)> {
+        self.0.iter().filter(move |(_, o)| o.is_reachable(now))
     }
 
     /// The generations served by reachable servers.
     pub(crate) fn generations(&self, now: Mono) -> impl Iterator<Item = u64> {
-        self.heard(now).map(|(_, o)| o.generation)
+        self.reachable(now).map(|(_, o)| o.generation)
     }
 
     /// The database routes of reachable servers, with each server's name.
     pub(crate) fn routes(&self, now: Mono) -> Vec<(String, ToldRoute)> {
-        self.heard(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()
+        self.reachable(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()
     }
 
     /// The edge count of each live server; `None` if any is unreachable or serves a generation other than `generation`.
     pub(crate) fn shares(&self, generation: u64, now: Mono) -> Option<Vec<usize>> {
-        let share = |o: &Other| (o.is_heard(now) && o.generation == generation).then_some(o.edges.len());
-        self.0.values().filter(|o| o.is_there(now)).map(share).collect()
+        let share = |o: &PeerState| (o.is_reachable(now) && o.generation == generation).then_some(o.edges.len());
+        self.0.values().filter(|o| o.is_live(now)).map(share).collect()
     }
 
     /// Live servers that are unreachable.
-    pub(crate) fn unheard(&self, now: Mono) -> Vec<String> {
-        self.0.iter().filter(|(_, o)| o.is_there(now) && !o.is_heard(now)).map(|(name, _)| name.clone()).collect()
+    pub(crate) fn unreachable(&self, now: Mono) -> Vec<String> {
+        self.0.iter().filter(|(_, o)| o.is_live(now) && !o.is_reachable(now)).map(|(name, _)| name.clone()).collect()
     }
 
     /// Total number of edges at reachable servers.
     pub(crate) fn count(&self, now: Mono) -> usize {
-        self.heard(now).map(|(_, o)| o.edges.len()).sum()
+        self.reachable(now).map(|(_, o)| o.edges.len()).sum()
     }
 
     /// The edges of reachable servers, with each server's name.
     pub(crate) fn nodes(&self, now: Mono) -> Vec<(String, NodeStatus)> {
-        let edges = self.heard(now).flat_map(|(name, o)| o.edges.values().map(move |edge| (name, edge)));
+        let edges = self.reachable(now).flat_map(|(name, o)| o.edges.values().map(move |edge| (name, edge)));
         edges.map(|(name, (at, edge))| (name.clone(), wire::node(&wire::later(edge, now.since(*at))))).collect()
     }
 
     /// Adds other servers' edges to this server's acknowledgement progress.
     pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
-        let edges = self.heard(now).flat_map(|(_, o)| o.edges.values()).map(|(_, edge)| edge);
+        let edges = self.reachable(now).flat_map(|(_, o)| o.edges.values()).map(|(_, edge)| edge);
         let holds = |edge: &&ToldEdge| edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation));
         let (holding, behind): (Vec<&ToldEdge>, Vec<&ToldEdge>) =
             edges.filter(|edge| !edge.types.is_empty()).partition(holds);
@@ -220,25 +220,25 @@ impl Others {
 
     /// One API line per server.
     pub(crate) fn lines(&self, now: Mono) -> Vec<ServerLine> {
-        let line = |(name, o): (&String, &Other)| {
-            let (state, why_not) = match (o.is_heard(now), o.is_there(now)) {
+        let line = |(name, o): (&String, &PeerState)| {
+            let (state, why_not) = match (o.is_reachable(now), o.is_live(now)) {
                 (true, _) => ("alive", ""),
                 (false, false) => ("silent", "it has not renewed its member list entry in the store for 5 s"),
                 (false, true) if o.why_not.is_empty() => ("unheard", "not contacted yet"),
                 (false, true) => ("unheard", o.why_not.as_str()),
             };
-            let heard = state == "alive";
+            let reachable = state == "alive";
             ServerLine {
                 name: name.clone(),
                 api: o.row.api.clone(),
                 version: o.row.version.clone(),
-                drives: false,
+                is_leader: false,
                 state: state.to_owned(),
                 why_not: why_not.to_owned(),
-                edges: if heard { u32::try_from(o.edges.len()).unwrap_or(u32::MAX) } else { 0 },
+                edges: if reachable { u32::try_from(o.edges.len()).unwrap_or(u32::MAX) } else { 0 },
                 generation: o.generation,
-                apart_ms: if heard { now.since(o.same).0 } else { 0 },
-                ahead_ms: o.ahead.filter(|_| heard).map(|(ahead, _)| ahead),
+                diverged_ms: if reachable { now.since(o.same).0 } else { 0 },
+                ahead_ms: o.ahead.filter(|_| reachable).map(|(ahead, _)| ahead),
                 ahead_error_ms: o.ahead.map_or(0, |(_, error)| error),
             }
         };

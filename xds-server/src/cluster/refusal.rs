@@ -7,7 +7,7 @@ use tidegate_controller::Denial;
 #[must_use]
 pub fn refusal(denial: Denial) -> ApiError {
     use tidegate_controller::DenialKind as K;
-    let Denial { kind, why, lift, details, elsewhere } = denial;
+    let Denial { kind, why, remedy, details, leader_url } = denial;
     let code = match kind {
         K::NotFound => Code::NotFound,
         K::BadRequest => Code::BadRequest,
@@ -18,16 +18,16 @@ pub fn refusal(denial: Denial) -> ApiError {
         K::Removes => Code::ReloadRefused,
         K::Raced => Code::ReloadRaced,
         K::Gap => Code::GapRefused,
-        K::OnTrial => Code::OnTrial,
-        K::NobodyTries => Code::NobodyTries,
+        K::CanaryRunning => Code::OnTrial,
+        K::NoCanaryEdge => Code::NobodyTries,
         K::Full => Code::StoreFull,
         K::Unavailable => Code::StoreUnavailable,
         K::NotReady => Code::NotReady,
-        K::Follows => Code::Follows,
+        K::NotLeader => Code::Follows,
     };
-    let error = ApiError::new(code, why, lift).with_details(details).with_elsewhere(elsewhere);
+    let error = ApiError::new(code, why, remedy).with_details(details).with_redirect(leader_url);
     match kind {
-        K::Full | K::Unavailable | K::NotReady | K::Raced | K::Follows | K::OnTrial => error.retryable(),
+        K::Full | K::Unavailable | K::NotReady | K::Raced | K::NotLeader | K::CanaryRunning => error.retryable(),
         K::NotFound
         | K::BadRequest
         | K::Unsafe
@@ -36,6 +36,6 @@ pub fn refusal(denial: Denial) -> ApiError {
         | K::Checker
         | K::Removes
         | K::Gap
-        | K::NobodyTries => error,
+        | K::NoCanaryEdge => error,
     }
 }

@@ -10,16 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Millis, Mono};
 
 /// How long the imbalance must last before edges move, because counts keep changing during a rolling upgrade.
-const LASTS: Millis = Millis(120_000);
+const IMBALANCE_DELAY: Millis = Millis(120_000);
 /// Period over which the chosen streams are closed.
-pub(crate) const OVER: Millis = Millis(60_000);
-/// Maximum disconnections of one edge within [`WITHIN`].
-const TIMES: u32 = 2;
-const WITHIN: Millis = Millis(3_600_000);
+pub(crate) const REBALANCE_PERIOD: Millis = Millis(60_000);
+/// Maximum disconnections of one edge within [`DISCONNECT_WINDOW`].
+const MAX_DISCONNECTS: u32 = 2;
+const DISCONNECT_WINDOW: Millis = Millis(3_600_000);
 
 /// Rebalancing state.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
+pub(crate) struct EdgeRebalancer {
     /// Start of the current imbalance.
     since: Option<Mono>,
     /// The streams to close; `None` until they are chosen.
@@ -35,12 +35,12 @@ fn above(own: usize, others: &[usize]) -> (usize, bool) {
     (own.saturating_sub(all.div_ceil(servers)), own * servers * 5 > all * 6)
 }
 
-impl Share {
-    /// Returns the streams to close over [`OVER`]. Call repeatedly: a stream that is no longer listed stays open.
+impl EdgeRebalancer {
+    /// Returns the streams to close over [`REBALANCE_PERIOD`]. Call repeatedly: a stream that is no longer listed stays open.
     ///
     /// `own` and `others` are edge counts. `others` is `None`, which pauses rebalancing, if a server is unreachable or
     /// serves another generation. `streams` lists the open streams with their edge names.
-    pub(crate) fn look(
+    pub(crate) fn update(
         &mut self,
         own: usize,
         others: Option<&[usize]>,
@@ -52,9 +52,9 @@ impl Share {
         // Once started, continue down to the mean.
         let too_many = above > 0 && (much || self.going.is_some());
         let lasted = self.since.map_or(Millis(0), |since| now.since(since));
-        if !too_many || lasted >= Millis(LASTS.0 + OVER.0) {
+        if !too_many || lasted >= Millis(IMBALANCE_DELAY.0 + REBALANCE_PERIOD.0) {
             (self.since, self.going) = (None, None);
-        } else if lasted >= LASTS && self.going.is_none() {
+        } else if lasted >= IMBALANCE_DELAY && self.going.is_none() {
             self.going = Some(self.choose(streams(), above, now));
         }
         if too_many {
@@ -64,8 +64,8 @@ impl Share {
     }
 
     fn choose(&mut self, mut streams: Vec<(u64, String)>, count: usize, now: Mono) -> BTreeSet<u64> {
-        self.sent.retain(|_, (_, since)| now.since(*since) < WITHIN);
-        streams.retain(|(_, edge)| self.sent.get(edge).is_none_or(|(times, _)| *times < TIMES));
+        self.sent.retain(|_, (_, since)| now.since(*since) < DISCONNECT_WINDOW);
+        streams.retain(|(_, edge)| self.sent.get(edge).is_none_or(|(times, _)| *times < MAX_DISCONNECTS));
         streams.sort_unstable_by(|a, b| b.cmp(a));
         streams.truncate(count);
         for (_, edge) in &streams {

@@ -1,15 +1,15 @@
 //! Peer I/O: renews and reads the member list, serves updates to other servers, and polls theirs.
 //!
-//! All connections to peers go through [`door`]. Reports are only pulled, and only from addresses in the store. With
+//! All connections to peers go through [`peer_endpoint`]. Reports are only pulled, and only from addresses in the store. With
 //! certificates, only servers may read updates.
 
 use crate::cluster::edges;
-use crate::cluster::follow::Followed;
-use crate::cluster::greetings::Greetings;
-use crate::cluster::namesake::Namesake;
-use crate::cluster::news::News;
-use crate::cluster::others::{Heard, Others};
-use crate::cluster::share::{OVER, Share};
+use crate::cluster::follow::FollowerState;
+use crate::cluster::greetings::ProberHandshakes;
+use crate::cluster::namesake::DuplicateNameDetector;
+use crate::cluster::news::UpdateLog;
+use crate::cluster::others::{PeerTable, PeerUpdate};
+use crate::cluster::share::{EdgeRebalancer, REBALANCE_PERIOD};
 use crate::cluster::wire::FORMAT;
 use anyhow::{Result, bail};
 use prost::Message;
@@ -17,16 +17,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tidegate_api::present::Present;
+use tidegate_api::present::ComponentInfo;
 use tidegate_api::{EdgeLine, ServerLine};
-use tidegate_controller::{Connected, Controller, EdgeHere, Identity as Named, Input, LoadIn, Now, Trial, Tried, keys};
-use tidegate_identity::{Fault, Identity, Part, expect, explained, is_near, may_call, whole};
+use tidegate_controller::{
+    CanaryEdgeState, CanaryPlan, ConnectedEdge, ConnectedEdges, Controller, Input, LoadEvent, Now,
+    ServerIdentity as Named, keys,
+};
+use tidegate_identity::{
+    ComponentRole, Identity, IdentityError, check_url, error_chain, expect, explain_tls_error, is_local_address,
+};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
 use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldRoute};
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
-use tidegate_xds::server::Behind;
-use tidegate_xds::server::{Engine, NodeStatus, PeerInfo, Progress, Vouched};
+use tidegate_xds::server::LagDetector;
+use tidegate_xds::server::{Engine, FreshnessBound, NodeStatus, PeerInfo, Progress};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -34,19 +39,19 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
 /// Interval between renewals and reads of the member list.
-const ROSTER: Duration = Duration::from_secs(1);
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between polls of each other server.
-const ASK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll timeout. The first response contains all edges.
-const PATIENCE: Duration = Duration::from_secs(5);
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes.
-const ANSWER_MAX: usize = 64 << 20;
+const RESPONSE_MAX: usize = 64 << 20;
 /// Connect and keep-alive timeout.
-const ALIVE: Duration = Duration::from_secs(2);
+const KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// This server's name, addresses and credentials.
 #[derive(Debug, Clone)]
-pub struct Me {
+pub struct LocalServer {
     /// Unique among the servers of a store.
     pub name: String,
     /// Advertised URL of the operator API, such as `http://10.0.0.1:8400`.
@@ -62,23 +67,23 @@ pub struct Me {
 /// This server's view of the servers that share its store. A single server has one too, with no peers.
 #[derive(Debug)]
 pub struct Peers {
-    me: Me,
+    me: LocalServer,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) engine: Engine,
     clock: fn() -> Now,
     /// The update log, and the engine's change count when it was last refreshed.
-    news: Mutex<(Option<u64>, News)>,
-    others: Mutex<Others>,
+    updates: Mutex<(Option<u64>, UpdateLog)>,
+    others: Mutex<PeerTable>,
     /// Handshakes from probers.
-    pub greetings: Arc<Greetings>,
-    behind: Mutex<Behind>,
+    pub handshakes: Arc<ProberHandshakes>,
+    behind: Mutex<LagDetector>,
     /// Whether this server is persistently behind, for services other than xDS.
     is_behind: watch::Sender<bool>,
-    share: Mutex<Share>,
-    namesake: Mutex<Namesake>,
+    share: Mutex<EdgeRebalancer>,
+    duplicate_name: Mutex<DuplicateNameDetector>,
     /// Whether this server has left the member list.
     left: Mutex<bool>,
-    pub(crate) followed: Followed,
+    pub(crate) followed: FollowerState,
 }
 
 fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -90,60 +95,73 @@ fn key(name: &str) -> String {
 }
 
 /// Builds the gRPC endpoint for another server.
-fn door(address: &str, me: &Me) -> Result<Endpoint, Fault> {
-    let uri = may_call(address, address, me.identity.is_some(), me.insecure_plaintext)?;
+fn peer_endpoint(address: &str, me: &LocalServer) -> Result<Endpoint, IdentityError> {
+    let uri = check_url(address, address, me.identity.is_some(), me.insecure_plaintext)?;
     Ok(Endpoint::from(uri)
-        .connect_timeout(ALIVE)
-        .http2_keep_alive_interval(ALIVE)
-        .keep_alive_timeout(ALIVE)
+        .connect_timeout(KEEPALIVE)
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true))
 }
 
 /// Formats a status: the server's own message, or the full cause chain of a transport error.
 fn why(status: &Status) -> String {
-    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), |cause| explained(&whole(cause)))
+    std::error::Error::source(status)
+        .map_or_else(|| status.message().to_owned(), |cause| explain_tls_error(&error_chain(cause)))
 }
 
 impl Peers {
     /// Creates the peer state of a server that serves edges through `engine`. Starts no tasks.
     #[must_use]
-    pub fn new(me: Me, store: Arc<dyn Store>, engine: Engine, clock: fn() -> Now) -> Self {
+    pub fn new(me: LocalServer, store: Arc<dyn Store>, engine: Engine, clock: fn() -> Now) -> Self {
         if store.is_shared() {
-            engine.vouch(Vouched::default());
+            engine.confirm_freshness(FreshnessBound::default());
             for (url, flag) in [(&me.api, "--api-url"), (&me.grpc, "--xds-url")] {
-                if is_near(url) {
-                    tracing::warn!(
-                        "this server advertises {url}, which other hosts cannot reach; set {flag}"
-                    );
+                if is_local_address(url) {
+                    tracing::warn!("this server advertises {url}, which other hosts cannot reach; set {flag}");
                 }
             }
         }
         let process = u64::try_from(clock().wall.0).unwrap_or(0);
-        let news = Mutex::new((None, News::new(me.name.clone(), process)));
-        let (others, left, followed) = (Mutex::default(), Mutex::default(), Followed::default());
+        let updates = Mutex::new((None, UpdateLog::new(me.name.clone(), process)));
+        let (others, left, followed) = (Mutex::default(), Mutex::default(), FollowerState::default());
         let (behind, is_behind, share) = (Mutex::default(), watch::Sender::new(false), Mutex::default());
-        let (greetings, namesake) = (Arc::default(), Mutex::default());
-        Self { me, store, engine, clock, news, others, greetings, behind, is_behind, share, namesake, left, followed }
+        let (handshakes, duplicate_name) = (Arc::default(), Mutex::default());
+        Self {
+            me,
+            store,
+            engine,
+            clock,
+            updates,
+            others,
+            handshakes,
+            behind,
+            is_behind,
+            share,
+            duplicate_name,
+            left,
+            followed,
+        }
     }
 
     /// Creates the controller, with leader election if the store is shared.
     #[must_use]
     pub fn controller(&self) -> Controller {
-        let Me { name, api, .. } = self.me.clone();
-        if self.store.is_shared() { Controller::among(Named { name, api }) } else { Controller::new() }
+        let LocalServer { name, api, .. } = self.me.clone();
+        if self.store.is_shared() { Controller::clustered(Named { name, api }) } else { Controller::new() }
     }
 
     /// Records a load report from one of this server's edges.
-    pub fn heard(&self, load: &LoadIn) {
+    pub fn record_load(&self, load: &LoadEvent) {
         if self.store.is_shared() {
             let (load, now) = (load.clone(), (self.clock)().mono);
-            lock(&self.news).1.load(load, now);
+            lock(&self.updates).1.load(load, now);
         }
     }
 
     /// Sets the database routes reported to other servers.
-    pub fn tell_routes(&self, routes: Vec<ToldRoute>) {
-        lock(&self.news).1.routes = routes;
+    pub fn set_routes(&self, routes: Vec<ToldRoute>) {
+        lock(&self.updates).1.routes = routes;
     }
 
     /// The database routes of reachable servers, with each server's name.
@@ -166,7 +184,7 @@ impl Peers {
     }
 
     /// The latest generation published here or by a reachable server; 0 if none.
-    pub(crate) fn told(&self) -> u64 {
+    pub(crate) fn latest_published(&self) -> u64 {
         let elsewhere = lock(&self.others).generations((self.clock)().mono).max();
         elsewhere.max(self.engine.tag()).unwrap_or(0)
     }
@@ -179,31 +197,33 @@ impl Peers {
 
     /// The connected edges and the unreachable servers.
     #[must_use]
-    pub fn connected(&self) -> Connected {
+    pub fn connected(&self) -> ConnectedEdges {
         let edges = self.nodes().into_iter().map(|(_, n)| n.node.id.clone()).collect();
-        Connected { edges, unheard: lock(&self.others).unheard((self.clock)().mono) }
+        ConnectedEdges { edges, unreachable_servers: lock(&self.others).unreachable((self.clock)().mono) }
     }
 
     /// The edges that have acknowledged the whole published generation and so can run a canary.
     #[must_use]
-    pub fn able(&self) -> Vec<EdgeHere> {
+    pub fn canary_candidates(&self) -> Vec<ConnectedEdge> {
         let tag = self.engine.tag();
         let whole = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
-        let here = |(server, n): (String, NodeStatus)| EdgeHere {
+        let here = |(server, n): (String, NodeStatus)| ConnectedEdge {
             name: n.node.id.clone(),
             group: n.node.region.clone(),
-            elsewhere: server != self.me.name,
+            remote: server != self.me.name,
         };
         self.nodes().into_iter().filter(|(_, n)| whole(n)).map(here).collect()
     }
 
     /// The canary edge's status; `None` if it has not responded yet.
     #[must_use]
-    pub fn tried(&self, trial: &Trial) -> Option<Tried> {
+    pub fn canary_status(&self, canary: &CanaryPlan) -> Option<CanaryEdgeState> {
         let nodes = self.nodes();
-        let Some((_, edge)) = nodes.iter().find(|(_, n)| n.node.id == trial.edge) else { return Some(Tried::Gone) };
-        let has_all = edge.variant.as_str() == trial.variant() && edge.types.iter().all(|t| t.synced_tag.is_some());
-        has_all.then_some(Tried::Taken)
+        let Some((_, edge)) = nodes.iter().find(|(_, n)| n.node.id == canary.edge) else {
+            return Some(CanaryEdgeState::Disconnected);
+        };
+        let has_all = edge.variant.as_str() == canary.variant() && edge.types.iter().all(|t| t.synced_tag.is_some());
+        has_all.then_some(CanaryEdgeState::Acked)
     }
 
     /// Acknowledgement progress of a generation across this and all reachable servers.
@@ -217,12 +237,12 @@ impl Peers {
         let (Some(own), now) = (self.engine.tag(), (self.clock)().mono) else { return };
         let mut behind = lock(&self.behind);
         let served =
-            behind.look(own, lock(&self.others).generations(now), self.followed.reads(), Duration::from_nanos(now.0));
-        self.engine.elsewhere(served);
-        if !self.is_behind.send_if_modified(|was| replace(was, served.lasts) != served.lasts) {
+            behind.update(own, lock(&self.others).generations(now), self.followed.reads(), Duration::from_nanos(now.0));
+        self.engine.set_peer_generation(served);
+        if !self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists) {
             return;
         }
-        if served.lasts {
+        if served.lag_persists {
             let (newest, edges) = (served.tag, self.engine.connected());
             tracing::warn!(own, newest, edges, "this server is behind another one: redirecting clients");
         } else {
@@ -247,16 +267,16 @@ impl Peers {
             let open = self.engine.nodes().into_iter().filter(|n| n.connected);
             open.map(|n| (n.stream, n.node.id.clone())).collect()
         };
-        let going = lock(&self.share).look(own, others.as_deref(), now, streams);
+        let going = lock(&self.share).update(own, others.as_deref(), now, streams);
         if chosen && !going.is_empty() {
             tracing::info!(own, ?others, go = going.len(), "rebalancing edges to servers that have fewer");
         }
-        self.engine.spare(going, Duration::from_millis(OVER.0));
+        self.engine.rebalance(going, Duration::from_millis(REBALANCE_PERIOD.0));
     }
 
     /// One API line per server, this one first; empty for a single server. `driver` is the leader's name.
     #[must_use]
-    pub fn lines(&self, driver: &str) -> Vec<ServerLine> {
+    pub fn lines(&self, leader: &str) -> Vec<ServerLine> {
         if !self.store.is_shared() {
             return Vec::new();
         }
@@ -264,28 +284,29 @@ impl Peers {
             name: self.me.name.clone(),
             api: self.me.api.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            drives: false,
+            is_leader: false,
             state: "alive".to_owned(),
             why_not: String::new(),
             edges: u32::try_from(self.engine.connected()).unwrap_or(u32::MAX),
             generation: self.engine.tag().unwrap_or(0),
-            apart_ms: 0,
+            diverged_ms: 0,
             ahead_ms: Some(0),
             ahead_error_ms: 0,
         };
         let others = lock(&self.others).lines((self.clock)().mono);
         let all = std::iter::once(own).chain(others);
-        all.map(|line| ServerLine { drives: line.name == driver, ..line }).collect()
+        all.map(|line| ServerLine { is_leader: line.name == leader, ..line }).collect()
     }
 
     /// This server, other live servers, and probers with a recent handshake.
     #[must_use]
-    pub fn present(&self) -> Vec<Present> {
+    pub fn components(&self) -> Vec<ComponentInfo> {
         let (now, version) = ((self.clock)().mono, env!("CARGO_PKG_VERSION").to_owned());
-        let own = Present { name: self.me.name.clone(), version, ahead: Some((0, 0)) };
+        let own = ComponentInfo { name: self.me.name.clone(), version, ahead: Some((0, 0)) };
         let others = lock(&self.others).lines(now).into_iter().filter(|line| line.state != "silent");
-        let mut all: Vec<Present> = std::iter::once(own).chain(others.map(|line| Present::from(&line))).collect();
-        all.extend(self.greetings.present(now));
+        let mut all: Vec<ComponentInfo> =
+            std::iter::once(own).chain(others.map(|line| ComponentInfo::from(&line))).collect();
+        all.extend(self.handshakes.components(now));
         all
     }
 
@@ -297,27 +318,27 @@ impl Peers {
 
     /// Renews this server's row as incarnation `start`, reads the member list, and deletes long-dead rows. If an older
     /// live server has the same name, leaves the list and returns that server's row.
-    pub(crate) fn sign(&self, start: u64) -> Result<Option<ServerRow>, StoreError> {
+    pub(crate) fn renew_membership(&self, start: u64) -> Result<Option<ServerRow>, StoreError> {
         let mut left = lock(&self.left);
         if *left {
             return Ok(None);
         }
-        let Me { name, api, grpc, .. } = self.me.clone();
+        let LocalServer { name, api, grpc, .. } = self.me.clone();
         let (own, version, wall_ms) = (key(&name), env!("CARGO_PKG_VERSION").to_owned(), (self.clock)().wall.0);
         let (_, rows) = self.store.range(keys::SERVERS)?;
         let read = |(key, row): (String, Row)| Some((key, row.modified, ServerRow::decode(row.value.as_slice()).ok()?));
-        let (stands, others): (Vec<_>, Vec<_>) = rows.into_iter().filter_map(read).partition(|(key, ..)| *key == own);
-        let stands = stands.into_iter().next().map(|(_, written, row)| (written, row));
-        if lock(&self.namesake).is_in_the_way(start, stands.as_ref().map(|(written, row)| (*written, row))) {
+        let (own_row, others): (Vec<_>, Vec<_>) = rows.into_iter().filter_map(read).partition(|(key, ..)| *key == own);
+        let own_row = own_row.into_iter().next().map(|(_, written, row)| (written, row));
+        if lock(&self.duplicate_name).must_exit(start, own_row.as_ref().map(|(written, row)| (*written, row))) {
             *left = true;
-            return Ok(stands.map(|(_, row)| row));
+            return Ok(own_row.map(|(_, row)| row));
         }
-        let row = ServerRow { name, api, grpc, version, wall_ms, layout: keys::LAYOUT_NOW, start };
+        let row = ServerRow { name, api, grpc, version, wall_ms, layout: keys::CURRENT_LAYOUT, start };
         // Write even if the store is nearly full, because unlisted servers are not polled.
         let signed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
-        lock(&self.namesake).signed(signed.revision);
+        lock(&self.duplicate_name).signed(signed.revision);
         let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
-        let gone = lock(&self.others).roster(others, (self.clock)().mono);
+        let gone = lock(&self.others).update_members(others, (self.clock)().mono);
         for (name, written) in gone {
             let (key, condition) = (key(&name), Condition::Modified(written));
             self.store.txn(Txn::of(vec![Op::delete(key.clone())]).when(key, condition))?;
@@ -345,21 +366,23 @@ impl Peers {
         inputs: mpsc::Sender<Input>,
     ) -> Result<()> {
         let mut asked: BTreeMap<(String, String), AbortHandle> = BTreeMap::new();
-        let (mut tasks, mut beat) = (JoinSet::new(), interval(ROSTER));
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut tasks, mut ticks) = (JoinSet::new(), interval(MEMBERSHIP_INTERVAL));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            beat.tick().await;
+            ticks.tick().await;
             self.compare();
             self.share();
             let me = Arc::clone(&self);
-            match tokio::task::spawn_blocking(move || me.sign(start)).await {
+            match tokio::task::spawn_blocking(move || me.renew_membership(start)).await {
                 Ok(Ok(None)) => {}
-                Ok(Ok(Some(other))) => bail!("{} is already running at {}: choose another --name", other.name, other.api),
+                Ok(Ok(Some(other))) => {
+                    bail!("{} is already running at {}: choose another --name", other.name, other.api)
+                }
                 // Other tasks already warn about an unavailable store.
                 Ok(Err(error)) => tracing::debug!("cannot update the member list: {error}"),
                 Err(_) => return Ok(()),
             }
-            let there: BTreeSet<(String, String)> = lock(&self.others).there((self.clock)().mono);
+            let there: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);
             asked.retain(|server, task| {
                 let stays = there.contains(server);
                 if !stays {
@@ -370,14 +393,14 @@ impl Peers {
             for server in there {
                 asked.entry(server).or_insert_with_key(|(name, address)| {
                     let (name, address) = (name.clone(), address.clone());
-                    tasks.spawn(Arc::clone(&self).ask(name, address, loads.clone(), inputs.clone()))
+                    tasks.spawn(Arc::clone(&self).poll_peer(name, address, loads.clone(), inputs.clone()))
                 });
             }
             while tasks.try_join_next().is_some() {}
         }
     }
 
-    async fn ask(
+    async fn poll_peer(
         self: Arc<Self>,
         name: String,
         address: String,
@@ -385,34 +408,34 @@ impl Peers {
         inputs: mpsc::Sender<Input>,
     ) {
         let silent = |why: String| {
-            if lock(&self.others).silent(&name, why.clone()) {
+            if lock(&self.others).mark_unreachable(&name, why.clone()) {
                 tracing::warn!(server = name, why, "server unreachable: its edges' reports are missing here");
             }
         };
-        let endpoint = match door(&address, &self.me) {
+        let endpoint = match peer_endpoint(&address, &self.me) {
             Ok(endpoint) => endpoint,
-            Err(fault) => return silent(fault.to_string()),
+            Err(error) => return silent(error.to_string()),
         };
-        let (mut client, mut beat) = (None, interval(ASK));
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut client, mut ticks) = (None, interval(POLL_INTERVAL));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            beat.tick().await;
-            let heard = match timeout(PATIENCE, self.hear(&name, &endpoint, &mut client)).await {
-                Ok(heard) => heard,
-                Err(_) => Err(format!("no answer within {PATIENCE:?}")),
+            ticks.tick().await;
+            let update = match timeout(POLL_TIMEOUT, self.poll_once(&name, &endpoint, &mut client)).await {
+                Ok(update) => update,
+                Err(_) => Err(format!("no answer within {POLL_TIMEOUT:?}")),
             };
             self.compare();
-            let heard = match heard {
-                Ok(heard) => heard,
+            let update = match update {
+                Ok(update) => update,
                 Err(why) => {
                     silent(why);
                     continue;
                 }
             };
-            if heard.again {
+            if update.recovered {
                 tracing::info!(server = name, "server reachable again");
             }
-            for input in heard.inputs {
+            for input in update.inputs {
                 if !matches!(input, Input::Nacked { .. }) {
                     // Drop if full: the next report arrives within a second.
                     let _ = loads.try_send(input);
@@ -420,31 +443,31 @@ impl Peers {
                     return;
                 }
             }
-            if heard.more {
-                beat.reset_immediately();
+            if update.more {
+                ticks.reset_immediately();
             }
         }
     }
 
     /// Polls once. A failed connection is dropped, so that the next one uses the current certificates.
-    async fn hear(
+    async fn poll_once(
         &self,
         name: &str,
         endpoint: &Endpoint,
         client: &mut Option<ServerNewsClient<Channel>>,
-    ) -> Result<Heard, String> {
+    ) -> Result<PeerUpdate, String> {
         let mut connected = match client.take() {
             Some(client) => client,
             None => {
                 let channel = tidegate_identity::connect(endpoint.clone(), self.me.identity.as_deref()).await?;
-                ServerNewsClient::new(channel).max_decoding_message_size(ANSWER_MAX)
+                ServerNewsClient::new(channel).max_decoding_message_size(RESPONSE_MAX)
             }
         };
-        let (question, asked) = (lock(&self.others).question(name), (self.clock)());
-        let told = connected.news(question).await.map_err(|status| why(&status))?.into_inner();
+        let (question, asked) = (lock(&self.others).next_request(name), (self.clock)());
+        let response = connected.news(question).await.map_err(|status| why(&status))?.into_inner();
         *client = Some(connected);
         let generation = self.engine.tag().unwrap_or(0);
-        lock(&self.others).told(name, told, generation, (asked, (self.clock)()))
+        lock(&self.others).apply_response(name, response, generation, (asked, (self.clock)()))
     }
 }
 
@@ -452,18 +475,18 @@ impl Peers {
 impl ServerNews for Peers {
     async fn news(&self, request: Request<NewsAsked>) -> Result<Response<NewsTold>, Status> {
         let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
-        expect(proven, Part::Server, None).map_err(Status::permission_denied)?;
+        expect(proven, ComponentRole::Server, None).map_err(Status::permission_denied)?;
         let asked = request.into_inner();
         if asked.format != FORMAT {
             let why = format!("unsupported message version {}; this server uses {FORMAT}", asked.format);
             return Err(Status::invalid_argument(why));
         }
-        let mut news = lock(&self.news);
+        let mut updates = lock(&self.updates);
         let changes = self.engine.changes();
-        if news.0 != Some(changes) {
-            news.1.edges(&self.engine.nodes(), (self.clock)().mono);
-            news.0 = Some(changes);
+        if updates.0 != Some(changes) {
+            updates.1.edges(&self.engine.nodes(), (self.clock)().mono);
+            updates.0 = Some(changes);
         }
-        Ok(Response::new(news.1.tell(&asked, self.engine.tag().unwrap_or(0), (self.clock)())))
+        Ok(Response::new(updates.1.respond(&asked, self.engine.tag().unwrap_or(0), (self.clock)())))
     }
 }

@@ -2,22 +2,22 @@
 
 use crate::cluster::follow::not_older;
 use crate::cluster::fuzzing;
-use crate::cluster::news::News;
-use crate::cluster::others::Others;
-use crate::cluster::share::Share;
-use crate::cluster::shell::{Me, Peers};
+use crate::cluster::news::UpdateLog;
+use crate::cluster::others::PeerTable;
+use crate::cluster::share::EdgeRebalancer;
+use crate::cluster::shell::{LocalServer, Peers};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadIn, Now, PlaceLoad, keys};
+use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadEvent, Now, RegionLoad, keys};
 use tidegate_domain::{EndpointIx, Millis, Mono, Revision, Wall};
 use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow};
 use tidegate_store::{Memory, Store};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{
-    AdmitAll, Engine, EngineConfig, Limits, Mark, NackStatus, NoObserver, NodeInfo, NodeStatus, PeerInfo, Progress,
-    TokioClock, TypeStatus, Variant,
+    AdmitAll, Engine, EngineConfig, GenerationAge, Limits, NackStatus, NoObserver, NodeInfo, NodeStatus, PeerInfo,
+    Progress, TokioClock, TypeStatus, Variant,
 };
 
 #[path = "../../../fuzz/replay.rs"]
@@ -30,7 +30,7 @@ fn at(ms: u64) -> Now {
 
 /// An edge that acknowledged `synced` and rejected `nacked`.
 fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus {
-    let mark = |tag| Mark { tag, age_ms: 40 };
+    let mark = |tag| GenerationAge { tag, age_ms: 40 };
     let refused = |tag| NackStatus { mark: mark(tag), message: "no such cluster".to_owned(), resources: Vec::new() };
     let one = |type_url| TypeStatus {
         type_url,
@@ -55,8 +55,8 @@ fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus
 }
 
 /// A one-second load report for `classes` classes, each in `places` regions with two endpoints.
-fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadIn {
-    let place = |p: u32| PlaceLoad {
+fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadEvent {
+    let place = |p: u32| RegionLoad {
         region: format!("aws/region-{p}"),
         issued: 25,
         errors: 1,
@@ -68,11 +68,11 @@ fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadIn {
         class: format!("payroll/class-{c}"),
         interval: Millis(1_000),
         dropped: 0,
-        places: (0..places).map(place).collect(),
+        regions: (0..places).map(place).collect(),
     };
     let endpoint =
         |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0, timed: 12, took: Millis(240) };
-    LoadIn::Reported {
+    LoadEvent::Reported {
         edge: edge.to_owned(),
         group: "edge-de".to_owned(),
         stream,
@@ -84,8 +84,8 @@ fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadIn {
     }
 }
 
-fn opened(edge: &str, stream: u64) -> LoadIn {
-    LoadIn::Opened { edge: edge.to_owned(), stream }
+fn opened(edge: &str, stream: u64) -> LoadEvent {
+    LoadEvent::Opened { edge: edge.to_owned(), stream }
 }
 
 fn row(name: &str) -> ServerRow {
@@ -95,22 +95,22 @@ fn row(name: &str) -> ServerRow {
 }
 
 /// A peer table that lists server-2 but has not polled it.
-fn listener() -> Others {
-    let mut others = Others::default();
-    assert!(others.roster(vec![(5, row("server-2"))], at(0).mono).is_empty());
+fn listener() -> PeerTable {
+    let mut others = PeerTable::default();
+    assert!(others.update_members(vec![(5, row("server-2"))], at(0).mono).is_empty());
     others
 }
 
 /// Polls once at `ms`.
-fn ask(others: &mut Others, news: &mut News, ms: u64) -> Vec<Input> {
-    let told = news.tell(&others.question("server-2"), 7, at(ms));
-    others.told("server-2", told, 7, (at(ms), at(ms))).unwrap().inputs
+fn poll(others: &mut PeerTable, updates: &mut UpdateLog, ms: u64) -> Vec<Input> {
+    let response = updates.respond(&others.next_request("server-2"), 7, at(ms));
+    others.apply_response("server-2", response, 7, (at(ms), at(ms))).unwrap().inputs
 }
 
 /// The load events among `inputs`, each with its age at `ms`.
-fn loads(inputs: &[Input], ms: u64) -> Vec<(u64, LoadIn)> {
+fn loads(inputs: &[Input], ms: u64) -> Vec<(u64, LoadEvent)> {
     let load = |input: &Input| match input {
-        Input::LoadElsewhere { at: heard, load, .. } => Some((at(ms).mono.since(*heard).0, load.clone())),
+        Input::RemoteLoad { at: update, load, .. } => Some((at(ms).mono.since(*update).0, load.clone())),
         _ => None,
     };
     inputs.iter().filter_map(load).collect()
@@ -121,78 +121,78 @@ fn refusals(inputs: &[Input]) -> usize {
 }
 
 #[test]
-fn what_edges_say_there_is_heard_here_once_and_as_old_as_it_is() {
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
-    let said = [opened("edge-1", 1), report("edge-1", 1, (2, 3))];
-    said.iter().for_each(|load| news.load(load.clone(), at(0).mono));
-    news.edges(&[node(1, "edge-1", 7, None)], at(0).mono);
-    let heard = ask(&mut others, &mut news, 300);
-    assert_eq!(loads(&heard, 300), said.map(|load| (300, load)));
-    assert!(ask(&mut others, &mut news, 400).is_empty(), "once");
-    let gone = LoadIn::Gone { edge: "edge-1".to_owned(), stream: 1 };
-    news.load(gone.clone(), at(450).mono);
-    assert_eq!(loads(&ask(&mut others, &mut news, 500), 500), [(50, gone)]);
+fn remote_reports_arrive_once_with_their_age() {
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let reported = [opened("edge-1", 1), report("edge-1", 1, (2, 3))];
+    reported.iter().for_each(|load| updates.load(load.clone(), at(0).mono));
+    updates.edges(&[node(1, "edge-1", 7, None)], at(0).mono);
+    let update = poll(&mut others, &mut updates, 300);
+    assert_eq!(loads(&update, 300), reported.map(|load| (300, load)));
+    assert!(poll(&mut others, &mut updates, 400).is_empty(), "once");
+    let gone = LoadEvent::Gone { edge: "edge-1".to_owned(), stream: 1 };
+    updates.load(gone.clone(), at(450).mono);
+    assert_eq!(loads(&poll(&mut others, &mut updates, 500), 500), [(50, gone)]);
     let shown = &others.nodes(at(500).mono)[0];
     assert_eq!((shown.0.as_str(), shown.1.node.id.as_str(), shown.1.age_ms), ("server-2", "edge-1", 1_400));
-    assert_eq!(shown.1.types[0].acked, Some(Mark { tag: 7, age_ms: 540 }));
-    news.edges(&[], at(600).mono);
-    ask(&mut others, &mut news, 600);
+    assert_eq!(shown.1.types[0].acked, Some(GenerationAge { tag: 7, age_ms: 540 }));
+    updates.edges(&[], at(600).mono);
+    poll(&mut others, &mut updates, 600);
     assert!(others.nodes(at(600).mono).is_empty(), "the edge has left");
 }
 
 #[test]
-fn who_comes_late_finds_the_last_seconds_and_no_refusal_is_told_twice() {
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
+fn late_reader_gets_recent_reports_and_no_duplicate_nacks() {
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
     for second in 0..30 {
-        news.load(report("edge-1", 1, (1, 1)), at(second * 1_000).mono);
+        updates.load(report("edge-1", 1, (1, 1)), at(second * 1_000).mono);
     }
-    news.edges(&[node(1, "edge-1", 6, Some(7)), node(2, "edge-2", 7, None)], at(29_000).mono);
-    let first = ask(&mut others, &mut news, 29_500);
+    updates.edges(&[node(1, "edge-1", 6, Some(7)), node(2, "edge-2", 7, None)], at(29_000).mono);
+    let first = poll(&mut others, &mut updates, 29_500);
     let ages: Vec<u64> = loads(&first, 29_500).into_iter().map(|(age, _)| age).collect();
     assert_eq!(ages, (0..12).rev().map(|s| s * 1_000 + 500).collect::<Vec<_>>(), "a full window, at once");
     assert_eq!(refusals(&first), 1);
     // The reader is away for longer than the retention, and one edge leaves meanwhile.
-    news.edges(&[node(1, "edge-1", 6, Some(7))], at(30_000).mono);
+    updates.edges(&[node(1, "edge-1", 6, Some(7))], at(30_000).mono);
     for second in 40..60 {
-        news.load(report("edge-1", 1, (1, 1)), at(second * 1_000).mono);
+        updates.load(report("edge-1", 1, (1, 1)), at(second * 1_000).mono);
     }
-    let again = ask(&mut others, &mut news, 59_000);
+    let again = poll(&mut others, &mut updates, 59_000);
     assert_eq!((loads(&again, 59_000).len(), refusals(&again)), (13, 0));
     assert_eq!(others.nodes(at(59_000).mono).len(), 1);
     // A new process with the same name has different streams.
-    let mut after = News::new("server-2".to_owned(), 2);
+    let mut after = UpdateLog::new("server-2".to_owned(), 2);
     after.edges(&[node(1, "edge-3", 6, Some(7))], at(59_500).mono);
-    assert_eq!(refusals(&ask(&mut others, &mut after, 60_000)), 1);
+    assert_eq!(refusals(&poll(&mut others, &mut after, 60_000)), 1);
     assert_eq!(others.nodes(at(60_000).mono)[0].1.node.id, "edge-3");
 }
 
 #[test]
-fn a_large_answer_comes_in_parts_and_each_report_once() {
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
-    news.edges(&[node(1, "edge-1", 7, None)], at(0).mono);
+fn large_response_is_split_without_duplicates() {
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    updates.edges(&[node(1, "edge-1", 7, None)], at(0).mono);
     for edge in 0..9_000 {
-        news.load(report(&format!("edge-{edge}"), edge, (2, 5)), at(1).mono);
+        updates.load(report(&format!("edge-{edge}"), edge, (2, 5)), at(1).mono);
     }
     let (mut seen, mut parts, mut more) = (0, 0, true);
     while more {
-        let told = news.tell(&others.question("server-2"), 7, at(10));
-        assert!(told.encoded_len() < 2 << 20, "{}", told.encoded_len());
-        let heard = others.told("server-2", told, 7, (at(10), at(10))).unwrap();
-        (seen, parts, more) = (seen + heard.inputs.len(), parts + 1, heard.more);
+        let response = updates.respond(&others.next_request("server-2"), 7, at(10));
+        assert!(response.encoded_len() < 2 << 20, "{}", response.encoded_len());
+        let update = others.apply_response("server-2", response, 7, (at(10), at(10))).unwrap();
+        (seen, parts, more) = (seen + update.inputs.len(), parts + 1, update.more);
     }
     assert!(seen == 9_000 && parts > 1, "{seen} in {parts}");
 }
 
 #[test]
-fn a_generation_counts_as_held_when_the_edges_of_all_hold_it() {
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
-    news.edges(&[node(1, "edge-1", 6, None), node(2, "edge-2", 7, None)], at(0).mono);
-    ask(&mut others, &mut news, 0);
+fn progress_includes_edges_of_all_servers() {
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    updates.edges(&[node(1, "edge-1", 6, None), node(2, "edge-2", 7, None)], at(0).mono);
+    poll(&mut others, &mut updates, 0);
     let own = |outstanding: &[&str]| Progress {
         acked: 3,
         outstanding: outstanding.iter().map(|node| (*node).to_owned()).collect(),
     };
-    let of = |others: &Others, own: Progress, ms: u64| {
+    let of = |others: &PeerTable, own: Progress, ms: u64| {
         let found = others.progress(own, 7, at(ms).mono);
         (found.acked, found.outstanding)
     };
@@ -201,76 +201,81 @@ fn a_generation_counts_as_held_when_the_edges_of_all_hold_it() {
     assert_eq!(of(&others, own(&["edge-2"]), 0), (4, vec!["edge-1".to_owned()]));
     // An unreachable server's edges are not counted, and it is listed as unreachable.
     assert_eq!(of(&others, own(&[]), 2_000), (3, vec![]));
-    assert_eq!(others.unheard(at(2_000).mono), ["server-2"]);
+    assert_eq!(others.unreachable(at(2_000).mono), ["server-2"]);
 }
 
 #[test]
 fn clocks_are_compared_by_half_the_round_trip() {
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
-    news.load(opened("edge-1", 1), at(0).mono);
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    updates.load(opened("edge-1", 1), at(0).mono);
     let ahead = Now { wall: at(100).wall + Millis(750), ..at(100) };
-    let told = news.tell(&others.question("server-2"), 6, ahead);
-    let heard = others.told("server-2", told, 7, (at(80), at(120))).unwrap();
-    assert_eq!(loads(&heard.inputs, 120), [(120, opened("edge-1", 1))], "100 ms there, 20 ms on the way");
+    let response = updates.respond(&others.next_request("server-2"), 6, ahead);
+    let update = others.apply_response("server-2", response, 7, (at(80), at(120))).unwrap();
+    assert_eq!(loads(&update.inputs, 120), [(120, opened("edge-1", 1))], "100 ms there, 20 ms on the way");
     let line = &others.lines(at(120).mono)[0];
     assert_eq!((line.ahead_ms, line.ahead_error_ms, line.state.as_str()), (Some(750), 21, "alive"));
     // It keeps serving a different generation from this server.
-    let told = news.tell(&others.question("server-2"), 6, at(4_000));
-    others.told("server-2", told, 7, (at(4_000), at(4_000))).unwrap();
-    assert_eq!(others.lines(at(4_000).mono)[0].apart_ms, 3_880);
+    let response = updates.respond(&others.next_request("server-2"), 6, at(4_000));
+    others.apply_response("server-2", response, 7, (at(4_000), at(4_000))).unwrap();
+    assert_eq!(others.lines(at(4_000).mono)[0].diverged_ms, 3_880);
 }
 
 #[test]
-fn an_address_that_leads_elsewhere_is_not_believed() {
-    let (mut news, mut others) = (News::new("server-1".to_owned(), 1), listener());
-    news.load(opened("edge-1", 1), at(0).mono);
-    let told = news.tell(&others.question("server-2"), 7, at(0));
-    let why = others.told("server-2", told, 7, (at(0), at(0))).unwrap_err();
+fn response_from_wrong_server_is_rejected() {
+    let (mut updates, mut others) = (UpdateLog::new("server-1".to_owned(), 1), listener());
+    updates.load(opened("edge-1", 1), at(0).mono);
+    let response = updates.respond(&others.next_request("server-2"), 7, at(0));
+    let why = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap_err();
     assert!(why.contains("leads to server-1") && why.contains("--xds-url"), "{why}");
-    assert!(others.silent("server-2", why.clone()) && !others.silent("server-2", why), "reported once");
+    assert!(
+        others.mark_unreachable("server-2", why.clone()) && !others.mark_unreachable("server-2", why),
+        "reported once"
+    );
     let line = &others.lines(at(0).mono)[0];
     assert!(line.state == "unheard" && line.why_not.contains("server-1"), "{line:?}");
 }
 
 #[test]
-fn who_does_not_sign_is_missed_and_then_struck_off() {
+fn server_that_stops_renewing_is_removed() {
     let (mut others, now) = (listener(), at(0).mono);
-    let look = |others: &mut Others, written, ms| others.roster(vec![(written, row("server-2"))], at(ms).mono);
+    let look =
+        |others: &mut PeerTable, written, ms| others.update_members(vec![(written, row("server-2"))], at(ms).mono);
     for _ in 0..4 {
         assert!(look(&mut others, 5, 0).is_empty());
     }
-    assert_eq!(others.there(now).len(), 1);
+    assert_eq!(others.live(now).len(), 1);
     look(&mut others, 5, 0);
-    assert_eq!((others.there(now).len(), others.lines(now)[0].state.as_str()), (0, "silent"));
+    assert_eq!((others.live(now).len(), others.lines(now)[0].state.as_str()), (0, "silent"));
     look(&mut others, 6, 0);
-    assert_eq!(others.there(now).len(), 1, "it has come back");
+    assert_eq!(others.live(now).len(), 1, "it has come back");
     // A server cut off from the store still serves its edges, so it is polled while reachable.
-    ask(&mut others, &mut News::new("server-2".to_owned(), 1), 1_000);
+    poll(&mut others, &mut UpdateLog::new("server-2".to_owned(), 1), 1_000);
     for _ in 0..70 {
         assert!(look(&mut others, 6, 2_000).is_empty());
     }
-    assert_eq!((others.there(at(2_000).mono).len(), others.lines(at(2_000).mono)[0].state.as_str()), (1, "alive"));
+    assert_eq!((others.live(at(2_000).mono).len(), others.lines(at(2_000).mono)[0].state.as_str()), (1, "alive"));
     assert_eq!(look(&mut others, 6, 3_000), [("server-2".to_owned(), 6)]);
-    others.roster(Vec::new(), at(3_000).mono);
+    others.update_members(Vec::new(), at(3_000).mono);
     assert!(others.lines(at(3_000).mono).is_empty());
 }
 
 /// Simulates edge streams on mutually reachable servers, in one-second steps.
-struct Crowd {
+struct EdgeSimulation {
     at: Vec<BTreeMap<u64, String>>,
-    shares: Vec<Share>,
+    shares: Vec<EdgeRebalancer>,
     streams: u64,
     seconds: u64,
 }
 
-impl Crowd {
+impl EdgeSimulation {
     fn of(counts: &[usize]) -> Self {
-        let (at, shares) = (vec![BTreeMap::new(); counts.len()], counts.iter().map(|_| Share::default()).collect());
-        let mut crowd = Self { at, shares, streams: 0, seconds: 0 };
+        let (at, shares) =
+            (vec![BTreeMap::new(); counts.len()], counts.iter().map(|_| EdgeRebalancer::default()).collect());
+        let mut sim = Self { at, shares, streams: 0, seconds: 0 };
         for (server, count) in counts.iter().enumerate() {
-            (0..*count).for_each(|edge| crowd.open(server, format!("edge-{server}-{edge}")));
+            (0..*count).for_each(|edge| sim.open(server, format!("edge-{server}-{edge}")));
         }
-        crowd
+        sim
     }
 
     fn open(&mut self, server: usize, edge: String) {
@@ -293,7 +298,7 @@ impl Crowd {
                 let mut others = counts.clone();
                 let (own, open) = (others.remove(server), &self.at[server]);
                 let streams = || open.iter().map(|(stream, edge)| (*stream, edge.clone())).collect();
-                let going = self.shares[server].look(own, level.then_some(&others[..]), now, streams);
+                let going = self.shares[server].update(own, level.then_some(&others[..]), now, streams);
                 let gone = going.iter().find_map(|stream| self.at[server].remove(stream));
                 went += usize::from(gone.is_some());
                 gone.into_iter().for_each(|edge| self.open(next(server), edge));
@@ -304,46 +309,46 @@ impl Crowd {
 }
 
 #[test]
-fn a_server_that_joins_takes_its_share_and_then_nobody_moves() {
-    let mut crowd = Crowd::of(&[45, 45, 0]);
+fn rebalancing_converges_after_server_joins() {
+    let mut sim = EdgeSimulation::of(&[45, 45, 0]);
     let next = |server| (server + 1) % 3;
-    assert_eq!(crowd.pass(100, true, next), 0, "more servers may be about to join");
-    assert!(crowd.pass(500, true, next) <= 60, "each edge moves at most twice");
-    assert_eq!(crowd.counts(), [30, 30, 30]);
-    assert_eq!(crowd.pass(7_200, true, next), 0);
+    assert_eq!(sim.pass(100, true, next), 0, "more servers may be about to join");
+    assert!(sim.pass(500, true, next) <= 60, "each edge moves at most twice");
+    assert_eq!(sim.counts(), [30, 30, 30]);
+    assert_eq!(sim.pass(7_200, true, next), 0);
     // Small counts cannot be split evenly.
     let other = |server| 1 - server;
     for (counts, moves) in [([2, 1], 0), ([3, 0], 1), ([11, 9], 0), ([0, 0], 0)] {
-        assert_eq!(Crowd::of(&counts).pass(7_200, true, other), moves, "{counts:?}");
+        assert_eq!(EdgeSimulation::of(&counts).pass(7_200, true, other), moves, "{counts:?}");
     }
 }
 
 #[test]
-fn nobody_is_sent_on_while_servers_differ_and_nobody_for_ever_who_comes_back() {
-    let mut crowd = Crowd::of(&[10, 0]);
-    assert_eq!(crowd.pass(600, false, |server| 1 - server), 0);
+fn rebalancing_pauses_on_divergence_and_limits_disconnects() {
+    let mut sim = EdgeSimulation::of(&[10, 0]);
+    assert_eq!(sim.pass(600, false, |server| 1 - server), 0);
     // These edges know only this server.
-    assert_eq!(crowd.pass(3_600, true, |server| server), 20, "each is disconnected twice");
+    assert_eq!(sim.pass(3_600, true, |server| server), 20, "each is disconnected twice");
     // A new generation pauses the remaining moves.
-    let mut crowd = Crowd::of(&[40, 0]);
-    let went = crowd.pass(130, true, |server| 1 - server);
+    let mut sim = EdgeSimulation::of(&[40, 0]);
+    let went = sim.pass(130, true, |server| 1 - server);
     assert!(went > 0 && went < 20, "{went}");
-    assert_eq!(crowd.pass(10, false, |server| 1 - server), 0);
+    assert_eq!(sim.pass(10, false, |server| 1 - server), 0);
 }
 
 #[test]
-fn shares_are_known_while_all_are_heard_and_serve_the_same() {
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
+fn edge_counts_require_reachable_servers_in_sync() {
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
     assert_eq!(others.shares(7, at(0).mono), None, "not polled yet");
-    news.edges(&[node(1, "edge-1", 7, None), node(2, "edge-2", 7, None)], at(0).mono);
-    ask(&mut others, &mut news, 0);
+    updates.edges(&[node(1, "edge-1", 7, None), node(2, "edge-2", 7, None)], at(0).mono);
+    poll(&mut others, &mut updates, 0);
     assert_eq!(others.shares(7, at(0).mono), Some(vec![2]));
     assert_eq!((others.shares(8, at(0).mono), others.shares(7, at(2_000).mono)), (None, None));
 }
 
 #[test]
-fn a_store_that_was_put_back_from_an_older_copy_is_known() {
-    for (stands, served, driver, seen, older) in [
+fn rolled_back_store_is_detected() {
+    for (stored, served, leader, seen, older) in [
         (Some(7), 7, 900, 890, None),
         (Some(9), 7, 900, 890, None),
         (Some(6), 7, 900, 890, Some("generation 6, but edges were sent 7")),
@@ -353,17 +358,17 @@ fn a_store_that_was_put_back_from_an_older_copy_is_known() {
         (Some(17_000_000_000), 7, 5, 890, None),
         (None, 7, 5, 890, None),
     ] {
-        let said = not_older(stands, served, driver, seen).map_err(|error| error.to_string());
+        let reported = not_older(stored, served, leader, seen).map_err(|error| error.to_string());
         match older {
-            None => assert_eq!(said, Ok(())),
-            Some(what) => assert!(said.is_err_and(|why| why.contains(what) && why.contains("--restore")), "{what}"),
+            None => assert_eq!(reported, Ok(())),
+            Some(what) => assert!(reported.is_err_and(|why| why.contains(what) && why.contains("--restore")), "{what}"),
         }
     }
 }
 
 /// Copying one host's flags to another is enough to cause a duplicate name.
 #[tokio::test]
-async fn of_two_servers_with_one_name_the_later_one_goes_and_a_restart_does_not() {
+async fn duplicate_name_stops_later_server_but_not_a_restart() {
     let store: Arc<dyn Store> = Arc::new(Memory::new(Arc::new(|| at(0).mono), 100));
     let engine = Engine::new(EngineConfig {
         identifier: "server-1".to_owned(),
@@ -374,10 +379,10 @@ async fn of_two_servers_with_one_name_the_later_one_goes_and_a_restart_does_not(
     });
     let server = |host: &str| {
         let (name, api, grpc) = ("server-1".to_owned(), format!("http://{host}:8400"), format!("http://{host}:8401"));
-        let me = Me { name, api, grpc, identity: None, insecure_plaintext: true };
+        let me = LocalServer { name, api, grpc, identity: None, insecure_plaintext: true };
         Peers::new(me, Arc::clone(&store), engine.clone(), || at(0))
     };
-    let signed = |by: &Peers, start: u64| by.sign(start).unwrap().map(|other| other.api);
+    let signed = |by: &Peers, start: u64| by.renew_membership(start).unwrap().map(|other| other.api);
     // The previous process was killed, and its last write arrives late.
     let (before, first) = (server("192.0.2.1"), server("192.0.2.1"));
     assert_eq!([signed(&before, 4), signed(&first, 5), signed(&before, 4)], [None, None, None]);
@@ -395,28 +400,28 @@ async fn of_two_servers_with_one_name_the_later_one_goes_and_a_restart_does_not(
 
 /// Checks the documented volume of traffic between servers.
 #[test]
-fn a_thousand_edges_cost_the_other_server_so_many_bytes_a_second() {
-    let (mut news, mut others) = (News::new("server-2".to_owned(), 1), listener());
+fn peer_traffic_for_thousand_edges_is_bounded() {
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
     let names: Vec<String> = (0..1_000).map(|edge| format!("edge-de-{edge}")).collect();
     let nodes = |generation| -> Vec<NodeStatus> {
         names.iter().zip(1..).map(|(name, stream)| node(stream, name, generation, None)).collect()
     };
-    news.edges(&nodes(7), at(0).mono);
-    let mut ask = |news: &mut News, ms: u64| {
-        let asked = others.question("server-2");
-        let told = news.tell(&asked, 7, at(ms));
-        let bytes = asked.encoded_len() + told.encoded_len();
-        others.told("server-2", told, 7, (at(ms), at(ms))).unwrap();
+    updates.edges(&nodes(7), at(0).mono);
+    let mut ask = |updates: &mut UpdateLog, ms: u64| {
+        let asked = others.next_request("server-2");
+        let response = updates.respond(&asked, 7, at(ms));
+        let bytes = asked.encoded_len() + response.encoded_len();
+        others.apply_response("server-2", response, 7, (at(ms), at(ms))).unwrap();
         bytes
     };
-    ask(&mut news, 0);
+    ask(&mut updates, 0);
     let mut second = 0;
     for (part, names) in (1..).zip(names.chunks(100)) {
-        names.iter().for_each(|name| news.load(report(name, 1, (2, 3)), at(part * 100).mono));
-        second += ask(&mut news, part * 100);
+        names.iter().for_each(|name| updates.load(report(name, 1, (2, 3)), at(part * 100).mono));
+        second += ask(&mut updates, part * 100);
     }
-    news.edges(&nodes(8), at(1_100).mono);
-    let generation = ask(&mut news, 1_100);
+    updates.edges(&nodes(8), at(1_100).mono);
+    let generation = ask(&mut updates, 1_100);
     println!("{second} bytes per second, {generation} bytes per acknowledged generation");
     assert!(second < 200_000 && generation < 200_000, "{second}, {generation}");
 }
@@ -425,19 +430,19 @@ fn a_thousand_edges_cost_the_other_server_so_many_bytes_a_second() {
 /// and bump the version if an older server could not read the result.
 #[test]
 fn golden_bytes() {
-    let mut news = News::new("server-2".to_owned(), 1_700_000_000_000);
-    news.edges(&[node(1, "edge-1", 6, Some(7)), node(2, "edge-2", 7, None)], at(0).mono);
-    news.edges(&[node(1, "edge-1", 6, Some(7))], at(10).mono);
+    let mut updates = UpdateLog::new("server-2".to_owned(), 1_700_000_000_000);
+    updates.edges(&[node(1, "edge-1", 6, Some(7)), node(2, "edge-2", 7, None)], at(0).mono);
+    updates.edges(&[node(1, "edge-1", 6, Some(7))], at(10).mono);
     for load in
-        [opened("edge-1", 1), report("edge-1", 1, (1, 2)), LoadIn::Gone { edge: "edge-1".to_owned(), stream: 1 }]
+        [opened("edge-1", 1), report("edge-1", 1, (1, 2)), LoadEvent::Gone { edge: "edge-1".to_owned(), stream: 1 }]
     {
-        news.load(load, at(20).mono);
+        updates.load(load, at(20).mono);
     }
     let asked = NewsAsked { format: 1, after: 300, process: 1_700_000_000_000 };
     let made = [
         ("row", row("server-2").encode_to_vec()),
         ("asked", asked.encode_to_vec()),
-        ("told", news.tell(&NewsAsked::default(), 7, at(50)).encode_to_vec()),
+        ("told", updates.respond(&NewsAsked::default(), 7, at(50)).encode_to_vec()),
     ];
     let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let text: String = made.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
@@ -456,6 +461,6 @@ fn golden_bytes() {
 }
 
 #[test]
-fn the_corpus_is_taken_or_refused_as_its_names_say() {
+fn fuzz_corpus_matches_expected_outcomes() {
     replay::replay("server_news", fuzzing::news);
 }

@@ -1,26 +1,26 @@
 //! Confirms that this server is not behind before it changes an edge that came from another server
 //! (`docs/concepts/high-availability.md`).
 
-use crate::cluster::Home;
+use crate::cluster::ServerContext;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_controller::persist;
-use tidegate_xds::server::Vouched;
+use tidegate_xds::server::FreshnessBound;
 
 /// Minimum interval between checks, because each result wakes all streams.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Never returns. One check serves all waiting streams.
-pub async fn vouch(home: Arc<impl Home>) {
-    let (engine, mut settled) = (&home.peers().engine, true);
+pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
+    let (engine, mut settled) = (&server.peers().engine, true);
     loop {
         if settled {
-            engine.doubted().await;
+            engine.freshness_requested().await;
         }
         // Capture the streams before the read, which proves nothing about streams that open later.
-        let (streams, asking) = (engine.streams(), Arc::clone(&home));
+        let (streams, asking) = (engine.streams(), Arc::clone(&server));
         let tag = tokio::task::spawn_blocking(move || newest(&*asking)).await.ok().flatten();
-        settled = tag.map(|tag| engine.vouch(Vouched { streams, tag })).is_some();
+        settled = tag.map(|tag| engine.confirm_freshness(FreshnessBound { streams, tag })).is_some();
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -29,8 +29,8 @@ pub async fn vouch(home: Arc<impl Home>) {
 ///
 /// Plans are stored before they are published, so the store is authoritative unless it was rolled back. Other servers
 /// are not: the only one that published a plan may have died.
-fn newest(home: &impl Home) -> Option<u64> {
-    let told = home.peers().told();
-    let stands = persist::committed(&*home.peers().store).ok()??.generation;
-    (stands >= told && home.routes_are_current()).then_some(stands)
+fn newest(server: &impl ServerContext) -> Option<u64> {
+    let published = server.peers().latest_published();
+    let stored = persist::committed(&*server.peers().store).ok()??.generation;
+    (stored >= published && server.routes_are_current()).then_some(stored)
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadIn, PlaceLoad};
+use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
 use tidegate_domain::{EndpointIx, Millis, Revision};
 use tidegate_proto::v1::{LoadWord, NewsTold, ToldClass, ToldEdge, ToldLoad, ToldType};
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{Mark, NackStatus, NodeInfo, NodeStatus, PeerInfo, TypeStatus, Variant};
+use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, TypeStatus, Variant};
 
 /// Message format version.
 pub(crate) const FORMAT: u32 = 1;
@@ -59,7 +59,7 @@ pub(crate) fn same(a: &ToldEdge, b: &ToldEdge) -> bool {
 /// Decodes a stream's state. Response counts and rejected resources are not transmitted.
 pub(crate) fn node(of: &ToldEdge) -> NodeStatus {
     let one = |t: &ToldType| {
-        let mark = |tag| Mark { tag, age_ms: t.answered_ms };
+        let mark = |tag| GenerationAge { tag, age_ms: t.answered_ms };
         Some(TypeStatus {
             type_url: *TypeUrl::ALL.get(t.kind as usize)?,
             wildcard: false,
@@ -91,24 +91,24 @@ pub(crate) fn node(of: &ToldEdge) -> NodeStatus {
 
 /// The string table of a response.
 #[derive(Debug, Default)]
-pub(crate) struct Names {
+pub(crate) struct NameTable {
     pub(crate) all: Vec<String>,
-    places: BTreeMap<String, u32>,
+    indexes: BTreeMap<String, u32>,
 }
-impl Names {
-    fn place(&mut self, name: &str) -> u32 {
-        if let Some(place) = self.places.get(name) {
+impl NameTable {
+    fn intern(&mut self, name: &str) -> u32 {
+        if let Some(place) = self.indexes.get(name) {
             return *place;
         }
         let place = u32::try_from(self.all.len()).unwrap_or(u32::MAX);
         self.all.push(name.to_owned());
-        self.places.insert(name.to_owned(), place);
+        self.indexes.insert(name.to_owned(), place);
         place
     }
 }
 
 /// Encodes a load event, omitting endpoint rows whose indexes are not for `revision`.
-pub(crate) fn load(names: &mut Names, of: &LoadIn, age: Millis, revision: Revision) -> ToldLoad {
+pub(crate) fn load(names: &mut NameTable, of: &LoadEvent, age: Millis, revision: Revision) -> ToldLoad {
     let bare = |word: LoadWord, edge: u32, stream: u64| ToldLoad {
         word: word.into(),
         edge,
@@ -117,44 +117,46 @@ pub(crate) fn load(names: &mut Names, of: &LoadIn, age: Millis, revision: Revisi
         ..ToldLoad::default()
     };
     match of {
-        LoadIn::Opened { edge, stream } => bare(LoadWord::Opened, names.place(edge), *stream),
-        LoadIn::Gone { edge, stream } => bare(LoadWord::Gone, names.place(edge), *stream),
-        LoadIn::Reported { edge, group, stream, classes, endpoints } => {
-            let mut told = bare(LoadWord::Reported, names.place(edge), *stream);
-            told.group = names.place(group);
-            told.classes = classes.iter().map(|c| class(names, c)).collect();
+        LoadEvent::Opened { edge, stream } => bare(LoadWord::Opened, names.intern(edge), *stream),
+        LoadEvent::Gone { edge, stream } => bare(LoadWord::Gone, names.intern(edge), *stream),
+        LoadEvent::Reported { edge, group, stream, classes, endpoints } => {
+            let mut message = bare(LoadWord::Reported, names.intern(edge), *stream);
+            message.group = names.intern(group);
+            message.classes = classes.iter().map(|c| class(names, c)).collect();
             for row in endpoints.rows.iter().filter(|_| endpoints.revision == revision) {
                 let EndpointLoad { endpoint, issued, errors, timed, took } = *row;
-                told.endpoints.extend([u64::from(endpoint.0), issued, errors, timed, took.0]);
+                message.endpoints.extend([u64::from(endpoint.0), issued, errors, timed, took.0]);
             }
-            told
+            message
         }
     }
 }
 
-fn class(names: &mut Names, of: &ClassLoad) -> ToldClass {
-    let ClassLoad { class, interval, dropped, places } = of;
-    let mut told =
-        ToldClass { class: names.place(class), interval_ms: interval.0, dropped: *dropped, places: Vec::new() };
-    for PlaceLoad { region, issued, errors, open, timed, took } in places {
-        told.places.extend([u64::from(names.place(region)), *issued, *errors, *open, *timed, took.0]);
+fn class(names: &mut NameTable, of: &ClassLoad) -> ToldClass {
+    let ClassLoad { class, interval, dropped, regions } = of;
+    let mut message =
+        ToldClass { class: names.intern(class), interval_ms: interval.0, dropped: *dropped, places: Vec::new() };
+    for RegionLoad { region, issued, errors, open, timed, took } in regions {
+        message.places.extend([u64::from(names.intern(region)), *issued, *errors, *open, *timed, took.0]);
     }
-    told
+    message
 }
 
 /// Decodes a response's load events, each with its age.
 ///
 /// # Errors
 /// Fails if the version differs or the response is inconsistent. The whole response must then be discarded.
-pub(crate) fn loads(told: &NewsTold) -> Result<Vec<(Millis, LoadIn)>, String> {
-    if told.format != FORMAT {
-        return Err(format!("it uses message version {}, but this server uses {FORMAT}", told.format));
+pub(crate) fn loads(message: &NewsTold) -> Result<Vec<(Millis, LoadEvent)>, String> {
+    if message.format != FORMAT {
+        return Err(format!("it uses message version {}, but this server uses {FORMAT}", message.format));
     }
-    let revision = match told.revision.len() {
+    let revision = match message.revision.len() {
         0 => Revision::default(),
-        _ => Revision(told.revision.as_slice().try_into().map_err(|_| "a fleet revision must be 32 bytes".to_owned())?),
+        _ => Revision(
+            message.revision.as_slice().try_into().map_err(|_| "a fleet revision must be 32 bytes".to_owned())?,
+        ),
     };
-    told.loads.iter().map(|load| Ok((Millis(load.age_ms), load_in(load, &told.names, revision)?))).collect()
+    message.loads.iter().map(|load| Ok((Millis(load.age_ms), load_in(load, &message.names, revision)?))).collect()
 }
 
 fn name(names: &[String], place: u64) -> Result<String, String> {
@@ -168,30 +170,31 @@ fn rows<const N: usize>(numbers: &[u64]) -> Result<&[[u64; N]], String> {
     if rest.is_empty() { Ok(rows) } else { Err(format!("{} numbers do not divide into rows of {N}", numbers.len())) }
 }
 
-fn load_in(of: &ToldLoad, names: &[String], revision: Revision) -> Result<LoadIn, String> {
+fn load_in(of: &ToldLoad, names: &[String], revision: Revision) -> Result<LoadEvent, String> {
     let (edge, stream) = (name(names, of.edge.into())?, of.stream);
     match LoadWord::try_from(of.word) {
-        Ok(LoadWord::Opened) => return Ok(LoadIn::Opened { edge, stream }),
-        Ok(LoadWord::Gone) => return Ok(LoadIn::Gone { edge, stream }),
+        Ok(LoadWord::Opened) => return Ok(LoadEvent::Opened { edge, stream }),
+        Ok(LoadWord::Gone) => return Ok(LoadEvent::Gone { edge, stream }),
         Ok(LoadWord::Reported) => {}
         Err(_) => return Err(format!("unknown load event type {}", of.word)),
     }
     let place = |[region, issued, errors, open, timed, took]: &[u64; 6]| {
         let region = name(names, *region)?;
         let (issued, errors, open, timed, took) = (*issued, *errors, *open, *timed, Millis(*took));
-        Ok(PlaceLoad { region, issued, errors, open, timed, took })
+        Ok(RegionLoad { region, issued, errors, open, timed, took })
     };
     let class = |c: &ToldClass| {
-        let places = rows(&c.places)?.iter().map(place).collect::<Result<_, String>>()?;
+        let regions = rows(&c.places)?.iter().map(place).collect::<Result<_, String>>()?;
         let (class, interval) = (name(names, c.class.into())?, Millis(c.interval_ms));
-        Ok(ClassLoad { class, interval, dropped: c.dropped, places })
+        Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };
     let endpoint = |[endpoint, issued, errors, timed, took]: &[u64; 5]| {
-        let endpoint = EndpointIx(u32::try_from(*endpoint).map_err(|_| format!("{endpoint} is not a valid endpoint index"))?);
+        let endpoint =
+            EndpointIx(u32::try_from(*endpoint).map_err(|_| format!("{endpoint} is not a valid endpoint index"))?);
         Ok(EndpointLoad { endpoint, issued: *issued, errors: *errors, timed: *timed, took: Millis(*took) })
     };
     let classes = of.classes.iter().map(class).collect::<Result<_, String>>()?;
     let endpoints = rows(&of.endpoints)?.iter().map(endpoint).collect::<Result<_, String>>()?;
     let (group, endpoints) = (name(names, of.group.into())?, EndpointLoads { revision, rows: endpoints });
-    Ok(LoadIn::Reported { edge, group, stream, classes, endpoints })
+    Ok(LoadEvent::Reported { edge, group, stream, classes, endpoints })
 }

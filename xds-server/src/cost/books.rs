@@ -5,12 +5,12 @@ use anyhow::{Context, Result};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
-use tidegate_store::record::{KeptBooks, decode_kept_books, encode_kept_books, sha256};
+use tidegate_store::record::{SavedCostState, decode_kept_books, encode_kept_books, sha256};
 
 const FILE: &str = "books";
 
-pub(crate) fn write(dir: &Path, kept: &KeptBooks) -> Result<()> {
-    let (bytes, new) = (encode_kept_books(kept), dir.join("books.new"));
+pub(crate) fn write(dir: &Path, saved: &SavedCostState) -> Result<()> {
+    let (bytes, new) = (encode_kept_books(saved), dir.join("books.new"));
     let replace = || {
         fs::create_dir_all(dir)?;
         let mut file = File::create(&new)?;
@@ -24,7 +24,7 @@ pub(crate) fn write(dir: &Path, kept: &KeptBooks) -> Result<()> {
 }
 
 /// Reads the saved cost state. A damaged file never blocks startup: losing it only delays cost moves.
-pub(crate) fn read(dir: &Path) -> Option<KeptBooks> {
+pub(crate) fn read(dir: &Path) -> Option<SavedCostState> {
     let path = Some(dir.join(FILE)).filter(|path| path.exists())?;
     let checked = || {
         let bytes = fs::read(&path)?;
@@ -33,7 +33,10 @@ pub(crate) fn read(dir: &Path) -> Option<KeptBooks> {
     };
     let set_aside = |why: anyhow::Error| {
         let aside = fs::rename(&path, dir.join("books.damaged")).map_or("", |()| ", and kept as books.damaged");
-        tracing::error!("{} is ignored{aside}: {why}; regret and this month's spending restart at zero", path.display());
+        tracing::error!(
+            "{} is ignored{aside}: {why}; regret and this month's spending restart at zero",
+            path.display()
+        );
     };
     checked().map_err(set_aside).ok()
 }
@@ -41,18 +44,20 @@ pub(crate) fn read(dir: &Path) -> Option<KeptBooks> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_domain::{Books, Fleet, Millis};
+    use tidegate_domain::{CostState, Fleet, Millis};
 
     #[test]
-    fn books_come_back_whole_or_not_at_all() -> Result<()> {
+    fn cost_state_is_restored_intact_or_set_aside() -> Result<()> {
         let home = tempfile::tempdir()?;
         let dir = home.path().join("cost");
-        let kept =
-            KeptBooks { fleet: Fleet::default().into(), books: Books { clock: Millis(7), ..Books::default() }.into() };
+        let saved = SavedCostState {
+            fleet: Fleet::default().into(),
+            cost_state: CostState { clock: Millis(7), ..CostState::default() }.into(),
+        };
         assert_eq!(read(&dir), None);
-        write(&dir, &kept)?;
+        write(&dir, &saved)?;
         fs::write(dir.join("books.new"), "what a crash left")?;
-        assert_eq!(read(&dir), Some(kept));
+        assert_eq!(read(&dir), Some(saved));
         let good = fs::read(dir.join(FILE))?;
         for at in 0..good.len() {
             let mut flipped = good.clone();

@@ -25,13 +25,17 @@ impl Market {
     pub(crate) async fn export(self: &Arc<Self>, what: &str, span: Span) -> Result<Vec<u8>, Box<ApiError>> {
         let (from, to) = (Wall(span.from), span.to.map_or((self.now)().wall, Wall));
         if !(0..=SPAN_MAX_MS).contains(&to.0.saturating_sub(from.0)) {
-            return Err(
-                ApiError::new(Code::BadRequest, "`to` is not within a day after `from`", "request one day at a time").into()
-            );
+            return Err(ApiError::new(
+                Code::BadRequest,
+                "`to` is not within a day after `from`",
+                "request one day at a time",
+            )
+            .into());
         }
-        let none = || ApiError::new(Code::NotFound, "this server has no history", "run `tidegate cost feeds` for the cause");
+        let none =
+            || ApiError::new(Code::NotFound, "this server has no history", "run `tidegate cost feeds` for the cause");
         let history = self.history.get().ok_or_else(none)?;
-        let _turn = self.exporting.acquire().await;
+        let _permit = self.exporting.acquire().await;
         self.flush().await;
         let (this, mut csv) = (Arc::clone(self), Vec::new());
         let written = match what {
@@ -39,7 +43,7 @@ impl Market {
                 let mut records = history.costs(from, to).await.map_err(failed)?;
                 tokio::task::spawn_blocking(move || {
                     if span.to.is_none() {
-                        records.extend(lock(&this.meter).begun(to));
+                        records.extend(lock(&this.meter).partial_hour(to));
                     }
                     write_focus(&mut csv, &records).map(|()| csv)
                 })

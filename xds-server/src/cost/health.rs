@@ -1,13 +1,13 @@
 //! Health of feeds, prices and cost state, as a full report, as checks and as a status line. Problems are only
 //! warnings, because traffic safety does not depend on prices.
 
-use crate::cost::told::{is_refusal, micros, month};
+use crate::cost::told::{is_blocked, micros, month};
 use crate::cost::{Market, lock};
 use tidegate_api::{CheckLine, CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, words::counted};
 use tidegate_controller::Model;
-use tidegate_domain::{Fact, Fleet, Pool, Reading, Signal, Unbelieved, Wall};
+use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, InstancePool, ReadingRejection, Wall};
 use tidegate_feeds::{FeedStatus, History};
-use tidegate_planner::weigh::{Price, believe};
+use tidegate_planner::weigh::{InstancePrice, accept_reading};
 
 impl Market {
     pub(crate) fn polled(&self) -> Vec<FeedStatus> {
@@ -24,59 +24,62 @@ impl Market {
             success_age_ms: feed.last_success.map(|at| (now - at).0),
             polls: feed.polls,
             failures: feed.failures.values().sum(),
-            failing: feed.failing.iter().map(|(subject, trouble)| format!("{subject}: {trouble}")).collect(),
+            failing: feed.failing.iter().map(|(subject, error)| format!("{subject}: {error}")).collect(),
         };
         let notices = economy
             .notices
             .iter()
             .map(|(name, until)| NoticeLine { endpoint: name.clone(), left_ms: (*until - now).0 });
-        let unbelieved =
-            Unbelieved::ALL.map(|why| (why.word().to_owned(), economy.unbelieved.get(&why).copied().unwrap_or(0)));
+        let rejected = ReadingRejection::ALL
+            .map(|why| (why.as_str().to_owned(), economy.rejected.get(&why).copied().unwrap_or(0)));
         let newest = lock(&self.newest);
-        let doubted = newest
-            .iter()
-            .filter_map(|((of, what), reading)| Some(format!("{what} of {of}: {}", doubt(&model.fleet, reading)?)));
+        let suspect = newest.iter().filter_map(|((of, what), reading)| {
+            Some(format!("{what} of {of}: {}", rejection_reason(&model.fleet, reading)?))
+        });
         let history = self.history.get().map(History::status).filter(|s| s.failing).and_then(|s| s.last_error);
-        let unkept = lock(&self.unkept).clone().into_iter().chain(history.map(|(_, why)| why.to_string())).collect();
+        let persistence_errors =
+            lock(&self.write_error).clone().into_iter().chain(history.map(|(_, why)| why.to_string())).collect();
         CostFeeds {
             api_version: VERSION.to_owned(),
             feeds: self.polled().into_iter().map(feed).collect(),
             pools: pools(model, now),
             notices: notices.collect(),
-            believed: economy.believed,
-            unbelieved: unbelieved.into(),
-            doubted: doubted.collect(),
-            unkept,
+            accepted: economy.accepted,
+            rejected: rejected.into(),
+            suspect_figures: suspect.collect(),
+            persistence_errors,
         }
     }
 
     /// Checks for `tidegate check`; empty if there are no prices, feeds or notices.
     #[must_use]
     pub(crate) fn checks(&self, model: &Model) -> Vec<CheckLine> {
-        let CostFeeds { feeds, pools, notices, believed, doubted, unkept, .. } = self.feeds(model);
+        let CostFeeds { feeds, pools, notices, accepted, suspect_figures: suspect, persistence_errors, .. } =
+            self.feeds(model);
         if model.fleet.economics.is_none() && feeds.is_empty() && notices.is_empty() {
             return Vec::new();
         }
         let failing = feeds.iter().filter(|f| !f.failing.is_empty()).map(|f| format!("feed {} is failing", f.name));
         let stale = pools.iter().filter(|p| p.stale).map(|p| format!("a figure for {} is stale or missing", p.region));
-        let passed = month(model).into_iter().filter(|s| s.passed).map(|s| format!("{} is over its budget", s.service));
+        let over_budget =
+            month(model).into_iter().filter(|s| s.over_budget).map(|s| format!("{} is over its budget", s.service));
         let evicted = notices.iter().map(|n| format!("{} is being evicted", n.endpoint));
         let all: [(&str, Vec<String>, String, &str); 6] = [
             ("the feeds answer", failing.collect(), counted(feeds.len(), "feed"), "feeds"),
             ("every price is fresh", stale.collect(), counted(pools.len(), "pool"), "feeds"),
-            ("readings are believed", doubted, format!("{believed} accepted since startup"), "unbelieved"),
-            ("books and history are kept", unkept, "no write errors".to_owned(), "books"),
-            ("budgets hold", passed.collect(), "none exceeded".to_owned(), "budget"),
+            ("readings are believed", suspect, format!("{accepted} accepted since startup"), "unbelieved"),
+            ("books and history are kept", persistence_errors, "no write errors".to_owned(), "books"),
+            ("budgets hold", over_budget.collect(), "none exceeded".to_owned(), "budget"),
             ("no machine is being evicted", evicted.collect(), "no notices".to_owned(), "eviction"),
         ];
-        let lines = all.map(|(name, wrong, well, runbook)| {
-            let mend = format!("see docs/runbooks/{runbook}.md");
-            let (grade, found, mend) = match &wrong[..] {
-                [] => ("ok", well, String::new()),
-                [one] => ("warning", one.clone(), mend),
-                [first, rest @ ..] => ("warning", format!("{first} (and {} more)", rest.len()), mend),
+        let lines = all.map(|(name, wrong, ok_message, runbook)| {
+            let hint = format!("see docs/runbooks/{runbook}.md");
+            let (grade, found, hint) = match &wrong[..] {
+                [] => ("ok", ok_message, String::new()),
+                [one] => ("warning", one.clone(), hint),
+                [first, rest @ ..] => ("warning", format!("{first} (and {} more)", rest.len()), hint),
             };
-            CheckLine { name: name.to_owned(), grade: grade.to_owned(), found, mend }
+            CheckLine { name: name.to_owned(), grade: grade.to_owned(), found, hint }
         });
         lines.into()
     }
@@ -85,23 +88,23 @@ impl Market {
     #[must_use]
     pub(crate) fn status(&self, model: &Model) -> Option<String> {
         let checks = Some(self.checks(model)).filter(|checks| !checks.is_empty())?;
-        let mut said: Vec<String> = checks.into_iter().filter(|c| c.grade != "ok").map(|c| c.found).collect();
-        if said.is_empty() {
-            said.push(format!("{}, every price is fresh", counted(self.polled().len(), "feed")));
+        let mut parts: Vec<String> = checks.into_iter().filter(|c| c.grade != "ok").map(|c| c.found).collect();
+        if parts.is_empty() {
+            parts.push(format!("{}, every price is fresh", counted(self.polled().len(), "feed")));
         }
-        let rulings = &model.economy.weighed.rulings;
+        let decisions = &model.economy.evaluation.decisions;
         let (moving, refused) =
-            (rulings.iter().filter(|r| r.stay.is_none()).count(), rulings.iter().filter(|r| is_refusal(r)).count());
-        said.push(format!("{} evaluated: {moving} moving, {refused} blocked", counted(rulings.len(), "split")));
-        Some(said.join(" · "))
+            (decisions.iter().filter(|r| r.stay.is_none()).count(), decisions.iter().filter(|r| is_blocked(r)).count());
+        parts.push(format!("{} evaluated: {moving} moving, {refused} blocked", counted(decisions.len(), "split")));
+        Some(parts.join(" · "))
     }
 }
 
 fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
     let Some(economics) = &model.fleet.economics else { return Vec::new() };
-    let line = |pool: &Pool| {
+    let line = |pool: &InstancePool| {
         let quote = model.economy.quotes.get(pool.region.at()).copied().unwrap_or_default();
-        let price = Price::of(economics, pool, &quote);
+        let price = InstancePrice::of(economics, pool, &quote);
         let times = [
             quote.on_demand.map(|f| f.at),
             quote.spot.map(|f| f.at),
@@ -110,7 +113,7 @@ fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
         ];
         PoolLine {
             region: model.fleet.regions[pool.region.at()].name.to_string(),
-            on_demand_micros: micros(price.down),
+            on_demand_micros: micros(price.without_spot),
             spot_micros: quote.spot.map(|f| micros(f.value)),
             spot_available: price.available,
             carbon_mg_per_kwh: quote.carbon.map(|f| f.value).or(pool.carbon),
@@ -122,17 +125,17 @@ fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
 }
 
 /// Explains why a reading was rejected by validating it again, because the controller only counts rejections.
-fn doubt(fleet: &Fleet, reading: &Reading) -> Option<String> {
-    let Fact::Region(_, signal) = reading.fact else { return None };
-    let why = believe(fleet, &mut Vec::new(), &reading.clone().arrive(reading.available_at).ok()?).err()?;
+fn rejection_reason(fleet: &Fleet, reading: &FeedReading) -> Option<String> {
+    let FeedFact::Region(_, signal) = reading.fact else { return None };
+    let why = accept_reading(fleet, &mut Vec::new(), &reading.clone().arrive(reading.available_at).ok()?).err()?;
     Some(match (why, signal) {
-        (Unbelieved::Unknown, _) => "the fleet has no such pool".to_owned(),
-        (Unbelieved::Absurd, Signal::Spot(price) | Signal::OnDemand(price)) => {
+        (ReadingRejection::Unknown, _) => "the fleet has no such pool".to_owned(),
+        (ReadingRejection::Implausible, FeedValue::Spot(price) | FeedValue::OnDemand(price)) => {
             format!("{price} is too far from its `listPrice`")
         }
-        (Unbelieved::OtherMethod, Signal::Carbon(_, method)) => {
-            format!("{} is not the fleet's `carbonMethod`", method.word())
+        (ReadingRejection::OtherMethod, FeedValue::Carbon(_, method)) => {
+            format!("{} is not the fleet's `carbonMethod`", method.as_str())
         }
-        (why, _) => why.word().to_owned(),
+        (why, _) => why.as_str().to_owned(),
     })
 }

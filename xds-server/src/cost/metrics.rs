@@ -28,10 +28,10 @@ impl Market {
     /// Renders the metrics in Prometheus text format; empty before the first snapshot.
     #[must_use]
     pub(crate) fn page(&self, model: Option<&Model>) -> String {
-        model.and_then(|model| self.written(model).ok()).unwrap_or_default()
+        model.and_then(|model| self.render(model).ok()).unwrap_or_default()
     }
 
-    fn written(&self, model: &Model) -> Result<String> {
+    fn render(&self, model: &Model) -> Result<String> {
         let (page, all) = (Page(Registry::new_custom(Some("tidegate_cost".to_owned()), None)?), self.feeds(model));
         for (name, help, count) in [
             (
@@ -47,38 +47,55 @@ impl Market {
             (
                 "budgets_passed",
                 "Services that have exceeded a budget this month.",
-                month(model).iter().filter(|s| s.passed).count(),
+                month(model).iter().filter(|s| s.over_budget).count(),
             ),
-            ("endpoints_evicted", "Endpoints with an active eviction notice.", model.economy.weighed.evicted.len()),
-            ("unkept", "Number of cost outputs (cost state, history) that cannot be written.", all.unkept.len()),
+            ("endpoints_evicted", "Endpoints with an active eviction notice.", model.economy.evaluation.evicted.len()),
+            (
+                "unkept",
+                "Number of cost outputs (cost state, history) that cannot be written.",
+                all.persistence_errors.len(),
+            ),
         ] {
             page.gauge(name, help)?.set(count as f64);
         }
-        let polls =
-            page.counters("feed_polls_total", "Feed polls by outcome: ok or the cause of the failure.", &["feed", "outcome"])?;
+        let polls = page.counters(
+            "feed_polls_total",
+            "Feed polls by outcome: ok or the cause of the failure.",
+            &["feed", "outcome"],
+        )?;
         for feed in self.polled() {
             let good = feed.polls - feed.failures.values().sum::<u64>();
             for (outcome, count) in feed.failures.iter().map(|(cause, n)| (cause.word(), *n)).chain([("ok", good)]) {
                 polls.with_label_values(&[feed.name.as_str(), outcome]).inc_by(count);
             }
         }
-        let records = page.counters("history_records_total", "Readings and cost records written to the history or dropped.", &["outcome"])?;
+        let records = page.counters(
+            "history_records_total",
+            "Readings and cost records written to the history or dropped.",
+            &["outcome"],
+        )?;
         if let Some(status) = self.history.get().map(|history| history.status()) {
             records.with_label_values(&["written"]).inc_by(status.written);
             records.with_label_values(&["dropped"]).inc_by(status.dropped);
         }
         figures(&page, &all)?;
-        books(&page, model)?;
+        totals(&page, model)?;
         TextEncoder::new().encode_to_string(&page.0.gather())
     }
 }
 
 fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
-    let readings = page.counters("readings_total", "Feed readings by outcome: believed (accepted) or the reason for rejection.", &["outcome"])?;
-    readings.with_label_values(&["believed"]).inc_by(all.believed);
-    all.unbelieved.iter().for_each(|(why, count)| readings.with_label_values(&[why]).inc_by(*count));
-    let price = page.gauges("machine_hour_dollars", "Accepted price per instance-hour in US dollars.", &["region", "bought"])?;
-    let carbon = page.gauges("grid_grams_per_kwh", "Accepted grid carbon intensity in grams of CO2e per kWh.", &["region"])?;
+    let readings = page.counters(
+        "readings_total",
+        "Feed readings by outcome: believed (accepted) or the reason for rejection.",
+        &["outcome"],
+    )?;
+    readings.with_label_values(&["believed"]).inc_by(all.accepted);
+    all.rejected.iter().for_each(|(why, count)| readings.with_label_values(&[why]).inc_by(*count));
+    let price =
+        page.gauges("machine_hour_dollars", "Accepted price per instance-hour in US dollars.", &["region", "bought"])?;
+    let carbon =
+        page.gauges("grid_grams_per_kwh", "Accepted grid carbon intensity in grams of CO2e per kWh.", &["region"])?;
     for pool in &all.pools {
         for (bought, micros) in
             pool.spot_micros.map(|m| ("spot", m)).into_iter().chain([("on_demand", pool.on_demand_micros)])
@@ -93,10 +110,14 @@ fn figures(page: &Page, all: &CostFeeds) -> Result<()> {
 }
 
 /// These are gauges because removing a class removes its totals.
-fn books(page: &Page, model: &Model) -> Result<()> {
-    let sums = page.gauges("booked_dollars", "Cost totals of all classes since cost tracking began, in US dollars.", &["sum"])?;
+fn totals(page: &Page, model: &Model) -> Result<()> {
+    let sums = page.gauges(
+        "booked_dollars",
+        "Cost totals of all classes since cost tracking began, in US dollars.",
+        &["sum"],
+    )?;
     let carbon = page.gauge("booked_carbon_grams", "Grams of CO2e since cost tracking began.")?;
-    for t in model.economy.books.accounts.iter().map(|account| &account.totals) {
+    for t in model.economy.cost_state.accounts.iter().map(|account| &account.totals) {
         for (sum, amount) in
             [("paid", t.paid), ("moving", t.moving), ("best", t.best), ("bound", t.bound()), ("forgone", t.forgone)]
         {
@@ -104,7 +125,12 @@ fn books(page: &Page, model: &Model) -> Result<()> {
         }
         carbon.add(t.carbon as f64 / 1e3);
     }
-    let rulings = page.gauges("rulings", "Splits by the outcome of their latest cost evaluation.", &["outcome"])?;
-    model.economy.weighed.rulings.iter().for_each(|ruling| rulings.with_label_values(&[outcome(ruling)]).inc());
+    let decisions = page.gauges("rulings", "Splits by the outcome of their latest cost evaluation.", &["outcome"])?;
+    model
+        .economy
+        .evaluation
+        .decisions
+        .iter()
+        .for_each(|decision| decisions.with_label_values(&[outcome(decision)]).inc());
     Ok(())
 }

@@ -15,7 +15,7 @@ mod what_if;
 pub(crate) use export::Span;
 pub(crate) use notices::role_for;
 pub(crate) use told::{explain, report};
-pub(crate) use what_if::Suppose;
+pub(crate) use what_if::WhatIfQuery;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use meter::Meter;
@@ -24,16 +24,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tidegate_controller::{Input, Model, Now};
-use tidegate_domain::{Fact, Reading, Signal};
-use tidegate_feeds::{Batch, Feeds, History, HistorySettings, Settings};
-use tidegate_store::record::KeptBooks;
+use tidegate_domain::{FeedFact, FeedReading, FeedValue};
+use tidegate_feeds::{Feeds, History, HistorySettings, ReadingBatch, Settings};
+use tidegate_store::record::SavedCostState;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinError;
 
 /// Interval between polls of the controller's snapshot. No tick is shorter.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Cost state is saved after this many evaluations, which bounds what a crash loses.
-const KEEP_EVERY: u64 = 5;
+const SAVE_EVERY: u64 = 5;
 
 /// Cost-related server flags.
 #[derive(Debug, Clone, clap::Args)]
@@ -65,10 +65,10 @@ pub(crate) struct Market {
     /// Opened on first use, so that a fleet without prices creates no directory.
     history: OnceLock<History>,
     /// The latest reading of each subject and figure, excluding notices.
-    newest: Mutex<BTreeMap<(String, &'static str), Reading>>,
+    newest: Mutex<BTreeMap<(String, &'static str), FeedReading>>,
     meter: Mutex<Meter>,
     /// Error from the last write, if it failed.
-    unkept: Mutex<Option<String>>,
+    write_error: Mutex<Option<String>>,
     /// Limits expensive queries to one at a time.
     computing: Arc<Semaphore>,
     /// Limits exports to one at a time.
@@ -79,23 +79,23 @@ impl Market {
     /// `inputs` is the controller's input queue.
     #[must_use]
     pub(crate) fn new(inputs: mpsc::Sender<Input>, now: fn() -> Now) -> Self {
-        let (opened, history, newest, meter, unkept) = Default::default();
+        let (opened, history, newest, meter, write_error) = Default::default();
         let (computing, exporting) = (Arc::new(Semaphore::new(1)), Semaphore::new(1));
-        Self { inputs, now, opened, history, newest, meter, unkept, computing, exporting }
+        Self { inputs, now, opened, history, newest, meter, write_error, computing, exporting }
     }
 
     /// Runs a query that may take seconds. Queries run one at a time, so they use at most one core.
     ///
     /// # Errors
     /// Fails if `work` panics.
-    pub(crate) async fn in_turn<T: Send + 'static>(
+    pub(crate) async fn run_exclusive<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        let turn = Arc::clone(&self.computing).acquire_owned().await;
+        let permit = Arc::clone(&self.computing).acquire_owned().await;
         tokio::task::spawn_blocking(move || {
             // The work holds the permit, because it continues after the client disconnects.
-            let _turn = turn;
+            let _permit = permit;
             work()
         })
         .await
@@ -112,14 +112,17 @@ impl Market {
         flags: &Flags,
         server: &str,
         store: Option<&Path>,
-    ) -> Result<(Option<Input>, mpsc::Receiver<Batch>)> {
+    ) -> Result<(Option<Input>, mpsc::Receiver<ReadingBatch>)> {
         let settings = flags.signals.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
         let beside = |store: &Path| Some(store.with_file_name(format!("{}-cost", store.file_name()?.display())));
         let dir = flags.cost_dir.clone().or_else(|| store.and_then(beside));
-        ensure!(dir.is_some() || flags.signals.is_none(), "--signals requires --cost-dir DIR with this store, for cost state and history");
+        ensure!(
+            dir.is_some() || flags.signals.is_none(),
+            "--signals requires --cost-dir DIR with this store, for cost state and history"
+        );
         let (feeds, batches) = Feeds::start(&settings.feeds).map_err(|trouble| anyhow!("feeds: {trouble}"))?;
-        let kept = dir.as_deref().and_then(books::read);
-        *lock(&self.meter) = kept.as_ref().map(Meter::after).unwrap_or_default();
+        let saved = dir.as_deref().and_then(books::read);
+        *lock(&self.meter) = saved.as_ref().map(Meter::after).unwrap_or_default();
         self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
         // A disk problem with cost records must not block failover. Opening is retried for each record.
         if flags.signals.is_some()
@@ -127,51 +130,51 @@ impl Market {
         {
             tracing::warn!("cost history is unavailable for now: {error:#}");
         }
-        Ok((kept.map(Input::Books), batches))
+        Ok((saved.map(Input::CostState), batches))
     }
 
     /// Forwards readings and persists cost state and cost records. Never returns.
     pub(crate) async fn run(
         self: Arc<Self>,
-        mut batches: mpsc::Receiver<Batch>,
+        mut batches: mpsc::Receiver<ReadingBatch>,
         model: impl Fn() -> Option<Arc<Model>>,
     ) {
-        let hear = async {
-            while let Some(Batch { feed, readings }) = batches.recv().await {
+        let receive = async {
+            while let Some(ReadingBatch { feed, readings }) = batches.recv().await {
                 for reading in &readings {
                     match (figure(&reading.fact), model()) {
                         (Some(key), _) => drop(lock(&self.newest).insert(key, reading.clone())),
-                        (None, Some(model)) => self.heard(&model, &feed, reading).await,
+                        (None, Some(model)) => self.journal_feed_notice(&model, &feed, reading).await,
                         (None, None) => {}
                     }
                 }
-                self.take(readings).await;
+                self.ingest(readings).await;
             }
         };
-        let look = async {
-            let (mut revision, mut metered, mut kept) = (None, 0, 0);
+        let poll = async {
+            let (mut revision, mut metered, mut saved) = (None, 0, 0);
             loop {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let Some(model) = model() else { continue };
                 // Resend readings, or a new pool would wait up to an hour for its feed's next poll.
                 if revision.replace(model.fleet.revision).is_some_and(|was| was != model.fleet.revision) {
                     let again = lock(&self.newest).values().cloned().collect();
-                    self.tell(again).await;
+                    self.forward(again).await;
                 }
-                if std::mem::replace(&mut metered, model.economy.weighings) != metered {
-                    let books = metered >= kept + KEEP_EVERY;
-                    kept = if books { metered } else { kept };
-                    self.keep(model, books, false).await;
+                if std::mem::replace(&mut metered, model.economy.evaluations) != metered {
+                    let cost_state = metered >= saved + SAVE_EVERY;
+                    saved = if cost_state { metered } else { saved };
+                    self.persist(model, cost_state, false).await;
                 }
             }
         };
-        tokio::join!(hear, look);
+        tokio::join!(receive, poll);
     }
 
     /// Saves the cost state and the current partial hour at shutdown.
     pub(crate) async fn close(self: &Arc<Self>, model: Option<Arc<Model>>) {
-        if let Some(model) = model.filter(|model| model.economy.weighings > 0) {
-            self.keep(model, true, true).await;
+        if let Some(model) = model.filter(|model| model.economy.evaluations > 0) {
+            self.persist(model, true, true).await;
         }
         self.flush().await;
     }
@@ -183,44 +186,47 @@ impl Market {
         }
     }
 
-    async fn take(&self, readings: Vec<Reading>) {
+    async fn ingest(&self, readings: Vec<FeedReading>) {
         if let Some(history) = self.history.get() {
             history.record_readings(&readings);
         }
-        self.tell(readings).await;
+        self.forward(readings).await;
     }
 
-    async fn tell(&self, readings: Vec<Reading>) {
+    async fn forward(&self, readings: Vec<FeedReading>) {
         // Clamp the arrival time in case the clock moved backwards since they arrived.
         let now = (self.now)().wall;
-        let here = |r: Reading| Reading { available_at: r.available_at.min(now), ..r }.arrive(now).ok();
+        let here = |r: FeedReading| FeedReading { available_at: r.available_at.min(now), ..r }.arrive(now).ok();
         let _ = self.inputs.send(Input::Readings(readings.into_iter().filter_map(here).collect())).await;
     }
 
-    async fn keep(self: &Arc<Self>, model: Arc<Model>, books: bool, last: bool) {
+    async fn persist(self: &Arc<Self>, model: Arc<Model>, cost_state: bool, last: bool) {
         let this = Arc::clone(self);
         let work = move || {
             let now = (this.now)();
-            let sheets = model.sheets(None, now);
+            let breakdowns = model.cost_breakdowns(None, now);
             // Held until the end to serialize writes.
             let mut meter = lock(&this.meter);
-            let mut ended = meter.book(&model.fleet, model.economy.weighings, &sheets, now.wall);
+            let mut ended = meter.record(&model.fleet, model.economy.evaluations, &breakdowns, now.wall);
             if last {
                 ended.extend(meter.end(now.wall));
             }
             let recorded = this.history().map(|history| history.record_costs(&ended));
-            if books {
-                let kept = KeptBooks { fleet: Arc::clone(&model.fleet), books: Arc::clone(&model.economy.books) };
+            if cost_state {
+                let saved = SavedCostState {
+                    fleet: Arc::clone(&model.fleet),
+                    cost_state: Arc::clone(&model.economy.cost_state),
+                };
                 let fault =
-                    this.dir().and_then(|dir| books::write(dir, &kept)).and(recorded).err().map(|e| format!("{e:#}"));
-                let before = std::mem::replace(&mut *lock(&this.unkept), fault.clone());
+                    this.dir().and_then(|dir| books::write(dir, &saved)).and(recorded).err().map(|e| format!("{e:#}"));
+                let before = std::mem::replace(&mut *lock(&this.write_error), fault.clone());
                 if let (None, Some(fault)) = (before, fault) {
                     tracing::warn!("{fault}; cost evaluation continues");
                 }
             }
         };
         if let Err(error) = tokio::task::spawn_blocking(work).await {
-            *lock(&self.unkept) = Some(error.to_string());
+            *lock(&self.write_error) = Some(error.to_string());
         }
     }
 
@@ -234,20 +240,20 @@ impl Market {
             return Ok(history);
         }
         let (dir, opened) = (self.dir()?.join("history"), self.opened.get().context("it is not opened")?);
-        let history = History::open(&opened.history, &dir, &opened.server).map_err(|trouble| anyhow!("{trouble}"))?;
+        let history = History::open(&opened.history, &dir, &opened.server).map_err(|error| anyhow!("{error}"))?;
         Ok(self.history.get_or_init(|| history))
     }
 }
 
 /// The subject and figure of a fact; `None` for an eviction notice.
-fn figure(fact: &Fact) -> Option<(String, &'static str)> {
+fn figure(fact: &FeedFact) -> Option<(String, &'static str)> {
     match fact {
-        Fact::Region(region, Signal::OnDemand(_)) => Some((region.to_string(), "the on-demand price")),
-        Fact::Region(region, Signal::Spot(_)) => Some((region.to_string(), "the spot price")),
-        Fact::Region(region, Signal::Available(_)) => Some((region.to_string(), "the availability")),
-        Fact::Region(region, Signal::Carbon(..)) => Some((region.to_string(), "the carbon intensity")),
-        Fact::Demand { class, group, .. } => Some((format!("{class} at {group}"), "the demand")),
-        Fact::Eviction { .. } => None,
+        FeedFact::Region(region, FeedValue::OnDemand(_)) => Some((region.to_string(), "the on-demand price")),
+        FeedFact::Region(region, FeedValue::Spot(_)) => Some((region.to_string(), "the spot price")),
+        FeedFact::Region(region, FeedValue::Available(_)) => Some((region.to_string(), "the availability")),
+        FeedFact::Region(region, FeedValue::Carbon(..)) => Some((region.to_string(), "the carbon intensity")),
+        FeedFact::Demand { class, group, .. } => Some((format!("{class} at {group}"), "the demand")),
+        FeedFact::Eviction { .. } => None,
     }
 }
 
@@ -261,12 +267,12 @@ mod tests {
     use tidegate_domain::{Mono, Wall};
 
     #[tokio::test]
-    async fn an_asker_that_hangs_up_keeps_its_turn_until_its_work_ends() {
+    async fn cancelled_query_holds_permit_until_work_ends() {
         let market = Market::new(mpsc::channel(1).0, || Now { mono: Mono(0), wall: Wall(0) });
         let (end, ended) = std::sync::mpsc::channel::<()>();
-        assert!(tokio::time::timeout(Duration::ZERO, market.in_turn(move || ended.recv())).await.is_err());
+        assert!(tokio::time::timeout(Duration::ZERO, market.run_exclusive(move || ended.recv())).await.is_err());
         assert_eq!(market.computing.available_permits(), 0);
         drop(end);
-        assert_eq!(market.in_turn(|| 7).await.unwrap(), 7);
+        assert_eq!(market.run_exclusive(|| 7).await.unwrap(), 7);
     }
 }

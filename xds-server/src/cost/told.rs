@@ -2,7 +2,10 @@
 
 use tidegate_api::{self as api, ApiError, Code, words};
 use tidegate_controller::{Model, Now};
-use tidegate_domain::{Account, Economics, Fleet, GroupIx, PicoDollars, Ruling, Sheet, SheetLine, Stay, Term, Terms};
+use tidegate_domain::{
+    CostAccount, CostBreakdown, CostDecision, CostLine, CostTerm, CostTerms, Economics, Fleet, GroupIx, PicoDollars,
+    StayReason,
+};
 
 /// Converts to millionths of a dollar, rounding to nearest.
 pub(crate) fn micros(amount: PicoDollars) -> i64 {
@@ -10,11 +13,13 @@ pub(crate) fn micros(amount: PicoDollars) -> i64 {
 }
 
 fn accounting(fleet: &Fleet) -> Result<api::Accounting, Box<ApiError>> {
-    let lift = "declare Economics, pools and workloads; see docs/how-to/cost.md";
-    let Economics { carbon_method, carbon_price, hour, .. } =
-        fleet.economics.as_ref().ok_or_else(|| ApiError::new(Code::NotFound, "cost evaluation is not configured for this fleet", lift))?;
+    let remedy = "declare Economics, pools and workloads; see docs/how-to/cost.md";
+    let Economics { carbon_method, carbon_price, hour, .. } = fleet
+        .economics
+        .as_ref()
+        .ok_or_else(|| ApiError::new(Code::NotFound, "cost evaluation is not configured for this fleet", remedy))?;
     Ok(api::Accounting {
-        carbon_method: carbon_method.word().to_owned(),
+        carbon_method: carbon_method.as_str().to_owned(),
         carbon_price_micros: micros(*carbon_price),
         hour_ms: hour.0,
     })
@@ -32,70 +37,76 @@ pub(crate) fn explain(model: &Model, service: &str, now: Now) -> Result<api::Cos
     let (fleet, accounting) = (&model.fleet, accounting(&model.fleet)?);
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == service) else {
         let why = format!("the fleet has no service `{service}`");
-        return Err(ApiError::new(Code::NotFound, why, "`tidegate cost report` lists the services evaluated for cost").into());
+        return Err(
+            ApiError::new(Code::NotFound, why, "`tidegate cost report` lists the services evaluated for cost").into()
+        );
     };
-    let sheets = model.sheets(Some(at.into()), now).iter().map(|s| sheet(fleet, s)).collect();
-    let unweighed =
-        fleet.services[at].classes.iter().filter(|c| !fleet.is_weighed(**c)).map(|c| fleet.class_name(*c)).collect();
-    Ok(api::CostExplanation { api_version: api::VERSION.to_owned(), accounting, sheets, unweighed })
+    let breakdowns = model.cost_breakdowns(Some(at.into()), now).iter().map(|s| breakdown(fleet, s)).collect();
+    let unevaluated = fleet.services[at]
+        .classes
+        .iter()
+        .filter(|c| !fleet.is_cost_managed(**c))
+        .map(|c| fleet.class_name(*c))
+        .collect();
+    Ok(api::CostExplanation { api_version: api::VERSION.to_owned(), accounting, breakdowns, unevaluated })
 }
 
-fn sheet(fleet: &Fleet, sheet: &Sheet) -> api::CostSheet {
-    let line = |line: &SheetLine| api::RegionCost {
+fn breakdown(fleet: &Fleet, breakdown: &CostBreakdown) -> api::CostBreakdown {
+    let line = |line: &CostLine| api::RegionCost {
         region: fleet.regions[line.region.at()].name.to_string(),
         share_bps: line.share.get(),
-        room_bps: line.room.get(),
-        hourly: cost(&line.hourly, &[Term::DoubleRunning, Term::Migration]),
+        max_share_bps: line.max_share.get(),
+        hourly: cost(&line.hourly, &[CostTerm::DoubleRunning, CostTerm::Migration]),
         carbon_mg: line.carbon,
-        moving: cost(&line.moving, &[Term::Compute, Term::Dns, Term::Carbon, Term::Latency]),
+        moving: cost(&line.moving, &[CostTerm::Compute, CostTerm::Dns, CostTerm::Carbon, CostTerm::Latency]),
         rtt_ms: line.rtt.map(|rtt| rtt.0),
         barred: line.barred.clone(),
-        decides: line.decides.map(|term| term.word().to_owned()),
+        decides: line.deciding_term.map(|term| term.as_str().to_owned()),
     };
-    api::CostSheet {
-        class: fleet.class_name(sheet.class),
-        group: group(fleet, sheet.group),
-        demand_milli_rps: sheet.demand.0,
-        hourly_micros: micros(sheet.lines.iter().map(|line| line.hourly.total().share(line.share)).sum()),
-        regions: sheet.lines.iter().map(line).collect(),
-        ruling: sheet.ruling.as_ref().map(|r| ruling(fleet, r)),
+    api::CostBreakdown {
+        class: fleet.class_name(breakdown.class),
+        group: group(fleet, breakdown.group),
+        demand_milli_rps: breakdown.demand.0,
+        hourly_micros: micros(breakdown.lines.iter().map(|line| line.hourly.total().share(line.share)).sum()),
+        regions: breakdown.lines.iter().map(line).collect(),
+        decision: breakdown.decision.as_ref().map(|r| decision_line(fleet, r)),
     }
 }
 
-fn cost(terms: &Terms, never: &[Term]) -> api::Cost {
-    let one = |term: Term| api::CostTerm { term: term.word().to_owned(), micros: micros(terms[term]) };
+fn cost(terms: &CostTerms, never: &[CostTerm]) -> api::Cost {
+    let one = |term: CostTerm| api::CostTerm { term: term.as_str().to_owned(), micros: micros(terms[term]) };
     api::Cost {
         total_micros: micros(terms.total()),
-        terms: Term::ALL.into_iter().filter(|t| !never.contains(t)).map(one).collect(),
+        terms: CostTerm::ALL.into_iter().filter(|t| !never.contains(t)).map(one).collect(),
     }
 }
 
-pub(crate) fn outcome(ruling: &Ruling) -> &'static str {
-    match ruling.stay {
+pub(crate) fn outcome(decision: &CostDecision) -> &'static str {
+    match decision.stay {
         None => "moves",
-        Some(Stay::Best) => "best",
-        Some(Stay::Evidence) => "evidence",
-        Some(Stay::Regret(_)) => "regret",
-        Some(Stay::ReturnBudget(_)) => "return-budget",
-        Some(Stay::Residency(_)) => "residency",
-        Some(Stay::Budget(_)) => "budget",
-        Some(Stay::Stale(_)) => "stale",
-        Some(Stay::Held(_)) => "held",
+        Some(StayReason::Best) => "best",
+        Some(StayReason::Evidence) => "evidence",
+        Some(StayReason::Regret(_)) => "regret",
+        Some(StayReason::ReturnBudget(_)) => "return-budget",
+        Some(StayReason::DwellTime(_)) => "residency",
+        Some(StayReason::Budget(_)) => "budget",
+        Some(StayReason::Stale(_)) => "stale",
+        Some(StayReason::Held(_)) => "held",
     }
 }
 
-pub(crate) fn is_refusal(ruling: &Ruling) -> bool {
-    !matches!(ruling.stay, None | Some(Stay::Best))
+pub(crate) fn is_blocked(decision: &CostDecision) -> bool {
+    !matches!(decision.stay, None | Some(StayReason::Best))
 }
 
-pub(crate) fn ruling(fleet: &Fleet, ruling: &Ruling) -> api::RulingLine {
-    api::RulingLine {
-        outcome: outcome(ruling).to_owned(),
-        sentence: tidegate_planner::why::ruling_sentence(ruling, fleet),
-        goal: words::shares(fleet, &ruling.goal),
-        evidence: ruling.evidence.map(|e| api::EvidenceLine {
-            has_micros: micros(e.has),
-            needs_micros: micros(e.needs),
+pub(crate) fn decision_line(fleet: &Fleet, decision: &CostDecision) -> api::CostDecisionLine {
+    api::CostDecisionLine {
+        outcome: outcome(decision).to_owned(),
+        message: tidegate_planner::why::decision_message(decision, fleet),
+        goal: words::shares(fleet, &decision.goal),
+        evidence: decision.evidence.map(|e| api::EvidenceLine {
+            has_micros: micros(e.accumulated),
+            needs_micros: micros(e.required),
             regret_micros: micros(e.regret),
             cost_micros: micros(e.cost),
             saving_micros: micros(e.saving),
@@ -110,10 +121,10 @@ pub(crate) fn ruling(fleet: &Fleet, ruling: &Ruling) -> api::RulingLine {
 /// Fails if cost evaluation is not configured.
 pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
     let fleet = &model.fleet;
-    let line = |Account { class, group: of, totals, .. }: &Account| api::AccountLine {
+    let line = |CostAccount { class, group: of, totals, .. }: &CostAccount| api::AccountLine {
         class: fleet.class_name(*class),
         group: group(fleet, *of),
-        booked_ms: totals.booked.0,
+        booked_ms: totals.elapsed.0,
         paid_micros: micros(totals.paid),
         moving_micros: micros(totals.moving),
         moves: totals.moves,
@@ -123,7 +134,7 @@ pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
         forgone_micros: micros(totals.forgone),
         carbon_mg: totals.carbon,
     };
-    let accounts = model.economy.books.accounts.iter().map(line).collect();
+    let accounts = model.economy.cost_state.accounts.iter().map(line).collect();
     Ok(api::CostReport {
         api_version: api::VERSION.to_owned(),
         accounting: accounting(fleet)?,
@@ -134,9 +145,9 @@ pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
 
 pub(crate) fn month(model: &Model) -> Vec<api::SpentLine> {
     let fleet = &model.fleet;
-    let all = fleet.services.iter().zip(&model.economy.books.spent).enumerate();
-    let weighed = all.filter(|(_, (service, _))| service.classes.iter().any(|class| fleet.is_weighed(*class)));
-    let lines = weighed.map(|(at, (service, spent))| {
+    let all = fleet.services.iter().zip(&model.economy.cost_state.spent).enumerate();
+    let evaluated = all.filter(|(_, (service, _))| service.classes.iter().any(|class| fleet.is_cost_managed(*class)));
+    let lines = evaluated.map(|(at, (service, spent))| {
         let budget = fleet.economics.as_ref().and_then(|economics| economics.budget(at.into()));
         let ((moves, total), sum) = (budget.map_or((None, None), |b| (b.moves, b.total)), spent.running + spent.moves);
         api::SpentLine {
@@ -145,7 +156,7 @@ pub(crate) fn month(model: &Model) -> Vec<api::SpentLine> {
             total_budget_micros: total.map(micros),
             moves_micros: micros(spent.moves),
             moves_budget_micros: moves.map(micros),
-            passed: total.is_some_and(|most| sum > most) || moves.is_some_and(|most| spent.moves > most),
+            over_budget: total.is_some_and(|most| sum > most) || moves.is_some_and(|most| spent.moves > most),
         }
     });
     lines.collect()

@@ -1,40 +1,42 @@
 //! Parses a what-if query and renders the controller's forecast.
 
-use crate::cost::told::{is_refusal, micros, ruling};
-use tidegate_api::{CostOutlook, LaterMove, WhatIf, repriced, words};
-use tidegate_controller::{Denial, DenialKind, Foreseen, Model, Now, Repriced};
-use tidegate_domain::{Fleet, Ruling};
+use crate::cost::told::{decision_line, is_blocked, micros};
+use tidegate_api::{CostOutlook, LaterMove, WhatIf, parse_price_change, words};
+use tidegate_controller::{Denial, DenialKind, Model, Now, PriceChange, WhatIfForecast};
+use tidegate_domain::{CostDecision, Fleet};
 
 /// The query of `GET /v1/plan`: two comma-separated lists.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
 #[serde(default)]
-pub(crate) struct Suppose {
+pub(crate) struct WhatIfQuery {
     lose: String,
     price: String,
 }
 
-impl Suppose {
+impl WhatIfQuery {
     /// Computes the immediate result and, if cost evaluation is configured, the following day. May take seconds.
     ///
     /// # Errors
-    /// Fails if the query is empty, a price is invalid, or [`Model::foresee`] fails.
+    /// Fails if the query is empty, a price is invalid, or [`Model::forecast`] fails.
     pub(crate) fn answer(&self, model: &Model, now: Now) -> Result<WhatIf, Denial> {
         let list = |text: &str| text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>();
-        let (fleet, lost, asked) = (&model.fleet, list(&self.lose), list(&self.price));
+        let (fleet, lost, price_args) = (&model.fleet, list(&self.lose), list(&self.price));
         let bad = |why: String| {
-            let lift = "pass `lose=aws`, `price=azure/westeurope=3x`, or both".to_owned();
-            Denial { kind: DenialKind::BadRequest, why, lift, details: Vec::new(), elsewhere: None }
+            let remedy = "pass `lose=aws`, `price=azure/westeurope=3x`, or both".to_owned();
+            Denial { kind: DenialKind::BadRequest, why, remedy, details: Vec::new(), leader_url: None }
         };
-        if lost.is_empty() && asked.is_empty() {
+        if lost.is_empty() && price_args.is_empty() {
             return Err(bad("the query specifies neither a lost location nor a price change".to_owned()));
         }
-        let prices = asked.iter().map(|text| repriced(text).map(|(place, per_cent)| Repriced { place, per_cent }));
+        let prices = price_args
+            .iter()
+            .map(|text| parse_price_change(text).map(|(location, per_cent)| PriceChange { place: location, per_cent }));
         let prices = prices.collect::<Result<Vec<_>, _>>().map_err(bad)?;
         let (cost, found) = if prices.is_empty() && fleet.economics.is_none() {
             (None, model.what_if(&lost, now)?)
         } else {
-            let foreseen = model.foresee(&lost, &prices, now)?;
-            (Some(outlook(fleet, asked, &foreseen)), foreseen.at_once)
+            let foreseen = model.forecast(&lost, &prices, now)?;
+            (Some(outlook(fleet, price_args, &foreseen)), foreseen.immediate)
         };
         let pod_starts = tidegate_api::PodStartLine::all(fleet, &found.starts);
         Ok(WhatIf {
@@ -45,17 +47,18 @@ impl Suppose {
     }
 }
 
-fn outlook(fleet: &Fleet, prices: Vec<String>, foreseen: &Foreseen) -> CostOutlook {
-    let group = |of: &Ruling| fleet.groups[of.group.at()].name.to_string();
+fn outlook(fleet: &Fleet, prices: Vec<String>, foreseen: &WhatIfForecast) -> CostOutlook {
+    let group = |of: &CostDecision| fleet.groups[of.group.at()].name.to_string();
     let moves = foreseen.moves.iter().map(|later| LaterMove {
         after_ms: later.after.0,
-        class: fleet.class_name(later.ruling.class),
-        group: group(&later.ruling),
-        ruling: ruling(fleet, &later.ruling),
+        class: fleet.class_name(later.decision.class),
+        group: group(&later.decision),
+        decision: decision_line(fleet, &later.decision),
     });
-    let refused = foreseen.sheets.iter().filter_map(|sheet| sheet.ruling.as_ref()).filter(|r| is_refusal(r));
     let refused =
-        refused.map(|r| format!("{} at {}: {}", fleet.class_name(r.class), group(r), ruling(fleet, r).sentence));
+        foreseen.breakdowns.iter().filter_map(|breakdown| breakdown.decision.as_ref()).filter(|r| is_blocked(r));
+    let refused =
+        refused.map(|r| format!("{} at {}: {}", fleet.class_name(r.class), group(r), decision_line(fleet, r).message));
     let [hourly_now_micros, hourly_at_once_micros, hourly_end_micros] = foreseen.hourly.map(micros);
     let (moves, refused, end) = (moves.collect(), refused.collect(), words::splits(fleet, &foreseen.end));
     CostOutlook { prices, hourly_now_micros, hourly_at_once_micros, hourly_end_micros, moves, refused, end }

@@ -4,9 +4,9 @@ use crate::databases::{risks, told};
 use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
 use std::sync::Arc;
 use tidegate_config::Database;
-use tidegate_failover::Picture;
+use tidegate_failover::DatabaseSnapshot;
 
-pub(crate) fn page(all: &[(Arc<Database>, Picture)]) -> prometheus::Result<String> {
+pub(crate) fn page(all: &[(Arc<Database>, DatabaseSnapshot)]) -> prometheus::Result<String> {
     let registry = Registry::new_custom(Some("tidegate_databases".to_owned()), None)?;
     let gauge = |name: &str, help: &str, labels: &[&str]| {
         let made = GaugeVec::new(Opts::new(name, help), labels)?;
@@ -18,10 +18,11 @@ pub(crate) fn page(all: &[(Arc<Database>, Picture)]) -> prometheus::Result<Strin
     let epoch = gauge("epoch", "The database's current epoch.", &["database"])?;
     let phase = gauge("phase", "1 for the database's current failover phase.", &["database", "phase"])?;
     let role = gauge("role", "1 for the role that the member last reported.", &["database", "member", "role"])?;
-    let lag = gauge("lag_seconds", "Age of the latest write that the standby is known to have.", &["database", "member"])?;
-    for (database, picture) in all {
-        let line = told::line(database, picture);
-        down.add(f64::from(risks::outage(database, picture).is_some()));
+    let lag =
+        gauge("lag_seconds", "Age of the latest write that the standby is known to have.", &["database", "member"])?;
+    for (database, snapshot) in all {
+        let line = told::line(database, snapshot);
+        down.add(f64::from(risks::outage(database, snapshot).is_some()));
         at_risk.add(f64::from(!line.risks.is_empty()));
         epoch.with_label_values(&[&line.name]).set(line.epoch as f64);
         phase.with_label_values(&[&line.name, &line.phase]).set(1.0);

@@ -16,12 +16,12 @@ mod timeline;
 mod told;
 mod what_if;
 
-pub(crate) use orders::Handle;
+pub(crate) use orders::DatabaseHandle;
 pub(crate) use routes::Routes;
 
 use crate::cluster::Peers;
 use anyhow::{Result, ensure};
-use known::{known_now, warn_of_strangers};
+use known::{known_now, warn_of_unknown_names};
 use nix::time::{ClockId, clock_gettime};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,10 +30,12 @@ use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, load_databases};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{Mono, Phase};
-use tidegate_failover::core::driver::Known;
-use tidegate_failover::core::{Limits, Times};
-use tidegate_failover::{Agents, Drive, Ledger, Member, Moved, Picture};
+use tidegate_domain::{FailoverPhase, Mono};
+use tidegate_failover::core::driver::CoordinatorInput;
+use tidegate_failover::core::{FailoverLimits, LeaseTimes};
+use tidegate_failover::{
+    AgentAddress, Agents, CoordinatorTask, DatabaseRecordStore, DatabaseSnapshot, TransitionEvent,
+};
 use tidegate_identity::Identity;
 use tidegate_store::Store;
 use tidegate_xds::server::Engine;
@@ -42,17 +44,17 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// Interval between checks of leadership and of location health.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Capacity of the queue of failover steps waiting to be journaled.
-const MOVED: usize = 64;
+const STEP_QUEUE: usize = 64;
 
 /// Capacity of a coordinator's command queue. Senders wait when it is full.
-const ORDERS: usize = 8;
+const COMMAND_QUEUE: usize = 8;
 
 /// The databases that this server currently coordinates; empty on a follower.
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
-    driven: Mutex<Vec<Handle>>,
+    handles: Mutex<Vec<DatabaseHandle>>,
     /// Whether any databases are configured.
     configured: AtomicBool,
     /// The databases' TCP routes, which followers serve too.
@@ -64,14 +66,14 @@ impl Databases {
     ///
     /// # Errors
     /// Fails on a follower, naming the leader.
-    pub(crate) fn told(&self, model: &Model, events: &[api::EventLine]) -> Result<api::Databases, Box<ApiError>> {
-        drives(model)?;
-        let line = |(database, picture): &(Arc<Database>, Picture)| api::DatabaseLine {
-            routes: self.routes.sentences(database, model),
+    pub(crate) fn status(&self, model: &Model, events: &[api::EventLine]) -> Result<api::Databases, Box<ApiError>> {
+        require_leader(model)?;
+        let line = |(database, snapshot): &(Arc<Database>, DatabaseSnapshot)| api::DatabaseLine {
+            routes: self.routes.descriptions(database, model),
             timeline: timeline::timeline(database, events),
-            ..told::line(database, picture)
+            ..told::line(database, snapshot)
         };
-        let databases = self.pictures().iter().map(line).collect();
+        let databases = self.snapshots().iter().map(line).collect();
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
     }
 
@@ -80,14 +82,14 @@ impl Databases {
     /// # Errors
     /// Fails on a follower that has databases configured, naming the leader.
     pub(crate) fn what_if(&self, model: &Model, mut plan: api::WhatIf) -> Result<api::WhatIf, Box<ApiError>> {
-        if !model.drives && self.configured.load(Ordering::Relaxed) {
-            if model.driver.is_some() {
-                drives(model)?;
+        if !model.is_leader && self.configured.load(Ordering::Relaxed) {
+            if model.leader.is_some() {
+                require_leader(model)?;
             }
             plan.gaps.push("no leader is known: no database would get a new primary".to_owned());
         }
-        for (database, picture) in self.pictures() {
-            match what_if::what_if(&database, &picture, &plan.lost) {
+        for (database, snapshot) in self.snapshots() {
+            match what_if::what_if(&database, &snapshot, &plan.lost) {
                 Ok(covered) => plan.databases.push(format!("database {} {covered}", database.name)),
                 Err(gap) => plan.gaps.push(format!("database {} {gap}", database.name)),
             }
@@ -99,9 +101,9 @@ impl Databases {
     ///
     /// # Errors
     /// Fails on a follower, or if there is no such database.
-    pub(crate) fn named(&self, model: &Model, name: &str) -> Result<Handle, Box<ApiError>> {
-        drives(model)?;
-        let all = self.driven.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn named(&self, model: &Model, name: &str) -> Result<DatabaseHandle, Box<ApiError>> {
+        require_leader(model)?;
+        let all = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().find(|one| one.database.name.as_str() == name).cloned().ok_or_else(|| {
             let why = format!("database `{name}` is not managed by Tidegate");
             Box::new(ApiError::new(Code::NotFound, why, "`tidegate replicas` lists them"))
@@ -111,7 +113,7 @@ impl Databases {
     /// One message per database that is not accepting writes.
     #[must_use]
     pub(crate) fn outages(&self) -> Vec<String> {
-        self.pictures().iter().filter_map(|(database, picture)| risks::outage(database, picture)).collect()
+        self.snapshots().iter().filter_map(|(database, snapshot)| risks::outage(database, snapshot)).collect()
     }
 
     /// Messages for all outages and risks.
@@ -119,10 +121,10 @@ impl Databases {
     pub(crate) fn alarms(&self, model: &Model) -> Vec<String> {
         let mut all = self.outages();
         all.extend(self.routes.alarms(&model.fleet));
-        for (database, picture) in self.pictures() {
-            all.extend(follow::apart(&database, &picture, model));
+        for (database, snapshot) in self.snapshots() {
+            all.extend(follow::colocation_alarm(&database, &snapshot, model));
             all.extend(
-                risks::risks(&database, &picture).iter().map(|risk| format!("database {}: {risk}", database.name)),
+                risks::risks(&database, &snapshot).iter().map(|risk| format!("database {}: {risk}", database.name)),
             );
         }
         all
@@ -131,38 +133,38 @@ impl Databases {
     /// Renders the database metrics in Prometheus text format.
     #[must_use]
     pub(crate) fn page(&self) -> String {
-        metrics::page(&self.pictures()).unwrap_or_else(|error| format!("# databases: {error}\n"))
+        metrics::page(&self.snapshots()).unwrap_or_else(|error| format!("# databases: {error}\n"))
     }
 
-    fn known(&self, database: &Database, model: &Model) -> Known {
-        Known { proxies: self.routes.proxies(database), ..known_now(database, model) }
+    fn known(&self, database: &Database, model: &Model) -> CoordinatorInput {
+        CoordinatorInput { proxies: self.routes.proxies(database), ..known_now(database, model) }
     }
 
-    fn pictures(&self) -> Vec<(Arc<Database>, Picture)> {
-        let all = self.driven.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().map(|one| (Arc::clone(&one.database), one.picture.borrow().clone())).collect()
+    fn snapshots(&self) -> Vec<(Arc<Database>, DatabaseSnapshot)> {
+        let all = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().map(|one| (Arc::clone(&one.database), one.snapshot.borrow().clone())).collect()
     }
 
-    fn set(&self, all: Vec<Handle>) {
-        *self.driven.lock().unwrap_or_else(PoisonError::into_inner) = all;
+    fn set(&self, all: Vec<DatabaseHandle>) {
+        *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = all;
     }
 }
 
 /// Fails on a follower, because only the leader knows the state of databases.
-fn drives(model: &Model) -> Result<(), Box<ApiError>> {
-    if model.drives {
+fn require_leader(model: &Model) -> Result<(), Box<ApiError>> {
+    if model.is_leader {
         return Ok(());
     }
-    let driver = model.driver.as_ref();
-    let who = driver.map_or("nobody", |driver| driver.name.as_str());
+    let leader = model.leader.as_ref();
+    let who = leader.map_or("nobody", |leader| leader.name.as_str());
     let why = format!("this server is a follower; the leader ({who}) manages databases");
     let error = ApiError::new(Code::Follows, why, "send the request to the leader");
-    Err(Box::new(error.with_elsewhere(driver.map(|driver| driver.api.clone())).retryable()))
+    Err(Box::new(error.with_redirect(leader.map(|leader| leader.api.clone())).retryable()))
 }
 
 /// The server components that managed databases depend on.
 #[derive(Debug, Clone)]
-pub(crate) struct Ground {
+pub(crate) struct DatabaseDependencies {
     /// The store that holds the database records.
     pub store: Arc<dyn Store>,
     /// The identity presented to agents.
@@ -178,16 +180,16 @@ pub(crate) struct Ground {
 }
 
 /// A database and the client for its agents.
-struct Driven {
+struct ManagedDatabase {
     database: Arc<Database>,
     agents: Arc<Agents>,
 }
 
 /// Tasks that run while this server is the leader.
-struct Driving {
-    known: Vec<watch::Sender<Known>>,
+struct RunningCoordinators {
+    known: Vec<watch::Sender<CoordinatorInput>>,
     /// Aborted on drop.
-    _drivers: JoinSet<()>,
+    _coordinators: JoinSet<()>,
 }
 
 /// Coordinates the databases in `dir` whenever the latest `model` shows this server as the leader. Their routes are
@@ -195,107 +197,111 @@ struct Driving {
 ///
 /// # Errors
 /// Fails if the files are invalid, or if the store is not shared with the agents or is unavailable.
-pub(crate) fn drive<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static>(
+pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static>(
     dir: Option<&Path>,
-    ground: Ground,
+    deps: DatabaseDependencies,
     shown: Arc<Databases>,
     model: M,
 ) -> Result<impl Future<Output = ()> + Send + use<M>> {
     let all = match dir {
-        Some(dir) => load(dir, &ground)?,
+        Some(dir) => load(dir, &deps)?,
         None => Vec::new(),
     };
     shown.configured.store(!all.is_empty(), Ordering::Relaxed);
     let (mut routing, newest) = (JoinSet::new(), model.clone());
-    for driven in all.iter().filter(|driven| driven.database.routes.ports().next().is_some()) {
-        routing.spawn(shown.routes.follow(&driven.database, &ground)?);
+    for managed in all.iter().filter(|managed| managed.database.routes.ports().next().is_some()) {
+        routing.spawn(shown.routes.follow(&managed.database, &deps)?);
     }
-    routing.spawn(Arc::clone(&shown.routes).count(ground.clone(), move || newest().is_some_and(|model| model.drives)));
+    routing.spawn(Arc::clone(&shown.routes).count(deps.clone(), move || newest().is_some_and(|model| model.is_leader)));
     Ok(async move {
-        let _ends_with_this = routing;
-        let (mut driving, mut every) = (None::<Driving>, interval(LOOK));
+        let _abort_on_drop = routing;
+        let (mut running, mut every) = (None::<RunningCoordinators>, interval(POLL_INTERVAL));
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
             let newest = model.clone();
-            let Some(model) = model().filter(|model| model.drives && !all.is_empty()) else {
-                if driving.take().is_some() {
+            let Some(model) = model().filter(|model| model.is_leader && !all.is_empty()) else {
+                if running.take().is_some() {
                     tracing::warn!("no longer the leader: stopping database coordinators");
                     shown.set(Vec::new());
                 }
                 continue;
             };
-            let driving = driving.get_or_insert_with(|| begin(&ground, &all, &shown, &model, &newest));
-            for (driven, tell) in all.iter().zip(&driving.known) {
-                let now = shown.known(&driven.database, &model);
-                tell.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+            let running = running.get_or_insert_with(|| start_coordinators(&deps, &all, &shown, &model, &newest));
+            for (managed, senders) in all.iter().zip(&running.known) {
+                let now = shown.known(&managed.database, &model);
+                senders.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
             }
         }
     })
 }
 
-fn load(dir: &Path, ground: &Ground) -> Result<Vec<Driven>> {
-    let all = load_databases(dir).map_err(|faults| anyhow::anyhow!("--databases {}: {faults}", dir.display()))?;
+fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>> {
+    let all = load_databases(dir).map_err(|errors| anyhow::anyhow!("--databases {}: {errors}", dir.display()))?;
     ensure!(!all.is_empty(), "--databases {}: no .yaml files found", dir.display());
     let alone = "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX";
-    ensure!(ground.store.is_shared(), "{alone}");
-    let driven = |database: Database| {
-        let member = |m: &tidegate_config::DatabaseMember| Member { id: m.id, agent: m.agent.clone() };
-        let members: Vec<Member> = database.members.iter().map(member).collect();
-        let (identity, plain) = (ground.identity.clone(), ground.insecure_plaintext);
+    ensure!(deps.store.is_shared(), "{alone}");
+    let managed = |database: Database| {
+        let member = |m: &tidegate_config::DatabaseMember| AgentAddress { id: m.id, agent: m.agent.clone() };
+        let members: Vec<AgentAddress> = database.members.iter().map(member).collect();
+        let (identity, plain) = (deps.identity.clone(), deps.insecure_plaintext);
         let agents = Arc::new(Agents::new(database.name.as_str(), &members, identity, plain)?);
-        Ok(Driven { database: Arc::new(database), agents })
+        Ok(ManagedDatabase { database: Arc::new(database), agents })
     };
-    all.into_iter().map(driven).collect()
+    all.into_iter().map(managed).collect()
 }
 
-fn begin(
-    ground: &Ground,
-    all: &[Driven],
+fn start_coordinators(
+    deps: &DatabaseDependencies,
+    all: &[ManagedDatabase],
     databases: &Databases,
     model: &Model,
     newest: &(impl Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static),
-) -> Driving {
-    let (mut drivers, mut tell, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
-    for Driven { database, agents } in all {
-        warn_of_strangers(database, &model.fleet);
+) -> RunningCoordinators {
+    let (mut coordinators, mut senders, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
+    for ManagedDatabase { database, agents } in all {
+        warn_of_unknown_names(database, &model.fleet);
         let (known_out, known) = watch::channel(databases.known(database, model));
-        let (picture, picture_in) = watch::channel(Picture::default());
-        let (requests_out, requests) = mpsc::channel(ORDERS);
-        let (moved, moved_in) = mpsc::channel(MOVED);
-        let drive = Drive {
-            ledger: Ledger::new(Arc::clone(&ground.store), database.name.as_str()),
+        let (snapshot, snapshot_in) = watch::channel(DatabaseSnapshot::default());
+        let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
+        let (transitions, moved_in) = mpsc::channel(STEP_QUEUE);
+        let drive = CoordinatorTask {
+            ledger: DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str()),
             agents: Arc::clone(agents),
             known,
             requests,
-            moved,
-            picture,
-            times: Times::DEFAULT,
-            limits: database.lag_max.map_or(Limits::DEFAULT, Limits::with_lag),
-            clock: awake,
+            transitions,
+            snapshot,
+            times: LeaseTimes::DEFAULT,
+            limits: database.lag_max.map_or(FailoverLimits::DEFAULT, FailoverLimits::with_lag),
+            clock: boot_time,
         };
         tracing::info!(database = %database.name, "coordinating failover");
-        drivers.spawn(drive.run());
-        drivers.spawn(write_down(ground.inputs.clone(), Arc::clone(database), moved_in));
-        tell.push(known_out);
+        coordinators.spawn(drive.run());
+        coordinators.spawn(journal_steps(deps.inputs.clone(), Arc::clone(database), moved_in));
+        senders.push(known_out);
         let (database, agents) = (Arc::clone(database), Arc::clone(agents));
-        let handle = Handle { database, agents, picture: picture_in, requests: requests_out };
-        drivers.spawn(follow::follow(handle.clone(), ground.inputs.clone(), newest.clone()));
+        let handle = DatabaseHandle { database, agents, snapshot: snapshot_in, requests: requests_out };
+        coordinators.spawn(follow::follow(handle.clone(), deps.inputs.clone(), newest.clone()));
         shown.push(handle);
     }
     databases.set(shown);
-    Driving { known: tell, _drivers: drivers }
+    RunningCoordinators { known: senders, _coordinators: coordinators }
 }
 
 /// Journals each failover step.
-async fn write_down(inputs: mpsc::Sender<Input>, database: Arc<Database>, mut moved: mpsc::Receiver<Moved>) {
-    while let Some(Moved { record, sentence }) = moved.recv().await {
+async fn journal_steps(
+    inputs: mpsc::Sender<Input>,
+    database: Arc<Database>,
+    mut transitions: mpsc::Receiver<TransitionEvent>,
+) {
+    while let Some(TransitionEvent { record, message }) = transitions.recv().await {
         let primary = record.primary.and_then(|id| database.member(id)).map_or("nobody", |m| m.name.as_str());
-        let found = Input::Found {
+        let found = Input::Finding {
             about: format!("database {}", database.name),
             finding: phase(&record.phase).to_owned(),
             evidence: format!(
-                "epoch {}, primary {primary}: {sentence}{}",
+                "epoch {}, primary {primary}: {message}{}",
                 record.stamp.epoch,
                 told::detail(&database, &record)
             ),
@@ -307,20 +313,20 @@ async fn write_down(inputs: mpsc::Sender<Input>, database: Arc<Database>, mut mo
 }
 
 /// The display name of a phase.
-fn phase(phase: &Phase) -> &'static str {
+fn phase(phase: &FailoverPhase) -> &'static str {
     match phase {
-        Phase::Steady => "steady",
-        Phase::Fencing => "fencing",
-        Phase::Promoting(_) => "promoting",
-        Phase::Routing => "routing",
-        Phase::Rebuilding => "rebuilding",
-        Phase::Blocked(_) => "blocked",
+        FailoverPhase::Steady => "steady",
+        FailoverPhase::Fencing => "fencing",
+        FailoverPhase::Promoting(_) => "promoting",
+        FailoverPhase::Routing => "routing",
+        FailoverPhase::Rebuilding => "rebuilding",
+        FailoverPhase::Blocked(_) => "blocked",
     }
 }
 
 /// `CLOCK_BOOTTIME`, which like a lease keeps running during suspend. Returns zero on failure, so that no wait ever
 /// ends.
-fn awake() -> Mono {
+fn boot_time() -> Mono {
     let read = clock_gettime(ClockId::CLOCK_BOOTTIME).ok();
     let nanos = read.and_then(|at| Some((u64::try_from(at.tv_sec()).ok()?, u64::try_from(at.tv_nsec()).ok()?)));
     Mono(nanos.map_or(0, |(seconds, nanos)| seconds.saturating_mul(1_000_000_000).saturating_add(nanos)))

@@ -3,46 +3,46 @@
 use crate::databases::phase;
 use crate::databases::told::{name, with_names};
 use tidegate_config::Database;
-use tidegate_domain::{Health, MemberId, Phase, Refusal};
-use tidegate_failover::Picture;
-use tidegate_failover::core::{Runs, Standing};
+use tidegate_domain::{CandidateRejection, FailoverPhase, Health, MemberId};
+use tidegate_failover::DatabaseSnapshot;
+use tidegate_failover::core::{PostgresState, RecordSummary};
 
-fn is_down(picture: &Picture, id: MemberId) -> bool {
-    picture.members.get(&id).is_some_and(|(health, _)| *health == Health::Down)
+fn is_down(snapshot: &DatabaseSnapshot, id: MemberId) -> bool {
+    snapshot.members.get(&id).is_some_and(|(health, _)| *health == Health::Down)
 }
 
 /// The recorded primary, unless a failover is in progress.
-fn primary(picture: &Picture) -> Option<MemberId> {
-    let record = picture.record.as_ref()?;
-    Standing::of(record, record.stamp.incarnation)?.primary
+fn primary(snapshot: &DatabaseSnapshot) -> Option<MemberId> {
+    let record = snapshot.record.as_ref()?;
+    RecordSummary::of(record, record.stamp.incarnation)?.primary
 }
 
 /// Whether writes are being acknowledged, as far as the coordinator knows.
-pub(crate) fn serves(picture: &Picture) -> bool {
-    let stopped = |id: &MemberId| match picture.members.get(id) {
-        Some((_, Some(answer))) => answer.runs == Runs::Nothing,
+pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
+    let stopped = |id: &MemberId| match snapshot.members.get(id) {
+        Some((_, Some(answer))) => answer.postgres == PostgresState::Stopped,
         Some((_, None)) | None => false,
     };
     // A standby may keep replicating while probers see its region as down, so only lag shows that it has stopped.
     let lags = |id: &MemberId| {
-        let against = picture.outlook.iter().filter(|(of, _)| of == id).flat_map(|(_, against)| against);
-        against.into_iter().any(|refusal| matches!(refusal, Refusal::Lagging { .. }))
+        let against = snapshot.outlook.iter().filter(|(of, _)| of == id).flat_map(|(_, against)| against);
+        against.into_iter().any(|refusal| matches!(refusal, CandidateRejection::Lagging { .. }))
     };
-    let enough = picture.record.as_ref().is_some_and(|record| {
-        record.sync.of.iter().filter(|id| !stopped(id) && !lags(id)).count() >= usize::from(record.sync.quorum)
+    let enough = snapshot.record.as_ref().is_some_and(|record| {
+        record.sync.standbys.iter().filter(|id| !stopped(id) && !lags(id)).count() >= usize::from(record.sync.quorum)
     });
-    enough && primary(picture).is_some_and(|id| !is_down(picture, id))
+    enough && primary(snapshot).is_some_and(|id| !is_down(snapshot, id))
 }
 
 /// Explains why a database is not accepting writes.
-pub(crate) fn outage(database: &Database, picture: &Picture) -> Option<String> {
-    let (record, name) = (picture.record.as_ref().filter(|_| !serves(picture))?, &database.name);
-    let sentence = match (&record.phase, &picture.held, primary(picture)) {
-        (Phase::Blocked(why), ..) => format!("database {name} is BLOCKED and not accepting writes: {why}"),
+pub(crate) fn outage(database: &Database, snapshot: &DatabaseSnapshot) -> Option<String> {
+    let (record, name) = (snapshot.record.as_ref().filter(|_| !serves(snapshot))?, &database.name);
+    let message = match (&record.phase, &snapshot.held, primary(snapshot)) {
+        (FailoverPhase::Blocked(why), ..) => format!("database {name} is BLOCKED and not accepting writes: {why}"),
         (_, Some(why), _) => format!("the primary of database {name} is down, and no standby can be promoted: {why}"),
         (other, None, None) => format!("database {name} is changing primary: {}", phase(other)),
-        (_, None, Some(id)) if is_down(picture, id) => {
-            let more = if picture.paused { ", and automation is paused: promote a standby manually" } else { "" };
+        (_, None, Some(id)) if is_down(snapshot, id) => {
+            let more = if snapshot.paused { ", and automation is paused: promote a standby manually" } else { "" };
             format!("the primary of database {name} is down{more}")
         }
         (_, None, Some(_)) => format!(
@@ -50,19 +50,19 @@ pub(crate) fn outage(database: &Database, picture: &Picture) -> Option<String> {
             record.sync.quorum
         ),
     };
-    Some(with_names(database, &sentence))
+    Some(with_names(database, &message))
 }
 
 /// One message per current risk to a database.
-pub(crate) fn risks(database: &Database, picture: &Picture) -> Vec<String> {
-    if let Some(why) = &picture.unread {
+pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<String> {
+    if let Some(why) = &snapshot.read_error {
         return vec![format!(
             "its record cannot be read ({why}): no member can be promoted, and the primary serves only while every counted member responds"
         )];
     }
-    let Some(record) = picture.record.as_ref().filter(|_| serves(picture)) else { return Vec::new() };
+    let Some(record) = snapshot.record.as_ref().filter(|_| serves(snapshot)) else { return Vec::new() };
     let mut all = Vec::new();
-    if picture.outlook.iter().all(|(_, against)| !against.is_empty()) {
+    if snapshot.outlook.iter().all(|(_, against)| !against.is_empty()) {
         all.push("no standby could be promoted".to_owned());
     }
     if record.sync.quorum < database.quorum {
@@ -71,14 +71,20 @@ pub(crate) fn risks(database: &Database, picture: &Picture) -> Vec<String> {
                 .to_owned(),
         );
     }
-    for (id, against) in &picture.outlook {
+    for (id, against) in &snapshot.outlook {
         let who = name(database, *id);
-        let forbidden = against.iter().filter(|refusal| matches!(refusal, Refusal::Forbidden(_)));
+        let forbidden = against.iter().filter(|refusal| matches!(refusal, CandidateRejection::Forbidden(_)));
         all.extend(forbidden.map(|why| format!("{who} {why}: remove it from the members and delete its copy")));
-        if record.roster.leaving.both(record.roster.acknowledged).has(*id) {
-            all.push(format!("{who} is unresponsive but still counted: writes would stop if the store became unavailable"));
-        } else if let Some(why) = against.first().filter(|_| record.sync.quorum > 0 && record.sync.of.has(*id)) {
-            all.push(format!("{who} may hold the only other copy of acknowledged writes and {why}: a failover may be BLOCKED"));
+        if record.membership.leaving.intersection(record.membership.acknowledged).contains(*id) {
+            all.push(format!(
+                "{who} is unresponsive but still counted: writes would stop if the store became unavailable"
+            ));
+        } else if let Some(why) =
+            against.first().filter(|_| record.sync.quorum > 0 && record.sync.standbys.contains(*id))
+        {
+            all.push(format!(
+                "{who} may hold the only other copy of acknowledged writes and {why}: a failover may be BLOCKED"
+            ));
         }
     }
     all

@@ -6,8 +6,8 @@ use crate::databases::told::line;
 use anyhow::{Context, Result};
 use tidegate_config::{Database, load_databases};
 use tidegate_domain::*;
-use tidegate_failover::Picture;
-use tidegate_failover::core::{Answer, Replica, Runs};
+use tidegate_failover::DatabaseSnapshot;
+use tidegate_failover::core::{AgentStatus, PostgresState, ReplicaStatus};
 
 fn file() -> String {
     let member = |number: u8, region: &str| {
@@ -25,7 +25,7 @@ fn database() -> Result<Database> {
     let dir = tempfile::tempdir()?;
     std::fs::write(dir.path().join("payroll.yaml"), file())?;
     let [database]: [Database; 1] = load_databases(dir.path())
-        .map_err(|faults| anyhow::anyhow!("{faults}"))?
+        .map_err(|errors| anyhow::anyhow!("{errors}"))?
         .try_into()
         .ok()
         .context("one database")?;
@@ -33,94 +33,109 @@ fn database() -> Result<Database> {
 }
 
 #[test]
-fn a_blocked_database_tells_every_reason_and_what_lifts_it() -> Result<()> {
+fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
     let [a, b, c] = [0, 1, 2].map(MemberId);
-    let of = |refusals: &[Refusal]| refusals.to_vec();
-    let unwell = Refusal::Unwell(Health::Down);
-    let why = Obstacle::NoCandidate(vec![(a, of(&[unwell])), (b, of(&[Refusal::Silent, Refusal::CapacityUnknown]))]);
-    let position = Position { timeline: 1, lsn: Lsn(0x300_0148) };
-    let stamp = Stamp { incarnation: Incarnation(1), epoch: Epoch(4) };
-    let members: Members = [a, b, c].into_iter().collect();
-    let record = Record {
+    let of = |refusals: &[CandidateRejection]| refusals.to_vec();
+    let unhealthy = CandidateRejection::Unhealthy(Health::Down);
+    let why = FailoverBlocker::NoCandidate(vec![
+        (a, of(&[unhealthy])),
+        (b, of(&[CandidateRejection::Unresponsive, CandidateRejection::CapacityUnknown])),
+    ]);
+    let position = WalPosition { timeline: 1, lsn: Lsn(0x300_0148) };
+    let stamp = EpochStamp { incarnation: Incarnation(1), epoch: Epoch(4) };
+    let members: MemberSet = [a, b, c].into_iter().collect();
+    let record = DatabaseRecord {
         stamp,
-        phase: Phase::Blocked(why),
+        phase: FailoverPhase::Blocked(why),
         primary: Some(a),
-        tried: Members::NONE,
-        roster: Roster { members, acknowledged: Members::only(a), leaving: Members::NONE },
-        sample: Some(Sample { position, system: 7, taken: Wall(10_000) }),
+        tried: MemberSet::NONE,
+        membership: DatabaseMembership { members, acknowledged: MemberSet::only(a), leaving: MemberSet::NONE },
+        sample: Some(PrimarySample { position, system_id: 7, taken_at: Wall(10_000) }),
         sync: SyncMode::default(),
         fenced_by: FencedBy::Lease,
-        glass: None,
-        heir: None,
-        choice: None,
+        accepted_loss: None,
+        switchover_target: None,
+        last_promotion: None,
         peak_rate: 0,
     };
-    let replica =
-        Replica { system: 7, timeline: 1, received: Some(Lsn(9)), replayed: None, heartbeat: Some(Wall(9_000)) };
-    let (asked, heard) = (Mono(0), Mono(0));
-    let answer = Answer { asked, heard, seen: stamp, promised: false, leased: false, runs: Runs::Standby(replica) };
-    let picture = Picture {
+    let replica = ReplicaStatus {
+        system_id: 7,
+        timeline: 1,
+        received: Some(Lsn(9)),
+        replayed: None,
+        heartbeat: Some(Wall(9_000)),
+    };
+    let (sent_at, received_at) = (Mono(0), Mono(0));
+    let answer = AgentStatus {
+        sent_at,
+        received_at,
+        seen: stamp,
+        promised: false,
+        leased: false,
+        postgres: PostgresState::Standby(replica),
+    };
+    let snapshot = DatabaseSnapshot {
         record: Some(record),
         alive: Some(Wall(10_500)),
         members: [(b, (Health::Healthy, Some(answer)))].into(),
-        ..Picture::default()
+        ..DatabaseSnapshot::default()
     };
-    let alarm = outage(&database()?, &picture).context("an alarm")?;
+    let alarm = outage(&database()?, &snapshot).context("an alarm")?;
     assert!(alarm.starts_with("database payroll is BLOCKED and not accepting writes: pg-0 is down;"), "{alarm}");
-    let told = line(&database()?, &picture);
-    assert_eq!((told.phase.as_str(), told.epoch, told.primary.as_deref()), ("blocked", 4, Some("pg-0")));
+    let status = line(&database()?, &snapshot);
+    assert_eq!((status.phase.as_str(), status.epoch, status.primary.as_deref()), ("blocked", 4, Some("pg-0")));
     let reasons: Vec<_> =
-        told.obstacles.iter().map(|o| (o.member.as_deref(), o.why.as_str(), o.lift.as_str())).collect();
+        status.blockers.iter().map(|o| (o.member.as_deref(), o.why.as_str(), o.remedy.as_str())).collect();
     assert_eq!(reasons[0], (Some("pg-0"), "is down", "the probers report it healthy"));
     assert_eq!((reasons[1].0, reasons[2].0, reasons.len()), (Some("pg-1"), Some("pg-1"), 3));
-    assert_eq!(told.lifted_by, ["pg-0: the probers report it healthy"]);
-    let standby = &told.members[1];
+    assert_eq!(status.remedies, ["pg-0: the probers report it healthy"]);
+    let standby = &status.members[1];
     assert_eq!((standby.runs.as_str(), standby.lag_ms, standby.counted), ("standby", Some(1500), false));
     assert_eq!(standby.position.as_deref(), Some("0/9 on timeline 1"));
-    assert_eq!((told.members[2].runs.as_str(), told.members[2].heard_ms), ("unheard", None));
-    let page = crate::databases::metrics::page(&[(database()?.into(), picture.clone())])?;
+    assert_eq!((status.members[2].runs.as_str(), status.members[2].last_seen_ms), ("unheard", None));
+    let page = crate::databases::metrics::page(&[(database()?.into(), snapshot.clone())])?;
     assert!(page.contains("tidegate_databases_down 1"), "{page}");
     assert!(page.contains("tidegate_databases_lag_seconds{database=\"payroll\",member=\"pg-1\"} 1.5"), "{page}");
 
-    let record = picture.record.clone().map(|record| Record { phase: Phase::Steady, ..record });
-    let picture = Picture { record, outlook: vec![(b, vec![unwell])], ..picture };
-    assert_eq!(outage(&database()?, &picture), None);
-    let risks = risks(&database()?, &picture).join("; ");
+    let record = snapshot.record.clone().map(|record| DatabaseRecord { phase: FailoverPhase::Steady, ..record });
+    let snapshot = DatabaseSnapshot { record, outlook: vec![(b, vec![unhealthy])], ..snapshot };
+    assert_eq!(outage(&database()?, &snapshot), None);
+    let risks = risks(&database()?, &snapshot).join("; ");
     assert!(risks.starts_with("no standby could be promoted; synchronous replication is not in force"), "{risks}");
     Ok(())
 }
 
 #[test]
-fn the_fleet_says_where_a_primary_may_be_and_how_its_place_is() -> Result<()> {
+fn fleet_determines_member_eligibility_and_health() -> Result<()> {
     let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
-    let (mut database, fleet) = (database()?, loaded.map_err(|faults| anyhow::anyhow!("{faults}"))?.fleet);
+    let (mut database, fleet) = (database()?, loaded.map_err(|errors| anyhow::anyhow!("{errors}"))?.fleet);
     let answers = fleet.regions.iter().flat_map(|region| {
         let allow = |class| ((ClassIx::from(class), region.jurisdiction, MoveKind::Safety), true);
         (0..fleet.classes.len()).map(allow)
     });
     let answers = answers.map(|(key, allow)| (key, PolicyAnswer { allow, reason: String::new() })).collect();
-    let mask = Mask { answers, ..Mask::default() };
-    let verdict = |accused, health| Verdict {
-        accused,
+    let mask = PolicyMask { answers, ..PolicyMask::default() };
+    let verdict = |subject, health| Verdict {
+        subject,
         health,
         since: Mono(0),
-        electorate: 8,
+        voters: 8,
         eligible: 8,
         agreeing: 8,
         agreeing_providers: 4,
         votes: Vec::new(),
     };
     let mut verdicts: Vec<Verdict> =
-        (0..fleet.regions.len()).map(|i| verdict(Accused::Region(RegionIx::from(i)), Health::Healthy)).collect();
-    let of = |database: &Database, mask: &Mask, verdicts: &[Verdict]| -> Vec<(bool, Health)> {
+        (0..fleet.regions.len()).map(|i| verdict(Subject::Region(RegionIx::from(i)), Health::Healthy)).collect();
+    let of = |database: &Database, mask: &PolicyMask, verdicts: &[Verdict]| -> Vec<(bool, Health)> {
         known(database, &fleet, mask, verdicts).members.iter().map(|seen| (seen.permitted, seen.health)).collect()
     };
-    let (well, unknown) = (Health::Healthy, Health::Unknown);
-    assert_eq!(of(&database, &mask, &verdicts), [(true, well), (false, well), (false, unknown)]);
-    assert!(!of(&database, &Mask::default(), &verdicts)[0].0, "policy did not answer");
+    let (healthy, unknown) = (Health::Healthy, Health::Unknown);
+    assert_eq!(of(&database, &mask, &verdicts), [(true, healthy), (false, healthy), (false, unknown)]);
+    assert!(!of(&database, &PolicyMask::default(), &verdicts)[0].0, "policy did not answer");
     // A down provider makes its regions down.
     let region = fleet.region(&RegionName::new("aws/eu-central-1")?).context("a region")?;
-    verdicts.push(verdict(Accused::Provider(fleet.provider_of(region)), Health::Down));
+    verdicts.push(verdict(Subject::Provider(fleet.provider_of(region)), Health::Down));
     assert_eq!(of(&database, &mask, &verdicts)[0], (true, Health::Down));
     database.class = Some("payroll/none".to_owned());
     assert!(of(&database, &mask, &verdicts).iter().all(|(permitted, _)| !permitted));

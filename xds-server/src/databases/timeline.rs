@@ -15,11 +15,12 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
     let Some(first) = steps.first() else { return Vec::new() };
     let near = || events.iter().filter(|event| event.at_ms.abs_diff(first.at_ms) <= NEAR_MS);
     let regions: Vec<String> = database.members.iter().filter_map(|m| Some(m.region.as_ref()?.to_string())).collect();
-    let holds_a_member = |place: &str| regions.iter().any(|r| r == place || r.split('/').next() == Some(place));
+    let holds_a_member =
+        |location: &str| regions.iter().any(|r| r == location || r.split('/').next() == Some(location));
     let fell = |e: &&EventLine| e.kind == "verdict" && holds_a_member(&e.about) && e.text.contains(" to down (");
     let verdicts: Vec<&EventLine> = near().filter(fell).collect();
     // Endpoints may fail and lose traffic one cycle before their location is declared down.
-    let is_safety = |e: &&EventLine| e.kind == "decision" && e.text.starts_with(MoveKind::Safety.word());
+    let is_safety = |e: &&EventLine| e.kind == "decision" && e.text.starts_with(MoveKind::Safety.as_str());
     let moves = near().filter(is_safety).filter(|_| !verdicts.is_empty());
     let decisions: BTreeSet<u64> = moves.chain(verdicts.iter().copied()).filter_map(|e| e.decision).collect();
     let traffic = near().filter(|e| {
@@ -34,13 +35,13 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
 /// of the same failover.
 fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine> {
     let about = format!("database {}", database.name);
-    let is_order = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();
+    let is_command = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();
     let is =
         |e: &EventLine, words: &[&str]| words.iter().any(|word| e.text.starts_with(&format!("{about} is {word} ")));
-    let all: Vec<&EventLine> = events.iter().filter(|e| e.about == about || is_order(e)).collect();
+    let all: Vec<&EventLine> = events.iter().filter(|e| e.about == about || is_command(e)).collect();
     let Some(fenced) = all.iter().rposition(|e| is(e, &["fencing"])) else { return Vec::new() };
     let unserved = |e: &EventLine| {
-        let asked = is_order(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
+        let asked = is_command(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
         asked || is(e, &["fencing", "unrouted", "promoting", "blocked"])
     };
     let begin = all[..fenced].iter().rposition(|e| !unserved(e)).map_or(0, |served| served + 1);
@@ -54,14 +55,14 @@ mod tests {
     use crate::databases::routes::tests::database;
 
     #[test]
-    fn it_holds_the_newest_failover_and_the_traffic_of_its_place_and_nothing_else() {
+    fn timeline_has_only_latest_failover_and_related_traffic() {
         let step =
             |wanted, second, word| (wanted, second, "finding", "database payroll", None, format!("is {word} (…)"));
-        let down = |wanted, second, place, id| {
-            (wanted, second, "verdict", place, Some(id), "went from healthy to down (…)".into())
+        let down = |wanted, second, location, id| {
+            (wanted, second, "verdict", location, Some(id), "went from healthy to down (…)".into())
         };
         let of = |wanted, second, kind, id| (wanted, second, kind, "generation 9", Some(id), String::new());
-        let story = [
+        let scenario = [
             down(false, 0, "aws", 1),
             step(false, 1, "fencing"),
             step(false, 9, "steady"),
@@ -78,7 +79,7 @@ mod tests {
             step(false, 150, "rebuilding"),
         ];
         let (mut events, mut expected) = (Vec::new(), Vec::new());
-        for (sequence, (wanted, second, kind, about, decision, text)) in (1..).zip(story) {
+        for (sequence, (wanted, second, kind, about, decision, text)) in (1..).zip(scenario) {
             let (kind, text, about) = (kind.to_owned(), format!("{about} {text}"), about.to_owned());
             events.push(EventLine {
                 sequence,

@@ -1,11 +1,13 @@
 //! Converts database state to API types. Only the leader knows the state of the members.
 
-use crate::databases::{awake, phase, risks};
+use crate::databases::{boot_time, phase, risks};
 use tidegate_api as api;
 use tidegate_config::{Database, DatabaseMember};
-use tidegate_domain::{Choice, Loss, MemberId, Obstacle, Phase, Record, Refusal};
-use tidegate_failover::Picture;
-use tidegate_failover::core::{Runs, behind_by};
+use tidegate_domain::{
+    CandidateRejection, DataLoss, DatabaseRecord, FailoverBlocker, FailoverPhase, MemberId, PromotionDecision,
+};
+use tidegate_failover::DatabaseSnapshot;
+use tidegate_failover::core::{PostgresState, behind_by};
 
 /// The member's configured name.
 pub(crate) fn name(database: &Database, id: MemberId) -> String {
@@ -13,61 +15,60 @@ pub(crate) fn name(database: &Database, id: MemberId) -> String {
 }
 
 /// Replaces member numbers in a planner message with member names.
-pub(crate) fn with_names(database: &Database, sentence: &impl ToString) -> String {
+pub(crate) fn with_names(database: &Database, message: &impl ToString) -> String {
     // Highest first, because `member 1` is a prefix of `member 12`.
-    (0..64)
-        .rev()
-        .map(MemberId)
-        .fold(sentence.to_string(), |text, id| text.replace(&id.to_string(), &name(database, id)))
+    (0..64).rev().map(MemberId).fold(message.to_string(), |text, id| text.replace(&id.to_string(), &name(database, id)))
 }
 
 /// Extra detail for a step's journal entry.
-pub(crate) fn detail(database: &Database, record: &Record) -> String {
-    match (&record.phase, &record.choice) {
-        (Phase::Blocked(why), _) => format!(": {}", with_names(database, why)),
-        (Phase::Promoting(_), Some(choice)) => format!(": {}", promotion(database, choice).sentence()),
+pub(crate) fn detail(database: &Database, record: &DatabaseRecord) -> String {
+    match (&record.phase, &record.last_promotion) {
+        (FailoverPhase::Blocked(why), _) => format!(": {}", with_names(database, why)),
+        (FailoverPhase::Promoting(_), Some(choice)) => format!(": {}", promotion(database, choice).message()),
         _ => String::new(),
     }
 }
 
-pub(crate) fn line(database: &Database, picture: &Picture) -> api::DatabaseLine {
-    let serves = risks::serves(picture);
-    let record = picture.record.as_ref();
-    let obstacle = match record.map(|record| &record.phase) {
-        Some(Phase::Blocked(why)) => Some(why),
-        _ => picture.held.as_ref(),
+pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::DatabaseLine {
+    let serves = risks::serves(snapshot);
+    let record = snapshot.record.as_ref();
+    let blocker = match record.map(|record| &record.phase) {
+        Some(FailoverPhase::Blocked(why)) => Some(why),
+        _ => snapshot.held.as_ref(),
     };
     api::DatabaseLine {
         name: database.name.to_string(),
         phase: record.map_or("unread", |record| phase(&record.phase)).to_owned(),
         epoch: record.map_or(0, |record| record.stamp.epoch.0),
         primary: record.and_then(|record| record.primary).map(|id| name(database, id)),
-        trouble: picture.unread.clone(),
-        obstacles: obstacle.map(|why| obstacles(database, why)).unwrap_or_default(),
-        lifted_by: obstacle.map(|why| lifted_by(database, why)).unwrap_or_default(),
-        members: database.members.iter().map(|member| replica(member, picture)).collect(),
+        error: snapshot.read_error.clone(),
+        blockers: blocker.map(|why| blockers(database, why)).unwrap_or_default(),
+        remedies: blocker.map(|why| remedies(database, why)).unwrap_or_default(),
+        members: database.members.iter().map(|member| replica(member, snapshot)).collect(),
         serves,
         writes_wait_for: record.map_or(database.quorum, |record| record.sync.quorum.min(database.quorum)),
-        outlook: if serves { refusals(database, &picture.outlook) } else { Vec::new() },
+        outlook: if serves { refusals(database, &snapshot.outlook) } else { Vec::new() },
         routes: Vec::new(),
         timeline: Vec::new(),
-        risks: risks::risks(database, picture),
-        last_promotion: record.and_then(|record| record.choice.as_ref()).map(|choice| promotion(database, choice)),
+        risks: risks::risks(database, snapshot),
+        last_promotion: record
+            .and_then(|record| record.last_promotion.as_ref())
+            .map(|choice| promotion(database, choice)),
     }
 }
 
-pub(crate) fn promotion(database: &Database, choice: &Choice) -> api::PromotionLine {
+pub(crate) fn promotion(database: &Database, choice: &PromotionDecision) -> api::PromotionLine {
     let (bound_bytes, bound_ms, safe_until_ms) = match choice.loss {
-        Loss::Nothing => (Some(0), Some(0), None),
-        Loss::Bounded { safe_until, span, bytes } => (Some(bytes), Some(span.0), Some(safe_until.0)),
-        Loss::Unknown => (None, None, None),
+        DataLoss::Nothing => (Some(0), Some(0), None),
+        DataLoss::Bounded { safe_until, span, bytes } => (Some(bytes), Some(span.0), Some(safe_until.0)),
+        DataLoss::Unknown => (None, None, None),
     };
     api::PromotionLine {
         epoch: choice.epoch.0,
         from: choice.from.map(|id| name(database, id)),
         to: name(database, choice.to),
         planned: choice.planned,
-        fence_proof: choice.proof.word().to_owned(),
+        fence_proof: choice.proof.as_str().to_owned(),
         bound_bytes,
         bound_ms,
         safe_until_ms,
@@ -75,81 +76,87 @@ pub(crate) fn promotion(database: &Database, choice: &Choice) -> api::PromotionL
     }
 }
 
-pub(crate) fn lifted_by(database: &Database, why: &Obstacle) -> Vec<String> {
-    why.lifted_by().iter().map(|fact| with_names(database, fact)).collect()
+pub(crate) fn remedies(database: &Database, why: &FailoverBlocker) -> Vec<String> {
+    why.remedies().iter().map(|fact| with_names(database, fact)).collect()
 }
 
 /// One line per blocker, each with its remedy.
-pub(crate) fn obstacles(database: &Database, why: &Obstacle) -> Vec<api::ObstacleLine> {
+pub(crate) fn blockers(database: &Database, why: &FailoverBlocker) -> Vec<api::BlockerLine> {
     let runbook = match why {
-        Obstacle::NoCandidate(all) if !all.is_empty() => return refusals(database, all),
-        Obstacle::NoCandidate(_) => "database-down",
-        Obstacle::Unheard(_) => "blocked-restored",
-        Obstacle::Uncut(_) => "blocked-uncut",
-        Obstacle::TooFewRead { .. } => "blocked-too-few",
+        FailoverBlocker::NoCandidate(all) if !all.is_empty() => return refusals(database, all),
+        FailoverBlocker::NoCandidate(_) => "database-down",
+        FailoverBlocker::MembersUnreachable(_) => "blocked-restored",
+        FailoverBlocker::ProxiesUnconfirmed(_) => "blocked-uncut",
+        FailoverBlocker::TooFewPositions { .. } => "blocked-too-few",
     };
-    let lift = lifted_by(database, why).join("; ");
-    vec![api::ObstacleLine { member: None, why: with_names(database, why), lift, runbook: runbook.to_owned() }]
+    let remedy = remedies(database, why).join("; ");
+    vec![api::BlockerLine { member: None, why: with_names(database, why), remedy, runbook: runbook.to_owned() }]
 }
 
-fn refusals(database: &Database, all: &[(MemberId, Vec<Refusal>)]) -> Vec<api::ObstacleLine> {
+fn refusals(database: &Database, all: &[(MemberId, Vec<CandidateRejection>)]) -> Vec<api::BlockerLine> {
     let each = all.iter().flat_map(|(id, refusals)| refusals.iter().map(|refusal| (*id, refusal)));
-    let line = |(id, refusal): (MemberId, &Refusal)| api::ObstacleLine {
+    let line = |(id, refusal): (MemberId, &CandidateRejection)| api::BlockerLine {
         member: Some(name(database, id)),
         why: with_names(database, refusal),
-        lift: refusal.lifted_by(),
+        remedy: refusal.remedy(),
         runbook: runbook(refusal).to_owned(),
     };
     each.map(line).collect()
 }
 
-fn runbook(refusal: &Refusal) -> &'static str {
+fn runbook(refusal: &CandidateRejection) -> &'static str {
     match refusal {
-        Refusal::Forbidden(_) => "blocked-forbidden",
-        Refusal::Unwell(_) | Refusal::Silent | Refusal::Promised | Refusal::NoPosition => "blocked-unwell",
-        Refusal::Unacknowledged | Refusal::NothingRecorded => "blocked-uncounted",
-        Refusal::OtherSystem { .. } | Refusal::OtherTimeline { .. } => "blocked-other-history",
-        Refusal::RecordedTooEarly { .. } | Refusal::LagUnknown | Refusal::Lagging { .. } => "blocked-lag",
-        Refusal::Behind { .. } => "blocked-behind",
-        Refusal::CapacityUnknown | Refusal::TooSmall { .. } => "blocked-capacity",
+        CandidateRejection::Forbidden(_) => "blocked-forbidden",
+        CandidateRejection::Unhealthy(_)
+        | CandidateRejection::Unresponsive
+        | CandidateRejection::Promised
+        | CandidateRejection::NoPosition => "blocked-unwell",
+        CandidateRejection::Unacknowledged | CandidateRejection::NothingRecorded => "blocked-uncounted",
+        CandidateRejection::OtherSystem { .. } | CandidateRejection::OtherTimeline { .. } => "blocked-other-history",
+        CandidateRejection::RecordTooOld { .. }
+        | CandidateRejection::LagUnknown
+        | CandidateRejection::Lagging { .. } => "blocked-lag",
+        CandidateRejection::Behind { .. } => "blocked-behind",
+        CandidateRejection::CapacityUnknown | CandidateRejection::TooSmall { .. } => "blocked-capacity",
     }
 }
 
-fn replica(member: &DatabaseMember, picture: &Picture) -> api::ReplicaLine {
-    let (health, answer) = picture.members.get(&member.id).copied().unwrap_or_default();
-    let (record, heard_ms) = (picture.record.as_ref(), answer.map(|answer| awake().since(answer.heard).0));
+fn replica(member: &DatabaseMember, snapshot: &DatabaseSnapshot) -> api::ReplicaLine {
+    let (health, answer) = snapshot.members.get(&member.id).copied().unwrap_or_default();
+    let (record, last_seen_ms) =
+        (snapshot.record.as_ref(), answer.map(|answer| boot_time().since(answer.received_at).0));
     // Ignore a lease from a past epoch, so that a dead primary is not shown next to its successor.
     let answer =
         answer.filter(|answer| !answer.leased || record.is_none_or(|record| answer.seen.follows(record.stamp)));
-    let runs = answer.map(|answer| answer.runs);
+    let runs = answer.map(|answer| answer.postgres);
     let sample = record.and_then(|record| record.sample);
     let (position, lag) = match runs {
-        Some(Runs::Standby(replica)) => {
+        Some(PostgresState::Standby(replica)) => {
             let lag = sample.and_then(|sample| {
-                let alive = picture.alive.map_or(sample.taken, |alive| alive.max(sample.taken));
+                let alive = snapshot.alive.map_or(sample.taken_at, |alive| alive.max(sample.taken_at));
                 behind_by(&sample, alive, &replica)
             });
             (replica.position(), lag)
         }
-        Some(Runs::Primary) => (sample.map(|sample| sample.position), None),
-        Some(Runs::Nothing) | None => (None, None),
+        Some(PostgresState::Primary) => (sample.map(|sample| sample.position), None),
+        Some(PostgresState::Stopped) | None => (None, None),
     };
     api::ReplicaLine {
         name: member.name.to_string(),
         number: member.id.0,
         region: member.region.as_ref().map(ToString::to_string).unwrap_or_default(),
-        health: health.word().to_owned(),
+        health: health.as_str().to_owned(),
         runs: match runs {
-            Some(Runs::Primary) => "primary",
-            Some(Runs::Standby(_)) => "standby",
-            Some(Runs::Nothing) => "nothing",
+            Some(PostgresState::Primary) => "primary",
+            Some(PostgresState::Standby(_)) => "standby",
+            Some(PostgresState::Stopped) => "nothing",
             None => "unheard",
         }
         .to_owned(),
-        counted: record.is_some_and(|record| record.roster.acknowledged.has(member.id)),
+        counted: record.is_some_and(|record| record.membership.acknowledged.contains(member.id)),
         leased: answer.is_some_and(|answer| answer.leased),
         position: position.map(|position| position.to_string()),
         lag_ms: lag.map(|lag| lag.0),
-        heard_ms,
+        last_seen_ms,
     }
 }

@@ -8,7 +8,7 @@ use tidegate_proto::v1::{self, DesiredState, DesiredWorkload};
 pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredState> {
     let fleet = &model.fleet;
     let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;
-    let plan = model.plan.as_deref().filter(|plan| model.drives && plan.fleet == fleet.revision);
+    let plan = model.plan.as_deref().filter(|plan| model.is_leader && plan.fleet == fleet.revision);
     let mut workloads: Vec<(u8, DesiredWorkload)> = (fleet.pools().filter(|(_, pool)| pool.cluster.at() == index))
         .map(|(pool, _)| {
             let replicas = plan.and_then(|plan| plan.replicas_of(pool));

@@ -110,7 +110,7 @@ impl Discovery {
 
     /// Wakes the agents' streams if `model` may give them another desired state.
     pub(crate) fn announce(&self, model: &Arc<Model>) {
-        let key = |m: &Model| (m.term, m.drives, m.generation, m.fleet.revision, m.mask.bundle, m.plan.is_some());
+        let key = |m: &Model| (m.term, m.is_leader, m.generation, m.fleet.revision, m.mask.bundle, m.plan.is_some());
         self.model.send_if_modified(|sent| {
             let changed = sent.as_deref().map(key) != Some(key(model));
             if changed {

@@ -44,7 +44,7 @@ pub(crate) async fn keep_saved(app: Arc<App>) -> anyhow::Result<()> {
             continue;
         };
         let (shared, known, due) = (Arc::clone(&app), saved.take(), tick.is_multiple_of(SAVE_EVERY_SECONDS));
-        let result = tokio::task::spawn_blocking(move || match model.drives {
+        let result = tokio::task::spawn_blocking(move || match model.is_leader {
             true => save(&shared, &model, known, due).map(|saved| (Some(saved), Vec::new())),
             false if due => restore(&shared.discovery, &*shared.store).map(|inputs| (None, inputs)),
             false => Ok((None, Vec::new())),
@@ -79,12 +79,12 @@ fn save(
         let old = saved.remove(&key);
         let new = (all || old.is_none()).then(|| encode(&app.discovery, &model.fleet.pool_key(pool))).flatten();
         if let Some(new) = new.as_ref().filter(|new| Some(*new) != old.as_ref()) {
-            persist::keep_pool(&*app.store, &key, Some(new.clone()), model.term)?;
+            persist::save_pool(&*app.store, &key, Some(new.clone()), model.term)?;
         }
         after.extend(new.or(old).map(|value| (key, value)));
     }
     for key in saved.keys() {
-        persist::keep_pool(&*app.store, key, None, model.term)?;
+        persist::save_pool(&*app.store, key, None, model.term)?;
     }
     Ok(after)
 }

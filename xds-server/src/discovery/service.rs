@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tidegate_controller::{ClusterUpdate, Input, Model};
 use tidegate_domain::Name;
-use tidegate_identity::{Part, expect};
+use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgents;
 use tidegate_proto::v1::{ClusterReport, DesiredState};
 use tidegate_xds::server::PeerInfo;
@@ -37,13 +37,14 @@ impl ClusterAgents for Agents {
 
     async fn sync(&self, request: Request<Streaming<ClusterReport>>) -> Result<Response<Self::SyncStream>, Status> {
         let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.clone());
-        expect(identity.as_deref(), Part::Cluster, None).map_err(Status::permission_denied)?;
+        expect(identity.as_deref(), ComponentRole::Cluster, None).map_err(Status::permission_denied)?;
         let id = request.metadata().get("tidegate-cluster-id").and_then(|id| id.to_str().ok()).map(printable);
         let mut reports = request.into_inner();
         let first = reports.message().await?.ok_or_else(|| Status::invalid_argument("the stream has no report"))?;
         let cluster =
             Name::new(&first.cluster).map_err(|error| Status::invalid_argument(printable(&error.to_string())))?;
-        expect(identity.as_deref(), Part::Cluster, Some(cluster.as_str())).map_err(Status::permission_denied)?;
+        expect(identity.as_deref(), ComponentRole::Cluster, Some(cluster.as_str()))
+            .map_err(Status::permission_denied)?;
 
         let mut model = self.discovery.model.subscribe();
         let current = model.borrow().clone().ok_or_else(|| Status::unavailable("the server is starting"))?;

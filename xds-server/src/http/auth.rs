@@ -2,13 +2,13 @@
 
 use crate::app::App;
 use crate::clock;
-use crate::http::Refused;
+use crate::http::HttpError;
 use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::request::Parts;
 use std::sync::Arc;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
-use tidegate_identity::{Part, Peer, expect};
+use tidegate_identity::{ComponentRole, Peer, expect};
 
 /// An authenticated client.
 #[derive(Debug, Clone)]
@@ -18,9 +18,9 @@ pub(super) struct Caller {
 }
 
 impl FromRequestParts<Arc<App>> for Caller {
-    type Rejection = Refused;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Refused> {
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, HttpError> {
         let header = parts.headers.get(axum::http::header::AUTHORIZATION).and_then(|h| h.to_str().ok());
         let token = header.and_then(|h| h.strip_prefix("Bearer ")).map(str::trim);
         let peer = parts.extensions.get::<ConnectInfo<Peer>>().map(|peer| &peer.0);
@@ -28,9 +28,10 @@ impl FromRequestParts<Arc<App>> for Caller {
         let tokens = app.tokens.load();
         let holder = tokens.admit(token, operator, clock::wall()).map_err(|why| {
             let who = peer.filter(|_| token.is_none()).and_then(|peer| peer.who.as_ref()).map(ToString::to_string);
-            let why = expect(who.as_deref(), Part::Operator, None).err().unwrap_or(why);
-            let lift = "pass a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` generates tokens";
-            ApiError::new(Code::Unauthenticated, why, lift)
+            let why = expect(who.as_deref(), ComponentRole::Operator, None).err().unwrap_or(why);
+            let remedy =
+                "pass a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` generates tokens";
+            ApiError::new(Code::Unauthenticated, why, remedy)
         })?;
         let (caller, path) = (Self { subject: holder.subject.clone(), role: holder.role }, parts.uri.path());
         caller.needs(if path == "/v1/notices" { Role::Machine } else { Role::Viewer }, path)?;
@@ -44,7 +45,7 @@ impl Caller {
         if self.role >= role {
             return Ok(());
         }
-        let (has, needs) = (self.role.word(), role.word());
+        let (has, needs) = (self.role.as_str(), role.as_str());
         let why = format!("{what} needs the role {needs}; the token of `{}` has the role {has}", self.subject);
         Err(Box::new(ApiError::new(Code::Forbidden, why, format!("use a token of role {needs}"))))
     }

@@ -1,6 +1,6 @@
 //! Streams a backup of the store.
 
-use super::Refused;
+use super::HttpError;
 use super::auth::Caller;
 use crate::app::App;
 use crate::clock;
@@ -11,14 +11,14 @@ use axum::response::{IntoResponse, Response};
 use futures::stream;
 use std::sync::Arc;
 use tidegate_api::tokens::Role;
-use tidegate_store::record::BackupHead;
+use tidegate_store::record::BackupHeader;
 
 #[utoipa::path(get, path = "/v1/store/backup", responses((status = 200, content_type = "application/octet-stream", description = "The full contents of the store, for `xds-server --restore`. Incomplete without its last frame.")))]
-pub(super) async fn backup(caller: Caller, State(app): State<Arc<App>>) -> Result<Response, Refused> {
+pub(super) async fn backup(caller: Caller, State(app): State<Arc<App>>) -> Result<Response, HttpError> {
     caller.needs(Role::Operator, "a backup of the store")?;
     tracing::info!(by = caller.subject, "store backup requested");
     let at = clock::wall();
-    let head = BackupHead { at, version: env!("CARGO_PKG_VERSION").to_owned() };
+    let head = BackupHeader { at, version: env!("CARGO_PKG_VERSION").to_owned() };
     let pieces = crate::backup::pieces(Arc::clone(&app.store), head);
     // Record the backup only after its last piece is read. After a failure, the stream is not polled again.
     let pieces = stream::unfold((pieces, app), move |(mut pieces, app)| async move {

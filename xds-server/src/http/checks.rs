@@ -1,7 +1,7 @@
 //! `GET /v1/checks`: the results shown by `tidegate check`.
 
 use super::auth::Caller;
-use super::{Answered, render};
+use super::{JsonResult, render};
 use crate::app::App;
 use crate::start;
 use axum::Json;
@@ -9,24 +9,24 @@ use axum::extract::State;
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_controller::Model;
-use tidegate_domain::{Accused, Health};
+use tidegate_domain::{Health, Subject};
 
 #[utoipa::path(get, path = "/v1/checks", responses((status = 200, body = api::Checks)))]
-pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Checks> {
+pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Checks> {
     let model = app.model()?;
     let status = render::status(&app, &model);
-    let place = |a: Accused| !matches!(a, Accused::Endpoint(_));
+    let is_location = |a: Subject| !matches!(a, Subject::Endpoint(_));
     let directory = directory(&app, &model).await;
     let nodes = app.peers.nodes();
-    let seen = api::checks::Seen {
+    let seen = api::checks::CheckInputs {
         planned: model.plan.is_some(),
-        edges_refusing: nodes.iter().filter(|(_, n)| n.types.iter().any(|t| t.nacked.is_some())).count(),
-        places_down: model.verdicts.iter().filter(|v| v.health == Health::Down && place(v.accused)).count(),
+        edges_rejecting: nodes.iter().filter(|(_, n)| n.types.iter().any(|t| t.nacked.is_some())).count(),
+        locations_down: model.verdicts.iter().filter(|v| v.health == Health::Down && is_location(v.subject)).count(),
         directory,
         servers: render::servers(&app, &model),
-        present: app.peers.present(),
+        components: app.peers.components(),
         certificate_days: app.identity.as_ref().and_then(|identity| identity.days_left()),
-        pagers: app.paging.pagers(),
+        alertmanagers: app.paging.statuses(),
         cost: app.market.checks(&model),
     };
     Ok(Json(api::checks::checks(&status, &seen)))

@@ -1,7 +1,7 @@
 //! Cost, carbon and eviction notice endpoints. Each server answers from its own state, whether or not it is the leader.
 
-use super::extract::{Asked, Named, Wish};
-use super::{Answered, Refused, auth::Caller, broken, writes::Act};
+use super::extract::{JsonBody, PathParams, QueryParams};
+use super::{HttpError, JsonResult, auth::Caller, task_failed, writes::AuditedWrite};
 use crate::cost::{self as market, Span};
 use crate::{app::App, clock};
 use axum::response::{IntoResponse, Response};
@@ -11,34 +11,48 @@ use tidegate_api as api;
 type Shared = State<std::sync::Arc<App>>;
 
 #[utoipa::path(get, path = "/v1/cost/explain/{service}", params(("service" = String, Path)), responses((status = 200, body = api::CostExplanation)))]
-pub(super) async fn explain(_: Caller, app: Shared, Named(service): Named<String>) -> Answered<api::CostExplanation> {
+pub(super) async fn explain(
+    _: Caller,
+    app: Shared,
+    PathParams(service): PathParams<String>,
+) -> JsonResult<api::CostExplanation> {
     let model = app.model()?;
-    let sheets = app.market.in_turn(move || market::explain(&model, &service, clock::now()));
-    Ok(Json(sheets.await.map_err(|e| broken(&e))??))
+    let breakdowns = app.market.run_exclusive(move || market::explain(&model, &service, clock::now()));
+    Ok(Json(breakdowns.await.map_err(|e| task_failed(&e))??))
 }
 
 #[utoipa::path(get, path = "/v1/cost/report", responses((status = 200, body = api::CostReport)))]
-pub(super) async fn report(_: Caller, app: Shared) -> Answered<api::CostReport> {
+pub(super) async fn report(_: Caller, app: Shared) -> JsonResult<api::CostReport> {
     Ok(Json(market::report(&*app.model()?)?))
 }
 
 #[utoipa::path(get, path = "/v1/cost/feeds", responses((status = 200, body = api::CostFeeds)))]
-pub(super) async fn feeds(_: Caller, app: Shared) -> Answered<api::CostFeeds> {
+pub(super) async fn feeds(_: Caller, app: Shared) -> JsonResult<api::CostFeeds> {
     Ok(Json(app.market.feeds(&*app.model()?)))
 }
 
 /// Exports `costs` or `readings` for up to one day. Times are Unix milliseconds. Without `to`, the export runs until
 /// now and includes the current hour.
 #[utoipa::path(get, path = "/v1/cost/export/{what}", params(("what" = String, Path), ("from" = i64, Query), ("to" = Option<i64>, Query)), responses((status = 200, body = String, content_type = "text/csv")))]
-pub(super) async fn export(_: Caller, app: Shared, of: Named<String>, span: Asked<Span>) -> Result<Response, Refused> {
+pub(super) async fn export(
+    _: Caller,
+    app: Shared,
+    of: PathParams<String>,
+    span: QueryParams<Span>,
+) -> Result<Response, HttpError> {
     Ok(([("content-type", "text/csv")], app.market.export(&of.0, span.0).await?).into_response())
 }
 
 #[utoipa::path(post, path = "/v1/notices", request_body = api::NoticeRequest, responses((status = 200, body = api::Done)))]
-pub(super) async fn notice(caller: Caller, app: Shared, Wish(wish): Wish<api::NoticeRequest>) -> Answered<api::Done> {
-    let role = market::role_for(&wish, &caller.subject, caller.role);
-    let act = Act::new(&app, &caller, role, format!("a notice for {}", wish.endpoint), &wish.reason).await?;
-    match app.market.notice(&*app.model()?, &caller.subject, &wish).await {
+pub(super) async fn notice(
+    caller: Caller,
+    app: Shared,
+    JsonBody(request): JsonBody<api::NoticeRequest>,
+) -> JsonResult<api::Done> {
+    let role = market::role_for(&request, &caller.subject, caller.role);
+    let act =
+        AuditedWrite::new(&app, &caller, role, format!("a notice for {}", request.endpoint), &request.reason).await?;
+    match app.market.notice(&*app.model()?, &caller.subject, &request).await {
         Ok(done) => Ok(Json(done)),
         Err(error) => Err(act.refused(*error).await),
     }

@@ -3,7 +3,7 @@
 //! An unavailable store blocks startup, which is when operators need an answer. Until then every request gets a
 //! not-ready error. These requests are unauthenticated, so only the log names the store's members.
 
-use super::{Refused, router};
+use super::{HttpError, router};
 use crate::app::App;
 use anyhow::{Context, Result};
 use axum::Router;
@@ -12,15 +12,15 @@ use axum::response::{IntoResponse, Response};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tidegate_api::{ApiError, Code};
-use tidegate_identity::{Identity, Listener, Peer, Spoken};
+use tidegate_identity::{Identity, Listener, Peer, PortProtocol};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 /// The API listener. Routes to the full API once it is ready.
 #[derive(Clone, Default)]
-pub(crate) struct Front(Arc<OnceLock<Router>>);
+pub(crate) struct ApiListener(Arc<OnceLock<Router>>);
 
-impl Front {
+impl ApiListener {
     /// Serves until `ending` is cancelled. `plain_too` accepts plaintext as well as TLS.
     pub(crate) async fn serve(
         self,
@@ -28,7 +28,7 @@ impl Front {
         identity: Option<Arc<Identity>>,
         ending: CancellationToken,
     ) -> Result<()> {
-        let listener = Listener::bind(address, Spoken::Http, identity.as_ref(), plain_too).await;
+        let listener = Listener::bind(address, PortProtocol::Http, identity.as_ref(), plain_too).await;
         let listener = listener.map_err(|fault| anyhow::anyhow!("API {fault}"))?;
         let service = self.routes().into_make_service_with_connect_info::<Peer>();
         axum::serve(listener, service).with_graceful_shutdown(ending.cancelled_owned()).await.context("the API ended")
@@ -45,11 +45,11 @@ impl Front {
     }
 }
 
-async fn answer(State(Front(api)): State<Front>, request: Request) -> Response {
+async fn answer(State(ApiListener(api)): State<ApiListener>, request: Request) -> Response {
     if let Some(api) = api.get() {
         return api.clone().oneshot(request).await.into_response();
     }
     let why = "the server has not opened its store yet; see its log for the cause";
-    let lift = "bring the store back, or try another server";
-    Refused::from(ApiError::new(Code::NotReady, why, lift).retryable()).into_response()
+    let remedy = "bring the store back, or try another server";
+    HttpError::from(ApiError::new(Code::NotReady, why, remedy).retryable()).into_response()
 }

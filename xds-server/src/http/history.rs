@@ -1,8 +1,8 @@
 //! Journal endpoints: events, the audit log, decisions and replay.
 
 use super::auth::Caller;
-use super::extract::{Asked, Named};
-use super::{Answered, Refused};
+use super::extract::{PathParams, QueryParams};
+use super::{HttpError, JsonResult};
 use crate::app::App;
 use crate::clock;
 use crate::cluster::{decision_head, event_line};
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::future::ready;
 use std::sync::Arc;
 use tidegate_api as api;
-use tidegate_api::tokens::{PARTS, hex};
+use tidegate_api::tokens::{RESERVED_SUBJECTS, hex};
 use tidegate_api::words;
 use tidegate_api::{ApiError, Code, EventLine};
 use tidegate_controller::history;
@@ -27,16 +27,16 @@ use tokio_stream::wrappers::BroadcastStream;
 use utoipa::{IntoParams, ToSchema};
 
 /// Default page size for decisions.
-const LISTED: usize = 500;
+const DECISIONS_PAGE_SIZE: usize = 500;
 /// Default page size for the audit log.
-const AUDITED: usize = 1_000;
+const AUDIT_PAGE_SIZE: usize = 1_000;
 
 /// Query parameters for events.
 #[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct EventQuery {
     /// Return this many of the latest events. Ignored if `from` is set.
-    #[serde(default = "fifty")]
+    #[serde(default = "default_last")]
     last: u64,
     /// Keep the stream open and send new events.
     #[serde(default)]
@@ -49,7 +49,7 @@ pub(super) struct EventQuery {
     #[serde(default)]
     denied: bool,
 }
-fn fifty() -> u64 {
+fn default_last() -> u64 {
     50
 }
 
@@ -69,23 +69,23 @@ fn bytes(event: &EventLine) -> Bytes {
 pub(super) async fn events(
     _: Caller,
     State(app): State<Arc<App>>,
-    Asked(query): Asked<EventQuery>,
-) -> Result<Response, Refused> {
+    QueryParams(query): QueryParams<EventQuery>,
+) -> Result<Response, HttpError> {
     // Subscribe first, so that no event is lost between the history and the live stream.
-    let (kept, follow) = app.events.all();
+    let (cached, follow) = app.events.all();
     let end = read(&app, |store| Ok(history::end(store)?.sequence)).await;
-    let first_kept = kept.iter().map(|e| e.sequence).find(|s| *s > 0).unwrap_or(u64::MAX);
-    let newest = kept.iter().map(|e| e.sequence).chain(end.iter().copied()).max().unwrap_or(0);
+    let first_cached = cached.iter().map(|e| e.sequence).find(|s| *s > 0).unwrap_or(u64::MAX);
+    let newest = cached.iter().map(|e| e.sequence).chain(end.iter().copied()).max().unwrap_or(0);
     let from = match (query.from, &end) {
         (Some(from), _) => from,
         (None, Ok(_)) => newest.saturating_sub(query.last),
         // While the store is unavailable, a request for the latest events is served from memory.
-        (None, Err(_)) => newest.saturating_sub(query.last).max(first_kept - 1),
+        (None, Err(_)) => newest.saturating_sub(query.last).max(first_cached - 1),
     };
     // Prefer events in memory, which have their monotonic timestamps. Older ones come from the journal.
-    let until = if from.saturating_add(1) < first_kept { end?.min(first_kept - 1) } else { 0 };
-    let kept: Vec<EventLine> = kept.into_iter().filter(|e| e.sequence > from).collect();
-    let past = past(app, from, until).chain(stream::iter(kept).map(Ok));
+    let until = if from.saturating_add(1) < first_cached { end?.min(first_cached - 1) } else { 0 };
+    let cached: Vec<EventLine> = cached.into_iter().filter(|e| e.sequence > from).collect();
+    let past = past(app, from, until).chain(stream::iter(cached).map(Ok));
     let past = past.try_filter(move |e| ready(query.wants(e)));
     let past = past.take(query.limit.map_or(usize::MAX, |l| usize::try_from(l).unwrap_or(usize::MAX)));
     let body = if query.follow {
@@ -116,27 +116,27 @@ fn past(app: Arc<App>, from: u64, until: u64) -> impl Stream<Item = Result<Event
 
 /// The latest events from memory, preceded by a slice of the journal if there are few and the store is available.
 pub(super) async fn newest(app: &Arc<App>) -> Vec<EventLine> {
-    let (kept, _) = app.events.all();
-    if kept.len() >= history::SLICE_MAX {
-        return kept;
+    let (cached, _) = app.events.all();
+    if cached.len() >= history::SLICE_MAX {
+        return cached;
     }
-    let first = kept.iter().map(|e| e.sequence).find(|s| *s > 0);
+    let first = cached.iter().map(|e| e.sequence).find(|s| *s > 0);
     let before = read(app, move |store| {
         let until = first.map_or_else(|| Ok(history::end(store)?.sequence), |first| anyhow::Ok(first - 1))?;
         Ok(history::entries(store, until.saturating_sub(history::SLICE_MAX as u64), until, history::SLICE_MAX)?)
     });
-    before.await.unwrap_or_default().iter().map(event_line).chain(kept).collect()
+    before.await.unwrap_or_default().iter().map(event_line).chain(cached).collect()
 }
 
-fn internal(error: impl std::fmt::Display) -> Refused {
-    Refused::from(ApiError::new(Code::StoreUnavailable, error.to_string(), "check the server log").retryable())
+fn internal(error: impl std::fmt::Display) -> HttpError {
+    HttpError::from(ApiError::new(Code::StoreUnavailable, error.to_string(), "check the server log").retryable())
 }
 
 /// Reads from the store on a blocking thread.
 pub(super) async fn read<T: Send + 'static>(
     app: &Arc<App>,
     f: impl FnOnce(&dyn Store) -> Result<T> + Send + 'static,
-) -> Result<T, Refused> {
+) -> Result<T, HttpError> {
     let store = Arc::clone(&app.store);
     tokio::task::spawn_blocking(move || f(&*store)).await.map_err(internal)?.map_err(|e| internal(format!("{e:#}")))
 }
@@ -152,22 +152,26 @@ pub(super) struct Page {
 }
 
 #[utoipa::path(get, path = "/v1/audit", params(Page), responses((status = 200, body = api::Audit)))]
-pub(super) async fn audit(_: Caller, State(app): State<Arc<App>>, Asked(page): Asked<Page>) -> Answered<api::Audit> {
-    let (after, limit) = (page.after.unwrap_or(0), page.limit.unwrap_or(AUDITED));
-    let slice = read(&app, move |store| Ok(history::checked(store, after, limit)?)).await?;
-    let person = |e: &&Entry| matches!(&e.body, EntryBody::Event(event) if !PARTS.contains(&event.subject.0.as_str()));
+pub(super) async fn audit(
+    _: Caller,
+    State(app): State<Arc<App>>,
+    QueryParams(page): QueryParams<Page>,
+) -> JsonResult<api::Audit> {
+    let (after, limit) = (page.after.unwrap_or(0), page.limit.unwrap_or(AUDIT_PAGE_SIZE));
+    let slice = read(&app, move |store| Ok(history::verified_page(store, after, limit)?)).await?;
+    let by_operator = |e: &&Entry| matches!(&e.body, EntryBody::Event(event) if !RESERVED_SUBJECTS.contains(&event.subject.0.as_str()));
     Ok(Json(api::Audit {
         api_version: api::VERSION.to_owned(),
-        chain_intact: slice.fault.is_none(),
-        chain_fault: slice.fault,
+        chain_intact: slice.chain_error.is_none(),
+        chain_error: slice.chain_error,
         entries_checked: slice.entries.len() as u64,
-        acts: slice.entries.iter().filter(person).map(event_line).collect(),
+        actions: slice.entries.iter().filter(by_operator).map(event_line).collect(),
         next: slice.next,
     }))
 }
 
-fn none_such(id: u64) -> Refused {
-    Refused::from(ApiError::new(
+fn decision_not_found(id: u64) -> HttpError {
+    HttpError::from(ApiError::new(
         Code::NotFound,
         format!("there is no decision {id}"),
         "`tidegate decisions` lists them",
@@ -182,12 +186,16 @@ pub(super) struct Decisions {
 }
 
 #[utoipa::path(get, path = "/v1/decisions", params(Page), responses((status = 200, body = Decisions)))]
-pub(super) async fn decisions(_: Caller, State(app): State<Arc<App>>, Asked(page): Asked<Page>) -> Answered<Decisions> {
+pub(super) async fn decisions(
+    _: Caller,
+    State(app): State<Arc<App>>,
+    QueryParams(page): QueryParams<Page>,
+) -> JsonResult<Decisions> {
     let model = app.model()?;
     // A canary has its own decision.
-    let tried = model.rollout.as_ref().map_or(0, |r| r.decision);
-    let newest = model.decision.as_ref().map_or(0, |d| d.id).max(tried);
-    let limit = page.limit.unwrap_or(LISTED);
+    let canary = model.rollout.as_ref().map_or(0, |r| r.decision);
+    let newest = model.decision.as_ref().map_or(0, |d| d.id).max(canary);
+    let limit = page.limit.unwrap_or(DECISIONS_PAGE_SIZE);
     let found = read(&app, move |store| Ok(history::decisions(store, page.after, newest, limit)?)).await?;
     let decisions = found.iter().map(decision_head).collect();
     Ok(Json(Decisions { api_version: api::VERSION.to_owned(), decisions }))
@@ -197,19 +205,20 @@ pub(super) async fn decisions(_: Caller, State(app): State<Arc<App>>, Asked(page
 pub(super) async fn decision(
     _: Caller,
     State(app): State<Arc<App>>,
-    Named(id): Named<u64>,
-) -> Answered<api::DecisionDetail> {
+    PathParams(id): PathParams<u64>,
+) -> JsonResult<api::DecisionDetail> {
     let (decision, input) = read(&app, move |store| {
         let Some(decision) = history::decision(store, id)? else { return Ok(None) };
         let input = read_input(decision.input, |hash| store.get_blob(hash).ok().flatten())?;
         Ok(Some((decision, input)))
     })
     .await?
-    .ok_or_else(|| none_such(id))?;
+    .ok_or_else(|| decision_not_found(id))?;
     let output = tidegate_planner::cycle(&input);
     let mut detail = decision_head(&decision);
-    detail.same_kernel = tidegate_store::record::output_hash(&output) == decision.output_hash;
-    detail.places = words::places(&input.fleet, &output.report, |_, _| true, tidegate_planner::why::sentence);
+    detail.same_planner = tidegate_store::record::output_hash(&output) == decision.output_hash;
+    detail.locations =
+        words::locations(&input.fleet, &output.report, |_, _| true, tidegate_planner::why::reason_message);
     let verdict = |v| words::verdict(&input.fleet, v, &input.view.reports, input.now);
     detail.verdicts = output.verdicts.iter().map(verdict).collect();
     let model = app.model()?;
@@ -219,7 +228,11 @@ pub(super) async fn decision(
 }
 
 #[utoipa::path(post, path = "/v1/decisions/{id}/replay", params(("id" = u64, Path)), responses((status = 200, body = api::Replay)))]
-pub(super) async fn replay(_: Caller, State(app): State<Arc<App>>, Named(id): Named<u64>) -> Answered<api::Replay> {
+pub(super) async fn replay(
+    _: Caller,
+    State(app): State<Arc<App>>,
+    PathParams(id): PathParams<u64>,
+) -> JsonResult<api::Replay> {
     let started = clock::mono();
     let outcome = read(&app, move |store| {
         let Some(decision) = history::decision(store, id)? else { return Ok(None) };
@@ -227,13 +240,13 @@ pub(super) async fn replay(_: Caller, State(app): State<Arc<App>>, Named(id): Na
         Ok(Some(tidegate_store::record::replay(&decision, get, tidegate_planner::VERSION, tidegate_planner::cycle)?))
     })
     .await?
-    .ok_or_else(|| none_such(id))?;
+    .ok_or_else(|| decision_not_found(id))?;
     tracing::info!(decision = id, same = outcome.same, took = %clock::mono().since(started), "replayed");
     Ok(Json(api::Replay {
         api_version: api::VERSION.to_owned(),
         id,
         same: outcome.same,
-        other_kernel: outcome.other_kernel,
+        other_planner: outcome.other_planner,
         expected: hex(&outcome.expected_hash),
         got: hex(&outcome.got_hash),
         bytes: encode_cycle_output(&outcome.output).len() as u64,

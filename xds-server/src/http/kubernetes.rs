@@ -1,6 +1,6 @@
 //! Clusters and workloads, as this server observes them.
 
-use super::Answered;
+use super::JsonResult;
 use super::auth::Caller;
 use crate::app::App;
 use axum::Json;
@@ -11,7 +11,7 @@ use tidegate_controller::Model;
 use tidegate_domain::{Alarm, Placement, PoolIx, PoolStatus, ProblemKind, Reach, WorkloadRole};
 
 #[utoipa::path(get, path = "/v1/clusters", responses((status = 200, body = api::Clusters)))]
-pub(super) async fn clusters(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Clusters> {
+pub(super) async fn clusters(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Clusters> {
     let model = app.model()?;
     let fleet = &model.fleet;
     let lines = fleet.kubernetes.clusters.iter().enumerate().map(|(i, cluster)| {
@@ -51,7 +51,7 @@ pub(super) async fn clusters(_: Caller, State(app): State<Arc<App>>) -> Answered
 }
 
 #[utoipa::path(get, path = "/v1/workloads", responses((status = 200, body = api::Workloads)))]
-pub(super) async fn workloads(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Workloads> {
+pub(super) async fn workloads(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Workloads> {
     let model = app.model()?;
     let placements = model.fleet.kubernetes.placements.iter().enumerate();
     let workloads = placements.map(|(i, placement)| workload(&app, &model, i, placement)).collect();
@@ -77,7 +77,10 @@ fn workload(app: &App, model: &Model, index: usize, placement: &Placement) -> ap
         .filter(|split| splits.contains(&split.class) && fleet.permits_group(split.class, split.group))
         .flat_map(|split| {
             let name = format!("{} at {}", fleet.class_name(split.class), fleet.groups[split.group.at()].name);
-            split.waits.iter().map(move |wait| format!("{name}: {}", tidegate_planner::why::sentence(wait, fleet)))
+            split
+                .waits
+                .iter()
+                .map(move |wait| format!("{name}: {}", tidegate_planner::why::reason_message(wait, fleet)))
         });
     api::WorkloadLine {
         name: placement.name.clone(),
@@ -121,7 +124,7 @@ fn pool_line(app: &App, model: &Model, pool: PoolIx) -> api::PodPoolLine {
         incoming: report.map_or(0, |report| report.incoming),
         standby: report.map_or(0, |report| report.standby),
         state: status.as_str().to_owned(),
-        reason: tidegate_planner::why::pool_sentence(status, fleet.placement_of(pool)),
+        reason: tidegate_planner::why::pool_message(status, fleet.placement_of(pool)),
         problems: problems.collect(),
     }
 }

@@ -13,17 +13,17 @@ mod render;
 mod rollouts;
 mod writes;
 
-pub(crate) use front::Front;
+pub(crate) use front::ApiListener;
 
 use crate::app::App;
-use crate::metrics::Scene;
+use crate::metrics::ScrapeInputs;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use std::sync::Arc;
-use tidegate_api::document::Common;
+use tidegate_api::document::AuthAndErrors;
 use tidegate_api::{ApiError, Code};
 use utoipa::OpenApi;
 
@@ -32,21 +32,21 @@ const BODY_MAX: usize = 32 << 20;
 
 /// An API error as an HTTP response.
 #[derive(Debug)]
-pub(crate) struct Refused(Box<ApiError>);
+pub(crate) struct HttpError(Box<ApiError>);
 
-impl From<ApiError> for Refused {
+impl From<ApiError> for HttpError {
     fn from(error: ApiError) -> Self {
         Self(Box::new(error))
     }
 }
 
-impl From<Box<ApiError>> for Refused {
+impl From<Box<ApiError>> for HttpError {
     fn from(error: Box<ApiError>) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.catalogued().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         (status, Json(*self.0)).into_response()
@@ -54,12 +54,12 @@ impl IntoResponse for Refused {
 }
 
 /// The error for a background task that panicked or was cancelled.
-fn broken(error: &tokio::task::JoinError) -> ApiError {
+fn task_failed(error: &tokio::task::JoinError) -> ApiError {
     ApiError::new(Code::Internal, error.to_string(), "check the server log")
 }
 
 /// Result type of JSON handlers.
-pub(crate) type Answered<T> = Result<Json<T>, Refused>;
+pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
 
 #[derive(OpenApi)]
 #[openapi(
@@ -105,7 +105,7 @@ pub(crate) type Answered<T> = Result<Json<T>, Refused>;
         rollouts::withdraw,
         writes::join,
     ),
-    modifiers(&Common)
+    modifiers(&AuthAndErrors)
 )]
 struct Document;
 
@@ -159,41 +159,42 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
-        .fallback(nothing_here)
-        .method_not_allowed_fallback(not_so)
+        .fallback(unknown_path)
+        .method_not_allowed_fallback(method_not_allowed)
         .layer(axum::extract::DefaultBodyLimit::max(BODY_MAX))
         .with_state(app)
 }
 
-async fn nothing_here(uri: axum::http::Uri) -> Refused {
-    Refused::from(ApiError::new(
+async fn unknown_path(uri: axum::http::Uri) -> HttpError {
+    HttpError::from(ApiError::new(
         Code::NotFound,
         format!("the API has no {uri}"),
         "GET /v1/openapi.json lists the endpoints",
     ))
 }
 
-async fn not_so(method: axum::http::Method, uri: axum::http::Uri) -> Refused {
+async fn method_not_allowed(method: axum::http::Method, uri: axum::http::Uri) -> HttpError {
     let why = format!("{} does not take {method}", uri.path());
-    Refused::from(ApiError::new(Code::MethodNotAllowed, why, "GET /v1/openapi.json lists the endpoints"))
+    HttpError::from(ApiError::new(Code::MethodNotAllowed, why, "GET /v1/openapi.json lists the endpoints"))
 }
 
-async fn metrics(State(app): State<Arc<App>>) -> Result<String, Refused> {
+async fn metrics(State(app): State<Arc<App>>) -> Result<String, HttpError> {
     let model = app.model.load_full();
     let (store, unresolved, gossip) = (app.store.health(), app.unresolved.load().len(), &app.gossip.load_full());
-    let (model, engine, servers, present) = (model.as_deref(), &app.engine, &app.peers.lines(""), &app.peers.present());
+    let (model, engine, servers, components) =
+        (model.as_deref(), &app.engine, &app.peers.lines(""), &app.peers.components());
     let certificates = app.identity.as_ref().map_or_else(String::new, |identity| identity.page());
     app.metrics
-        .page(&Scene { model, engine, store: &store, unresolved, gossip, servers, present })
+        .page(&ScrapeInputs { model, engine, store: &store, unresolved, gossip, servers, components })
         .map(|page| page + &certificates + &app.paging.page() + &app.databases.page() + &app.market.page(model))
-        .map_err(|e| Refused::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
+        .map_err(|e| HttpError::from(ApiError::new(Code::Internal, e.to_string(), "report this as a bug")))
 }
 
-async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, Refused> {
+async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, HttpError> {
     app.model()?;
     if app.engine.tag().is_none() {
         let why = "no plan is committed yet";
-        return Err(Refused::from(
+        return Err(HttpError::from(
             ApiError::new(Code::NotReady, why, "retry after the first planning cycle").retryable(),
         ));
     }

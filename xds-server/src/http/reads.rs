@@ -1,11 +1,11 @@
 //! Read-only endpoints for the current state.
 
 use super::auth::Caller;
-use super::extract::{Asked, Named};
-use super::{Answered, broken, render};
+use super::extract::{PathParams, QueryParams};
+use super::{JsonResult, render, task_failed};
 use crate::app::App;
 use crate::clock;
-use crate::cost::Suppose;
+use crate::cost::WhatIfQuery;
 use axum::Json;
 use axum::extract::State;
 use std::sync::Arc;
@@ -13,55 +13,60 @@ use tidegate_api as api;
 use tidegate_api::words;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
-use tidegate_domain::{Accused, Endpoint, Verdict};
+use tidegate_domain::{Endpoint, Subject, Verdict};
 
 #[utoipa::path(get, path = "/v1/status", responses((status = 200, body = api::Status)))]
-pub(super) async fn status(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Status> {
+pub(super) async fn status(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Status> {
     let model = app.model()?;
     Ok(Json(render::status(&app, &model)))
 }
 
 #[utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts)))]
-pub(super) async fn verdicts(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Verdicts> {
+pub(super) async fn verdicts(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Verdicts> {
     let model = app.model()?;
     Ok(Json(words::verdicts(&model.fleet, &model.verdicts, &model.reports, &model.findings(), clock::mono())))
 }
 
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = api::Members)))]
-pub(super) async fn members(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Members> {
+pub(super) async fn members(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Members> {
     let model = app.model()?;
     let (gossip, now) = (app.gossip.load_full(), clock::mono());
-    let heard: Vec<(&str, bool)> = gossip.members.iter().map(|m| (m.name.as_str(), m.suspect)).collect();
-    let mut members = words::members(&model.fleet, &heard, &model.reports, |i| model.vantage_state(i, now), now);
-    app.peers.greetings.fill(&mut members.members, now);
+    let gossip_members: Vec<(&str, bool)> = gossip.members.iter().map(|m| (m.name.as_str(), m.suspect)).collect();
+    let mut members =
+        words::members(&model.fleet, &gossip_members, &model.reports, |i| model.vantage_state(i, now), now);
+    app.peers.handshakes.fill(&mut members.members, now);
     Ok(Json(api::Members { servers: render::servers(&app, &model), ..members }))
 }
 
 #[utoipa::path(get, path = "/v1/edges", responses((status = 200, body = api::Edges)))]
-pub(super) async fn edges(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Edges> {
+pub(super) async fn edges(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Edges> {
     let model = app.model()?;
     let edges = app.peers.edge_lines(model.generation);
     Ok(Json(api::Edges { api_version: api::VERSION.to_owned(), generation: model.generation, edges }))
 }
 
 #[utoipa::path(get, path = "/v1/databases", responses((status = 200, body = api::Databases)))]
-pub(super) async fn databases(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Databases> {
-    Ok(Json(app.databases.told(&*app.model()?, &app.events.all().0)?))
+pub(super) async fn databases(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Databases> {
+    Ok(Json(app.databases.status(&*app.model()?, &app.events.all().0)?))
 }
 
 #[utoipa::path(get, path = "/v1/splits", responses((status = 200, body = api::Splits)))]
-pub(super) async fn splits(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Splits> {
+pub(super) async fn splits(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Splits> {
     let model = app.model()?;
     let splits = model.plan.as_ref().map_or_else(Vec::new, |p| words::splits(&model.fleet, p));
     Ok(Json(api::Splits { api_version: api::VERSION.to_owned(), generation: model.generation, splits }))
 }
 
 #[utoipa::path(get, path = "/v1/plan", params(("lose" = Option<String>, Query), ("price" = Option<String>, Query)), responses((status = 200, body = api::WhatIf)))]
-pub(super) async fn what_if(_: Caller, State(app): State<Arc<App>>, asked: Asked<Suppose>) -> Answered<api::WhatIf> {
+pub(super) async fn what_if(
+    _: Caller,
+    State(app): State<Arc<App>>,
+    query: QueryParams<WhatIfQuery>,
+) -> JsonResult<api::WhatIf> {
     let model = app.model()?;
     // Computing a full plan takes too long for an I/O thread.
-    let planned = move || (asked.0.answer(&model, clock::now()), model);
-    let (traffic, model) = app.market.in_turn(planned).await.map_err(|e| broken(&e))?;
+    let planned = move || (query.0.answer(&model, clock::now()), model);
+    let (traffic, model) = app.market.run_exclusive(planned).await.map_err(|e| task_failed(&e))?;
     let traffic = traffic.map_err(crate::cluster::refusal)?;
     Ok(Json(app.databases.what_if(&model, traffic)?))
 }
@@ -78,8 +83,8 @@ fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {
 pub(super) async fn explain_service(
     _: Caller,
     State(app): State<Arc<App>>,
-    Named(name): Named<String>,
-) -> Answered<api::Explanation> {
+    PathParams(name): PathParams<String>,
+) -> JsonResult<api::Explanation> {
     let model = app.model()?;
     let fleet = &model.fleet;
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == name) else {
@@ -87,103 +92,103 @@ pub(super) async fn explain_service(
         return Err(not_found("service", &name, &known).into());
     };
     let service = tidegate_domain::ServiceIx::from(at);
-    let places = words::places(
+    let locations = words::locations(
         fleet,
         &model.report,
         |s, f| f.classes[s.class.at()].service == service,
-        tidegate_planner::why::sentence,
+        tidegate_planner::why::reason_message,
     );
-    let mut sentences = general(&model);
-    let out: Vec<&api::PlaceLine> = places.iter().filter(|p| p.disposition == "excluded").collect();
+    let mut messages = general(&model);
+    let out: Vec<&api::LocationLine> = locations.iter().filter(|p| p.disposition == "excluded").collect();
     if !out.is_empty() {
-        sentences.push(format!(
+        messages.push(format!(
             "{} of {} class and region pairs are excluded; see the reasons below",
             out.len(),
-            places.len()
+            locations.len()
         ));
     }
-    Ok(Json(explanation(&model, format!("service {name}"), sentences, places, |_| true)))
+    Ok(Json(explanation(&model, format!("service {name}"), messages, locations, |_| true)))
 }
 
 #[utoipa::path(get, path = "/v1/explain/provider/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
 pub(super) async fn explain_provider(
     _: Caller,
     State(app): State<Arc<App>>,
-    Named(name): Named<String>,
-) -> Answered<api::Explanation> {
-    explain_place(&app, "provider", &name).await
+    PathParams(name): PathParams<String>,
+) -> JsonResult<api::Explanation> {
+    explain_subject(&app, "provider", &name).await
 }
 
 #[utoipa::path(get, path = "/v1/explain/region/{provider}/{region}", params(("provider" = String, Path), ("region" = String, Path)), responses((status = 200, body = api::Explanation)))]
 pub(super) async fn explain_region(
     _: Caller,
     State(app): State<Arc<App>>,
-    Named((provider, region)): Named<(String, String)>,
-) -> Answered<api::Explanation> {
-    explain_place(&app, "region", &format!("{provider}/{region}")).await
+    PathParams((provider, region)): PathParams<(String, String)>,
+) -> JsonResult<api::Explanation> {
+    explain_subject(&app, "region", &format!("{provider}/{region}")).await
 }
 
 #[utoipa::path(get, path = "/v1/explain/endpoint/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
 pub(super) async fn explain_endpoint(
     _: Caller,
     State(app): State<Arc<App>>,
-    Named(name): Named<String>,
-) -> Answered<api::Explanation> {
-    explain_place(&app, "endpoint", &name).await
+    PathParams(name): PathParams<String>,
+) -> JsonResult<api::Explanation> {
+    explain_subject(&app, "endpoint", &name).await
 }
 
 /// Explains a provider, region or endpoint: the evidence for its verdict, what would change it, and recent events.
-async fn explain_place(app: &Arc<App>, kind: &str, name: &str) -> Answered<api::Explanation> {
+async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<api::Explanation> {
     let model = app.model()?;
     let (fleet, now) = (&model.fleet, clock::mono());
-    let about = words::place_named(fleet, kind, name).map_err(|known| not_found(kind, name, &known))?;
-    let mut places = words::places(fleet, &model.report, |_, _| true, tidegate_planner::why::sentence);
+    let about = words::find_subject(fleet, kind, name).map_err(|known| not_found(kind, name, &known))?;
+    let mut locations = words::locations(fleet, &model.report, |_, _| true, tidegate_planner::why::reason_message);
     let service = |e: &Endpoint| format!("{}/", fleet.services[e.service.at()].name);
-    places.retain(|p| match about {
-        Accused::Provider(_) => p.region.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')),
-        Accused::Region(_) => p.region == name,
-        Accused::Endpoint(e) => {
+    locations.retain(|p| match about {
+        Subject::Provider(_) => p.region.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')),
+        Subject::Region(_) => p.region == name,
+        Subject::Endpoint(e) => {
             let of = &fleet.endpoints[e.at()];
             p.region == fleet.regions[of.region.at()].name.to_string() && p.class.starts_with(&service(of))
         }
     });
     // A location without endpoints has no verdict.
-    let verdict = model.verdicts.iter().find(|v| v.accused == about);
-    let said = |v: &Verdict| format!("it is {}: {}", v.health.word(), v.evidence(fleet, &model.findings()));
-    let mut sentences = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), said)];
-    sentences.extend(general(&model));
+    let verdict = model.verdicts.iter().find(|v| v.subject == about);
+    let describe = |v: &Verdict| format!("it is {}: {}", v.health.as_str(), v.evidence(fleet, &model.findings()));
+    let mut messages = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), describe)];
+    messages.extend(general(&model));
     let drains = model.intents.drains.iter().filter(|d| words::concerns(fleet, about, d.scope.into()));
-    sentences.extend(drains.map(|d| format!("drain #{} by {}: {}", d.id, d.by.0, d.reason)));
+    messages.extend(drains.map(|d| format!("drain #{} by {}: {}", d.id, d.by.0, d.reason)));
     let changes = |v| tidegate_planner::why::would_change(v, &model.state, fleet, now);
     let would_change = verdict.map(changes).unwrap_or_default();
-    let lately = words::lately(fleet, about, &super::history::newest(app).await);
-    let concerns = |a: Accused| words::concerns(fleet, about, a);
-    let explanation = explanation(&model, format!("{kind} {name}"), sentences, places, concerns);
-    Ok(Json(api::Explanation { would_change, lately, ..explanation }))
+    let recent_events = words::recent_events(fleet, about, &super::history::newest(app).await);
+    let concerns = |a: Subject| words::concerns(fleet, about, a);
+    let explanation = explanation(&model, format!("{kind} {name}"), messages, locations, concerns);
+    Ok(Json(api::Explanation { would_change, recent_events, ..explanation }))
 }
 
 fn general(model: &Model) -> Vec<String> {
-    let mut sentences: Vec<String> = model.alarms.iter().map(|a| format!("alarm: {}", a.text)).collect();
-    sentences.extend(words::found(&model.findings()));
-    sentences.extend(model.decision.as_ref().map(|d| format!("last decision #{}: {}", d.id, d.summary)));
-    sentences.extend(model.waits().into_iter().map(|w| format!("waiting: {w}")));
-    sentences
+    let mut messages: Vec<String> = model.alarms.iter().map(|a| format!("alarm: {}", a.text)).collect();
+    messages.extend(words::finding_messages(&model.findings()));
+    messages.extend(model.decision.as_ref().map(|d| format!("last decision #{}: {}", d.id, d.summary)));
+    messages.extend(model.waits().into_iter().map(|w| format!("waiting: {w}")));
+    messages
 }
 
 fn explanation(
     model: &Model,
     about: String,
-    sentences: Vec<String>,
-    places: Vec<api::PlaceLine>,
-    concerns: impl Fn(Accused) -> bool,
+    messages: Vec<String>,
+    locations: Vec<api::LocationLine>,
+    concerns: impl Fn(Subject) -> bool,
 ) -> api::Explanation {
     let now = clock::mono();
     let verdicts = model
         .verdicts
         .iter()
-        .filter(|v| concerns(v.accused))
+        .filter(|v| concerns(v.subject))
         .map(|v| words::verdict(&model.fleet, v, &model.reports, now));
-    let (verdicts, would_change, lately) = (verdicts.collect(), Vec::new(), Vec::new());
+    let (verdicts, would_change, recent_events) = (verdicts.collect(), Vec::new(), Vec::new());
     let api_version = api::VERSION.to_owned();
-    api::Explanation { api_version, about, sentences, places, verdicts, would_change, lately }
+    api::Explanation { api_version, about, messages, locations, verdicts, would_change, recent_events }
 }

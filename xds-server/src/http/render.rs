@@ -6,14 +6,14 @@ use tidegate_api as api;
 use tidegate_api::tokens::hex;
 use tidegate_api::words;
 use tidegate_controller::{DrainPhase, DrainProgress, Model, StoreState};
-use tidegate_domain::{Accused, Drain, Health, Scope};
+use tidegate_domain::{Drain, Health, Scope, Subject};
 
 pub(super) fn store(state: &StoreState) -> String {
     match state {
-        StoreState::Well => "ok".to_owned(),
-        StoreState::Full { words } => format!("FULL: {words}"),
-        StoreState::Unavailable { words } => format!("does not answer: {words}"),
-        StoreState::Older { words } => format!("OLDER than what edges know: {words}"),
+        StoreState::Healthy => "ok".to_owned(),
+        StoreState::Full { message } => format!("FULL: {message}"),
+        StoreState::Unavailable { message } => format!("does not answer: {message}"),
+        StoreState::RolledBack { message } => format!("OLDER than what edges know: {message}"),
     }
 }
 
@@ -21,17 +21,17 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
     let fleet = &model.fleet;
     let now = clock::mono();
     let wall = clock::wall();
-    let unwell = words::unwell(fleet, &model.verdicts, &model.findings(), now);
+    let unhealthy = words::unhealthy(fleet, &model.verdicts, &model.findings(), now);
     let progress = app.peers.progress(model.generation);
     let edges = u32::try_from(progress.acked + progress.outstanding.len()).unwrap_or(u32::MAX);
-    let down = model.verdicts.iter().any(|v| !matches!(v.accused, Accused::Endpoint(_)) && v.health == Health::Down);
+    let down = model.verdicts.iter().any(|v| !matches!(v.subject, Subject::Endpoint(_)) && v.health == Health::Down);
     let unresolved = app.unresolved.load();
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
     alarms.extend(app.databases.alarms(model));
-    let driver = driver(app, model);
-    let decides = model.store == StoreState::Well && !driver.as_ref().is_some_and(api::DriverState::is_nobody);
-    let summary = match (alarms.is_empty() && decides, down, unwell.is_empty()) {
+    let driver = leader(app, model);
+    let decides = model.store == StoreState::Healthy && !driver.as_ref().is_some_and(api::LeaderStatus::is_vacant);
+    let summary = match (alarms.is_empty() && decides, down, unhealthy.is_empty()) {
         (false, _, _) => "alarm",
         (true, true, _) => "outage",
         (true, false, false) => "degraded",
@@ -42,10 +42,10 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
         api_version: api::VERSION.to_owned(),
         server_version: env!("CARGO_PKG_VERSION").to_owned(),
         summary: summary.to_owned(),
-        unwell,
+        unhealthy,
         decision: decision_line(model),
         term: model.term,
-        driver,
+        leader: driver,
         generation: model.generation,
         fleet: fleet.revision.to_string(),
         policy: hex(&model.mask.bundle[..6]),
@@ -68,17 +68,17 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
 }
 
 /// The current leader, if the store is shared.
-fn driver(app: &App, model: &Model) -> Option<api::DriverState> {
-    let row = model.driver.clone();
+fn leader(app: &App, model: &Model) -> Option<api::LeaderStatus> {
+    let row = model.leader.clone();
     app.store.is_shared().then(|| {
         let (name, api) = row.map_or_else(Default::default, |row| (row.name, row.api));
-        api::DriverState { here: model.drives, name, api }
+        api::LeaderStatus { here: model.is_leader, name, api }
     })
 }
 
 /// All servers of the store, as this one sees them.
 pub(super) fn servers(app: &App, model: &Model) -> Vec<api::ServerLine> {
-    app.peers.lines(model.driver.as_ref().map_or("", |driver| driver.name.as_str()))
+    app.peers.lines(model.leader.as_ref().map_or("", |leader| leader.name.as_str()))
 }
 
 pub(super) fn decision_line(model: &Model) -> Option<api::DecisionLine> {
@@ -108,7 +108,7 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
     };
     api::DrainState {
         id: drain.id,
-        place: match drain.scope {
+        location: match drain.scope {
             Scope::Provider(p) => fleet.providers[p.at()].name.to_string(),
             Scope::Region(r) => fleet.regions[r.at()].name.to_string(),
         },

@@ -1,10 +1,10 @@
 //! Write endpoints. Every write needs a reason and at least the `operator` role.
 
 use super::auth::Caller;
-use super::extract::{Named, Wish, bad};
-use super::{Answered, Refused, broken, render};
+use super::extract::{JsonBody, PathParams, bad_request};
+use super::{HttpError, JsonResult, render, task_failed};
 use crate::app::App;
-use crate::cluster::Home;
+use crate::cluster::ServerContext;
 use crate::{clock, feed, start};
 use axum::Json;
 use axum::extract::State;
@@ -13,7 +13,7 @@ use tidegate_api as api;
 use tidegate_api::tokens::Role;
 use tidegate_api::words;
 use tidegate_api::{ApiError, Code};
-use tidegate_controller::{Answer, Ask, First, Input, Model, RampAsk};
+use tidegate_controller::{CommandReply, Input, Model, OperatorCommand, RampCommand, RolloutMode};
 use tidegate_domain::{Fleet, Millis, Plan};
 use tidegate_translate::hosts;
 
@@ -21,51 +21,51 @@ use tidegate_translate::hosts;
 const GRACE: Millis = Millis(300_000);
 
 /// Default duration of a provider API override.
-const API_WORD: Millis = Millis(4 * 3_600_000);
+const API_OVERRIDE_TTL: Millis = Millis(4 * 3_600_000);
 
 /// A write request with its caller and reason. Every denial is journaled, either here or by the controller.
-pub(super) struct Act<'a> {
+pub(super) struct AuditedWrite<'a> {
     app: &'a App,
     caller: &'a Caller,
     /// Description for the audit log, such as `the drain of aws`.
-    asked: String,
+    description: String,
     reason: &'a str,
 }
 
-impl<'a> Act<'a> {
+impl<'a> AuditedWrite<'a> {
     /// Validates the caller's role and the reason.
     pub(super) async fn new(
         app: &'a App,
         caller: &'a Caller,
         role: Role,
-        asked: String,
+        description: String,
         reason: &'a str,
-    ) -> Result<Self, Refused> {
-        let act = Self { app, caller, asked, reason: reason.trim() };
-        let no_reason = || bad("the reason is empty", "give a short reason; it is recorded in the audit log");
-        let good = caller.needs(role, &act.asked);
-        let good = good.and_then(|()| if act.reason.is_empty() { Err(Box::new(no_reason())) } else { Ok(()) });
+    ) -> Result<Self, HttpError> {
+        let write = Self { app, caller, description, reason: reason.trim() };
+        let no_reason = || bad_request("the reason is empty", "give a short reason; it is recorded in the audit log");
+        let good = caller.needs(role, &write.description);
+        let good = good.and_then(|()| if write.reason.is_empty() { Err(Box::new(no_reason())) } else { Ok(()) });
         match good {
-            Ok(()) => Ok(act),
-            Err(error) => Err(act.refused(*error).await),
+            Ok(()) => Ok(write),
+            Err(error) => Err(write.refused(*error).await),
         }
     }
 
     /// Journals a denial. The request is denied even if journaling fails.
-    pub(super) async fn refused(&self, error: ApiError) -> Refused {
+    pub(super) async fn refused(&self, error: ApiError) -> HttpError {
         let details = if error.details.is_empty() { String::new() } else { format!(": {}", error.details.join("; ")) };
-        let (by, reason, asked) = (self.caller.subject.clone(), self.reason.to_owned(), self.asked.clone());
+        let (by, reason, description) = (self.caller.subject.clone(), self.reason.to_owned(), self.description.clone());
         let why = format!("{}{details}", error.message);
-        let _ = self.app.inputs.send(Input::Refused { by, reason, asked, why }).await;
-        Refused::from(error)
+        let _ = self.app.inputs.send(Input::Refused { by, reason, asked: description, why }).await;
+        HttpError::from(error)
     }
 
-    pub(super) async fn ask(&self, ask: Ask) -> Result<Answer, Refused> {
-        Ok(self.app.ask(&self.caller.subject, self.reason, ask).await?)
+    pub(super) async fn submit(&self, command: OperatorCommand) -> Result<CommandReply, HttpError> {
+        Ok(self.app.submit(&self.caller.subject, self.reason, command).await?)
     }
 }
 
-fn drain_answer(model: &Model, answer: &Answer) -> api::DrainAnswer {
+fn drain_answer(model: &Model, answer: &CommandReply) -> api::DrainAnswer {
     let changes = |(before, after): &(Arc<Plan>, Arc<Plan>)| words::changes(&model.fleet, before, after);
     api::DrainAnswer {
         api_version: api::VERSION.to_owned(),
@@ -80,14 +80,19 @@ fn drain_answer(model: &Model, answer: &Answer) -> api::DrainAnswer {
 pub(super) async fn drain(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Wish(wish): Wish<api::DrainRequest>,
-) -> Answered<api::DrainAnswer> {
-    let api::DrainRequest { place, service, for_ms, grace_ms, reason: why, dry_run } = wish;
+    JsonBody(request): JsonBody<api::DrainRequest>,
+) -> JsonResult<api::DrainAnswer> {
+    let api::DrainRequest { location, service, for_ms, grace_ms, reason: why, dry_run } = request;
     let role = if dry_run { Role::Viewer } else { Role::Operator };
     let model = app.model()?;
-    let ask =
-        Ask::Drain { place, service, lasting: for_ms.map(Millis), grace: grace_ms.map_or(GRACE, Millis), dry_run };
-    let answer = Act::new(&app, &caller, role, ask.noun(), &why).await?.ask(ask).await?;
+    let command = OperatorCommand::Drain {
+        location,
+        service,
+        duration: for_ms.map(Millis),
+        grace: grace_ms.map_or(GRACE, Millis),
+        dry_run,
+    };
+    let answer = AuditedWrite::new(&app, &caller, role, command.description(), &why).await?.submit(command).await?;
     Ok(Json(drain_answer(&model, &answer)))
 }
 
@@ -95,13 +100,13 @@ pub(super) async fn drain(
 pub(super) async fn restore(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Wish(wish): Wish<api::RestoreRequest>,
-) -> Answered<api::DrainAnswer> {
-    let api::RestoreRequest { place, service, reason: why, dry_run } = wish;
+    JsonBody(request): JsonBody<api::RestoreRequest>,
+) -> JsonResult<api::DrainAnswer> {
+    let api::RestoreRequest { location, service, reason: why, dry_run } = request;
     let role = if dry_run { Role::Viewer } else { Role::Operator };
     let model = app.model()?;
-    let ask = Ask::Restore { place, service, dry_run };
-    let answer = Act::new(&app, &caller, role, ask.noun(), &why).await?.ask(ask).await?;
+    let command = OperatorCommand::Restore { location, service, dry_run };
+    let answer = AuditedWrite::new(&app, &caller, role, command.description(), &why).await?.submit(command).await?;
     Ok(Json(drain_answer(&model, &answer)))
 }
 
@@ -109,19 +114,23 @@ pub(super) async fn restore(
 pub(super) async fn database(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Named(name): Named<String>,
-    Wish(wish): Wish<api::DatabaseRequest>,
-) -> Answered<api::DatabaseAnswer> {
-    let act = Act::new(&app, &caller, wish.role(), wish.noun(&name), &wish.reason).await?;
-    let audit = app.ask(&caller.subject, act.reason, Ask::Database { database: name.clone(), order: wish.noun(&name) });
-    match app.databases.named(&*app.model()?, &name)?.order(&wish, audit).await {
+    PathParams(name): PathParams<String>,
+    JsonBody(request): JsonBody<api::DatabaseRequest>,
+) -> JsonResult<api::DatabaseAnswer> {
+    let write = AuditedWrite::new(&app, &caller, request.role(), request.description(&name), &request.reason).await?;
+    let audit = app.submit(
+        &caller.subject,
+        write.reason,
+        OperatorCommand::Database { database: name.clone(), order: request.description(&name) },
+    );
+    match app.databases.named(&*app.model()?, &name)?.execute(&request, audit).await {
         Ok(answer) => Ok(Json(answer)),
-        Err(error) => Err(act.refused(*error).await),
+        Err(error) => Err(write.refused(*error).await),
     }
 }
 
 #[utoipa::path(get, path = "/v1/drains", responses((status = 200, body = api::Drains)))]
-pub(super) async fn drains(_: Caller, State(app): State<Arc<App>>) -> Answered<api::Drains> {
+pub(super) async fn drains(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Drains> {
     let model = app.model()?;
     let drains = model.intents.drains.iter().map(|d| render::drain(&app, &model, d)).collect();
     Ok(Json(api::Drains { api_version: api::VERSION.to_owned(), drains }))
@@ -131,8 +140,8 @@ pub(super) async fn drains(_: Caller, State(app): State<Arc<App>>) -> Answered<a
 pub(super) async fn drain_state(
     _: Caller,
     State(app): State<Arc<App>>,
-    Named(id): Named<u64>,
-) -> Answered<api::DrainState> {
+    PathParams(id): PathParams<u64>,
+) -> JsonResult<api::DrainState> {
     let model = app.model()?;
     let Some(drain) = model.intents.drains.iter().find(|d| d.id == id) else {
         return Err(ApiError::new(
@@ -149,104 +158,132 @@ pub(super) async fn drain_state(
 pub(super) async fn automation(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Wish(wish): Wish<api::AutomationRequest>,
-) -> Answered<api::Done> {
-    let api::AutomationRequest { action, kind, for_ms, reason: why } = wish;
-    let asked = format!("automation {action} of {kind} moves");
-    let act = Act::new(&app, &caller, Role::Operator, asked, &why).await?;
+    JsonBody(request): JsonBody<api::AutomationRequest>,
+) -> JsonResult<api::Done> {
+    let api::AutomationRequest { action, kind, for_ms, reason: why } = request;
+    let description = format!("automation {action} of {kind} moves");
+    let write = AuditedWrite::new(&app, &caller, Role::Operator, description, &why).await?;
     let pause = match action.as_str() {
         "pause" => true,
         "resume" => false,
-        other => return Err(act.refused(bad(format!("unknown action `{other}`"), "use pause or resume")).await),
+        other => {
+            return Err(write.refused(bad_request(format!("unknown action `{other}`"), "use pause or resume")).await);
+        }
     };
     let (safety, economic) = match kind.as_str() {
         "safety" => (true, false),
         "economic" => (false, true),
         "all" => (true, true),
-        other => return Err(act.refused(bad(format!("unknown kind `{other}`"), "use safety, economic or all")).await),
+        other => {
+            return Err(write
+                .refused(bad_request(format!("unknown kind `{other}`"), "use safety, economic or all"))
+                .await);
+        }
     };
-    done(&act.ask(Ask::Automation { pause, safety, economic, lasting: for_ms.map(Millis) }).await?)
+    done(&write.submit(OperatorCommand::Automation { pause, safety, economic, duration: for_ms.map(Millis) }).await?)
 }
 
 #[utoipa::path(post, path = "/v1/providers/{name}/api", params(("name" = String, Path)), request_body = api::ProviderApiRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn provider_api(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Named(provider): Named<String>,
-    Wish(wish): Wish<api::ProviderApiRequest>,
-) -> Answered<api::Done> {
-    let api::ProviderApiRequest { word, for_ms, reason: why } = wish;
-    let asked = format!("the override `{word}` for the API of {provider}");
-    let act = Act::new(&app, &caller, Role::Operator, asked, &why).await?;
-    let trouble = match word.as_str() {
+    PathParams(provider): PathParams<String>,
+    JsonBody(request): JsonBody<api::ProviderApiRequest>,
+) -> JsonResult<api::Done> {
+    let api::ProviderApiRequest { state, for_ms, reason: why } = request;
+    let description = format!("the override `{state}` for the API of {provider}");
+    let write = AuditedWrite::new(&app, &caller, Role::Operator, description, &why).await?;
+    let impaired = match state.as_str() {
         "trouble" => Some(true),
         "well" => Some(false),
         "forget" => None,
-        other => return Err(act.refused(bad(format!("unknown override `{other}`"), "use trouble, well or forget")).await),
+        other => {
+            return Err(write
+                .refused(bad_request(format!("unknown override `{other}`"), "use trouble, well or forget"))
+                .await);
+        }
     };
-    done(&act.ask(Ask::ProviderApi { provider, trouble, lasting: for_ms.map_or(API_WORD, Millis) }).await?)
+    done(
+        &write
+            .submit(OperatorCommand::ProviderApi {
+                provider,
+                impaired,
+                duration: for_ms.map_or(API_OVERRIDE_TTL, Millis),
+            })
+            .await?,
+    )
 }
 
 #[utoipa::path(post, path = "/v1/ramp", request_body = api::RampRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn ramp(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Wish(wish): Wish<api::RampRequest>,
-) -> Answered<api::Done> {
-    let api::RampRequest { action, reason: why } = wish;
-    let act = Act::new(&app, &caller, Role::Operator, format!("ramp {action}"), &why).await?;
-    let ask = match action.as_str() {
-        "pause" => RampAsk::Pause,
-        "resume" => RampAsk::Resume,
-        "abort" => RampAsk::Abort,
-        other => return Err(act.refused(bad(format!("unknown action `{other}`"), "use pause, resume or abort")).await),
+    JsonBody(request): JsonBody<api::RampRequest>,
+) -> JsonResult<api::Done> {
+    let api::RampRequest { action, reason: why } = request;
+    let write = AuditedWrite::new(&app, &caller, Role::Operator, format!("ramp {action}"), &why).await?;
+    let command = match action.as_str() {
+        "pause" => RampCommand::Pause,
+        "resume" => RampCommand::Resume,
+        "abort" => RampCommand::Abort,
+        other => {
+            return Err(write
+                .refused(bad_request(format!("unknown action `{other}`"), "use pause, resume or abort"))
+                .await);
+        }
     };
-    done(&act.ask(Ask::Ramp(ask)).await?)
+    done(&write.submit(OperatorCommand::Ramp(command)).await?)
 }
 
-#[utoipa::path(post, path = "/v1/joins", request_body = api::JoinAsked, responses((status = 200, body = api::JoinToken)))]
+#[utoipa::path(post, path = "/v1/joins", request_body = api::JoinTokenRequest, responses((status = 200, body = api::JoinToken)))]
 pub(super) async fn join(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Wish(wish): Wish<api::JoinAsked>,
-) -> Answered<api::JoinToken> {
-    let api::JoinAsked { vantage, for_ms, reason: why } = wish;
-    let (ask, lasting) = (Ask::Invite { vantage: vantage.clone(), lasting: Millis(for_ms) }, Millis(for_ms));
-    let act = Act::new(&app, &caller, Role::Admin, ask.noun(), &why).await?;
-    let made = feed::invite(&app.invitations, &vantage, lasting);
+    JsonBody(request): JsonBody<api::JoinTokenRequest>,
+) -> JsonResult<api::JoinToken> {
+    let api::JoinTokenRequest { vantage, for_ms, reason: why } = request;
+    let (command, duration) =
+        (OperatorCommand::Invite { vantage: vantage.clone(), ttl: Millis(for_ms) }, Millis(for_ms));
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, command.description(), &why).await?;
+    let made = feed::invite(&app.invitations, &vantage, duration);
     let token = match made {
         Ok(token) => token,
-        Err(error) => return Err(act.refused(bad(error.to_string(), "change `for_ms`, or wait for unused tokens to expire")).await),
+        Err(error) => {
+            return Err(write
+                .refused(bad_request(error.to_string(), "change `for_ms`, or wait for unused tokens to expire"))
+                .await);
+        }
     };
     // If journaling fails, the token is never returned and expires unused.
-    act.ask(ask).await?;
-    let until_ms = (clock::wall() + lasting).0;
+    write.submit(command).await?;
+    let until_ms = (clock::wall() + duration).0;
     Ok(Json(api::JoinToken { api_version: api::VERSION.to_owned(), vantage, token, until_ms }))
 }
 
-pub(super) fn done(answer: &Answer) -> Answered<api::Done> {
-    let Answer { id: _, sentences, plans: _, changed } = answer;
-    Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: *changed, sentences: sentences.clone() }))
+pub(super) fn done(answer: &CommandReply) -> JsonResult<api::Done> {
+    let CommandReply { id: _, sentences: messages, plans: _, changed } = answer;
+    Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: *changed, messages: messages.clone() }))
 }
 
 #[utoipa::path(post, path = "/v1/config/reload", request_body = api::ReloadRequest, responses((status = 200, body = api::Done)))]
 pub(super) async fn reload(
     caller: Caller,
     State(app): State<Arc<App>>,
-    Wish(wish): Wish<api::ReloadRequest>,
-) -> Answered<api::Done> {
-    let api::ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason: why } = wish;
-    let asked = if dry_run { "a preview of a configuration reload" } else { "a configuration reload" };
-    let act = Act::new(&app, &caller, Role::Admin, asked.to_owned(), &why).await?;
+    JsonBody(request): JsonBody<api::ReloadRequest>,
+) -> JsonResult<api::Done> {
+    let api::ReloadRequest { documents, yes_remove, accept_gap, dry_run, reason: why } = request;
+    let description = if dry_run { "a preview of a configuration reload" } else { "a configuration reload" };
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &why).await?;
     let model = app.model()?;
-    let (ask, notes) = match prepare(&app, documents, &model, (yes_remove, accept_gap, dry_run), First::All).await {
-        Ok(ready) => ready,
-        Err(error) => return Err(act.refused(*error).await),
-    };
-    let answer = act.ask(ask).await?;
-    let mut sentences = answer.sentences.clone();
-    sentences.extend(notes);
-    Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: answer.changed, sentences }))
+    let (command, notes) =
+        match prepare(&app, documents, &model, (yes_remove, accept_gap, dry_run), RolloutMode::All).await {
+            Ok(ready) => ready,
+            Err(error) => return Err(write.refused(*error).await),
+        };
+    let answer = write.submit(command).await?;
+    let mut messages = answer.sentences.clone();
+    messages.extend(notes);
+    Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: answer.changed, messages }))
 }
 
 /// Builds a reload command from the submitted documents, or from the server's directory if there are none. Returns it
@@ -256,52 +293,56 @@ pub(super) async fn prepare(
     documents: Vec<api::Document>,
     model: &Arc<Model>,
     (yes_remove, accept_gap, dry_run): (bool, bool, bool),
-    first: First,
-) -> Result<(Ask, Vec<String>), Box<ApiError>> {
-    let (dir, stands) = (app.flags.config.clone(), Arc::clone(&model.fleet));
+    first: RolloutMode,
+) -> Result<(OperatorCommand, Vec<String>), Box<ApiError>> {
+    let (dir, active) = (app.flags.config.clone(), Arc::clone(&model.fleet));
     let widenings_refused = app.metrics.widenings_refused.clone();
     let read = tokio::task::spawn_blocking(move || {
         let loaded = match (documents.is_empty(), dir) {
             (true, Some(dir)) => tidegate_config::load_dir(&dir),
             _ => tidegate_config::load_documents(documents.into_iter().map(|d| (d.name, d.text)).collect()),
         };
-        let loaded = loaded.map_err(|faults| {
-            let details: Vec<String> = faults.to_string().lines().map(str::to_owned).collect();
-            let what = format!("{}; nothing was changed", words::counted(faults.errors(), "fault"));
+        let loaded = loaded.map_err(|errors| {
+            let details: Vec<String> = errors.to_string().lines().map(str::to_owned).collect();
+            let what = format!("{}; nothing was changed", words::counted(errors.errors(), "fault"));
             let next = "`tidegate config check DIR` prints the same list";
             Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details))
         })?;
-        let change = tidegate_config::compare(&stands, &loaded.fleet);
+        let change = tidegate_config::compare(&active, &loaded.fleet);
         let removals = tidegate_config::guard(&change, false).err().unwrap_or_default();
         let removals = removals.iter().map(ToString::to_string).collect();
         let changes = if change.same { Vec::new() } else { change.to_string().lines().map(str::to_owned).collect() };
         let mut notes: Vec<String> = change.widenings.iter().map(|w| format!("WIDENS {w}")).collect();
         notes.extend(loaded.warnings.iter().map(ToString::to_string));
-        let candidate = start::candidate(loaded, &widenings_refused).map_err(|faults| {
-            let what = format!("{} in the policy; nothing was changed", words::counted(faults.len(), "fault"));
+        let candidate = start::candidate(loaded, &widenings_refused).map_err(|errors| {
+            let what = format!("{} in the policy; nothing was changed", words::counted(errors.len(), "fault"));
             Box::new(
-                ApiError::new(Code::PolicyFaults, what, "`tidegate policy check DIR` shows more").with_details(faults),
+                ApiError::new(Code::PolicyFaults, what, "`tidegate policy check DIR` shows more").with_details(errors),
             )
         })?;
-        let (candidate, from) = (Box::new(candidate), stands.revision);
-        Ok((Ask::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run }, notes))
+        let (candidate, from) = (Box::new(candidate), active.revision);
+        Ok((
+            OperatorCommand::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run },
+            notes,
+        ))
     });
-    let ready: Result<(Ask, Vec<String>), Box<ApiError>> = read.await.map_err(|e| Box::new(broken(&e)))?;
-    let (ask, mut notes) = ready?;
-    if let Ask::Reload { candidate, .. } = &ask {
-        notes.extend(look_up(app, &model.fleet, &candidate.fleet).await?);
+    let ready: Result<(OperatorCommand, Vec<String>), Box<ApiError>> =
+        read.await.map_err(|e| Box::new(task_failed(&e)))?;
+    let (command, mut notes) = ready?;
+    if let OperatorCommand::Reload { candidate, .. } = &command {
+        notes.extend(resolve_hosts(app, &model.fleet, &candidate.fleet).await?);
     }
-    Ok((ask, notes))
+    Ok((command, notes))
 }
 
 /// Resolves a new fleet's host names before edges receive it. Returns a warning if some do not resolve.
-async fn look_up(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<String>, Box<ApiError>> {
+async fn resolve_hosts(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<String>, Box<ApiError>> {
     let hosts = hosts::hosts(new);
     // A follower rejects the request anyway.
     let Some(term) = app.term().filter(|_| !hosts.is_empty()) else { return Ok(None) };
     app.names.look_up(&hosts).await;
-    app.names.keep(term).await;
-    hosts::judge(old, new, &app.names.known()).map_err(|services| {
+    app.names.persist(term).await;
+    hosts::validate(old, new, &app.names.known()).map_err(|services| {
         let what = format!("{} without any address; nothing was changed", words::counted(services.len(), "service"));
         let next = "fix the host names or use IP addresses; if the resolver failed, try again";
         Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(services).retryable())

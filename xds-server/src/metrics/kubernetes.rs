@@ -1,10 +1,10 @@
 //! The metrics of clusters and workloads.
 
-use super::{Maker, SERIES_MAX, int};
+use super::{MetricBuilder, SERIES_MAX, int};
 use tidegate_controller::Model;
 use tidegate_domain::Alarm;
 
-pub(super) fn export(make: &Maker<'_>, model: &Model) -> anyhow::Result<()> {
+pub(super) fn export(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
     let age = make.vec(
         "cluster_api_age_milliseconds",

@@ -1,78 +1,78 @@
 //! Tests of the server with a store that is unavailable or was rolled back.
 
-use super::Stand;
+use super::TestServer;
 use crate::http;
 use anyhow::{Context, Result, bail};
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use std::sync::Arc;
 use tidegate_api::{ApiError, Checks, Status};
-use tidegate_controller::{Claim, Identity, Input, Led, StoreState, persist};
+use tidegate_controller::{CampaignResult, Input, LeaderClaim, ServerIdentity, StoreState, persist};
 use tidegate_xds::server::{Snapshot, Variant};
 use tokio::sync::mpsc;
 use tower::ServiceExt;
 
 /// Publishes `generation` to edges.
-fn publish(stand: &Stand, generation: u64) -> Result<()> {
+fn publish(server: &TestServer, generation: u64) -> Result<()> {
     let mut snapshot = Snapshot::builder();
     snapshot.variant(&Variant::new("edge-de"));
-    stand.app.engine.publish(snapshot.build(), generation)?;
+    server.app.engine.publish(snapshot.build(), generation)?;
     Ok(())
 }
 
 /// Simulates an etcd restored from its own snapshot.
 #[tokio::test]
-async fn nobody_drives_on_a_store_that_holds_less_than_edges_were_told() -> Result<()> {
-    let stand = Stand::new()?;
-    let store = &*stand.app.store;
-    let stands = persist::committed(store)?.context("a committed plan")?.generation;
-    let me = Identity { name: "server-1".to_owned(), api: "http://10.0.0.1:8400".to_owned() };
-    publish(&stand, stands)?;
-    let led = crate::cluster::lead(&*stand.app, Claim::default(), &me);
-    assert!(matches!(led, Led::Taken { .. }), "{led:?}");
+async fn no_leader_is_elected_on_a_rolled_back_store() -> Result<()> {
+    let server = TestServer::new()?;
+    let store = &*server.app.store;
+    let committed = persist::committed(store)?.context("a committed plan")?.generation;
+    let me = ServerIdentity { name: "server-1".to_owned(), api: "http://10.0.0.1:8400".to_owned() };
+    publish(&server, committed)?;
+    let led = crate::cluster::lead(&*server.app, LeaderClaim::default(), &me);
+    assert!(matches!(led, CampaignResult::Won { .. }), "{led:?}");
     let term = persist::term(store)?;
-    publish(&stand, stands + 1)?;
-    let led = crate::cluster::lead(&*stand.app, Claim::default(), &me);
-    let Led::Unavailable { words } = &led else { bail!("{led:?}") };
-    assert!(words.contains("an older copy") && words.contains("xds-server --restore"), "{words}");
+    publish(&server, committed + 1)?;
+    let led = crate::cluster::lead(&*server.app, LeaderClaim::default(), &me);
+    let CampaignResult::Unavailable { message } = &led else { bail!("{led:?}") };
+    assert!(message.contains("an older copy") && message.contains("xds-server --restore"), "{message}");
     assert_eq!(persist::term(store)?, term, "no term was taken");
     // A follower reports the same state.
-    let (inputs, mut told) = mpsc::channel(16);
-    let watching = tokio::spawn(crate::cluster::watch(Arc::clone(&stand.app), inputs));
-    let first = told.recv().await;
+    let (inputs, mut received) = mpsc::channel(16);
+    let watching = tokio::spawn(crate::cluster::watch(Arc::clone(&server.app), inputs));
+    let first = received.recv().await;
     watching.abort();
-    assert!(matches!(first, Some(Input::Looked(StoreState::Older { .. }))), "{first:?}");
+    assert!(matches!(first, Some(Input::StoreHealth(StoreState::RolledBack { .. }))), "{first:?}");
     Ok(())
 }
 
 #[tokio::test]
-async fn nothing_is_ok_where_the_store_is_not() -> Result<()> {
-    let stand = Stand::new()?;
-    let mut model = (*stand.app.model.load_full().context("a snapshot")?).clone();
+async fn unhealthy_store_fails_status_and_checks() -> Result<()> {
+    let server = TestServer::new()?;
+    let mut model = (*server.app.model.load_full().context("a snapshot")?).clone();
     model.alarms.clear();
-    let words = "no leader".to_owned();
+    let message = "no leader".to_owned();
     for store in [
-        StoreState::Well,
-        StoreState::Full { words: words.clone() },
-        StoreState::Unavailable { words: words.clone() },
-        StoreState::Older { words: words.clone() },
+        StoreState::Healthy,
+        StoreState::Full { message: message.clone() },
+        StoreState::Unavailable { message: message.clone() },
+        StoreState::RolledBack { message: message.clone() },
     ] {
-        let well = store == StoreState::Well;
+        let healthy = store == StoreState::Healthy;
         model.store = store;
-        stand.app.model.store(Some(Arc::new(model.clone())));
-        let status: Status = stand.get("/v1/status").await?;
-        assert_eq!((status.summary == "alarm", status.store.ends_with(&words)), (!well, !well), "{status:?}");
-        let checks: Checks = stand.get("/v1/checks").await?;
+        server.app.model.store(Some(Arc::new(model.clone())));
+        let status: Status = server.get("/v1/status").await?;
+        assert_eq!((status.summary == "alarm", status.store.ends_with(&message)), (!healthy, !healthy), "{status:?}");
+        let checks: Checks = server.get("/v1/checks").await?;
         let line = checks.checks.iter().find(|c| c.name == "the store keeps writes").context("no such check")?;
-        assert_eq!(line.grade == "failed", !well, "{line:?}");
+        assert_eq!(line.grade == "failed", !healthy, "{line:?}");
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn the_api_says_that_it_waits_until_there_is_a_server_behind_it() -> Result<()> {
-    let stand = Stand::new()?;
-    let front = http::Front::default();
+async fn api_reports_not_ready_during_startup() -> Result<()> {
+    let server = TestServer::new()?;
+    let front = http::ApiListener::default();
     let ask = async |path: &str| -> Result<(StatusCode, String)> {
         let response = front.clone().routes().oneshot(Request::get(path).body(Body::empty())?).await?;
         let status = response.status();
@@ -83,9 +83,9 @@ async fn the_api_says_that_it_waits_until_there_is_a_server_behind_it() -> Resul
         let (status, text) = ask(path).await?;
         let error: ApiError = serde_json::from_str(&text).with_context(|| format!("{path}: {text}"))?;
         assert_eq!((status, error.code.as_str()), (StatusCode::SERVICE_UNAVAILABLE, "TG-1005"), "{path}");
-        assert!(error.retry && error.message.contains("store") && !error.lift.is_empty(), "{error:?}");
+        assert!(error.retry && error.message.contains("store") && !error.remedy.is_empty(), "{error:?}");
     }
-    front.open(&stand.app);
+    front.open(&server.app);
     assert_eq!(ask("/healthz").await?, (StatusCode::OK, "alive\n".to_owned()));
     assert_eq!(ask("/v1/status").await?.0, StatusCode::UNAUTHORIZED, "the full API requires a token");
     Ok(())

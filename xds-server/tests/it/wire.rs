@@ -5,28 +5,28 @@ use tidegate_domain::*;
 use tidegate_translate::{names, translate};
 
 /// Checks that every address in every assignment is permitted for its class and group.
-pub(crate) fn lawful(fleet: &Fleet, plan: &Plan) -> Result<usize, String> {
-    lawful_by(fleet, fleet, plan)
+pub(crate) fn check_residency(fleet: &Fleet, plan: &Plan) -> Result<usize, String> {
+    check_residency_with(fleet, fleet, plan)
 }
 
-/// Like [`lawful`], but translates with the residency rules of `teller`.
-fn lawful_by(fleet: &Fleet, teller: &Fleet, plan: &Plan) -> Result<usize, String> {
+/// Like [`check_residency`], but translates with the residency rules of `teller`.
+fn check_residency_with(fleet: &Fleet, translated_fleet: &Fleet, plan: &Plan) -> Result<usize, String> {
     // Maps host:port to its region, from the fleet's endpoints.
-    let places: BTreeMap<String, RegionIx> =
+    let regions: BTreeMap<String, RegionIx> =
         fleet.endpoints.iter().map(|e| (format!("{}:{}", e.host, e.port), e.region)).collect();
     let mut addresses = 0;
-    for told in translate(teller, plan).map_err(|e| e.to_string())? {
-        let group = &fleet.groups[told.group.at()].name;
-        for (name, assignment) in &told.endpoints {
+    for resources in translate(translated_fleet, plan).map_err(|e| e.to_string())? {
+        let group = &fleet.groups[resources.group.at()].name;
+        for (name, assignment) in &resources.endpoints {
             let class = names::class(fleet, name).ok_or_else(|| format!("{name} is not a class"))?;
-            if !fleet.permits_group(class, told.group) {
+            if !fleet.permits_group(class, resources.group) {
                 return Err(format!("{name} is sent to {group}"));
             }
             let text = format!("{assignment:?}");
-            for (address, region) in &places {
+            for (address, region) in &regions {
                 let (host, port) = address.split_once(':').unwrap_or_default();
-                let said = format!("address: \"{host}\"");
-                if text.contains(&said) && text.contains(&format!("PortValue({port})")) {
+                let needle = format!("address: \"{host}\"");
+                if text.contains(&needle) && text.contains(&format!("PortValue({port})")) {
                     addresses += 1;
                     if !fleet.permits(class, *region) {
                         return Err(format!(
@@ -59,23 +59,23 @@ pub(crate) fn within_limits(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
 }
 
 #[test]
-fn the_checks_see_what_is_wrong() {
+fn checks_detect_violations() {
     use crate::world::{World, payroll};
     let w = World::settled(payroll(&[]));
     let (fleet, plan) = (w.fleet(), w.plan());
-    assert!(lawful(&fleet, &plan).unwrap() > 50);
+    assert!(check_residency(&fleet, &plan).unwrap() > 50);
     within_limits(&fleet, &plan).unwrap();
     let mut wrong = (*plan).clone();
     let eu =
         wrong.splits.iter_mut().find(|s| fleet.class_name(s.class) == "payroll/eu" && !s.weights.is_empty()).unwrap();
     eu.weights = vec![Weight { region: w.region("gcp/europe-west1"), share: Bps::FULL }];
-    lawful(&fleet, &wrong).expect("the translation enforces residency even if a plan does not");
-    let mut lawless = (*fleet).clone();
-    lawless.classes.iter_mut().for_each(|c| c.permitted = Permitted::Anywhere);
-    assert!(lawful_by(&fleet, &lawless, &wrong).unwrap_err().contains("gcp/europe-west1"));
+    check_residency(&fleet, &wrong).expect("the translation enforces residency even if a plan does not");
+    let mut unrestricted = (*fleet).clone();
+    unrestricted.classes.iter_mut().for_each(|c| c.permitted = Permitted::Anywhere);
+    assert!(check_residency_with(&fleet, &unrestricted, &wrong).unwrap_err().contains("gcp/europe-west1"));
     let mut abroad = (*fleet).clone();
     abroad.groups.iter_mut().for_each(|g| g.jurisdiction = fleet.groups[0].jurisdiction);
-    assert!(lawful_by(&fleet, &abroad, &plan).is_ok(), "a group that no plan serves receives nothing");
+    assert!(check_residency_with(&fleet, &abroad, &plan).is_ok(), "a group that no plan serves receives nothing");
     for s in &mut wrong.splits {
         s.weights.iter_mut().for_each(|x| x.region = w.region("gcp/europe-west1"));
     }

@@ -56,7 +56,8 @@ impl Environment {
         let specs: Vec<String> = packages.iter().map(|package| format!("{package}=={version}")).collect();
         let specs: Vec<&str> = specs.iter().map(String::as_str).collect();
         let installed = if succeeds("micromamba", &["--version"]) {
-            let create = ["create", "--yes", "--quiet", "--override-channels", "-c", "conda-forge", "--prefix", &prefix];
+            let create =
+                ["create", "--yes", "--quiet", "--override-channels", "-c", "conda-forge", "--prefix", &prefix];
             run("micromamba", &[&create[..], &specs].concat())
         } else {
             with_rattler(&prefix, &specs)

@@ -60,8 +60,17 @@ const PURE_MODULES: &[(&str, &[&str])] = &[
     ("crates/store/src/record", &[IO]),
 ];
 /// Parts of the standard library that a pure module must not use. The iteration order of a hash map is random.
-const IMPURE_STD: &[&str] =
-    &["std::fs", "std::net::Tcp", "std::net::Udp", "std::env", "std::thread", "Instant", "SystemTime", "HashMap", "HashSet"];
+const IMPURE_STD: &[&str] = &[
+    "std::fs",
+    "std::net::Tcp",
+    "std::net::Udp",
+    "std::env",
+    "std::thread",
+    "Instant",
+    "SystemTime",
+    "HashMap",
+    "HashSet",
+];
 
 pub(super) fn check_crates(metadata: &Value, violations: &mut Vec<String>) {
     let members: Vec<&Value> = array(&metadata["packages"]).iter().filter(|p| p["source"].is_null()).collect();

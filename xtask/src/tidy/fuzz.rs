@@ -9,14 +9,14 @@ const BEGINS: &str = "#![no_main] ";
 const CALLS: &str = "libfuzzer_sys::fuzz_target!(|data: &[u8]| { ";
 const ENDS: &str = "(data); });";
 
-pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
+pub(super) fn check(root: &Path, violations: &mut Vec<String>) -> Result<()> {
     let fuzz = root.join("fuzz");
     let manifest: toml::Table = read(&fuzz.join("Cargo.toml"))?.parse().context("fuzz/Cargo.toml")?;
     let targets = names(&fuzz.join("fuzz_targets"))?;
-    compare(&manifest, &targets, &names(&fuzz.join("corpus"))?, breaches);
+    compare(&manifest, &targets, &names(&fuzz.join("corpus"))?, violations);
     for target in &targets {
         let text = read(&fuzz.join("fuzz_targets").join(format!("{target}.rs")))?;
-        let called = door(&text, &manifest).with_context(|| {
+        let called = entry_point(&text, &manifest).with_context(|| {
             format!(
                 "fuzz/fuzz_targets/{target}.rs must be a single call of a crate's function: move the rest into that crate"
             )
@@ -25,7 +25,7 @@ pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
             let there = read(&fuzz.join(&file))?.contains(&format!(" fn {function}("));
             if there { Ok(()) } else { Err(anyhow::anyhow!("fuzz target {target}: no `{function}` in fuzz/{file}")) }
         });
-        breaches.extend(found.err().map(|error| format!("{error:#}")));
+        violations.extend(found.err().map(|error| format!("{error:#}")));
     }
     Ok(())
 }
@@ -43,23 +43,27 @@ fn names(path: &Path) -> Result<BTreeSet<String>> {
     all.map(name).collect()
 }
 
-fn compare(manifest: &toml::Table, targets: &BTreeSet<String>, corpora: &BTreeSet<String>, breaches: &mut Vec<String>) {
+fn compare(
+    manifest: &toml::Table,
+    targets: &BTreeSet<String>,
+    corpora: &BTreeSet<String>,
+    violations: &mut Vec<String>,
+) {
     let bins = manifest.get("bin").and_then(toml::Value::as_array).into_iter().flatten();
     let named: BTreeSet<&str> = bins.filter_map(|bin| bin.get("name")?.as_str()).collect();
     for target in targets {
         if !named.contains(target.as_str()) {
-            breaches.push(format!("fuzz target {target} is never built: name it as a [[bin]] in fuzz/Cargo.toml"));
+            violations.push(format!("fuzz target {target} is never built: name it as a [[bin]] in fuzz/Cargo.toml"));
         }
         if !corpora.contains(target) {
-            breaches
-                .push(format!("fuzz target {target} has no fuzz/corpus/{target}: seed it with valid inputs"));
+            violations.push(format!("fuzz target {target} has no fuzz/corpus/{target}: seed it with valid inputs"));
         }
     }
-    breaches.extend(corpora.difference(targets).map(|corpus| format!("fuzz/corpus/{corpus} belongs to no target")));
+    violations.extend(corpora.difference(targets).map(|corpus| format!("fuzz/corpus/{corpus} belongs to no target")));
 }
 
 /// The file (relative to `fuzz`) and name of the function that a target calls.
-fn door(text: &str, manifest: &toml::Table) -> Option<(String, String)> {
+fn entry_point(text: &str, manifest: &toml::Table) -> Option<(String, String)> {
     let code: Vec<&str> = text.lines().filter(|l| !l.starts_with("//")).flat_map(str::split_whitespace).collect();
     let code = code.join(" ");
     let (module, call) = code.strip_prefix(BEGINS)?.strip_suffix(ENDS)?.split_once(CALLS)?;
@@ -69,10 +73,10 @@ fn door(text: &str, manifest: &toml::Table) -> Option<(String, String)> {
         let file = module.strip_prefix("#[path = \"../")?.strip_suffix("\"] mod corpus; ")?;
         return Some((file.to_owned(), function.to_owned()));
     }
-    let (room, modules) = path.split_once("::").filter(|_| module.is_empty())?;
-    let rooms = manifest.get("dependencies")?.as_table()?;
-    let (_, room) = rooms.iter().find(|(name, _)| name.replace('-', "_") == room)?;
-    let folder = room.get("path")?.as_str()?;
+    let (dependency, modules) = path.split_once("::").filter(|_| module.is_empty())?;
+    let dependencies = manifest.get("dependencies")?.as_table()?;
+    let (_, dependency) = dependencies.iter().find(|(name, _)| name.replace('-', "_") == dependency)?;
+    let folder = dependency.get("path")?.as_str()?;
     Some((format!("{folder}/src/{}.rs", modules.replace("::", "/")), function.to_owned()))
 }
 
@@ -90,15 +94,15 @@ mod tests {
     }
 
     #[test]
-    fn a_target_without_its_manifest_or_corpus_is_told() {
+    fn target_without_manifest_entry_or_corpus_is_reported() {
         let set = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect::<BTreeSet<String>>();
-        let told = |targets: &[&str], corpora: &[&str]| {
-            let mut breaches = Vec::new();
-            compare(&manifest(), &set(targets), &set(corpora), &mut breaches);
-            breaches
+        let check_targets = |targets: &[&str], corpora: &[&str]| {
+            let mut violations = Vec::new();
+            compare(&manifest(), &set(targets), &set(corpora), &mut violations);
+            violations
         };
-        assert_eq!(told(&["a", "b"], &["a", "b"]), Vec::<String>::new());
-        let all = told(&["a", "c"], &["a", "b"]);
+        assert_eq!(check_targets(&["a", "b"], &["a", "b"]), Vec::<String>::new());
+        let all = check_targets(&["a", "c"], &["a", "b"]);
         assert_eq!(all.len(), 3, "{all:?}");
         for word in ["target c is never built", "no fuzz/corpus/c", "corpus/b belongs to no target"] {
             assert!(all.iter().any(|b| b.contains(word)), "{word}: {all:?}");
@@ -112,7 +116,7 @@ mod tests {
                 "//! What.\n#![no_main]\n\n{module}libfuzzer_sys::fuzz_target!(|data: &[u8]| {{\n    {body}\n}});\n"
             )
         };
-        let found = |module: &str, body: &str| door(&text(module, body), &manifest());
+        let found = |module: &str, body: &str| entry_point(&text(module, body), &manifest());
         let to = |file: &str, function: &str| Some((file.to_owned(), function.to_owned()));
         assert_eq!(found("", "a_room::inner::fuzzing::join(data);"), to("../a/src/inner/fuzzing.rs", "join"));
         let module = "#[path = \"../../a/tests/corpus/mod.rs\"]\nmod corpus;\n\n";

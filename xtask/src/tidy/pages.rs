@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
+pub(super) fn check(root: &Path, violations: &mut Vec<String>) -> Result<()> {
     let catalogue = root.join("crates/api/src/error.rs");
     let text = fs::read_to_string(&catalogue).with_context(|| catalogue.display().to_string())?;
     let codes = codes_in(&text);
@@ -16,10 +16,10 @@ pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
         .filter(|name| name.starts_with("TG-"))
         .collect();
     for code in codes.difference(&pages) {
-        breaches.push(format!("{code} has no page docs/errors/{code}.md"));
+        violations.push(format!("{code} has no page docs/errors/{code}.md"));
     }
     for page in pages.difference(&codes) {
-        breaches.push(format!("docs/errors/{page}.md has no code in the catalogue"));
+        violations.push(format!("docs/errors/{page}.md has no code in the catalogue"));
     }
     Ok(())
 }

@@ -9,15 +9,15 @@ use syn::visit::{self, Visit};
 const FILE_LINES: usize = 800;
 const FUNCTION_LINES: usize = 70;
 
-pub(super) fn check(root: &Path, breaches: &mut Vec<String>) -> Result<()> {
+pub(super) fn check(root: &Path, violations: &mut Vec<String>) -> Result<()> {
     let mut files = Vec::new();
     collect(root, &mut files)?;
     files.sort();
     for path in files {
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let shown = path.strip_prefix(root).unwrap_or(&path).display().to_string();
-        check_text(&shown, &text, breaches);
-super::dependencies::check_module(&shown, &text, breaches);
+        check_text(&shown, &text, violations);
+        super::dependencies::check_module(&shown, &text, violations);
     }
     Ok(())
 }
@@ -37,26 +37,26 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-fn check_text(shown: &str, text: &str, breaches: &mut Vec<String>) {
+fn check_text(shown: &str, text: &str, violations: &mut Vec<String>) {
     let lines = text.lines().count();
     if lines > FILE_LINES {
-        breaches.push(format!("{shown}: {lines} lines; the limit is {FILE_LINES}"));
+        violations.push(format!("{shown}: {lines} lines; the limit is {FILE_LINES}"));
     }
     if !text.trim_start().starts_with("//!") {
-        breaches.push(format!("{shown}: no `//!` header describing the file"));
+        violations.push(format!("{shown}: no `//!` header describing the file"));
     }
     match syn::parse_file(text) {
         Ok(file) => {
-            let mut visitor = Visitor { shown, breaches };
+            let mut visitor = Visitor { shown, violations };
             visitor.visit_file(&file);
         }
-        Err(error) => breaches.push(format!("{shown}: not valid Rust: {error}")),
+        Err(error) => violations.push(format!("{shown}: not valid Rust: {error}")),
     }
 }
 
 struct Visitor<'a> {
     shown: &'a str,
-    breaches: &'a mut Vec<String>,
+    violations: &'a mut Vec<String>,
 }
 
 impl Visitor<'_> {
@@ -64,12 +64,12 @@ impl Visitor<'_> {
         let (from, to) = (name.span().start().line, body.span().end().line);
         let lines = to.saturating_sub(from) + 1;
         if lines > FUNCTION_LINES {
-            self.breaches
+            self.violations
                 .push(format!("{}:{from}: `{name}` has {lines} lines; the limit is {FUNCTION_LINES}", self.shown));
         }
         for attribute in attributes {
             if attribute.path().is_ident("ignore") && !has_reason(&attribute.meta) {
-                self.breaches.push(format!("{}:{from}: `{name}` is ignored without a reason", self.shown));
+                self.violations.push(format!("{}:{from}: `{name}` is ignored without a reason", self.shown));
             }
         }
     }
@@ -101,7 +101,7 @@ impl<'ast> Visit<'ast> for Visitor<'_> {
         for banned in ["todo", "unimplemented", "dbg"] {
             // Match any path, so `std::todo!()` counts too.
             if item.path.segments.last().is_some_and(|s| s.ident == banned) {
-                self.breaches.push(format!("{}:{}: `{banned}!`", self.shown, item.span().start().line));
+                self.violations.push(format!("{}:{}: `{banned}!`", self.shown, item.span().start().line));
             }
         }
         visit::visit_macro(self, item);
@@ -113,13 +113,13 @@ mod tests {
     use super::check_text;
 
     fn count(text: &str) -> usize {
-        let mut breaches = Vec::new();
-        check_text("a.rs", text, &mut breaches);
-        breaches.len()
+        let mut violations = Vec::new();
+        check_text("a.rs", text, &mut violations);
+        violations.len()
     }
 
     #[test]
-    fn breaches_are_found() {
+    fn violations_are_found() {
         let long_function = format!("//! x\nfn f() {{\n{}}}\n", "    let _ = 1;\n".repeat(70));
         let long_default = format!("//! x\ntrait T {{\nfn f() {{\n{}}}\n}}\n", "    let _ = 1;\n".repeat(70));
         let just_right = format!("//! x\nfn f() {{\n{}}}\n", "    let _ = 1;\n".repeat(68));

@@ -167,7 +167,7 @@ fn permitted_clusters(
 ) -> Option<BTreeSet<usize>> {
     let (fleet, class) = (&built.fleet, placement.classes[0]);
     let clusters = &fleet.kubernetes.clusters;
-    let permits = |i: &usize| built.doubtful || fleet.permits(class, clusters[*i].region);
+    let permits = |i: &usize| built.incomplete || fleet.permits(class, clusters[*i].region);
     let mut found: BTreeSet<usize> = (0..clusters.len()).filter(permits).collect();
     if let Some(listed) = &doc.spec.clusters {
         let indexes: Vec<Option<usize>> =
@@ -183,7 +183,7 @@ fn permitted_clusters(
         }
         found = &found & &indexes.into_iter().collect::<Option<BTreeSet<usize>>>()?;
     }
-    if found.is_empty() && !built.doubtful {
+    if found.is_empty() && !built.incomplete {
         let what = format!("no cluster is permitted for {}", fleet.class_name(class));
         sink.warn(&doc.src, doc.name.line, "spec.clusters", what, "declare a Cluster in a permitted country");
     }

@@ -1,6 +1,6 @@
 //! Invariants of the token file parser, shared by the fuzz target and the corpus test.
 
-use tidegate_api::tokens::{PARTS, Tokens};
+use tidegate_api::tokens::{RESERVED_SUBJECTS, Tokens};
 use tidegate_domain::Wall;
 
 /// Checks that every accepted line has a subject, role, expiry and hash in canonical form, and that nothing
@@ -13,7 +13,7 @@ pub(crate) fn check(bytes: &[u8]) -> bool {
     for line in lines {
         let parts: Vec<&str> = line.split_whitespace().collect();
         let &[subject, _, end, hash] = &parts[..] else { panic!("{line}: four parts") };
-        assert!(!PARTS.contains(&subject), "{line}: reserved subject");
+        assert!(!RESERVED_SUBJECTS.contains(&subject), "{line}: reserved subject");
         assert!(end == "-" || end.bytes().all(|b| b.is_ascii_digit()), "{line}: invalid expiry");
         assert!(hash.len() == 64 && hash.bytes().all(|b| b.is_ascii_hexdigit()), "{line}: invalid hash");
         count += 1;

@@ -5,7 +5,7 @@
 //! server learns them again. The planner makes the verdicts.
 
 use std::collections::BTreeMap;
-use tidegate_domain::{Fleet, GroupIx, Millis, Mono, RegionIx, ServiceIx, Traffic};
+use tidegate_domain::{Fleet, GroupIx, Millis, Mono, RegionIx, ServiceIx, TrafficStats};
 
 /// Windows needed before a baseline is used.
 const LEARNED_MIN: u64 = 6;
@@ -23,13 +23,13 @@ pub(crate) type Timed = (u64, u64);
 
 /// The baseline latency of one site.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Usual {
+struct LatencyBaseline {
     us: u64,
     /// Windows learned, capped at the maximum weight.
     windows: u64,
 }
 
-impl Usual {
+impl LatencyBaseline {
     fn learn(&mut self, mean_us: u64) {
         let pull = self.us.saturating_mul(PULL_TIMES).saturating_add(PULL_FLOOR_US);
         let mean = u128::from(if self.windows < LEARNED_MIN { mean_us } else { mean_us.min(pull) });
@@ -44,39 +44,39 @@ impl Usual {
 
 /// The latency of a slow site or endpoint, as seen by one edge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Slow {
+pub(crate) struct Slowness {
     pub(crate) requests: u64,
     pub(crate) took: Millis,
-    pub(crate) usual: Millis,
+    pub(crate) baseline: Millis,
 }
 
 /// Mean latency in microseconds, or `None` with too few samples.
 fn mean_us((requests, millis): Timed) -> Option<u64> {
     let mean = u128::from(millis) * 1_000 / u128::from(requests.max(1));
-    (requests >= Traffic::SAMPLES_MIN).then(|| u64::try_from(mean).unwrap_or(u64::MAX))
+    (requests >= TrafficStats::SAMPLES_MIN).then(|| u64::try_from(mean).unwrap_or(u64::MAX))
 }
 
-/// Returns the slowness if these samples are slow compared with the baseline `usual_us`.
-pub(crate) fn slow(usual_us: Option<u64>, of: Timed) -> Option<Slow> {
-    let (usual_us, (requests, took)) = (usual_us?, of);
-    if !Traffic::is_slow(mean_us(of)?, usual_us) {
+/// Returns the slowness if these samples are slow compared with the baseline `baseline_us`.
+pub(crate) fn slow(baseline_us: Option<u64>, of: Timed) -> Option<Slowness> {
+    let (baseline_us, (requests, took)) = (baseline_us?, of);
+    if !TrafficStats::is_slow(mean_us(of)?, baseline_us) {
         return None;
     }
-    let usual = u128::from(usual_us) * u128::from(requests) / 1_000;
-    Some(Slow { requests, took: Millis(took), usual: Millis(u64::try_from(usual).unwrap_or(u64::MAX)) })
+    let baseline = u128::from(baseline_us) * u128::from(requests) / 1_000;
+    Some(Slowness { requests, took: Millis(took), baseline: Millis(u64::try_from(baseline).unwrap_or(u64::MAX)) })
 }
 
 /// Baselines by site and client group, indexed by the current fleet.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Times {
-    usual: BTreeMap<Key, Usual>,
+pub(crate) struct LatencyBaselines {
+    baselines: BTreeMap<Key, LatencyBaseline>,
     learned: Option<Mono>,
 }
 
-impl Times {
+impl LatencyBaselines {
     /// Whether a window has passed since the last update.
     pub(crate) fn is_due(&self, now: Mono) -> bool {
-        self.learned.is_none_or(|at| now >= at + Traffic::WINDOW)
+        self.learned.is_none_or(|at| now >= at + TrafficStats::WINDOW)
     }
 
     /// Learns from a window's sums.
@@ -84,30 +84,30 @@ impl Times {
         self.learned = Some(now);
         for (key, of) in sums {
             if let Some(mean) = mean_us(*of) {
-                self.usual.entry(*key).or_default().learn(mean);
+                self.baselines.entry(*key).or_default().learn(mean);
             }
         }
     }
 
     /// The baseline in microseconds, or `None` if too few windows were learned.
     pub(crate) fn known(&self, key: Key) -> Option<u64> {
-        self.usual.get(&key)?.known()
+        self.baselines.get(&key)?.known()
     }
 
     /// Keeps the baselines of the sites that still exist in the new fleet.
-    pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
+    pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
         let mut kept = BTreeMap::new();
-        for ((group, service, region), usual) in &self.usual {
+        for ((group, service, region), baseline) in &self.baselines {
             let names = (old.groups.get(group.at()), old.services.get(service.at()), old.regions.get(region.at()));
             let (Some(group), Some(service), Some(region)) = names else { continue };
             let group = new.groups.iter().position(|g| g.name == group.name);
             let service = new.services.iter().position(|s| s.name == service.name);
             let region = new.regions.iter().position(|r| r.name == region.name);
             if let (Some(group), Some(service), Some(region)) = (group, service, region) {
-                kept.insert((GroupIx::from(group), ServiceIx::from(service), RegionIx::from(region)), *usual);
+                kept.insert((GroupIx::from(group), ServiceIx::from(service), RegionIx::from(region)), *baseline);
             }
         }
-        *self = Self { usual: kept, ..Self::default() };
+        *self = Self { baselines: kept, ..Self::default() };
     }
 }
 

@@ -1,23 +1,23 @@
 //! Sums an edge's request statistics and chooses the canary edge. The planner decides what counts as a regression.
 
 use crate::protocol::effect::{Denial, DenialKind};
-use crate::protocol::input::{ClassLoad, EdgeHere};
+use crate::protocol::input::{ClassLoad, ConnectedEdge};
 use tidegate_domain::{Fleet, Mono};
-use tidegate_planner::trial::Fare;
+use tidegate_planner::trial::RequestStats;
 
 /// Sums a report over all classes. Shed requests count as failed.
-pub(crate) fn fare(classes: &[ClassLoad]) -> Fare {
-    let mut sum = Fare::default();
+pub(crate) fn request_stats(classes: &[ClassLoad]) -> RequestStats {
+    let mut sum = RequestStats::default();
     let mut add = |issued: u64, failed: u64| {
         sum.issued = sum.issued.saturating_add(issued);
         sum.failed = sum.failed.saturating_add(failed);
     };
     for class in classes {
         add(class.dropped, class.dropped);
-        class.places.iter().for_each(|place| add(place.issued.max(place.errors), place.errors));
+        class.regions.iter().for_each(|place| add(place.issued.max(place.errors), place.errors));
     }
     // All classes cover the same interval.
-    sum.over = classes.iter().map(|c| c.interval).max().unwrap_or_default();
+    sum.period = classes.iter().map(|c| c.interval).max().unwrap_or_default();
     sum
 }
 
@@ -27,9 +27,9 @@ struct Preference<'a> {
     /// An idle edge proves only that it accepts the configuration.
     idle: bool,
     /// Number of changes that too few of its requests exercise.
-    untried: usize,
+    unexercised: usize,
     /// A local edge can be rolled back without the store.
-    elsewhere: bool,
+    remote: bool,
     /// Prefer fewer requests, to limit exposure. Among idle edges prefer more.
     requests: i128,
     name: &'a str,
@@ -40,43 +40,44 @@ struct Preference<'a> {
 pub(crate) fn choose<'a>(
     (old, new): (&Fleet, &Fleet),
     named: Option<&str>,
-    edges: &'a [EdgeHere],
-    fare: impl Fn(&str) -> Fare,
+    edges: &'a [ConnectedEdge],
+    stats: impl Fn(&str) -> RequestStats,
     untried: impl Fn(&str) -> usize,
-) -> Result<&'a EdgeHere, Denial> {
+) -> Result<&'a ConnectedEdge, Denial> {
     let served = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
-    let able = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group));
-    let able: Vec<&EdgeHere> = able.collect();
-    let lift = "`tidegate edges` shows the connected edges and their configuration; --at-once applies it to all without a canary";
+    let eligible = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group));
+    let eligible: Vec<&ConnectedEdge> = eligible.collect();
+    let remedy = "`tidegate edges` shows the connected edges and their configuration; --at-once applies it to all without a canary";
     if let Some(named) = named {
-        return able.iter().copied().find(|e| e.name == named).ok_or_else(|| {
+        return eligible.iter().copied().find(|e| e.name == named).ok_or_else(|| {
             let why = format!("edge `{named}` cannot try it: it is not connected, is not on the current configuration, or its group is being added or removed");
-            let names: Vec<&str> = able.iter().map(|e| e.name.as_str()).collect();
+            let names: Vec<&str> = eligible.iter().map(|e| e.name.as_str()).collect();
             let details = if names.is_empty() { Vec::new() } else { vec![format!("these can: {}", names.join(", "))] };
-            Denial { details, ..Denial::new(DenialKind::NobodyTries, why, lift) }
+            Denial { details, ..Denial::new(DenialKind::NoCanaryEdge, why, remedy) }
         });
     }
-    let preference = |edge: &&'a EdgeHere| {
-        let (name, fare) = (edge.name.as_str(), fare(&edge.name));
-        let requests = i128::from(fare.issued);
-        let idle = !fare.says_something();
+    let preference = |edge: &&'a ConnectedEdge| {
+        let (name, stats) = (edge.name.as_str(), stats(&edge.name));
+        let requests = i128::from(stats.issued);
+        let idle = !stats.is_significant();
         Preference {
             idle,
-            untried: untried(name),
-            elsewhere: edge.elsewhere,
+            unexercised: untried(name),
+            remote: edge.remote,
             requests: if idle { -requests } else { requests },
             name,
         }
     };
-    able.iter().copied().min_by_key(preference).ok_or_else(|| {
-        let why = "no edge can try it first: no connected edge is on the current configuration and in a group that stays";
-        Denial::new(DenialKind::NobodyTries, why, lift)
+    eligible.iter().copied().min_by_key(preference).ok_or_else(|| {
+        let why =
+            "no edge can try it first: no connected edge is on the current configuration and in a group that stays";
+        Denial::new(DenialKind::NoCanaryEdge, why, remedy)
     })
 }
 
 /// The period after a canary ends during which its edge's reports still cover it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Aftermath {
+pub(crate) struct CanaryCooldown {
     pub(crate) edge: String,
     pub(crate) until: Mono,
 }
@@ -87,7 +88,7 @@ mod tests {
     use tidegate_domain::{AreaIx, ClientGroup, Jurisdiction, Name};
 
     #[test]
-    fn the_edge_that_tries_has_requests_but_few() {
+    fn canary_is_the_least_busy_non_idle_edge() {
         let group = |n: &str| ClientGroup {
             name: Name::new(n).unwrap(),
             area: AreaIx(0),
@@ -95,10 +96,10 @@ mod tests {
         };
         let old = Fleet { groups: vec![group("de"), group("gone")], ..Fleet::default() };
         let new = Fleet { groups: vec![group("de"), group("fresh")], ..Fleet::default() };
-        let here = |name: &str, group: &str| EdgeHere {
+        let here = |name: &str, group: &str| ConnectedEdge {
             name: name.to_owned(),
             group: group.to_owned(),
-            elsewhere: name == "far",
+            remote: name == "far",
         };
         let edges = [here("busy", "de"), here("calm", "de"), here("idle", "de"), here("least", "gone")];
         let of = |name: &str| {
@@ -108,9 +109,9 @@ mod tests {
                 "idle" => 3,
                 _ => 25,
             };
-            Fare { issued, ..Fare::default() }
+            RequestStats { issued, ..RequestStats::default() }
         };
-        let choose = |named: Option<&str>, edges: &[EdgeHere]| {
+        let choose = |named: Option<&str>, edges: &[ConnectedEdge]| {
             super::choose((&old, &new), named, edges, of, |_| 0)
                 .map(|e| e.name.clone())
                 .map_err(|d| (d.kind, d.details.join("")))
@@ -119,8 +120,8 @@ mod tests {
         assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "better than none");
         assert_eq!(choose(Some("busy"), &edges).unwrap(), "busy");
         assert_eq!(choose(None, &[here("far", "de"), here("busy", "de")]).unwrap(), "busy", "it is connected here");
-        let (kind, able) = choose(Some("least"), &edges).unwrap_err();
-        assert_eq!((kind, able.as_str()), (DenialKind::NobodyTries, "these can: busy, calm, idle"));
-        assert_eq!(choose(None, &edges[3..]).unwrap_err().0, DenialKind::NobodyTries);
+        let (kind, eligible) = choose(Some("least"), &edges).unwrap_err();
+        assert_eq!((kind, eligible.as_str()), (DenialKind::NoCanaryEdge, "these can: busy, calm, idle"));
+        assert_eq!(choose(None, &edges[3..]).unwrap_err().0, DenialKind::NoCanaryEdge);
     }
 }

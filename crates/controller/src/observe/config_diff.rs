@@ -10,7 +10,7 @@ use tidegate_domain::{Class, ClassIx, Fleet, Service};
 
 /// A subset of an edge's requests, indexed by the current fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Requests {
+pub(crate) enum AffectedRequests {
     /// Requests of one class.
     Of(ClassIx),
     /// Requests to one service in one region.
@@ -19,30 +19,30 @@ pub(crate) enum Requests {
 
 /// One changed item.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Changed {
+pub(crate) struct ChangedItem {
     /// For example `class payroll/eu`.
     pub(crate) what: String,
     /// `None` if the item is new and has received no requests yet.
-    pub(crate) met_by: Option<Requests>,
+    pub(crate) exercised_by: Option<AffectedRequests>,
 }
 
 /// Returns the classes that are matched, permitted or routed differently, and the sites with a new address.
-pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<Changed> {
+pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<ChangedItem> {
     let (before, after) = (classes(old), classes(new));
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let mut all = Vec::new();
     for name in names {
         let (was, is) = (before.get(name).copied(), after.get(name).copied());
         if was.map(|c| handling(old, c)) != is.map(|c| handling(new, c)) {
-            all.push(Changed { what: format!("class {name}"), met_by: was.map(Requests::Of) });
+            all.push(ChangedItem { what: format!("class {name}"), exercised_by: was.map(AffectedRequests::Of) });
         }
     }
-    let before = places(old);
-    for (name, (_, addresses)) in places(new) {
+    let before = sites(old);
+    for (name, (_, addresses)) in sites(new) {
         let was = before.get(&name);
         if was.is_none_or(|(_, known)| !addresses.is_subset(known)) {
-            let met_by = was.map(|(site, _)| Requests::To(*site));
-            all.push(Changed { what: format!("the endpoints of {name}"), met_by });
+            let exercised_by = was.map(|(site, _)| AffectedRequests::To(*site));
+            all.push(ChangedItem { what: format!("the endpoints of {name}"), exercised_by });
         }
     }
     all
@@ -63,7 +63,7 @@ fn handling(fleet: &Fleet, class: ClassIx) -> impl PartialEq {
 type Addresses<'a> = BTreeSet<(&'a str, u16)>;
 
 /// Keyed by names such as `payroll in aws/us-east-1`.
-fn places(fleet: &Fleet) -> BTreeMap<String, (Site, Addresses<'_>)> {
+fn sites(fleet: &Fleet) -> BTreeMap<String, (Site, Addresses<'_>)> {
     let mut all = BTreeMap::new();
     for e in &fleet.endpoints {
         let name = format!("{} in {}", fleet.services[e.service.at()].name, fleet.regions[e.region.at()].name);

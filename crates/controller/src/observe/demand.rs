@@ -3,7 +3,7 @@
 //! The level given to the planner is smoothed. It applies only when it exceeds declared demand by a margin, rises
 //! immediately, falls after a delay, and moves in steps.
 
-use crate::observe::names::Names;
+use crate::observe::names::NameIndex;
 use crate::protocol::input::ClassLoad;
 use std::collections::BTreeMap;
 use tidegate_domain::{ClassIx, Fleet, GroupIx, MilliRps, Millis, Mono};
@@ -13,17 +13,17 @@ const BUCKET_MS: u64 = 1_000;
 /// Number of buckets that a rate is averaged over.
 const WINDOW: u64 = 10;
 /// Number of newest buckets that are still incomplete. Edges report each second on the previous second.
-const LATE: u64 = 2;
+const INCOMPLETE_BUCKETS: u64 = 2;
 /// A level falls only after demand has stayed below it for this long.
-const HELD: Millis = Millis(10_000);
+const FALL_DELAY: Millis = Millis(10_000);
 /// Maximum (class, group) pairs measured.
 const PAIRS_MAX: usize = 20_000;
 /// Minimum excess over declared demand that counts, in thousandths of a request per second.
-const FLOOR: u64 = 1_000;
+const MIN_EXCESS: u64 = 1_000;
 
 /// Counts of one pair, by bucket.
 #[derive(Debug, Clone, Default)]
-struct Pair {
+struct PairDemand {
     buckets: BTreeMap<u64, u64>,
     /// The level given to the planner. `None` while declared demand applies.
     level: Option<u64>,
@@ -34,17 +34,18 @@ struct Pair {
 /// Measured demand by class and group, indexed by the current fleet.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Demand {
-    pairs: BTreeMap<(ClassIx, GroupIx), Pair>,
+    pairs: BTreeMap<(ClassIx, GroupIx), PairDemand>,
 }
 
 impl Demand {
     /// Counts one edge's report. Failed requests are excluded, because retries would make an outage look like extra
     /// demand. Shed requests count as demand.
-    pub(crate) fn take(&mut self, names: &Names, group: &str, classes: &[ClassLoad], now: Mono) {
+    pub(crate) fn take(&mut self, names: &NameIndex, group: &str, classes: &[ClassLoad], now: Mono) {
         let Some(group) = names.group(group) else { return };
         for of in classes {
-            let sum =
-                |f: fn(&crate::protocol::input::PlaceLoad) -> u64| of.places.iter().map(f).fold(0, u64::saturating_add);
+            let sum = |f: fn(&crate::protocol::input::RegionLoad) -> u64| {
+                of.regions.iter().map(f).fold(0, u64::saturating_add)
+            };
             let count = sum(|p| p.issued).saturating_sub(sum(|p| p.errors)).saturating_add(of.dropped);
             let Some(class) = names.class(&of.class).filter(|_| count > 0) else { continue };
             if self.pairs.len() < PAIRS_MAX || self.pairs.contains_key(&(class, group)) {
@@ -62,9 +63,9 @@ impl Demand {
     }
 
     /// Reindexes for a new fleet. Measurement restarts where declared demand changed.
-    pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
-        let names = Names::of(new);
-        let moved = |((class, group), pair): ((ClassIx, GroupIx), Pair)| {
+    pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
+        let names = NameIndex::of(new);
+        let moved = |((class, group), pair): ((ClassIx, GroupIx), PairDemand)| {
             let to = (names.class(&old.class_name(class))?, names.group(old.groups[group.at()].name.as_str())?);
             (new.demand(to.0, to.1) == old.demand(class, group)).then_some((to, pair))
         };
@@ -74,16 +75,16 @@ impl Demand {
     /// Returns the levels for the planner, in fleet order.
     pub(crate) fn measured(&self) -> Vec<(ClassIx, GroupIx, MilliRps)> {
         let level =
-            |((class, group), pair): (&(ClassIx, GroupIx), &Pair)| Some((*class, *group, MilliRps(pair.level?)));
+            |((class, group), pair): (&(ClassIx, GroupIx), &PairDemand)| Some((*class, *group, MilliRps(pair.level?)));
         self.pairs.iter().filter_map(level).collect()
     }
 }
 
-impl Pair {
+impl PairDemand {
     /// Spreads a count over the time that it covers.
     fn count(&mut self, count: u64, interval: Millis, now: Mono) {
         let end = now.0 / 1_000_000;
-        let longest = (WINDOW + LATE) * BUCKET_MS;
+        let longest = (WINDOW + INCOMPLETE_BUCKETS) * BUCKET_MS;
         let length = interval.0.clamp(1, end.max(1));
         let begin = end - length;
         let from = begin.max(end.saturating_sub(longest));
@@ -98,7 +99,7 @@ impl Pair {
 
     /// Requests per second in thousandths, over the full buckets of the window.
     fn rate(&mut self, now: Mono) -> u64 {
-        let end = (now.0 / 1_000_000 / BUCKET_MS).saturating_sub(LATE);
+        let end = (now.0 / 1_000_000 / BUCKET_MS).saturating_sub(INCOMPLETE_BUCKETS);
         let from = end.saturating_sub(WINDOW);
         self.buckets = self.buckets.split_off(&from);
         self.buckets.range(from..end).map(|(_, count)| *count).fold(0, u64::saturating_add) / WINDOW
@@ -106,7 +107,7 @@ impl Pair {
 
     fn settle(&mut self, declared: u64, now: Mono) {
         let rate = self.rate(now);
-        let floor = declared.saturating_add((declared / 8).max(FLOOR));
+        let floor = declared.saturating_add((declared / 8).max(MIN_EXCESS));
         let wanted = (rate > floor).then(|| step_up(rate));
         let Some(level) = self.level else {
             (self.level, self.lower) = (wanted, None);
@@ -119,7 +120,7 @@ impl Pair {
         } else {
             let (since, most) = self.lower.unwrap_or((now, 0));
             let most = most.max(rate);
-            if now.since(since) >= HELD {
+            if now.since(since) >= FALL_DELAY {
                 (self.level, self.lower) = ((most > floor).then(|| step_up(most)), None);
             } else {
                 self.lower = Some((since, most));

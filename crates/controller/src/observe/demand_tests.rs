@@ -1,7 +1,7 @@
 //! Tests demand levels against given counts and times.
 
 use super::*;
-use crate::protocol::input::PlaceLoad;
+use crate::protocol::input::RegionLoad;
 
 const S: u64 = 1_000_000_000;
 
@@ -10,27 +10,27 @@ fn fleet() -> Fleet {
 }
 
 fn load(class: &str, issued: u64, errors: u64, dropped: u64) -> ClassLoad {
-    let places =
-        vec![PlaceLoad { region: "aws/us-east-1".to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
-    ClassLoad { class: class.to_owned(), interval: Millis(1_000), dropped, places }
+    let regions =
+        vec![RegionLoad { region: "aws/us-east-1".to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
+    ClassLoad { class: class.to_owned(), interval: Millis(1_000), dropped, regions }
 }
 
 /// The levels after each second of the given requests, all of `payroll/eu` at `edge-de`, which declares 90 a second.
 fn levels(per_second: impl IntoIterator<Item = u64>) -> Vec<u64> {
     let (fleet, mut demand) = (fleet(), Demand::default());
-    let names = Names::of(&fleet);
-    let told = per_second.into_iter().zip(100_u64..).map(|(count, second)| {
+    let names = NameIndex::of(&fleet);
+    let measured = per_second.into_iter().zip(100_u64..).map(|(count, second)| {
         // Reports do not arrive on whole seconds.
         let now = Mono(second * S + 337_000_000);
         demand.take(&names, "edge-de", &[load("payroll/eu", count, 0, 0)], now);
         demand.settle(&fleet, now);
         demand.measured().first().map_or(0, |m| m.2.0)
     });
-    told.collect()
+    measured.collect()
 }
 
 #[test]
-fn what_was_declared_and_a_little_more_is_no_news() {
+fn demand_slightly_above_declared_is_ignored() {
     assert!(levels([100; 40]).iter().all(|l| *l == 0), "11 % above");
     let far = levels([180; 40]);
     assert_eq!(far[..4], [0; 4], "the level follows a whole window, not one second");
@@ -47,18 +47,18 @@ fn noise_moves_no_level() {
 }
 
 #[test]
-fn it_rises_at_once_falls_late_and_ends_with_the_reports() {
-    let told =
+fn level_rises_immediately_falls_late_and_expires() {
+    let measured =
         levels(std::iter::repeat_n(180, 30).chain(std::iter::repeat_n(360, 20)).chain(std::iter::repeat_n(0, 40)));
-    assert!(told[43] >= 360_000, "{told:?}");
-    assert_eq!(told[51], told[49], "held at first");
-    assert_eq!(told[89], 0, "without reports, declared demand applies");
+    assert!(measured[43] >= 360_000, "{measured:?}");
+    assert_eq!(measured[51], measured[49], "held at first");
+    assert_eq!(measured[89], 0, "without reports, declared demand applies");
 }
 
 #[test]
-fn what_was_shed_is_demand_and_what_was_tried_in_vain_is_not() {
+fn shed_requests_count_as_demand_and_failed_ones_do_not() {
     let (fleet, mut demand) = (fleet(), Demand::default());
-    let names = Names::of(&fleet);
+    let names = NameIndex::of(&fleet);
     for second in 100..120 {
         let now = Mono(second * S);
         let both = [load("payroll/eu", 90, 0, 110), load("payroll/us", 400, 390, 0)];
@@ -67,24 +67,24 @@ fn what_was_shed_is_demand_and_what_was_tried_in_vain_is_not() {
         demand.take(&names, "edge-de", &[load("no/class", 900, 0, 0)], now);
         demand.settle(&fleet, now);
     }
-    let told = demand.measured();
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!((fleet.class_name(told[0].0).as_str(), told[0].2), ("payroll/eu", MilliRps(204_800)));
+    let measured = demand.measured();
+    assert_eq!(measured.len(), 1, "{measured:?}");
+    assert_eq!((fleet.class_name(measured[0].0).as_str(), measured[0].2), ("payroll/eu", MilliRps(204_800)));
 }
 
 #[test]
-fn a_new_declaration_starts_anew() {
+fn changed_declared_demand_resets_measurement() {
     let (old, mut demand) = (fleet(), Demand::default());
-    let names = Names::of(&old);
+    let names = NameIndex::of(&old);
     for second in 100..120 {
         demand.take(&names, "edge-de", &[load("payroll/eu", 180, 0, 0)], Mono(second * S));
         demand.settle(&old, Mono(second * S));
     }
     let mut new = fleet();
-    demand.turn(&old, &new);
+    demand.reindex(&old, &new);
     assert_eq!(demand.measured().len(), 1, "the same declaration");
-    let class = Names::of(&new).class("payroll/eu").unwrap().at();
+    let class = NameIndex::of(&new).class("payroll/eu").unwrap().at();
     new.classes[class].demand[0].load = MilliRps(200_000);
-    demand.turn(&old, &new);
+    demand.reindex(&old, &new);
     assert!(demand.measured().is_empty());
 }

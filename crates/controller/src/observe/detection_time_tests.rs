@@ -1,6 +1,6 @@
 //! Unit tests of which vantages count towards detection latency, and from when.
 
-use super::Accusers;
+use super::FailureOnsets;
 use tidegate_domain::*;
 use tidegate_planner::health::assigned;
 
@@ -54,124 +54,124 @@ fn at(ms: u64) -> Mono {
     Mono(ms * 1_000_000)
 }
 
-struct Heard {
+struct OnsetFixture {
     fleet: Fleet,
-    accusers: Accusers,
+    onsets: FailureOnsets,
     newest: Vec<Option<VantageReport>>,
 }
 
-impl Heard {
+impl OnsetFixture {
     fn new() -> Self {
         Self::of(fleet())
     }
     fn of(fleet: Fleet) -> Self {
-        Self { newest: vec![None; fleet.vantages.len()], fleet, accusers: Accusers::default() }
+        Self { newest: vec![None; fleet.vantages.len()], fleet, onsets: FailureOnsets::default() }
     }
     /// Applies a vantage's report for the given incarnation.
-    fn says(
+    fn report(
         &mut self,
         vantage: u16,
         ms: u64,
-        (incarnation, doubts): (u64, bool),
+        (incarnation, locally_unhealthy): (u64, bool),
         targets: impl Into<Vec<TargetState>>,
     ) {
-        let own = VantageSelf { self_doubt: doubts, ..VantageSelf::default() };
+        let local_health = VantageHealth { unreliable: locally_unhealthy, ..VantageHealth::default() };
         let new = VantageReport {
             vantage: VantageIx(vantage),
             incarnation,
             sequence: ms,
             revision: self.fleet.revision,
             arrived: at(ms),
-            own,
+            local_health,
             targets: targets.into(),
             rtt: Vec::new(),
             causes: Vec::new(),
         };
         let slot = &mut self.newest[usize::from(vantage)];
-        self.accusers.take(&self.fleet, slot.as_ref(), &new);
+        self.onsets.take(&self.fleet, slot.as_ref(), &new);
         *slot = Some(new);
     }
     /// When vantages in two providers first agreed on Down, given these voters.
-    fn agreed(&self, accused: Accused, voters: &[u16]) -> Option<Mono> {
+    fn agreed(&self, subject: Subject, voters: &[u16]) -> Option<Mono> {
         let vote = |v: &u16| Vote { vantage: VantageIx(*v), kind: VoteKind::Down, age: None };
         let n = u16::try_from(voters.len()).unwrap();
         let verdict = Verdict {
-            accused,
+            subject,
             health: Health::Down,
             since: at(0),
-            electorate: 3,
+            voters: 3,
             eligible: n,
             agreeing: n,
             agreeing_providers: n,
             votes: voters.iter().map(vote).collect(),
         };
-        self.accusers.agreed(&self.fleet, &verdict)
+        self.onsets.agreed(&self.fleet, &verdict)
     }
 }
 
 const FIT: (u64, bool) = (1, false);
 const BAD: [TargetState; 2] = [TargetState::Failing; 2];
 const GOOD: [TargetState; 2] = [TargetState::Ok; 2];
-const ONE: Accused = Accused::Endpoint(EndpointIx(0));
+const ONE: Subject = Subject::Endpoint(EndpointIx(0));
 
 #[test]
-fn it_counts_from_the_second_provider_on() {
-    let mut h = Heard::new();
-    h.says(0, 1_000, FIT, BAD);
+fn onset_is_when_the_second_provider_agrees() {
+    let mut h = OnsetFixture::new();
+    h.report(0, 1_000, FIT, BAD);
     assert_eq!(h.agreed(ONE, &[0]), None);
-    h.says(1, 1_500, FIT, BAD);
-    h.says(0, 2_000, FIT, BAD);
-    h.says(2, 2_100, FIT, BAD);
+    h.report(1, 1_500, FIT, BAD);
+    h.report(0, 2_000, FIT, BAD);
+    h.report(2, 2_100, FIT, BAD);
     assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(1_500)));
     assert_eq!(h.agreed(ONE, &[0, 2]), Some(at(2_100)), "a vantage that does not vote does not count");
     // One vantage briefly reports the target healthy.
-    h.says(1, 2_500, FIT, GOOD);
-    h.says(1, 3_000, FIT, BAD);
+    h.report(1, 2_500, FIT, GOOD);
+    h.report(1, 3_000, FIT, BAD);
     assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(2_100)));
 }
 
 #[test]
-fn what_was_said_before_a_silence_a_start_or_a_doubt_is_forgotten() {
+fn onset_resets_after_silence_restart_or_poor_local_health() {
     let again = [("a silence", 60_000, FIT), ("another start", 2_000, (2, false)), ("poor local health", 3_000, FIT)];
     for (what, ms, then) in again {
-        let mut h = Heard::new();
-        h.says(0, 1_000, FIT, BAD);
+        let mut h = OnsetFixture::new();
+        h.report(0, 1_000, FIT, BAD);
         if what == "poor local health" {
-            h.says(0, 2_000, (1, true), BAD);
+            h.report(0, 2_000, (1, true), BAD);
         }
-        h.says(0, ms, then, BAD);
-        h.says(1, ms - 10, FIT, BAD);
+        h.report(0, ms, then, BAD);
+        h.report(1, ms - 10, FIT, BAD);
         assert_eq!(h.agreed(ONE, &[0, 1]), Some(at(ms)), "{what}");
     }
 }
 
 #[test]
-fn a_region_is_accused_when_enough_of_it_is() {
-    let mut h = Heard::new();
+fn region_onset_is_when_enough_endpoints_fail() {
+    let mut h = OnsetFixture::new();
     let half = [TargetState::Failing, TargetState::Ok];
     for v in 0..3 {
-        h.says(v, 1_000, FIT, half);
-        h.says(v, 3_000, FIT, half);
-        h.says(v, 5_000 + u64::from(v), FIT, BAD);
+        h.report(v, 1_000, FIT, half);
+        h.report(v, 3_000, FIT, half);
+        h.report(v, 5_000 + u64::from(v), FIT, BAD);
     }
     assert_eq!(h.agreed(ONE, &[0, 1, 2]), Some(at(1_000)));
-    for accused in [Accused::Region(RegionIx(0)), Accused::Provider(ProviderIx(0))] {
-        assert_eq!(h.agreed(accused, &[0, 1, 2]), Some(at(5_001)), "one of two endpoints was long dead");
+    for subject in [Subject::Region(RegionIx(0)), Subject::Provider(ProviderIx(0))] {
+        assert_eq!(h.agreed(subject, &[0, 1, 2]), Some(at(5_001)), "one of two endpoints was long dead");
     }
 }
 
 /// In a large fleet most vantages probe one region of a provider, and that result is their vote on the provider.
 #[test]
-fn who_probes_one_region_of_a_provider_accuses_it_by_that() {
+fn vantage_probing_one_region_votes_on_its_provider() {
     let fleet = large();
     let probes = |v: u16, r: RegionIx| assigned(&fleet, r).contains(&VantageIx(v));
     let once = |v: &u16| [0, 4, 5].into_iter().filter(|r| probes(*v, RegionIx(*r))).count() == 1;
     let voters: Vec<u16> = (0..30).filter(once).collect();
-    let mut h = Heard::of(fleet.clone());
+    let mut h = OnsetFixture::of(fleet.clone());
     for v in &voters {
         let sees = |e: &Endpoint| if probes(*v, e.region) { TargetState::Failing } else { TargetState::Unseen };
-        h.says(*v, 1_000 + u64::from(*v), FIT, fleet.endpoints.iter().map(sees).collect::<Vec<_>>());
+        h.report(*v, 1_000 + u64::from(*v), FIT, fleet.endpoints.iter().map(sees).collect::<Vec<_>>());
     }
     let second = voters.iter().find(|v| *v % 3 != voters[0] % 3).unwrap();
-    assert_eq!(h.agreed(Accused::Provider(ProviderIx(0)), &voters), Some(at(1_000 + u64::from(*second))));
+    assert_eq!(h.agreed(Subject::Provider(ProviderIx(0)), &voters), Some(at(1_000 + u64::from(*second))));
 }

@@ -5,8 +5,8 @@
 //! were ejected or it is no longer permitted, its open requests become invisible. The drain then waits for the longest
 //! route timeout, or for the grace period if a route has no timeout.
 
-use crate::observe::names::Names;
-use crate::protocol::input::{ClassLoad, LoadIn};
+use crate::observe::names::NameIndex;
+use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
@@ -16,14 +16,14 @@ use tidegate_domain::{
 /// An edge whose latest report is older counts as silent. Reports are requested every second.
 const FRESH: Millis = Millis(5_000);
 /// Silent edges are forgotten after this long.
-const KEPT: Millis = Millis(3_600_000);
+const EDGE_TTL: Millis = Millis(3_600_000);
 /// An edge that has lost its servers routes by its last weights: what it sent last counts as in use for this long.
 const LAST_USE: Millis = Millis(600_000);
 /// Maximum edges tracked, with or without a stream.
 const EDGES_MAX: usize = 20_000;
 
 /// Class and region by name.
-type Place = (String, String);
+type ClassRegion = (String, String);
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Row {
@@ -34,7 +34,7 @@ struct Row {
 
 /// Requests that were open when an edge stopped listing the region.
 #[derive(Debug, Clone, Copy)]
-struct Left {
+struct UnlistedLoad {
     open: u64,
     at: Mono,
 }
@@ -51,23 +51,23 @@ struct Edge {
     opened: Mono,
     open: bool,
     /// Time of the last message.
-    heard: Mono,
+    last_seen: Mono,
     at: Option<Mono>,
-    rows: BTreeMap<Place, Row>,
-    left: BTreeMap<Place, Left>,
+    rows: BTreeMap<ClassRegion, Row>,
+    left: BTreeMap<ClassRegion, UnlistedLoad>,
 }
 
 impl Edge {
     /// Whether a message belongs to the edge's newest stream. Across servers, that is the stream opened last. If its
     /// opening was missed, it is the one still reporting after the other has ended or fallen silent.
-    fn is_newest(&self, server: Option<&Arc<str>>, stream: u64, load: &LoadIn, at: Mono) -> bool {
+    fn is_newest(&self, server: Option<&Arc<str>>, stream: u64, load: &LoadEvent, at: Mono) -> bool {
         if self.server.as_ref() == server {
             return stream >= self.stream;
         }
         match load {
-            LoadIn::Opened { .. } => at >= self.opened,
-            LoadIn::Reported { .. } => !self.open || at.since(self.heard) > FRESH,
-            LoadIn::Gone { .. } => false,
+            LoadEvent::Opened { .. } => at >= self.opened,
+            LoadEvent::Reported { .. } => !self.open || at.since(self.last_seen) > FRESH,
+            LoadEvent::Gone { .. } => false,
         }
     }
 
@@ -75,11 +75,11 @@ impl Edge {
         self.at.is_some_and(|at| now.since(at) <= FRESH)
     }
 
-    fn take(&mut self, rows: BTreeMap<Place, Row>, listed: &dyn Fn(&Place) -> bool, now: Mono) {
+    fn take(&mut self, rows: BTreeMap<ClassRegion, Row>, listed: &dyn Fn(&ClassRegion) -> bool, now: Mono) {
         for (place, row) in std::mem::take(&mut self.rows) {
             // A listed region without a report is idle. An unlisted one can no longer be observed.
             if !rows.contains_key(&place) && !listed(&place) && (row.open > 0 || row.issued > 0) {
-                self.left.insert(place, Left { open: row.open, at: now });
+                self.left.insert(place, UnlistedLoad { open: row.open, at: now });
             }
         }
         self.left.retain(|place, _| !rows.contains_key(place) && !listed(place));
@@ -93,7 +93,7 @@ impl Edge {
 struct Listed {
     classes: BTreeSet<String>,
     regions: BTreeSet<String>,
-    by_group: BTreeMap<String, BTreeSet<Place>>,
+    by_group: BTreeMap<String, BTreeSet<ClassRegion>>,
 }
 
 /// The latest load of every edge, and when each drained location lost its traffic. Cheap to clone for readers, because
@@ -108,7 +108,7 @@ pub struct Loads {
 
 /// The load of one location.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Seen {
+struct ObservedLoad {
     /// New requests per second in thousandths.
     milli_rps: u64,
     /// Reported in-flight requests and streams.
@@ -131,7 +131,7 @@ impl Loads {
             regions: (0..fleet.regions.len()).map(|r| fleet.regions[r].name.to_string()).collect(),
             by_group: BTreeMap::new(),
         };
-        let out: BTreeSet<EndpointIx> = plan.endpoints_out.iter().copied().collect();
+        let out: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
         let there: BTreeSet<(ServiceIx, RegionIx)> = (fleet.endpoints.iter().enumerate())
             .filter(|(i, _)| !out.contains(&EndpointIx::from(*i)))
             .map(|(_, e)| (e.service, e.region))
@@ -156,17 +156,17 @@ impl Loads {
                 self.emptied.entry(*id).or_insert(now);
             }
         }
-        self.edges.retain(|_, e| now.since(e.heard) < KEPT);
+        self.edges.retain(|_, e| now.since(e.last_seen) < EDGE_TTL);
     }
 
     /// Whether [`Self::note`] would change nothing.
-    pub(crate) fn noted(&self, drains: &[(u64, bool)], acked: bool, now: Mono) -> bool {
+    pub(crate) fn is_up_to_date(&self, drains: &[(u64, bool)], acked: bool, now: Mono) -> bool {
         let same = |(id, empty): &(u64, bool)| {
             self.emptied.contains_key(id) == (*empty && (acked || self.emptied.contains_key(id)))
         };
         drains.iter().all(same)
             && self.emptied.keys().all(|id| drains.contains(&(*id, true)))
-            && self.edges.values().all(|e| now.since(e.heard) < KEPT)
+            && self.edges.values().all(|e| now.since(e.last_seen) < EDGE_TTL)
     }
 
     /// When all edges had stopped routing to the drain's location.
@@ -180,10 +180,10 @@ impl Loads {
         connected: &BTreeSet<String>,
         since: Option<Mono>,
         now: Mono,
-        wanted: &dyn Fn(&Place) -> bool,
-    ) -> Seen {
+        wanted: &dyn Fn(&ClassRegion) -> bool,
+    ) -> ObservedLoad {
         let edges = &self.edges;
-        let mut seen = Seen::default();
+        let mut seen = ObservedLoad::default();
         seen.silent
             .extend(connected.iter().filter(|name| !edges.get(name.as_str()).is_some_and(|e| e.fresh(now))).cloned());
         for (name, edge) in edges.iter() {
@@ -225,7 +225,7 @@ impl Loads {
     }
 
     /// Adds to `view` which groups are measured and which regions are in use, before pods are removed.
-    pub(crate) fn describe_use(&self, names: &Names, now: Mono, view: &mut PodView) {
+    pub(crate) fn describe_use(&self, names: &NameIndex, now: Mono, view: &mut PodView) {
         /// The edges of one group. Rates are in thousandths of a request per second.
         #[derive(Default)]
         struct Group {
@@ -235,18 +235,18 @@ impl Loads {
             stalled: bool,
         }
         let mut groups: BTreeMap<GroupIx, Group> = BTreeMap::new();
-        let mut places: BTreeMap<&Place, (bool, bool)> = BTreeMap::new();
+        let mut places: BTreeMap<&ClassRegion, (bool, bool)> = BTreeMap::new();
         for edge in self.edges.values() {
             if let Some(group) = names.group(&edge.group) {
                 let group = groups.entry(group).or_default();
                 let rate = edge.rows.values().map(|row| row.milli_rps()).fold(0, u64::saturating_add);
                 if edge.fresh(now) {
                     group.measured = Some(rate.saturating_add(group.measured.unwrap_or(0)));
-                } else if now.since(edge.heard) < LAST_USE {
+                } else if now.since(edge.last_seen) < LAST_USE {
                     (group.lost, group.stalled) = (group.lost.saturating_add(rate), group.stalled || edge.open);
                 }
             }
-            for (place, row) in edge.rows.iter().filter(|_| now.since(edge.heard) < LAST_USE) {
+            for (place, row) in edge.rows.iter().filter(|_| now.since(edge.last_seen) < LAST_USE) {
                 let (receiving, in_flight) = places.entry(place).or_default();
                 (*receiving, *in_flight) = (*receiving || row.issued > 0, *in_flight || row.open > 0);
             }
@@ -265,11 +265,11 @@ impl Loads {
 
     /// Applies a load event from an edge of `server` (`None` for this one). Returns false if it is from a superseded
     /// stream or the edge limit is reached.
-    pub(crate) fn take(&mut self, server: Option<&Arc<str>>, load: &LoadIn, now: Mono) -> bool {
+    pub(crate) fn take(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, now: Mono) -> bool {
         let (edge, stream) = match load {
-            LoadIn::Opened { edge, stream } | LoadIn::Gone { edge, stream } | LoadIn::Reported { edge, stream, .. } => {
-                (edge.as_str(), *stream)
-            }
+            LoadEvent::Opened { edge, stream }
+            | LoadEvent::Gone { edge, stream }
+            | LoadEvent::Reported { edge, stream, .. } => (edge.as_str(), *stream),
         };
         if self.edges.len() >= EDGES_MAX && !self.edges.contains_key(edge) {
             return false;
@@ -284,8 +284,8 @@ impl Loads {
         if known.server.as_ref() != server || known.stream != stream {
             (known.server, known.stream, known.opened) = (server.cloned(), stream, now);
         }
-        (known.open, known.heard) = (!matches!(load, LoadIn::Gone { .. }), now);
-        if let LoadIn::Reported { group, classes, .. } = load {
+        (known.open, known.last_seen) = (!matches!(load, LoadEvent::Gone { .. }), now);
+        if let LoadEvent::Reported { group, classes, .. } = load {
             known.group.clone_from(group);
             let places = listed.by_group.get(group);
             known.take(listed.rows(classes), &|place| places.is_some_and(|p| p.contains(place)), now);
@@ -296,10 +296,10 @@ impl Loads {
 
 impl Listed {
     /// Returns the rows of a report whose class and region are in the fleet.
-    fn rows(&self, classes: &[ClassLoad]) -> BTreeMap<Place, Row> {
-        let mut rows: BTreeMap<Place, Row> = BTreeMap::new();
+    fn rows(&self, classes: &[ClassLoad]) -> BTreeMap<ClassRegion, Row> {
+        let mut rows: BTreeMap<ClassRegion, Row> = BTreeMap::new();
         for of in classes.iter().filter(|c| self.classes.contains(&c.class)) {
-            for load in of.places.iter().filter(|l| self.regions.contains(&l.region)) {
+            for load in of.regions.iter().filter(|l| self.regions.contains(&l.region)) {
                 let row = rows.entry((of.class.clone(), load.region.clone())).or_default();
                 row.issued = row.issued.saturating_add(load.issued);
                 row.open = row.open.saturating_add(load.open);
@@ -310,7 +310,7 @@ impl Listed {
     }
 }
 
-impl Seen {
+impl ObservedLoad {
     /// Whether there is any data: some edge reports the location, or did until it stopped listing it.
     fn reports(&self) -> bool {
         self.reporting > 0 || !self.left.is_empty()
@@ -336,13 +336,13 @@ pub(crate) fn weightless(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
     !plan
         .splits
         .iter()
-        .filter(|s| concerned(fleet, drain, s.class))
+        .filter(|s| covers_class(fleet, drain, s.class))
         .flat_map(|s| &s.weights)
         .any(|w| inside(fleet, drain, w.region))
 }
 
 /// Returns a predicate for the published names that a drain covers.
-fn drained(fleet: &Fleet, drain: &Drain) -> impl Fn(&Place) -> bool + use<> {
+fn drained(fleet: &Fleet, drain: &Drain) -> impl Fn(&ClassRegion) -> bool + use<> {
     let regions = (0..fleet.regions.len()).map(RegionIx::from).filter(|r| inside(fleet, drain, *r));
     let regions: BTreeSet<String> = regions.map(|r| fleet.regions[r.at()].name.to_string()).collect();
     let service = drain.service.map(|s| format!("{}/", fleet.services[s.at()].name));
@@ -350,7 +350,7 @@ fn drained(fleet: &Fleet, drain: &Drain) -> impl Fn(&Place) -> bool + use<> {
 }
 
 /// The longest that a request of the drained services may take; none where a route has no timeout.
-fn longest(fleet: &Fleet, drain: &Drain) -> Option<Millis> {
+fn longest_timeout(fleet: &Fleet, drain: &Drain) -> Option<Millis> {
     let services = fleet.services.iter().enumerate().filter(|(i, _)| drain.service.is_none_or(|s| s.at() == *i));
     let routes: Vec<Millis> = services.flat_map(|(_, s)| &s.routes).map(|r| r.timeout).collect();
     if routes.iter().any(|t| t.0 == 0) { None } else { routes.into_iter().max_by_key(|t| t.0) }
@@ -368,8 +368,8 @@ struct Emptying {
 /// Evaluates progress from the observed load, waiting at most for the grace period. Edges of `unheard` servers cannot
 /// be observed.
 fn emptying(
-    seen: &Seen,
-    unheard: &[String],
+    seen: &ObservedLoad,
+    unreachable: &[String],
     (since, now): (Mono, Mono),
     grace: Millis,
     longest: Option<Millis>,
@@ -377,16 +377,16 @@ fn emptying(
     let may_go_on = |at: Mono| longest.is_none_or(|longest| now.since(at).0 < longest.0);
     let left: Vec<&(String, u64, Mono)> = seen.left.iter().filter(|(_, _, at)| may_go_on(*at)).collect();
     let open = left.iter().fold(seen.open, |sum, (_, open, _)| sum.saturating_add(*open));
-    if seen.reporting == 0 && left.is_empty() && unheard.is_empty() {
+    if seen.reporting == 0 && left.is_empty() && unreachable.is_empty() {
         let text = "no edge reports its load: whether streams are still open cannot be seen".to_owned();
         let waits = if seen.silent.is_empty() { Vec::new() } else { vec![text] };
         return Emptying { done: true, open, waits };
     }
     let mut waits = Vec::new();
-    if !unheard.is_empty() {
+    if !unreachable.is_empty() {
         waits.push(format!(
             "edges of unreachable servers, whose open streams cannot be seen: {}",
-            unheard.join(", ")
+            unreachable.join(", ")
         ));
     }
     if !left.is_empty() {
@@ -449,11 +449,11 @@ pub struct DrainProgress {
 
 /// The edges with an xDS stream to any server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Connected {
+pub struct ConnectedEdges {
     /// Edge names.
     pub edges: BTreeSet<String>,
     /// Unreachable servers, whose edges are unknown.
-    pub unheard: Vec<String>,
+    pub unreachable_servers: Vec<String>,
 }
 
 /// Computes the progress of `drain`.
@@ -462,11 +462,11 @@ pub(crate) fn progress(
     fleet: &Fleet,
     plan: Option<&Plan>,
     drain: &Drain,
-    connected: &Connected,
+    connected: &ConnectedEdges,
     now: Mono,
 ) -> DrainProgress {
     let mut left = Vec::new();
-    for split in plan.iter().flat_map(|p| &p.splits).filter(|s| concerned(fleet, drain, s.class)) {
+    for split in plan.iter().flat_map(|p| &p.splits).filter(|s| covers_class(fleet, drain, s.class)) {
         let share: u16 = split.weights.iter().filter(|w| inside(fleet, drain, w.region)).map(|w| w.share.get()).sum();
         if share > 0 {
             left.push((split.class, split.group, Bps::new(share).unwrap_or(Bps::FULL)));
@@ -478,7 +478,13 @@ pub(crate) fn progress(
         (false, _) => (DrainPhase::Stepping, seen.open, Vec::new()),
         (true, None) => (DrainPhase::Acking, seen.open, Vec::new()),
         (true, Some(since)) => {
-            let of = emptying(&seen, &connected.unheard, (since, now), drain.grace, longest(fleet, drain));
+            let of = emptying(
+                &seen,
+                &connected.unreachable_servers,
+                (since, now),
+                drain.grace,
+                longest_timeout(fleet, drain),
+            );
             (if of.done { DrainPhase::Done } else { DrainPhase::Emptying }, of.open, of.waits)
         }
     };
@@ -487,7 +493,7 @@ pub(crate) fn progress(
     DrainProgress { phase, left, milli_rps, open: reported.then_some(open), waits }
 }
 
-fn concerned(fleet: &Fleet, drain: &Drain, class: ClassIx) -> bool {
+fn covers_class(fleet: &Fleet, drain: &Drain, class: ClassIx) -> bool {
     drain.service.is_none_or(|s| fleet.classes[class.at()].service == s)
 }
 

@@ -1,24 +1,24 @@
 //! Tests drain phases against given load reports and times.
 
 use super::*;
-use crate::protocol::input::{EndpointLoads, PlaceLoad};
+use crate::protocol::input::{EndpointLoads, RegionLoad};
 
 const S: u64 = 1_000_000_000;
 
 fn report(region: &str, issued: u64, open: u64) -> Vec<ClassLoad> {
-    let load = PlaceLoad { region: region.to_owned(), issued, errors: 0, open, timed: 0, took: Millis(0) };
-    vec![ClassLoad { class: "pay/eu".to_owned(), interval: Millis(2_000), dropped: 0, places: vec![load] }]
+    let load = RegionLoad { region: region.to_owned(), issued, errors: 0, open, timed: 0, took: Millis(0) };
+    vec![ClassLoad { class: "pay/eu".to_owned(), interval: Millis(2_000), dropped: 0, regions: vec![load] }]
 }
 
 fn opened(loads: &mut Loads, stream: u64) {
-    loads.take(None, &LoadIn::Opened { edge: "e1".to_owned(), stream }, Mono(S));
+    loads.take(None, &LoadEvent::Opened { edge: "e1".to_owned(), stream }, Mono(S));
 }
 
 fn taken(loads: &mut Loads, stream: u64, classes: Vec<ClassLoad>, now: Mono) {
     let group = "edge-de".to_owned();
     loads.take(
         None,
-        &LoadIn::Reported { edge: "e1".to_owned(), group, stream, classes, endpoints: EndpointLoads::default() },
+        &LoadEvent::Reported { edge: "e1".to_owned(), group, stream, classes, endpoints: EndpointLoads::default() },
         now,
     );
 }
@@ -33,7 +33,7 @@ fn list(loads: &mut Loads, listed: &[&str]) {
     });
 }
 
-fn aws(place: &Place) -> bool {
+fn aws(place: &ClassRegion) -> bool {
     place.1 == "aws/a"
 }
 
@@ -46,7 +46,7 @@ fn one(issued: u64, open: u64) -> (Loads, BTreeSet<String>) {
     (loads, BTreeSet::from(["e1".to_owned()]))
 }
 
-fn judge(loads: &Loads, connected: &BTreeSet<String>, now: u64, longest: Option<Millis>) -> Emptying {
+fn evaluate(loads: &Loads, connected: &BTreeSet<String>, now: u64, longest: Option<Millis>) -> Emptying {
     let since = Mono(2 * S);
     let seen = loads.seen(connected, Some(since), Mono(now * S), &aws);
     emptying(&seen, &[], (since, Mono(now * S)), Millis(20_000), longest)
@@ -66,44 +66,44 @@ fn rates_are_per_second_and_unknown_names_are_not_kept() {
 fn a_reported_stream_is_waited_for_until_it_ends() {
     let (mut loads, connected) = one(4, 1);
     taken(&mut loads, 1, report("aws/a", 0, 1), Mono(3 * S));
-    assert_eq!((judge(&loads, &connected, 4, None).done, judge(&loads, &connected, 4, None).open), (false, 1));
+    assert_eq!((evaluate(&loads, &connected, 4, None).done, evaluate(&loads, &connected, 4, None).open), (false, 1));
     taken(&mut loads, 1, report("aws/a", 1, 0), Mono(4 * S));
-    assert!(!judge(&loads, &connected, 4, None).done, "a new request came");
+    assert!(!evaluate(&loads, &connected, 4, None).done, "a new request came");
     taken(&mut loads, 1, Vec::new(), Mono(5 * S));
-    assert_eq!(judge(&loads, &connected, 5, None), Emptying { done: true, open: 0, waits: vec![] });
+    assert_eq!(evaluate(&loads, &connected, 5, None), Emptying { done: true, open: 0, waits: vec![] });
 }
 
 #[test]
-fn what_was_open_when_the_place_left_the_list_is_waited_for() {
+fn drain_waits_for_requests_open_when_region_was_unlisted() {
     let (mut loads, connected) = one(4, 3);
     list(&mut loads, &["gcp/b"]);
     taken(&mut loads, 1, Vec::new(), Mono(3 * S));
-    let waits = judge(&loads, &connected, 4, None);
+    let waits = evaluate(&loads, &connected, 4, None);
     assert_eq!((waits.done, waits.open), (false, 3));
     assert!(waits.waits[0].contains("e1 (3 open)"), "{waits:?}");
     assert_eq!(waits.waits[1], "the grace for what is open ends in 18 s");
     // A route timeout bounds the wait.
     taken(&mut loads, 1, Vec::new(), Mono(6 * S));
-    assert!(!judge(&loads, &connected, 7, Some(Millis(5_000))).done);
-    assert!(judge(&loads, &connected, 8, Some(Millis(5_000))).done);
+    assert!(!evaluate(&loads, &connected, 7, Some(Millis(5_000))).done);
+    assert!(evaluate(&loads, &connected, 8, Some(Millis(5_000))).done);
     // Without one, the grace period does.
     taken(&mut loads, 1, Vec::new(), Mono(21 * S));
-    assert!(!judge(&loads, &connected, 21, None).done);
-    let over = judge(&loads, &connected, 22, None);
+    assert!(!evaluate(&loads, &connected, 21, None).done);
+    let over = evaluate(&loads, &connected, 22, None);
     assert!(over.done && over.open == 3 && over.waits.iter().any(|w| w.contains("has passed")), "{over:?}");
     // Once the region is listed again, no report means idle.
     list(&mut loads, &["aws/a", "gcp/b"]);
     taken(&mut loads, 1, Vec::new(), Mono(23 * S));
-    assert_eq!(judge(&loads, &connected, 23, None).open, 0);
+    assert_eq!(evaluate(&loads, &connected, 23, None).open, 0);
 }
 
 #[test]
-fn an_idle_place_is_done_with_the_first_report_after_all_left() {
+fn idle_region_is_drained_after_the_next_report() {
     let (mut loads, connected) = one(0, 0);
-    let before = judge(&loads, &connected, 3, None);
+    let before = evaluate(&loads, &connected, 3, None);
     assert!(!before.done && before.waits[0].contains("next load report of e1"), "{before:?}");
     taken(&mut loads, 1, Vec::new(), Mono(3 * S));
-    assert!(judge(&loads, &connected, 3, None).done);
+    assert!(evaluate(&loads, &connected, 3, None).done);
 }
 
 #[test]
@@ -111,16 +111,16 @@ fn edges_that_do_not_report_are_named() {
     let (mut loads, mut connected) = one(0, 0);
     connected.insert("e2".to_owned());
     taken(&mut loads, 1, Vec::new(), Mono(19 * S));
-    let some = judge(&loads, &connected, 20, None);
+    let some = evaluate(&loads, &connected, 20, None);
     assert!(!some.done && some.waits[0].ends_with("cannot be seen: e2"), "{some:?}");
     taken(&mut loads, 1, Vec::new(), Mono(21 * S));
-    assert!(judge(&loads, &connected, 22, None).done, "the grace has passed");
-    let nobody = judge(&Loads::default(), &connected, 3, None);
+    assert!(evaluate(&loads, &connected, 22, None).done, "the grace has passed");
+    let nobody = evaluate(&Loads::default(), &connected, 3, None);
     assert!(nobody.done && nobody.waits[0].starts_with("no edge reports"), "{nobody:?}");
 }
 
 #[test]
-fn the_moment_is_kept_while_the_place_stays_empty() {
+fn emptied_time_is_kept_while_weight_stays_zero() {
     let mut loads = Loads::default();
     loads.note(&[(7, true)], false, Mono(S));
     assert_eq!(loads.emptied(7), None);
@@ -132,11 +132,11 @@ fn the_moment_is_kept_while_the_place_stays_empty() {
 }
 
 #[test]
-fn a_stream_that_was_replaced_is_not_heard() {
+fn superseded_stream_is_ignored() {
     let (mut loads, connected) = one(0, 1);
     opened(&mut loads, 2);
     taken(&mut loads, 1, report("aws/a", 0, 9), Mono(S));
-    loads.take(None, &LoadIn::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
+    loads.take(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
     taken(&mut loads, 2, report("aws/a", 0, 2), Mono(2 * S));
     assert_eq!(loads.seen(&connected, None, Mono(2 * S), &aws).open, 2);
 }
@@ -147,38 +147,41 @@ fn a_stream_that_was_replaced_is_not_heard() {
 fn an_edge_that_moved_between_servers_counts_once() {
     let (mut loads, connected) = one(0, 1);
     let there: [Arc<str>; 2] = ["server-2 7".into(), "server-3 9".into()];
-    let say = |loads: &mut Loads, server: usize, stream, open: Option<u64>, at: u64| {
+    let send = |loads: &mut Loads, server: usize, stream, open: Option<u64>, at: u64| {
         let (edge, group) = ("e1".to_owned(), "edge-de".to_owned());
         let load = match open {
-            None => LoadIn::Opened { edge, stream },
+            None => LoadEvent::Opened { edge, stream },
             Some(open) => {
                 let (classes, endpoints) = (report("aws/a", 0, open), EndpointLoads::default());
-                LoadIn::Reported { edge, group, stream, classes, endpoints }
+                LoadEvent::Reported { edge, group, stream, classes, endpoints }
             }
         };
         loads.take(Some(&there[server]), &load, Mono(at * S))
     };
     let open = |loads: &Loads, at: u64| loads.seen(&connected, None, Mono(at * S), &aws).open;
     // The edge moved from this server, which has not seen the stream end yet, to the second and then the third.
-    assert!(say(&mut loads, 1, 4, None, 4) && say(&mut loads, 1, 4, Some(3), 5));
-    assert!(!say(&mut loads, 0, 70, None, 2) && !say(&mut loads, 0, 70, Some(9), 3), "an older update that arrives late");
+    assert!(send(&mut loads, 1, 4, None, 4) && send(&mut loads, 1, 4, Some(3), 5));
+    assert!(
+        !send(&mut loads, 0, 70, None, 2) && !send(&mut loads, 0, 70, Some(9), 3),
+        "an older update that arrives late"
+    );
     taken(&mut loads, 1, report("aws/a", 0, 5), Mono(5 * S));
     assert_eq!(open(&loads, 5), 3);
     // The event for its return is lost, so its reports count once the other stream is silent.
-    assert!(!say(&mut loads, 0, 71, Some(2), 10) && say(&mut loads, 0, 71, Some(2), 11));
+    assert!(!send(&mut loads, 0, 71, Some(2), 10) && send(&mut loads, 0, 71, Some(2), 11));
     assert_eq!(open(&loads, 11), 2);
-    loads.take(Some(&there[0]), &LoadIn::Gone { edge: "e1".to_owned(), stream: 71 }, Mono(12 * S));
-    assert!(say(&mut loads, 1, 5, Some(1), 12), "no other stream is open");
+    loads.take(Some(&there[0]), &LoadEvent::Gone { edge: "e1".to_owned(), stream: 71 }, Mono(12 * S));
+    assert!(send(&mut loads, 1, 5, Some(1), 12), "no other stream is open");
 }
 
 /// The edges of an unreachable server cannot be observed, only waited for.
 #[test]
-fn a_server_that_is_not_heard_is_named_and_waited_for() {
+fn drain_names_and_waits_for_unreachable_server() {
     let (mut loads, connected) = one(0, 0);
     taken(&mut loads, 1, Vec::new(), Mono(3 * S));
-    let of = |unheard: &[String], now: u64| {
+    let of = |unreachable: &[String], now: u64| {
         let seen = loads.seen(&connected, Some(Mono(2 * S)), Mono(now * S), &aws);
-        emptying(&seen, unheard, (Mono(2 * S), Mono(now * S)), Millis(5_000), None)
+        emptying(&seen, unreachable, (Mono(2 * S), Mono(now * S)), Millis(5_000), None)
     };
     assert!(of(&[], 3).done);
     let waits = of(&["server-2".to_owned()], 3);
@@ -188,22 +191,22 @@ fn a_server_that_is_not_heard_is_named_and_waited_for() {
 
 /// An edge that keeps its own counts still reports an unlisted region, and its report ends the wait immediately.
 #[test]
-fn who_still_reports_a_place_is_waited_for_no_longer_than_it_says() {
+fn report_for_unlisted_region_ends_the_wait() {
     let (mut loads, connected) = one(4, 3);
     list(&mut loads, &["gcp/b"]);
     taken(&mut loads, 1, report("aws/a", 0, 3), Mono(3 * S));
-    let waits = judge(&loads, &connected, 3, None);
+    let waits = evaluate(&loads, &connected, 3, None);
     assert_eq!((waits.done, waits.open, waits.waits.len()), (false, 3, 1), "{waits:?}");
     taken(&mut loads, 1, report("aws/a", 0, 0), Mono(4 * S));
-    assert_eq!(judge(&loads, &connected, 4, None), Emptying { done: true, open: 0, waits: vec![] });
+    assert_eq!(evaluate(&loads, &connected, 4, None), Emptying { done: true, open: 0, waits: vec![] });
     taken(&mut loads, 1, Vec::new(), Mono(5 * S));
-    assert!(judge(&loads, &connected, 5, None).done);
+    assert!(evaluate(&loads, &connected, 5, None).done);
 }
 
 /// The tracked listing must match what edges are served, or a drain would wait for an idle region or miss an open
 /// stream.
 #[test]
-fn what_is_listed_here_is_what_translate_lists() {
+fn listed_regions_match_translated_assignments() {
     let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
     let fleet = loaded.unwrap_or_else(|faults| panic!("{faults:?}")).fleet;
     let mut plan = Plan { fleet: fleet.revision, ..Plan::default() };
@@ -212,7 +215,7 @@ fn what_is_listed_here_is_what_translate_lists() {
             let first = (0..fleet.regions.len()).map(RegionIx::from).find(|r| fleet.permits(class, *r));
             let share = tidegate_domain::Bps::FULL;
             let serving = match fleet.permits_group(class, group) {
-                true if group.at() == 1 => Serving::NoPlace,
+                true if group.at() == 1 => Serving::NoRegion,
                 true => Serving::Routed { shed: tidegate_domain::Bps::ZERO },
                 false => Serving::WrongJurisdiction,
             };
@@ -223,21 +226,21 @@ fn what_is_listed_here_is_what_translate_lists() {
     // One region is ejected entirely.
     let gone = fleet.endpoints[0].region;
     let out = fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == gone).map(|(i, _)| EndpointIx::from(i));
-    plan.endpoints_out = out.collect();
+    plan.excluded_endpoints = out.collect();
     let resolved = fleet.endpoints.iter().map(|e| (e.host.to_ascii_lowercase(), vec![[192, 0, 2, 1].into()])).collect();
     let mut loads = Loads::default();
     loads.set(&fleet, &plan);
     let listed = &loads.listed;
     let mut draining = 0;
     for group in tidegate_translate::translate_resolved(&fleet, &plan, &resolved).expect("translates") {
-        let mut told: BTreeSet<Place> = BTreeSet::new();
+        let mut served: BTreeSet<ClassRegion> = BTreeSet::new();
         for (cluster, assignment) in &group.endpoints {
             draining += assignment.endpoints.iter().filter(|l| l.load_balancing_weight.is_none()).count();
             let regions = assignment.endpoints.iter().filter_map(|l| l.locality.as_ref());
-            told.extend(regions.map(|l| (cluster.clone(), l.region.clone())));
+            served.extend(regions.map(|l| (cluster.clone(), l.region.clone())));
         }
         let name = fleet.groups[group.group.at()].name.to_string();
-        assert_eq!(listed.by_group.get(&name).cloned().unwrap_or_default(), told, "{name}");
+        assert_eq!(listed.by_group.get(&name).cloned().unwrap_or_default(), served, "{name}");
     }
     assert!(draining > 0);
 }
@@ -247,12 +250,12 @@ fn group_is_not_measured_while_a_large_part_of_its_proxies_is_disconnected() {
     let fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
     for (lost, at, measured) in [(100, 30, false), (5, 30, true), (100, 700, true)] {
         let (mut loads, _) = one(lost, 0);
-        loads.take(None, &LoadIn::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
+        loads.take(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
         let (edge, group, classes) = ("e2".to_owned(), "edge-de".to_owned(), report("aws/a", 100, 0));
-        let kept = LoadIn::Reported { edge, group, stream: 2, classes, endpoints: EndpointLoads::default() };
+        let kept = LoadEvent::Reported { edge, group, stream: 2, classes, endpoints: EndpointLoads::default() };
         loads.take(None, &kept, Mono(at * S));
         let mut view = PodView::default();
-        loads.describe_use(&Names::of(&fleet), Mono(at * S), &mut view);
+        loads.describe_use(&NameIndex::of(&fleet), Mono(at * S), &mut view);
         assert_eq!(view.measured_groups.len(), usize::from(measured), "{lost} lost, at {at} s");
     }
 }

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Fleet, LostMember, Millis, Mono, Vantage, VantageIx};
 
 /// A member returning from a partition declares the others down, and they refute that within a second.
-const REFUTED: Millis = Millis(1_500);
+const REFUTATION_DELAY: Millis = Millis(1_500);
 
 /// Gossip members, keyed by name because a reload does not change who is reachable.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    heard: BTreeSet<String>,
+    reachable: BTreeSet<String>,
     /// When each formerly reachable member was lost. Only vantages are tracked, because other members may change name
     /// at every start.
     lost: BTreeMap<String, Mono>,
@@ -19,24 +19,24 @@ pub(crate) struct Members {
 
 impl Members {
     /// Updates the reachable set and returns whether it changed.
-    pub(crate) fn take(&mut self, fleet: &Fleet, heard: Vec<String>, now: Mono) -> bool {
-        let heard: BTreeSet<String> = heard.into_iter().collect();
-        self.lost.extend(self.heard.difference(&heard).map(|name| (name.clone(), now)));
+    pub(crate) fn take(&mut self, fleet: &Fleet, reachable: Vec<String>, now: Mono) -> bool {
+        let reachable: BTreeSet<String> = reachable.into_iter().collect();
+        self.lost.extend(self.reachable.difference(&reachable).map(|name| (name.clone(), now)));
         let is_vantage = |name: &str| fleet.vantages.iter().any(|v| v.name.as_str() == name);
-        self.lost.retain(|name, _| !heard.contains(name) && is_vantage(name));
-        std::mem::replace(&mut self.heard, heard.clone()) != heard
+        self.lost.retain(|name, _| !reachable.contains(name) && is_vantage(name));
+        std::mem::replace(&mut self.reachable, reachable.clone()) != reachable
     }
 
     /// Returns the lost vantages, by index.
     pub(crate) fn lost(&self, fleet: &Fleet) -> Vec<LostMember> {
-        self.lost_for_good(fleet, Mono(u64::MAX))
+        self.confirmed_lost(fleet, Mono(u64::MAX))
     }
 
     /// Returns the lost vantages that have had time to refute their loss and have not.
-    pub(crate) fn lost_for_good(&self, fleet: &Fleet, now: Mono) -> Vec<LostMember> {
+    pub(crate) fn confirmed_lost(&self, fleet: &Fleet, now: Mono) -> Vec<LostMember> {
         let lost = |(i, v): (usize, &Vantage)| {
             let since = *self.lost.get(v.name.as_str())?;
-            (since + REFUTED <= now).then_some(LostMember { vantage: VantageIx::from(i), since })
+            (since + REFUTATION_DELAY <= now).then_some(LostMember { vantage: VantageIx::from(i), since })
         };
         fleet.vantages.iter().enumerate().filter_map(lost).collect()
     }
@@ -48,7 +48,7 @@ mod tests {
     use tidegate_domain::{Fleet, LostMember, Mono, Name, RegionIx, Vantage, VantageIx};
 
     #[test]
-    fn who_was_heard_and_is_not_is_lost_until_heard_again() {
+    fn member_is_lost_until_seen_again() {
         let vantage = |n: &str| Vantage { name: Name::new(n).unwrap(), region: RegionIx(0), gossip: String::new() };
         let fleet = Fleet { vantages: ["a", "b", "c"].map(vantage).to_vec(), ..Fleet::default() };
         let names = |of: &[&str]| of.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
@@ -61,15 +61,15 @@ mod tests {
         assert!(!members.take(&fleet, names(&["b", "a", "server-2"]), at(1_000)), "unchanged");
         assert!(members.take(&fleet, names(&["a"]), at(1_000)));
         assert_eq!(members.lost(&fleet), b, "a lost server is not a vantage");
-        assert_eq!(members.lost_for_good(&fleet, at(2_499)), [], "the loss may still be refuted");
-        assert_eq!(members.lost_for_good(&fleet, at(2_500)), b);
+        assert_eq!(members.confirmed_lost(&fleet, at(2_499)), [], "the loss may still be refuted");
+        assert_eq!(members.confirmed_lost(&fleet, at(2_500)), b);
         assert!(members.take(&fleet, names(&["a", "b"]), at(1_000)));
         assert_eq!(members.lost(&fleet), []);
     }
 
     /// Other members may use a new name at every start, which would leak memory.
     #[test]
-    fn who_is_no_vantage_is_not_remembered() {
+    fn lost_non_vantage_members_are_forgotten() {
         let vantage = Vantage { name: Name::new("a").unwrap(), region: RegionIx(0), gossip: String::new() };
         let mut fleet = Fleet { vantages: vec![vantage], ..Fleet::default() };
         let mut members = Members::default();

@@ -6,14 +6,14 @@ use tidegate_domain::{ClassIx, Fleet, GroupIx, RegionIx, ServiceIx};
 
 /// Name-to-index maps of one fleet.
 #[derive(Debug, Default)]
-pub(crate) struct Names {
+pub(crate) struct NameIndex {
     groups: BTreeMap<String, GroupIx>,
     services: BTreeMap<String, ServiceIx>,
     classes: BTreeMap<String, ClassIx>,
     regions: BTreeMap<String, RegionIx>,
 }
 
-impl Names {
+impl NameIndex {
     pub(crate) fn of(fleet: &Fleet) -> Self {
         Self {
             groups: numbered(fleet.groups.iter().map(|g| g.name.to_string())),

@@ -5,19 +5,19 @@ use crate::observe::demand::Demand;
 use crate::observe::economy::Economy;
 use crate::observe::loads::{self, Loads};
 use crate::observe::members::Members;
-use crate::observe::names::Names;
+use crate::observe::names::NameIndex;
 use crate::observe::reports::Reports;
-use crate::observe::window::Window;
+use crate::observe::window::TrafficWindow;
 use crate::protocol::input::Now;
 use std::sync::Arc;
-use tidegate_domain::{Arrived, Blame, Fleet, Intents, Mono, Plan, PodView, View};
-use tidegate_store::record::KeptBooks;
+use tidegate_domain::{AvailableReading, Fleet, Intents, Mono, Observations, PassiveFailure, Plan, PodView};
+use tidegate_store::record::SavedCostState;
 
 /// The latest data from probers, edges, feeds and cluster agents, indexed by the current fleet.
 #[derive(Debug, Default)]
-pub(crate) struct Observations {
+pub(crate) struct Observers {
     /// Name index of the current fleet.
-    pub(crate) names: Names,
+    pub(crate) names: NameIndex,
     pub(crate) reports: Reports,
     /// Shared with the read snapshot.
     pub(crate) loads: Arc<Loads>,
@@ -25,26 +25,26 @@ pub(crate) struct Observations {
     /// Shared with the read snapshot.
     pub(crate) economy: Arc<Economy>,
     /// Edge measurements from the last few seconds.
-    pub(crate) window: Window,
+    pub(crate) window: TrafficWindow,
     pub(crate) clusters: Clusters,
     /// Gossip members reachable from this server.
     pub(crate) members: Members,
 }
 
-impl Observations {
+impl Observers {
     /// Re-indexes everything for a new fleet.
     pub(crate) fn turn(&mut self, old: Option<&Fleet>, new: &Fleet) {
-        self.names = Names::of(new);
-        self.reports.turn(old, new);
+        self.names = NameIndex::of(new);
+        self.reports.reindex(old, new);
         if let Some(old) = old {
-            self.demand.turn(old, new);
-            self.economy = Arc::new(self.economy.turned(old, new));
-            self.window.turn(old, new);
+            self.demand.reindex(old, new);
+            self.economy = Arc::new(self.economy.reindexed(old, new));
+            self.window.reindex(old, new);
         }
     }
 
     /// Brings the time-dependent observations up to date before a cycle.
-    pub(crate) fn refresh(&mut self, fleet: &Fleet, blamed: &[Blame], now: Mono) {
+    pub(crate) fn refresh(&mut self, fleet: &Fleet, blamed: &[PassiveFailure], now: Mono) {
         self.clusters.expect(fleet, now);
         self.demand.settle(fleet, now);
         self.window.forget(now);
@@ -52,17 +52,17 @@ impl Observations {
     }
 
     /// Takes readings from feeds. Returns whether a cycle is needed at once.
-    pub(crate) fn read(&mut self, fleet: &Fleet, readings: &[Arrived], now: Now) -> bool {
+    pub(crate) fn read(&mut self, fleet: &Fleet, readings: &[AvailableReading], now: Now) -> bool {
         let economy = Arc::make_mut(&mut self.economy);
-        let before = economy.weighed.evicted.len();
+        let before = economy.evaluation.evicted.len();
         for arrived in readings {
             match economy.take(fleet, &self.names, arrived, now.wall) {
-                Ok(()) => economy.believed += 1,
-                Err(why) => *economy.unbelieved.entry(why).or_default() += 1,
+                Ok(()) => economy.accepted += 1,
+                Err(why) => *economy.rejected.entry(why).or_default() += 1,
             }
         }
         // Prices wait for the next tick, but eviction notices apply immediately.
-        economy.weighed.evicted.len() != before
+        economy.evaluation.evicted.len() != before
     }
 
     /// Removes expired eviction notices. Returns whether there were any.
@@ -71,16 +71,16 @@ impl Observations {
         if expired {
             let economy = Arc::make_mut(&mut self.economy);
             economy.notices.retain(|_, until| *until > now.wall);
-            economy.weighed.evicted = economy.evicted(fleet);
+            economy.evaluation.evicted = economy.evicted(fleet);
         }
         expired
     }
 
     /// Restores cost state saved before a restart, if it covers more time than the current state.
-    pub(crate) fn reopen(&mut self, fleet: &Fleet, kept: &KeptBooks) {
-        if kept.books.clock > self.economy.books.clock {
-            let books = tidegate_planner::carry_books(&kept.fleet, &kept.books, fleet);
-            Arc::make_mut(&mut self.economy).books = Arc::new(books);
+    pub(crate) fn restore_cost_state(&mut self, fleet: &Fleet, kept: &SavedCostState) {
+        if kept.cost_state.clock > self.economy.cost_state.clock {
+            let books = tidegate_planner::remap_cost_state(&kept.fleet, &kept.cost_state, fleet);
+            Arc::make_mut(&mut self.economy).cost_state = Arc::new(books);
         }
     }
 
@@ -88,21 +88,27 @@ impl Observations {
     pub(crate) fn note_drains(&mut self, fleet: &Fleet, plan: &Plan, intents: &Intents, acked: bool, now: Now) {
         let drains: Vec<(u64, bool)> =
             intents.drains.iter().map(|d| (d.id, loads::weightless(fleet, plan, d))).collect();
-        if !self.loads.noted(&drains, acked, now.mono) {
+        if !self.loads.is_up_to_date(&drains, acked, now.mono) {
             Arc::make_mut(&mut self.loads).note(&drains, acked, now.mono);
         }
     }
 
     /// Builds the planner's current view with the given intents.
-    pub(crate) fn view(&self, fleet: Option<&Fleet>, intents: &Intents, plan_acknowledged: bool, now: Now) -> View {
+    pub(crate) fn view(
+        &self,
+        fleet: Option<&Fleet>,
+        intents: &Intents,
+        plan_acknowledged: bool,
+        now: Now,
+    ) -> Observations {
         let (traffic, endpoints) = self.window.traffic(now.mono);
-        View {
+        Observations {
             reports: self.reports.newest.clone(),
             measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
-            weighed: self.economy.weighed.clone(),
+            cost: self.economy.evaluation.clone(),
             traffic,
             endpoints,
-            lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.lost_for_good(fleet, now.mono)),
+            lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),
             intents: intents.clone(),

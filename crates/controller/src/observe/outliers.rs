@@ -5,23 +5,23 @@
 
 use crate::observe::sample::{Row, Site};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{EndpointIx, EndpointTraffic, Traffic};
+use tidegate_domain::{EndpointIx, EndpointTraffic, TrafficStats};
 
 /// Minimum errors at a site before its endpoints are checked for outliers.
 const ERRORS_MIN: u64 = 5;
 
 /// Traffic of a site that has outlier endpoints.
 #[derive(Debug)]
-pub(crate) struct Apart {
+pub(crate) struct OutlierSplit {
     /// Traffic by group, excluding the outliers.
-    pub(crate) rest: Vec<Traffic>,
+    pub(crate) rest: Vec<TrafficStats>,
     /// Outlier traffic by endpoint and group.
     pub(crate) rows: Vec<EndpointTraffic>,
 }
 
 /// Traffic to one endpoint, summed over all edges.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Pool {
+pub(crate) struct EndpointTotals {
     issued: u64,
     errors: u64,
     /// Number of edges with enough latency samples, and how many of those see high latency.
@@ -29,7 +29,7 @@ pub(crate) struct Pool {
     slow: u32,
 }
 
-impl Pool {
+impl EndpointTotals {
     pub(crate) fn add(&mut self, row: Row, timed: bool, slow: bool) {
         self.issued = self.issued.saturating_add(row.issued);
         self.errors = self.errors.saturating_add(row.errors);
@@ -42,7 +42,7 @@ impl Pool {
 }
 
 /// Returns the sites with enough errors or slow responses to check for outliers.
-pub(crate) fn suspicious<'a>(rows: impl Iterator<Item = &'a Traffic>) -> Vec<Site> {
+pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) -> Vec<Site> {
     let mut sums: BTreeMap<Site, (u64, u32)> = BTreeMap::new();
     for t in rows {
         let sum = sums.entry((t.service, t.region)).or_default();
@@ -53,10 +53,10 @@ pub(crate) fn suspicious<'a>(rows: impl Iterator<Item = &'a Traffic>) -> Vec<Sit
 
 /// Returns a site's outlier endpoints, sorted. Returns `None` if there are none, or if they are more than half of the
 /// endpoints that received traffic, in which case the whole site is at fault.
-pub(crate) fn worse(pools: &BTreeMap<EndpointIx, Pool>) -> Option<Vec<EndpointIx>> {
+pub(crate) fn find_outliers(pools: &BTreeMap<EndpointIx, EndpointTotals>) -> Option<Vec<EndpointIx>> {
     let sent = pools.values().filter(|p| p.issued > 0).count();
-    let most = (sent / 2).min(EndpointTraffic::OF_PLACE_MAX);
-    let is_slow = |p: &Pool| u64::from(p.slow) * 2 > u64::from(p.timed);
+    let most = (sent / 2).min(EndpointTraffic::PER_REGION_MAX);
+    let is_slow = |p: &EndpointTotals| u64::from(p.slow) * 2 > u64::from(p.timed);
     let slow = pools.iter().filter(|(_, p)| is_slow(p)).map(|(e, _)| *e);
     let found: BTreeSet<EndpointIx> = failing(pools, most).into_iter().chain(slow).collect();
     (!found.is_empty() && found.len() <= most).then(|| found.into_iter().collect())
@@ -64,20 +64,20 @@ pub(crate) fn worse(pools: &BTreeMap<EndpointIx, Pool>) -> Option<Vec<EndpointIx
 
 /// Returns the largest set of worst endpoints whose error rates are significantly above the rest, provided the rest are
 /// healthy.
-fn failing(pools: &BTreeMap<EndpointIx, Pool>, most: usize) -> Vec<EndpointIx> {
+fn failing(pools: &BTreeMap<EndpointIx, EndpointTotals>, most: usize) -> Vec<EndpointIx> {
     let mut worst: Vec<(EndpointIx, (u64, u64))> =
         pools.iter().filter(|(_, p)| p.errors > 0).map(|(e, p)| (*e, p.counts())).collect();
-    worst.sort_by_key(|(e, (issued, errors))| (std::cmp::Reverse(Traffic::rate(*issued, *errors)), *e));
+    worst.sort_by_key(|(e, (issued, errors))| (std::cmp::Reverse(TrafficStats::rate(*issued, *errors)), *e));
     worst.truncate(most);
     let sum = |of: &mut dyn Iterator<Item = (u64, u64)>| {
         of.fold((0_u64, 0_u64), |a, b| (a.0.saturating_add(b.0), a.1.saturating_add(b.1)))
     };
-    let all = sum(&mut pools.values().map(Pool::counts));
+    let all = sum(&mut pools.values().map(EndpointTotals::counts));
     while !worst.is_empty() {
         let own = sum(&mut worst.iter().map(|(_, counts)| *counts));
         let rest = (all.0.saturating_sub(own.0), all.1.saturating_sub(own.1));
-        let is_well = Traffic::rate(rest.0, rest.1) < Traffic::ERRING;
-        if is_well && worst.iter().all(|(_, counts)| Traffic::stands_out(*counts, rest)) {
+        let is_healthy = TrafficStats::rate(rest.0, rest.1) < TrafficStats::DEGRADED_RATE;
+        if is_healthy && worst.iter().all(|(_, counts)| TrafficStats::is_high_outlier(*counts, rest)) {
             break;
         }
         worst.pop();
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_told_apart() {
+    fn outliers_are_found_by_error_rate() {
         /// (issued, errors) per endpoint, and the expected outliers.
         type Case = (&'static [(u64, u64)], &'static [u32]);
         let cases: [Case; 11] = [
@@ -109,21 +109,21 @@ mod tests {
         ];
         for (counts, found) in cases {
             let pool = |(i, c): (usize, &(u64, u64))| {
-                (EndpointIx::from(i), Pool { issued: c.0, errors: c.1, timed: 0, slow: 0 })
+                (EndpointIx::from(i), EndpointTotals { issued: c.0, errors: c.1, timed: 0, slow: 0 })
             };
             let pools = counts.iter().enumerate().map(pool).collect();
-            let worse: Vec<u32> = worse(&pools).unwrap_or_default().into_iter().map(|e| e.0).collect();
+            let worse: Vec<u32> = find_outliers(&pools).unwrap_or_default().into_iter().map(|e| e.0).collect();
             assert_eq!(worse, found, "{counts:?}");
         }
     }
 
     #[test]
-    fn few_are_told_apart_and_slow_ones_too() {
+    fn outliers_are_capped_and_include_slow_endpoints() {
         let of = |all: u32, bad: u32, slow: u32| {
-            let pool = |e| Pool { issued: 50, errors: if e < bad { 40 } else { 0 }, timed: 3, slow };
-            let pools =
-                (0..all).map(|e| (EndpointIx(e), Pool { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));
-            worse(&pools.collect()).map_or(0, |found| found.len())
+            let pool = |e| EndpointTotals { issued: 50, errors: if e < bad { 40 } else { 0 }, timed: 3, slow };
+            let pools = (0..all)
+                .map(|e| (EndpointIx(e), EndpointTotals { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));
+            find_outliers(&pools.collect()).map_or(0, |found| found.len())
         };
         assert_eq!((of(100, 5, 0), of(100, 5, 2), of(100, 5, 1)), (5, 6, 5));
         assert_eq!((of(100, 16, 0), of(100, 30, 0)), (16, 0), "with too many outliers the site is reported as a whole");

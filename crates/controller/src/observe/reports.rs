@@ -1,13 +1,13 @@
 //! Ingests vantage reports, keeping the newest per vantage for a known fleet revision.
 
-use crate::observe::detection_time::Accusers;
-use crate::protocol::input::ReportIn;
+use crate::observe::detection_time::FailureOnsets;
+use crate::protocol::input::IncomingReport;
 use std::collections::BTreeMap;
 use tidegate_domain::{Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageReport};
 
 /// Why a report was discarded. Each reason is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Unused {
+pub enum DiscardReason {
     /// No such vantage is configured.
     UnknownVantage,
     /// Not newer than the stored report.
@@ -23,18 +23,19 @@ const REPLACED_AFTER: Millis = Millis(30_000);
 
 /// Maps the previous revision's target indexes to the current ones.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Mapping {
+pub(crate) struct TargetMapping {
     revision: Revision,
     /// New index by old target index. `None` if the endpoint is gone or has moved, or the API probe changed.
     to_new: Vec<Option<usize>>,
 }
 
-impl Mapping {
+impl TargetMapping {
     /// Matches endpoints by name, and only if address and region are unchanged. A moved endpoint must be probed again.
     pub(crate) fn between(old: &Fleet, new: &Fleet) -> Self {
-        let place: BTreeMap<&Name, usize> = new.endpoints.iter().enumerate().map(|(i, e)| (&e.name, i)).collect();
+        let index_by_name: BTreeMap<&Name, usize> =
+            new.endpoints.iter().enumerate().map(|(i, e)| (&e.name, i)).collect();
         let to_new = old.endpoints.iter().map(|e| {
-            let at = *place.get(&e.name)?;
+            let at = *index_by_name.get(&e.name)?;
             let n = &new.endpoints[at];
             let same_region = old.regions[e.region.at()].name == new.regions[n.region.at()].name;
             (same_region && e.host == n.host && e.port == n.port).then_some(at)
@@ -70,23 +71,23 @@ impl Mapping {
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     pub(crate) newest: Vec<Option<VantageReport>>,
-    pub(crate) unused: BTreeMap<Unused, u64>,
+    pub(crate) unused: BTreeMap<DiscardReason, u64>,
     /// When each vantage first reported each failure.
-    pub(crate) accusers: Accusers,
-    before: Option<Mapping>,
+    pub(crate) onsets: FailureOnsets,
+    before: Option<TargetMapping>,
 }
 
 impl Reports {
     /// Switches to the fleet `new`. Reports for `old` are mapped and count until newer ones arrive.
-    pub(crate) fn turn(&mut self, old: Option<&Fleet>, new: &Fleet) {
-        self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.turned(old, new));
-        self.before = old.map(|old| Mapping::between(old, new));
-        self.accusers.turn(new, &self.newest);
+    pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
+        self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.reindexed(old, new));
+        self.before = old.map(|old| TargetMapping::between(old, new));
+        self.onsets.reset(new, &self.newest);
     }
 
     /// Returns the stored reports, mapped to the indexes of `new`.
-    pub(crate) fn turned(&self, old: &Fleet, new: &Fleet) -> Vec<Option<VantageReport>> {
-        let mapping = Mapping::between(old, new);
+    pub(crate) fn reindexed(&self, old: &Fleet, new: &Fleet) -> Vec<Option<VantageReport>> {
+        let mapping = TargetMapping::between(old, new);
         let mut newest = vec![None; new.vantages.len()];
         for (report, vantage) in self.newest.iter().zip(&old.vantages) {
             let Some(at) = new.vantage(&vantage.name) else { continue };
@@ -104,31 +105,32 @@ impl Reports {
 
     /// Stores a report and returns whether it changed anything, or why it was discarded. Vantages repeat their reports
     /// every second, and a cycle for each repeat would scale with the number of vantages.
-    pub(crate) fn take(&mut self, fleet: &Fleet, report: ReportIn, arrived: Mono) -> Result<bool, Unused> {
-        let taken = self.place(fleet, report, arrived);
+    pub(crate) fn take(&mut self, fleet: &Fleet, report: IncomingReport, arrived: Mono) -> Result<bool, DiscardReason> {
+        let taken = self.insert(fleet, report, arrived);
         if let Err(unused) = taken {
             *self.unused.entry(unused).or_default() += 1;
         }
         taken
     }
 
-    fn place(&mut self, fleet: &Fleet, report: ReportIn, arrived: Mono) -> Result<bool, Unused> {
-        let vantage = Name::new(&report.vantage).ok().and_then(|n| fleet.vantage(&n)).ok_or(Unused::UnknownVantage)?;
+    fn insert(&mut self, fleet: &Fleet, report: IncomingReport, arrived: Mono) -> Result<bool, DiscardReason> {
+        let vantage =
+            Name::new(&report.vantage).ok().and_then(|n| fleet.vantage(&n)).ok_or(DiscardReason::UnknownVantage)?;
         // After a long silence, a lower incarnation means a replacement host whose clock is behind, not a stale report.
-        let stands = |held: &&VantageReport| {
-            held.incarnation == report.incarnation || arrived.since(held.arrived) < REPLACED_AFTER
+        let is_current = |stored: &&VantageReport| {
+            stored.incarnation == report.incarnation || arrived.since(stored.arrived) < REPLACED_AFTER
         };
-        if let Some(held) = self.newest[vantage.at()].as_ref().filter(stands)
-            && (held.incarnation, held.sequence) >= (report.incarnation, report.sequence)
+        if let Some(stored) = self.newest[vantage.at()].as_ref().filter(is_current)
+            && (stored.incarnation, stored.sequence) >= (report.incarnation, report.sequence)
         {
-            return Err(Unused::Old);
+            return Err(DiscardReason::Old);
         }
         let count = fleet.targets();
         let (targets, rtt, causes) = if report.revision == fleet.revision.short() {
             (fit(report.targets, count)?, fit(report.rtt, count)?, report.causes)
         } else {
             let mapping = self.before.as_ref().filter(|m| m.revision.short() == report.revision);
-            let mapping = mapping.ok_or(Unused::UnknownRevision)?;
+            let mapping = mapping.ok_or(DiscardReason::UnknownRevision)?;
             let old_count = mapping.to_new.len();
             let (targets, rtt): (Vec<TargetState>, Vec<RttClass>) =
                 (fit(report.targets, old_count)?, fit(report.rtt, old_count)?);
@@ -140,29 +142,40 @@ impl Reports {
             sequence: report.sequence,
             revision: fleet.revision,
             arrived,
-            own: report.own,
+            local_health: report.own,
             targets,
             rtt,
             causes,
         };
         let slot = &mut self.newest[vantage.at()];
-        self.accusers.take(fleet, slot.as_ref(), &report);
-        let same = slot.as_ref().is_some_and(|held| is_repeated(fleet, held, &report));
+        self.onsets.take(fleet, slot.as_ref(), &report);
+        let same = slot.as_ref().is_some_and(|stored| is_repeated(fleet, stored, &report));
         *slot = Some(report);
         Ok(!same)
     }
 }
 
 /// Whether the newer report changes nothing. Replacing a stale report is a change, because the vantage can vote again.
-fn is_repeated(fleet: &Fleet, held: &VantageReport, newer: &VantageReport) -> bool {
-    let VantageReport { vantage: _, incarnation: _, sequence: _, arrived, revision, own, targets, rtt, causes } = newer;
-    *arrived <= held.arrived + fleet.rules.report_fresh
-        && (revision, own, targets, rtt, causes) == (&held.revision, &held.own, &held.targets, &held.rtt, &held.causes)
+fn is_repeated(fleet: &Fleet, stored: &VantageReport, newer: &VantageReport) -> bool {
+    let VantageReport {
+        vantage: _,
+        incarnation: _,
+        sequence: _,
+        arrived,
+        revision,
+        local_health,
+        targets,
+        rtt,
+        causes,
+    } = newer;
+    *arrived <= stored.arrived + fleet.rules.report_max_age
+        && (revision, local_health, targets, rtt, causes)
+            == (&stored.revision, &stored.local_health, &stored.targets, &stored.rtt, &stored.causes)
 }
 
-fn fit<T: Copy + Default>(mut values: Vec<T>, count: usize) -> Result<Vec<T>, Unused> {
+fn fit<T: Copy + Default>(mut values: Vec<T>, count: usize) -> Result<Vec<T>, DiscardReason> {
     if values.len() > count {
-        return Err(Unused::Absurd);
+        return Err(DiscardReason::Absurd);
     }
     values.resize(count, T::default());
     Ok(values)

@@ -5,25 +5,28 @@
 
 use microlp::{ComparisonOp, OptimizationDirection};
 use tidegate_domain::Bps;
-use tidegate_planner::weigh::{Problem, Proposal};
+use tidegate_planner::weigh::{LayoutProblem, LayoutProposal};
 
 /// Returns `None` if the problem is infeasible.
-pub(crate) fn solve(problem: &Problem) -> Option<Proposal> {
+pub(crate) fn solve(problem: &LayoutProblem) -> Option<LayoutProposal> {
     let mut program = microlp::Problem::new(OptimizationDirection::Minimize);
-    let open = || (0..problem.room.len()).filter(|r| problem.room[*r] > Bps::ZERO);
-    let dearest = open().map(|r| problem.hourly[r].0).max()?.max(1) as f64;
+    let open = || (0..problem.max_share.len()).filter(|r| problem.max_share[*r] > Bps::ZERO);
+    let max_cost = open().map(|r| problem.hourly[r].0).max()?.max(1) as f64;
     let mut share =
-        |r: usize| program.add_var(problem.hourly[r].0 as f64 / dearest, (0.0, f64::from(problem.room[r].get())));
+        |r: usize| program.add_var(problem.hourly[r].0 as f64 / max_cost, (0.0, f64::from(problem.max_share[r].get())));
     let shares: Vec<_> = open().map(|r| (r, share(r))).collect();
     program.add_constraint(shares.iter().map(|(_, share)| (*share, 1.0)), ComparisonOp::Eq, 10_000.0);
     for limit in &problem.limits {
-        let terms = shares.iter().filter(|(r, _)| limit.each[*r] > 0).map(|(r, share)| (*share, limit.each[*r] as f64));
-        program.add_constraint(terms, ComparisonOp::Le, limit.most as f64);
+        let terms = shares
+            .iter()
+            .filter(|(r, _)| limit.coefficients[*r] > 0)
+            .map(|(r, share)| (*share, limit.coefficients[*r] as f64));
+        program.add_constraint(terms, ComparisonOp::Le, limit.bound as f64);
     }
     let solution = program.solve().ok()?.into_solution().ok()?;
-    let mut amounts = vec![0; problem.room.len()];
+    let mut amounts = vec![0; problem.max_share.len()];
     for (r, share) in shares {
         amounts[r] = (solution[share] * 1_000.0).round() as u64;
     }
-    Some(Proposal { of: problem.of, amounts })
+    Some(LayoutProposal { of: problem.of, amounts })
 }

@@ -31,10 +31,10 @@ pub(crate) fn merge<K: Ord + Copy, V: Default, T>(
 /// Sorts rows and combines those with equal keys.
 pub(crate) fn folded<K: Ord + Copy, V: Copy>(mut rows: Vec<(K, V)>, mut add: impl FnMut(&mut V, V)) -> Vec<(K, V)> {
     rows.sort_by_key(|(key, _)| *key);
-    rows.dedup_by(|next, kept| {
-        let same = next.0 == kept.0;
+    rows.dedup_by(|next, previous| {
+        let same = next.0 == previous.0;
         if same {
-            add(&mut kept.1, next.1);
+            add(&mut previous.1, next.1);
         }
         same
     });

@@ -3,16 +3,18 @@
 //! Sites and endpoints that are not in the fleet are ignored. `apart` selects the endpoints that are reported
 //! separately as outliers.
 
-use crate::observe::baseline::{self, Key, Timed, Times};
-use crate::observe::config_diff::Requests;
-use crate::observe::names::Names;
-use crate::observe::outliers::{self, Apart};
+use crate::observe::baseline::{self, Key, LatencyBaselines, Timed};
+use crate::observe::config_diff::AffectedRequests;
+use crate::observe::names::NameIndex;
+use crate::observe::outliers::{self, OutlierSplit};
 use crate::observe::sample::{Row, Site};
 use crate::observe::{canary, sorted};
-use crate::protocol::input::LoadIn;
+use crate::protocol::input::LoadEvent;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use tidegate_domain::{Blame, ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, Traffic};
-use tidegate_planner::trial::Fare;
+use tidegate_domain::{
+    ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, PassiveFailure, TrafficStats,
+};
+use tidegate_planner::trial::RequestStats;
 
 /// Maximum reports kept per edge. An edge that reports more often gets a shorter window.
 const REPORTS_MAX: usize = 32;
@@ -21,7 +23,7 @@ const EDGES_MAX: usize = 20_000;
 
 /// Selects the rows to sum.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Part<'a> {
+pub(crate) enum RowSelector<'a> {
     /// A site, excluding these endpoints.
     Rest(Site, &'a [EndpointIx]),
     /// One endpoint.
@@ -32,20 +34,20 @@ pub(crate) enum Part<'a> {
 #[derive(Debug, Clone)]
 struct Report {
     at: Mono,
-    fare: Fare,
-    classes: Vec<(ClassIx, Fare)>,
-    places: Vec<(Site, Row)>,
+    stats: RequestStats,
+    classes: Vec<(ClassIx, RequestStats)>,
+    sites: Vec<(Site, Row)>,
     endpoints: Vec<((Site, EndpointIx), Row)>,
 }
 
 impl Report {
-    fn of(&self, part: Part<'_>) -> Option<Row> {
+    fn of(&self, part: RowSelector<'_>) -> Option<Row> {
         let endpoint = |site: Site, endpoint: EndpointIx| sorted::get(&self.endpoints, &(site, endpoint)).copied();
         match part {
-            Part::Endpoint(site, one) => endpoint(site, one),
-            Part::Rest(site, without) => {
+            RowSelector::Endpoint(site, one) => endpoint(site, one),
+            RowSelector::Rest(site, without) => {
                 let gone = without.iter().filter_map(|e| endpoint(site, *e));
-                Some(gone.fold(*sorted::get(&self.places, &site)?, Row::without))
+                Some(gone.fold(*sorted::get(&self.sites, &site)?, Row::without))
             }
         }
     }
@@ -53,7 +55,7 @@ impl Report {
 
 /// One edge's totals for a site or an endpoint, accumulated newest report first.
 #[derive(Debug, Clone, Copy, Default)]
-struct Seen {
+struct WindowTotals {
     sum: Row,
     /// Sum of the latest unbroken run of bad reports, and when the run began.
     run: Row,
@@ -64,14 +66,14 @@ struct Seen {
     answered: bool,
 }
 
-impl Seen {
-    fn add(&mut self, row: Row, at: Mono, is_news: bool) {
+impl WindowTotals {
+    fn add(&mut self, row: Row, at: Mono, is_latest: bool) {
         self.sum.add(row);
-        self.answered |= is_news && row.issued > row.errors.saturating_mul(2);
+        self.answered |= is_latest && row.issued > row.errors.saturating_mul(2);
         if self.ended || row.issued == 0 {
             return;
         }
-        self.ended = Traffic::rate(row.issued, row.errors) < Traffic::RUN_ERRING;
+        self.ended = TrafficStats::rate(row.issued, row.errors) < TrafficStats::ERROR_RUN_RATE;
         if !self.ended {
             self.run.add(row);
             self.since = Some(at);
@@ -81,8 +83,8 @@ impl Seen {
     /// Returns the latest run of bad reports if it is long and large enough. An edge sends little to a site that it has
     /// ejected, so over the whole window earlier successes would hide the failures.
     fn run(&self, now: Mono) -> Option<Row> {
-        let stood = self.since.is_some_and(|since| since + Traffic::RUN <= now);
-        (stood && self.run.issued >= Traffic::SAMPLES_MIN).then_some(self.run)
+        let lasted = self.since.is_some_and(|since| since + TrafficStats::ERROR_RUN <= now);
+        (lasted && self.run.issued >= TrafficStats::SAMPLES_MIN).then_some(self.run)
     }
 }
 
@@ -94,22 +96,22 @@ pub(crate) struct Edge {
 
 impl Edge {
     /// Sums the window for one site or endpoint.
-    fn seen(&self, part: Part<'_>, now: Mono) -> Seen {
-        let mut seen = Seen::default();
-        for (report, is_news) in self.newest_first(now) {
+    fn seen(&self, part: RowSelector<'_>, now: Mono) -> WindowTotals {
+        let mut seen = WindowTotals::default();
+        for (report, is_latest) in self.newest_first(now) {
             if let Some(row) = report.of(part) {
-                seen.add(row, report.at, is_news);
+                seen.add(row, report.at, is_latest);
             }
         }
         seen
     }
 
     /// Sums the window for every site.
-    fn places(&self, now: Mono) -> Vec<(Site, Seen)> {
+    fn sites(&self, now: Mono) -> Vec<(Site, WindowTotals)> {
         let mut all = Vec::new();
-        for (report, is_news) in self.newest_first(now) {
-            let rows = report.places.iter().copied();
-            sorted::merge(&mut all, rows, |_, seen: &mut Seen, row| seen.add(row, report.at, is_news));
+        for (report, is_latest) in self.newest_first(now) {
+            let rows = report.sites.iter().copied();
+            sorted::merge(&mut all, rows, |_, seen: &mut WindowTotals, row| seen.add(row, report.at, is_latest));
         }
         all
     }
@@ -118,51 +120,51 @@ impl Edge {
     fn endpoints(&self, sites: &[Site], now: Mono) -> Vec<((Site, EndpointIx), Row)> {
         let mut all = Vec::new();
         for report in self.window(now) {
-            let asked = report.endpoints.iter().filter(|((site, _), _)| sites.binary_search(site).is_ok());
-            sorted::merge(&mut all, asked.copied(), |_, sum: &mut Row, row| sum.add(row));
+            let wanted = report.endpoints.iter().filter(|((site, _), _)| sites.binary_search(site).is_ok());
+            sorted::merge(&mut all, wanted.copied(), |_, sum: &mut Row, row| sum.add(row));
         }
         all
     }
 
     fn window(&self, now: Mono) -> impl DoubleEndedIterator<Item = &Report> {
-        self.reports.iter().filter(move |r| r.at + Traffic::WINDOW >= now)
+        self.reports.iter().filter(move |r| r.at + TrafficStats::WINDOW >= now)
     }
 
     /// Yields each report with whether it is both the newest and fresh.
     fn newest_first(&self, now: Mono) -> impl Iterator<Item = (&Report, bool)> {
-        self.window(now).rev().enumerate().map(move |(i, r)| (r, i == 0 && r.at + Traffic::FRESH >= now))
+        self.window(now).rev().enumerate().map(move |(i, r)| (r, i == 0 && r.at + TrafficStats::FRESH >= now))
     }
 }
 
 /// The combined measurements of a group's edges for one site.
 #[derive(Debug, Clone, Copy, Default)]
-struct Told {
+struct GroupTraffic {
     /// Baseline latency in microseconds. `None` until looked up.
-    usual_us: Option<Option<u64>>,
-    words: Option<Traffic>,
+    baseline_us: Option<Option<u64>>,
+    traffic: Option<TrafficStats>,
 }
 
 /// Recent reports by edge, indexed by the current fleet and cleared when it changes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Window {
+pub(crate) struct TrafficWindow {
     edges: BTreeMap<String, Edge>,
-    times: Times,
+    baselines: LatencyBaselines,
 }
 
-impl Window {
+impl TrafficWindow {
     /// Adds an edge's report.
-    pub(crate) fn take(&mut self, fleet: &Fleet, names: &Names, load: &LoadIn, now: Mono) {
-        let LoadIn::Reported { edge, group, classes, endpoints, .. } = load else { return };
+    pub(crate) fn take(&mut self, fleet: &Fleet, names: &NameIndex, load: &LoadEvent, now: Mono) {
+        let LoadEvent::Reported { edge, group, classes, endpoints, .. } = load else { return };
         let Some(group) = names.group(group) else { return };
         if self.edges.len() >= EDGES_MAX && !self.edges.contains_key(edge) {
             return;
         }
-        let mut places: Vec<(Site, Row)> = Vec::new();
+        let mut sites: Vec<(Site, Row)> = Vec::new();
         for of in classes {
             let Some(service) = names.service_of(&of.class) else { continue };
-            for place in &of.places {
+            for place in &of.regions {
                 let Some(region) = names.region(&place.region) else { continue };
-                places.push(((service, region), Row::new(place.issued, place.errors, place.timed, place.took)));
+                sites.push(((service, region), Row::new(place.issued, place.errors, place.timed, place.took)));
             }
         }
         // Endpoint indexes are valid for one revision only.
@@ -171,39 +173,45 @@ impl Window {
             let site = (known.service, known.region);
             Some(((site, of.endpoint), Row::new(of.issued, of.errors, of.timed, of.took)))
         });
-        let (places, endpoints) = (sorted::folded(places, Row::add), sorted::folded(single.collect(), Row::add));
-        let fare = canary::fare(classes);
-        let classes =
-            classes.iter().filter_map(|of| Some((names.class(&of.class)?, canary::fare(std::slice::from_ref(of)))));
-        let classes = sorted::folded(classes.collect(), Fare::then);
+        let (sites, endpoints) = (sorted::folded(sites, Row::add), sorted::folded(single.collect(), Row::add));
+        let stats = canary::request_stats(classes);
+        let classes = classes
+            .iter()
+            .filter_map(|of| Some((names.class(&of.class)?, canary::request_stats(std::slice::from_ref(of)))));
+        let classes = sorted::folded(classes.collect(), RequestStats::append);
         let known = self.edges.entry(edge.clone()).or_insert_with(|| Edge { group, reports: VecDeque::new() });
         known.group = group;
-        known.reports.push_back(Report { at: now, fare, classes, places, endpoints });
+        known.reports.push_back(Report { at: now, stats, classes, sites, endpoints });
         if known.reports.len() > REPORTS_MAX {
             known.reports.pop_front();
         }
     }
 
     /// Returns one edge's request statistics over all sites.
-    pub(crate) fn fare(&self, edge: &str, now: Mono) -> Fare {
-        let mut sum = Fare::default();
-        self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).for_each(|r| sum.then(r.fare));
+    pub(crate) fn request_stats(&self, edge: &str, now: Mono) -> RequestStats {
+        let mut sum = RequestStats::default();
+        self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).for_each(|r| sum.append(r.stats));
         sum
     }
 
     /// Returns one edge's request statistics by class name.
-    pub(crate) fn fares(&self, fleet: &Fleet, edge: &str, now: Mono) -> BTreeMap<String, Fare> {
-        let mut all = BTreeMap::<String, Fare>::new();
+    pub(crate) fn request_stats_by_class(
+        &self,
+        fleet: &Fleet,
+        edge: &str,
+        now: Mono,
+    ) -> BTreeMap<String, RequestStats> {
+        let mut all = BTreeMap::<String, RequestStats>::new();
         let each = self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).flat_map(|r| &r.classes);
-        each.for_each(|(class, fare)| all.entry(fleet.class_name(*class)).or_default().then(*fare));
+        each.for_each(|(class, stats)| all.entry(fleet.class_name(*class)).or_default().append(*stats));
         all
     }
 
     /// Counts an edge's matching requests in the window.
-    pub(crate) fn issued(&self, edge: &str, which: Requests, now: Mono) -> u64 {
+    pub(crate) fn issued(&self, edge: &str, which: AffectedRequests, now: Mono) -> u64 {
         let of = |report: &Report| match which {
-            Requests::Of(class) => sorted::get(&report.classes, &class).map(|fare| fare.issued),
-            Requests::To(site) => sorted::get(&report.places, &site).map(|row| row.issued),
+            AffectedRequests::Of(class) => sorted::get(&report.classes, &class).map(|stats| stats.issued),
+            AffectedRequests::To(site) => sorted::get(&report.sites, &site).map(|row| row.issued),
         };
         self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).filter_map(of).fold(0, u64::saturating_add)
     }
@@ -211,7 +219,7 @@ impl Window {
     /// Drops what has left the window.
     pub(crate) fn forget(&mut self, now: Mono) {
         for edge in self.edges.values_mut() {
-            while edge.reports.front().is_some_and(|r| r.at + Traffic::WINDOW < now) {
+            while edge.reports.front().is_some_and(|r| r.at + TrafficStats::WINDOW < now) {
                 edge.reports.pop_front();
             }
         }
@@ -219,16 +227,16 @@ impl Window {
     }
 
     /// Updates the latency baselines of sites that pass their passive health checks.
-    pub(crate) fn learn(&mut self, blamed: &[Blame], now: Mono) {
-        if !self.times.is_due(now) {
+    pub(crate) fn learn(&mut self, blamed: &[PassiveFailure], now: Mono) {
+        if !self.baselines.is_due(now) {
             return;
         }
-        let stands = |b: &&Blame| matches!(b.health, Health::Degraded | Health::Down);
-        let bad: BTreeSet<Site> = blamed.iter().filter(stands).map(|b| (b.service, b.region)).collect();
+        let is_unhealthy = |b: &&PassiveFailure| matches!(b.health, Health::Degraded | Health::Down);
+        let bad: BTreeSet<Site> = blamed.iter().filter(is_unhealthy).map(|b| (b.service, b.region)).collect();
         let mut groups: BTreeMap<GroupIx, Vec<(Site, Timed)>> = BTreeMap::new();
         for edge in self.edges.values() {
-            let well = edge.places(now).into_iter().filter(|(site, _)| !bad.contains(site));
-            sorted::merge(groups.entry(edge.group).or_default(), well, |_, sum: &mut Timed, seen| {
+            let healthy = edge.sites(now).into_iter().filter(|(site, _)| !bad.contains(site));
+            sorted::merge(groups.entry(edge.group).or_default(), healthy, |_, sum: &mut Timed, seen| {
                 let (requests, took) = seen.sum.timed;
                 *sum = (sum.0.saturating_add(requests), sum.1.saturating_add(took));
             });
@@ -236,25 +244,25 @@ impl Window {
         let keyed = |(group, sums): (GroupIx, Vec<(Site, Timed)>)| {
             sums.into_iter().map(move |((service, region), timed)| ((group, service, region), timed))
         };
-        self.times.learn(&groups.into_iter().flat_map(keyed).collect(), now);
+        self.baselines.learn(&groups.into_iter().flat_map(keyed).collect(), now);
     }
 
     /// Clears the window for a new fleet, keeping the latency baselines.
-    pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
-        let mut times = std::mem::take(&mut self.times);
-        times.turn(old, new);
-        *self = Self { times, ..Self::default() };
+    pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
+        let mut baselines = std::mem::take(&mut self.baselines);
+        baselines.reindex(old, new);
+        *self = Self { baselines, ..Self::default() };
     }
 
     /// Returns traffic summed over each group's edges, per site and per outlier endpoint.
-    pub(crate) fn traffic(&self, now: Mono) -> (Vec<Traffic>, Vec<EndpointTraffic>) {
-        let mut sums = self.words(now);
-        let pools = self.pools(&outliers::suspicious(sums.values()), now);
-        let (mut single, mut left, mut parted) = (Vec::new(), EndpointTraffic::ALL_MAX, BTreeMap::new());
+    pub(crate) fn traffic(&self, now: Mono) -> (Vec<TrafficStats>, Vec<EndpointTraffic>) {
+        let mut sums = self.site_traffic(now);
+        let pools = self.endpoint_totals(&outliers::suspect_sites(sums.values()), now);
+        let (mut single, mut left, mut parted) = (Vec::new(), EndpointTraffic::TOTAL_MAX, BTreeMap::new());
         for (site, pools) in pools {
-            let found = outliers::worse(&pools).filter(|found| found.len() <= left);
-            let Some((found, Apart { rest, rows })) =
-                found.and_then(|f| Some((f.len(), self.told_apart(site, &f, now)?)))
+            let found = outliers::find_outliers(&pools).filter(|found| found.len() <= left);
+            let Some((found, OutlierSplit { rest, rows })) =
+                found.and_then(|f| Some((f.len(), self.split_outliers(site, &f, now)?)))
             else {
                 continue;
             };
@@ -273,41 +281,52 @@ impl Window {
     }
 
     /// Sums traffic per site and group.
-    fn words(&self, now: Mono) -> BTreeMap<(Site, GroupIx), Traffic> {
-        let mut groups: BTreeMap<GroupIx, Vec<(Site, Told)>> = BTreeMap::new();
+    fn site_traffic(&self, now: Mono) -> BTreeMap<(Site, GroupIx), TrafficStats> {
+        let mut groups: BTreeMap<GroupIx, Vec<(Site, GroupTraffic)>> = BTreeMap::new();
         for edge in self.edges.values() {
             let rows = groups.entry(edge.group).or_default();
-            sorted::merge(rows, edge.places(now), |(service, region), told: &mut Told, seen| {
+            sorted::merge(rows, edge.sites(now), |(service, region), group_traffic: &mut GroupTraffic, seen| {
                 let key = (edge.group, service, region);
-                let usual_us = *told.usual_us.get_or_insert_with(|| self.times.known(key));
-                count(&mut told.words, word(key, &seen, usual_us, Traffic::SAMPLES_MIN, now));
+                let baseline_us = *group_traffic.baseline_us.get_or_insert_with(|| self.baselines.known(key));
+                count(
+                    &mut group_traffic.traffic,
+                    edge_traffic(key, &seen, baseline_us, TrafficStats::SAMPLES_MIN, now),
+                );
             });
         }
-        let keyed = |(group, rows): (GroupIx, Vec<(Site, Told)>)| {
-            rows.into_iter().filter_map(move |(site, told)| Some(((site, group), told.words?)))
+        let keyed = |(group, rows): (GroupIx, Vec<(Site, GroupTraffic)>)| {
+            rows.into_iter().filter_map(move |(site, group_traffic)| Some(((site, group), group_traffic.traffic?)))
         };
         groups.into_iter().flat_map(keyed).collect()
     }
 
     /// Sums traffic per endpoint of `sites`, which must be sorted, over the edges with enough samples there.
-    fn pools(&self, sites: &[Site], now: Mono) -> BTreeMap<Site, BTreeMap<EndpointIx, outliers::Pool>> {
-        let mut all: Vec<((Site, EndpointIx), outliers::Pool)> = Vec::new();
+    fn endpoint_totals(
+        &self,
+        sites: &[Site],
+        now: Mono,
+    ) -> BTreeMap<Site, BTreeMap<EndpointIx, outliers::EndpointTotals>> {
+        let mut all: Vec<((Site, EndpointIx), outliers::EndpointTotals)> = Vec::new();
         for edge in self.edges.values().filter(|_| !sites.is_empty()) {
-            let (places, rows) = (edge.places(now), edge.endpoints(sites, now));
-            let heard = rows.chunk_by(|a, b| a.0.0 == b.0.0).filter_map(|own| {
+            let (places, rows) = (edge.sites(now), edge.endpoints(sites, now));
+            let reporting = rows.chunk_by(|a, b| a.0.0 == b.0.0).filter_map(|own| {
                 let site = own.first()?.0.0;
-                if sorted::get(&places, &site)?.sum.issued < Traffic::SAMPLES_MIN {
+                if sorted::get(&places, &site)?.sum.issued < TrafficStats::SAMPLES_MIN {
                     return None;
                 }
-                let usual_us = self.times.known((edge.group, site.0, site.1));
-                Some(own.iter().map(move |(at, row)| (*at, (*row, usual_us))))
+                let baseline_us = self.baselines.known((edge.group, site.0, site.1));
+                Some(own.iter().map(move |(at, row)| (*at, (*row, baseline_us))))
             });
-            sorted::merge(&mut all, heard.flatten(), |_, pool: &mut outliers::Pool, (row, usual_us)| {
-                let slow = baseline::slow(usual_us, row.timed).is_some();
-                pool.add(row, row.timed.0 >= Traffic::SAMPLES_MIN, slow);
-            });
+            sorted::merge(
+                &mut all,
+                reporting.flatten(),
+                |_, pool: &mut outliers::EndpointTotals, (row, baseline_us)| {
+                    let slow = baseline::slow(baseline_us, row.timed).is_some();
+                    pool.add(row, row.timed.0 >= TrafficStats::SAMPLES_MIN, slow);
+                },
+            );
         }
-        let mut pools: BTreeMap<Site, BTreeMap<EndpointIx, outliers::Pool>> = BTreeMap::new();
+        let mut pools: BTreeMap<Site, BTreeMap<EndpointIx, outliers::EndpointTotals>> = BTreeMap::new();
         for ((site, endpoint), pool) in all {
             pools.entry(site).or_default().insert(endpoint, pool);
         }
@@ -315,72 +334,85 @@ impl Window {
     }
 
     /// Splits a site's traffic into the outliers `found` and the rest.
-    fn told_apart(&self, site: Site, found: &[EndpointIx], now: Mono) -> Option<Apart> {
-        let enough = |e: &&Edge| e.seen(Part::Rest(site, &[]), now).sum.issued >= Traffic::SAMPLES_MIN;
+    fn split_outliers(&self, site: Site, found: &[EndpointIx], now: Mono) -> Option<OutlierSplit> {
+        let enough = |e: &&Edge| e.seen(RowSelector::Rest(site, &[]), now).sum.issued >= TrafficStats::SAMPLES_MIN;
         let (mut rest, mut rows, mut edges) = (BTreeMap::new(), BTreeMap::new(), 0);
         for edge in self.edges.values().filter(enough) {
             edges += 1;
             let key = (edge.group, site.0, site.1);
-            let usual_us = self.times.known(key);
-            let say = |part, enough| word(key, &edge.seen(part, now), usual_us, enough, now);
-            count(rest.entry(edge.group).or_default(), say(Part::Rest(site, found), Traffic::SAMPLES_MIN));
+            let baseline_us = self.baselines.known(key);
+            let measure = |part, enough| edge_traffic(key, &edge.seen(part, now), baseline_us, enough, now);
+            count(
+                rest.entry(edge.group).or_default(),
+                measure(RowSelector::Rest(site, found), TrafficStats::SAMPLES_MIN),
+            );
             for endpoint in found {
                 // An endpoint has enough samples if its site does.
-                count(rows.entry((*endpoint, edge.group)).or_default(), say(Part::Endpoint(site, *endpoint), 1));
+                count(
+                    rows.entry((*endpoint, edge.group)).or_default(),
+                    measure(RowSelector::Endpoint(site, *endpoint), 1),
+                );
             }
         }
         // An outlier means nothing without enough data on the other endpoints.
-        let rest: Vec<Traffic> = rest.into_values().flatten().collect();
-        let heard: u32 = rest.iter().map(|t| t.edges).sum();
+        let rest: Vec<TrafficStats> = rest.into_values().flatten().collect();
+        let reporting: u32 = rest.iter().map(|t| t.edges).sum();
         let row =
-            |((endpoint, _), traffic): (_, Option<Traffic>)| Some(EndpointTraffic { endpoint, traffic: traffic? });
-        (heard as usize * 2 > edges).then(|| Apart { rest, rows: rows.into_iter().filter_map(row).collect() })
+            |((endpoint, _), traffic): (_, Option<TrafficStats>)| Some(EndpointTraffic { endpoint, traffic: traffic? });
+        (reporting as usize * 2 > edges)
+            .then(|| OutlierSplit { rest, rows: rows.into_iter().filter_map(row).collect() })
     }
 }
 
 /// Returns one edge's traffic row, if it has enough samples.
-fn word(key: Key, seen: &Seen, usual_us: Option<u64>, enough: u64, now: Mono) -> Option<Traffic> {
+fn edge_traffic(
+    key: Key,
+    seen: &WindowTotals,
+    baseline_us: Option<u64>,
+    enough: u64,
+    now: Mono,
+) -> Option<TrafficStats> {
     let (group, service, region) = key;
     let Row { issued, errors, .. } = seen.run(now).unwrap_or(seen.sum);
     if issued < enough {
         return None;
     }
-    let rate = Traffic::rate(issued, errors);
-    let slow = baseline::slow(usual_us, seen.sum.timed).filter(|_| rate < Traffic::ERRING);
-    Some(Traffic {
+    let rate = TrafficStats::rate(issued, errors);
+    let slow = baseline::slow(baseline_us, seen.sum.timed).filter(|_| rate < TrafficStats::DEGRADED_RATE);
+    Some(TrafficStats {
         service,
         region,
         group,
         edges: 1,
-        erring: u32::from(rate >= Traffic::ERRING && rate < Traffic::FAILING),
-        failing: u32::from(rate >= Traffic::FAILING),
-        answered: u32::from(seen.answered),
+        degraded: u32::from(rate >= TrafficStats::DEGRADED_RATE && rate < TrafficStats::FAILING_RATE),
+        failing: u32::from(rate >= TrafficStats::FAILING_RATE),
+        succeeding: u32::from(seen.answered),
         issued,
         errors,
         slow: u32::from(slow.is_some()),
         slow_requests: slow.map_or(0, |s| s.requests),
-        slow_took: slow.map_or(Millis(0), |s| s.took),
-        slow_usual: slow.map_or(Millis(0), |s| s.usual),
+        slow_duration: slow.map_or(Millis(0), |s| s.took),
+        slow_baseline: slow.map_or(Millis(0), |s| s.baseline),
     })
 }
 
 /// Adds one edge's traffic row to a sum.
-fn count(sum: &mut Option<Traffic>, word: Option<Traffic>) {
-    let Some(word) = word else { return };
+fn count(sum: &mut Option<TrafficStats>, addend: Option<TrafficStats>) {
+    let Some(addend) = addend else { return };
     let Some(sum) = sum else {
-        *sum = Some(word);
+        *sum = Some(addend);
         return;
     };
-    sum.edges = sum.edges.saturating_add(word.edges);
-    sum.erring = sum.erring.saturating_add(word.erring);
-    sum.failing = sum.failing.saturating_add(word.failing);
-    sum.answered = sum.answered.saturating_add(word.answered);
-    sum.issued = sum.issued.saturating_add(word.issued);
-    sum.errors = sum.errors.saturating_add(word.errors);
-    sum.slow = sum.slow.saturating_add(word.slow);
-    sum.slow_requests = sum.slow_requests.saturating_add(word.slow_requests);
-    sum.slow_took = Millis(sum.slow_took.0.saturating_add(word.slow_took.0));
-    sum.slow_usual = Millis(sum.slow_usual.0.saturating_add(word.slow_usual.0));
+    sum.edges = sum.edges.saturating_add(addend.edges);
+    sum.degraded = sum.degraded.saturating_add(addend.degraded);
+    sum.failing = sum.failing.saturating_add(addend.failing);
+    sum.succeeding = sum.succeeding.saturating_add(addend.succeeding);
+    sum.issued = sum.issued.saturating_add(addend.issued);
+    sum.errors = sum.errors.saturating_add(addend.errors);
+    sum.slow = sum.slow.saturating_add(addend.slow);
+    sum.slow_requests = sum.slow_requests.saturating_add(addend.slow_requests);
+    sum.slow_duration = Millis(sum.slow_duration.0.saturating_add(addend.slow_duration.0));
+    sum.slow_baseline = Millis(sum.slow_baseline.0.saturating_add(addend.slow_baseline.0));
 }
 
 #[cfg(test)]

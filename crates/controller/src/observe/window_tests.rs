@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::observe::demand::Demand;
-use crate::protocol::input::{ClassLoad, EndpointLoad, EndpointLoads, PlaceLoad};
+use crate::protocol::input::{ClassLoad, EndpointLoad, EndpointLoads, RegionLoad};
 use std::time::{Duration, Instant};
 use tidegate_domain::RegionIx;
 use tidegate_domain::{Millis, Name};
@@ -15,13 +15,13 @@ fn at(ms: u64) -> Mono {
     Mono(1_000_000_000_000) + Millis(ms)
 }
 
-fn report(edge: &str, region: &str, issued: u64, errors: u64) -> LoadIn {
-    let places = vec![PlaceLoad { region: region.to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
+fn report(edge: &str, region: &str, issued: u64, errors: u64) -> LoadEvent {
+    let places = vec![RegionLoad { region: region.to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
     let class =
-        |name: &str| ClassLoad { class: name.to_owned(), interval: Millis(1_000), dropped: 0, places: places.clone() };
+        |name: &str| ClassLoad { class: name.to_owned(), interval: Millis(1_000), dropped: 0, regions: places.clone() };
     // Two classes of one service count as one site.
     let classes = vec![class("payroll/eu"), class("payroll/open"), class("nothing/known")];
-    LoadIn::Reported {
+    LoadEvent::Reported {
         edge: edge.to_owned(),
         group: "edge-de".to_owned(),
         stream: 1,
@@ -31,28 +31,28 @@ fn report(edge: &str, region: &str, issued: u64, errors: u64) -> LoadIn {
 }
 
 #[test]
-fn edges_count_by_what_they_saw_and_only_with_enough() {
+fn edges_are_classified_by_error_rate_given_enough_samples() {
     let fleet = fleet();
-    let names = Names::of(&fleet);
-    let mut window = Window::default();
+    let names = NameIndex::of(&fleet);
+    let mut window = TrafficWindow::default();
     for (edge, issued, errors) in [("a", 10, 10), ("b", 100, 5), ("c", 100, 4), ("d", 9, 9), ("e", 0, 10)] {
         window.take(&fleet, &names, &report(edge, "aws/eu-central-1", issued, errors), at(0));
     }
     window.take(&fleet, &names, &report("a", "mars/x", 100, 100), at(0));
-    let (traffic, apart) = window.traffic(at(5_000));
-    assert!(apart.is_empty());
+    let (traffic, outliers) = window.traffic(at(5_000));
+    assert!(outliers.is_empty());
     assert_eq!(traffic.len(), 1);
     let t = traffic[0];
     // `d` sent only 18. `e` reported only failures, so it must have sent those requests earlier.
-    assert_eq!((t.edges, t.failing, t.erring), (4, 2, 1));
+    assert_eq!((t.edges, t.failing, t.degraded), (4, 2, 1));
     assert_eq!((t.issued, t.errors), (20 + 200 + 200 + 20, 20 + 10 + 8 + 20));
 }
 
 #[test]
-fn what_is_old_is_forgotten() {
+fn old_reports_expire() {
     let fleet = fleet();
-    let names = Names::of(&fleet);
-    let mut window = Window::default();
+    let names = NameIndex::of(&fleet);
+    let mut window = TrafficWindow::default();
     window.take(&fleet, &names, &report("a", "aws/eu-central-1", 50, 50), at(0));
     window.take(&fleet, &names, &report("a", "aws/eu-central-1", 50, 0), at(3_000));
     assert_eq!(window.traffic(at(5_000)).0[0].errors, 100);
@@ -64,85 +64,85 @@ fn what_is_old_is_forgotten() {
 /// An edge that ejects a site after its first failures sends nothing more there, and earlier successes must not hide
 /// those failures.
 #[test]
-fn what_an_edge_found_last_speaks_once_it_has_stood() {
+fn recent_error_run_overrides_the_window_once_it_has_lasted() {
     let fleet = fleet();
-    let names = Names::of(&fleet);
+    let names = NameIndex::of(&fleet);
     let place = "aws/eu-central-1";
-    let told = |last: &[(u64, u64)], asked: u64| {
-        let mut window = Window::default();
+    let measure = |last: &[(u64, u64)], at_ms: u64| {
+        let mut window = TrafficWindow::default();
         for second in 0..4 {
             window.take(&fleet, &names, &report("a", place, 200, 0), at(second * 1_000));
         }
         for (i, (issued, errors)) in last.iter().enumerate() {
             window.take(&fleet, &names, &report("a", place, *issued, *errors), at(4_000 + i as u64 * 1_000));
         }
-        let t = window.traffic(at(asked)).0[0];
-        (t.erring, t.failing, t.errors)
+        let t = window.traffic(at(at_ms)).0[0];
+        (t.degraded, t.failing, t.errors)
     };
     // Two classes of one service: all counts twice. 18 of 60 failed, then nothing was sent.
-    assert_eq!(told(&[(60, 18), (0, 0)], 5_000), (0, 0, 36), "the run has not lasted two seconds");
-    assert_eq!(told(&[(60, 18), (0, 0), (0, 0)], 6_000), (1, 0, 36));
-    assert_eq!(told(&[(60, 40), (0, 0), (0, 0)], 6_000), (0, 1, 80));
+    assert_eq!(measure(&[(60, 18), (0, 0)], 5_000), (0, 0, 36), "the run has not lasted two seconds");
+    assert_eq!(measure(&[(60, 18), (0, 0), (0, 0)], 6_000), (1, 0, 36));
+    assert_eq!(measure(&[(60, 40), (0, 0), (0, 0)], 6_000), (0, 1, 80));
     // A good report ends the run, and too few requests do not count.
-    assert_eq!(told(&[(60, 18), (60, 0), (0, 0)], 6_000).0, 0);
-    assert_eq!(told(&[(9, 9), (0, 0), (0, 0)], 6_000), (0, 0, 18));
+    assert_eq!(measure(&[(60, 18), (60, 0), (0, 0)], 6_000).0, 0);
+    assert_eq!(measure(&[(9, 9), (0, 0), (0, 0)], 6_000), (0, 0, 18));
 }
 
 /// An edge that has ejected a site or fallen silent counts as getting no responses there, whatever it got just before.
 #[test]
-fn an_edge_gets_answers_by_its_newest_report_alone() {
+fn answered_depends_only_on_the_newest_report() {
     let fleet = fleet();
-    let names = Names::of(&fleet);
+    let names = NameIndex::of(&fleet);
     let place = "aws/eu-central-1";
-    let told = |last: Option<(u64, u64)>, asked: u64| {
-        let mut window = Window::default();
+    let measure = |last: Option<(u64, u64)>, at_ms: u64| {
+        let mut window = TrafficWindow::default();
         for second in 0..4 {
             window.take(&fleet, &names, &report("a", place, 200, 0), at(second * 1_000));
         }
         if let Some((issued, errors)) = last {
             window.take(&fleet, &names, &report("a", place, issued, errors), at(4_000));
         }
-        let t = window.traffic(at(asked)).0[0];
-        (t.edges, t.answered)
+        let t = window.traffic(at(at_ms)).0[0];
+        (t.edges, t.succeeding)
     };
-    assert_eq!(told(None, 4_500), (1, 1));
-    assert_eq!(told(None, 4_501), (1, 0), "it is silent");
-    assert_eq!(told(Some((10, 4)), 4_000), (1, 1));
-    assert_eq!(told(Some((10, 5)), 4_000), (1, 0));
-    assert_eq!(told(Some((0, 0)), 4_000), (1, 0), "it sent nothing there");
+    assert_eq!(measure(None, 4_500), (1, 1));
+    assert_eq!(measure(None, 4_501), (1, 0), "it is silent");
+    assert_eq!(measure(Some((10, 4)), 4_000), (1, 1));
+    assert_eq!(measure(Some((10, 5)), 4_000), (1, 0));
+    assert_eq!(measure(Some((0, 0)), 4_000), (1, 0), "it sent nothing there");
 }
 
 #[test]
-fn a_slow_edge_is_one_that_does_not_err_and_blame_stops_the_learning() {
+fn slow_excludes_erroring_edges_and_unhealthy_sites_freeze_the_baseline() {
     let fleet = fleet();
-    let names = Names::of(&fleet);
-    let told = |edge: &str, errors: u64, ms: u64| {
+    let names = NameIndex::of(&fleet);
+    let measure = |edge: &str, errors: u64, ms: u64| {
         let mut load = report(edge, "aws/eu-central-1", 50, errors);
-        let LoadIn::Reported { classes, .. } = &mut load else { unreachable!() };
-        for place in classes.iter_mut().flat_map(|c| &mut c.places) {
+        let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
+        for place in classes.iter_mut().flat_map(|c| &mut c.regions) {
             (place.timed, place.took) = (50, Millis(50 * ms));
         }
         load
     };
-    let mut window = Window::default();
-    let mut second = |s: u64, ms: u64, blamed: &[Blame]| {
+    let mut window = TrafficWindow::default();
+    let mut second = |s: u64, ms: u64, blamed: &[PassiveFailure]| {
         for (edge, errors) in [("a", 0), ("b", 0), ("c", 5)] {
-            window.take(&fleet, &names, &told(edge, errors, ms), at(s * 1_000));
+            window.take(&fleet, &names, &measure(edge, errors, ms), at(s * 1_000));
         }
         window.forget(at(s * 1_000));
         window.learn(blamed, at(s * 1_000));
         window.traffic(at(s * 1_000)).0[0]
     };
     let mut last = (0..40).map(|s| second(s, 20, &[])).last().unwrap();
-    assert_eq!((last.edges, last.erring, last.slow, last.slow_requests), (3, 1, 0, 0));
-    let blame = Blame {
+    assert_eq!((last.edges, last.degraded, last.slow, last.slow_requests), (3, 1, 0, 0));
+    let blame = PassiveFailure {
         service: last.service,
         region: last.region,
         health: Health::Degraded,
         since: at(0),
-        seen: at(0),
+        last_seen: at(0),
         relapses: 0,
-        against: 2,
+        affected: 2,
         edges: 3,
         rate: tidegate_domain::Bps::ZERO,
         slowness: None,
@@ -150,10 +150,10 @@ fn a_slow_edge_is_one_that_does_not_err_and_blame_stops_the_learning() {
     for s in 40..1_000 {
         last = second(s, 400, &[blame]);
     }
-    assert_eq!((last.edges, last.erring, last.slow), (3, 1, 2), "the third returns errors");
-    assert_eq!((last.slow_requests, last.slow_took, last.slow_usual), (1_200, Millis(480_000), Millis(24_000)));
+    assert_eq!((last.edges, last.degraded, last.slow), (3, 1, 2), "the third returns errors");
+    assert_eq!((last.slow_requests, last.slow_duration, last.slow_baseline), (1_200, Millis(480_000), Millis(24_000)));
     // Once the site is healthy again, the sustained latency becomes the baseline.
-    let over = Blame { health: Health::Healthy, ..blame };
+    let over = PassiveFailure { health: Health::Healthy, ..blame };
     for s in 1_000..2_000 {
         last = second(s, 400, &[over]);
     }
@@ -161,7 +161,7 @@ fn a_slow_edge_is_one_that_does_not_err_and_blame_stops_the_learning() {
 }
 
 /// One second of an edge's traffic to the site. `rows` gives (issued, failed, milliseconds each) per endpoint.
-fn dealt(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64)]) -> LoadIn {
+fn endpoint_report(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64)]) -> LoadEvent {
     let own = fleet.endpoints.iter().enumerate().filter(|(_, e)| (e.service, e.region) == site);
     let row = |((i, _), (issued, errors, ms)): ((usize, &tidegate_domain::Endpoint), &(u64, u64, u64))| {
         let timed = issued - errors;
@@ -170,7 +170,7 @@ fn dealt(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64)]) -> Loa
     let rows: Vec<EndpointLoad> = own.zip(rows).map(row).collect();
     let sum = |of: fn(&EndpointLoad) -> u64| rows.iter().map(of).sum::<u64>();
     let region = fleet.regions[site.1.at()].name.to_string();
-    let place = PlaceLoad {
+    let place = RegionLoad {
         region,
         issued: sum(|r| r.issued),
         errors: sum(|r| r.errors),
@@ -179,9 +179,9 @@ fn dealt(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64)]) -> Loa
         took: Millis(sum(|r| r.took.0)),
     };
     let class = format!("{}/eu", fleet.services[site.0.at()].name);
-    let classes = vec![ClassLoad { class, interval: Millis(1_000), dropped: 0, places: vec![place] }];
+    let classes = vec![ClassLoad { class, interval: Millis(1_000), dropped: 0, regions: vec![place] }];
     let endpoints = EndpointLoads { revision: fleet.revision, rows };
-    LoadIn::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream: 1, classes, endpoints }
+    LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream: 1, classes, endpoints }
 }
 
 /// The example's first site, extended to four endpoints.
@@ -197,43 +197,43 @@ fn four() -> (Fleet, Site, Vec<EndpointIx>) {
 }
 
 #[test]
-fn an_endpoint_that_fails_is_told_apart_and_not_counted_in_its_place() {
+fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
     let (fleet, site, own) = four();
-    let names = Names::of(&fleet);
-    let told = |rows: &[(u64, u64, u64)], revision: tidegate_domain::Revision| {
-        let mut window = Window::default();
+    let names = NameIndex::of(&fleet);
+    let measure = |rows: &[(u64, u64, u64)], revision: tidegate_domain::Revision| {
+        let mut window = TrafficWindow::default();
         for edge in ["a", "b", "c"] {
-            let mut load = dealt(&fleet, edge, site, rows);
-            let LoadIn::Reported { endpoints, .. } = &mut load else { unreachable!() };
+            let mut load = endpoint_report(&fleet, edge, site, rows);
+            let LoadEvent::Reported { endpoints, .. } = &mut load else { unreachable!() };
             endpoints.revision = revision;
             window.take(&fleet, &names, &load, at(0));
         }
-        let (traffic, apart) = window.traffic(at(0));
-        let apart: Vec<_> = apart.iter().map(|e| (e.endpoint, e.traffic.edges, e.traffic.errors)).collect();
-        (traffic[0].issued, traffic[0].errors, apart)
+        let (traffic, outliers) = window.traffic(at(0));
+        let outliers: Vec<_> = outliers.iter().map(|e| (e.endpoint, e.traffic.edges, e.traffic.errors)).collect();
+        (traffic[0].issued, traffic[0].errors, outliers)
     };
     let one = [(25, 0, 1), (25, 10, 1), (25, 0, 1), (25, 1, 1)];
-    assert_eq!(told(&one, fleet.revision), (225, 3, vec![(own[1], 3, 30)]));
-    assert_eq!(told(&one, tidegate_domain::Revision([9; 32])), (300, 33, vec![]), "another fleet's indexes");
+    assert_eq!(measure(&one, fleet.revision), (225, 3, vec![(own[1], 3, 30)]));
+    assert_eq!(measure(&one, tidegate_domain::Revision([9; 32])), (300, 33, vec![]), "another fleet's indexes");
     let most = [(25, 10, 1), (25, 10, 1), (25, 10, 1), (25, 0, 1)];
-    assert_eq!(told(&most, fleet.revision), (300, 90, vec![]), "the whole site is failing");
+    assert_eq!(measure(&most, fleet.revision), (300, 90, vec![]), "the whole site is failing");
     // The endpoint was ejected after three failures per edge. In the second case its siblings have too few samples to
     // compare with.
-    assert_eq!(told(&[(40, 0, 1), (3, 3, 1), (40, 0, 1), (40, 0, 1)], fleet.revision).2, [(own[1], 3, 9)]);
-    assert_eq!(told(&[(6, 0, 1), (20, 9, 1), (6, 0, 1), (6, 0, 1)], fleet.revision).2, []);
+    assert_eq!(measure(&[(40, 0, 1), (3, 3, 1), (40, 0, 1), (40, 0, 1)], fleet.revision).2, [(own[1], 3, 9)]);
+    assert_eq!(measure(&[(6, 0, 1), (20, 9, 1), (6, 0, 1), (6, 0, 1)], fleet.revision).2, []);
 }
 
 #[test]
-fn an_endpoint_that_is_slow_is_told_apart() {
+fn slow_endpoint_is_an_outlier() {
     let (fleet, site, own) = four();
-    let names = Names::of(&fleet);
-    let mut window = Window::default();
+    let names = NameIndex::of(&fleet);
+    let mut window = TrafficWindow::default();
     let mut second = |s: u64, ms: u64| {
         for edge in ["a", "b"] {
             window.take(
                 &fleet,
                 &names,
-                &dealt(&fleet, edge, site, &[(25, 0, 20), (25, 0, 20), (25, 0, ms), (25, 0, 20)]),
+                &endpoint_report(&fleet, edge, site, &[(25, 0, 20), (25, 0, 20), (25, 0, ms), (25, 0, 20)]),
                 at(s * 1_000),
             );
         }
@@ -242,18 +242,18 @@ fn an_endpoint_that_is_slow_is_told_apart() {
         window.traffic(at(s * 1_000))
     };
     assert!((0..40).all(|s| second(s, 20).1.is_empty()));
-    let (place, apart) = (40..46).map(|s| second(s, 400)).last().unwrap();
+    let (place, outliers) = (40..46).map(|s| second(s, 400)).last().unwrap();
     assert_eq!((place[0].slow, place[0].edges), (0, 2));
-    let of = &apart[0];
-    assert_eq!((apart.len(), of.endpoint, of.traffic.slow, of.traffic.edges), (1, own[2], 2, 2));
-    assert!(of.traffic.slow_took.0 / of.traffic.slow_requests > 300);
+    let of = &outliers[0];
+    assert_eq!((outliers.len(), of.endpoint, of.traffic.slow, of.traffic.edges), (1, own[2], 2, 2));
+    assert!(of.traffic.slow_duration.0 / of.traffic.slow_requests > 300);
 }
 
 /// Two thousand endpoints, every tenth of which fails: the view stays small.
 #[test]
 fn rows_are_bounded() {
     let (mut fleet, site, _) = four();
-    let names = Names::of(&fleet);
+    let names = NameIndex::of(&fleet);
     let like = fleet.endpoints[0].clone();
     let places: Vec<RegionIx> =
         (0..fleet.regions.len()).filter(|r| !fleet.regions[*r].vantage_only).map(RegionIx::from).collect();
@@ -261,7 +261,7 @@ fn rows_are_bounded() {
     for i in 0..2_000 {
         fleet.endpoints.push(tidegate_domain::Endpoint { region: places[i % places.len()], ..like.clone() });
     }
-    let mut window = Window::default();
+    let mut window = TrafficWindow::default();
     for region in &places {
         let of = fleet.endpoints.iter().filter(|e| e.region == *region).count();
         // Few enough that all fit, but for the last places.
@@ -270,14 +270,14 @@ fn rows_are_bounded() {
             window.take(
                 &fleet,
                 &names,
-                &dealt(&fleet, &format!("{edge}{}", region.0), (site.0, *region), &rows),
+                &endpoint_report(&fleet, &format!("{edge}{}", region.0), (site.0, *region), &rows),
                 at(0),
             );
         }
     }
-    let (traffic, apart) = window.traffic(at(0));
+    let (traffic, outliers) = window.traffic(at(0));
     assert_eq!(traffic.len(), places.len());
-    assert_eq!(apart.len(), EndpointTraffic::ALL_MAX.min(places.len() * EndpointTraffic::OF_PLACE_MAX));
+    assert_eq!(outliers.len(), EndpointTraffic::TOTAL_MAX.min(places.len() * EndpointTraffic::PER_REGION_MAX));
 }
 
 /// A fleet with this many extra services of one class each: `s0/all`, `s1/all`, …
@@ -297,12 +297,12 @@ fn large(services: usize) -> Fleet {
 #[test]
 #[ignore = "a benchmark that takes seconds and hundreds of megabytes"]
 #[allow(clippy::disallowed_methods)] // it measures real time
-fn what_a_thousand_edges_cost() {
+fn bench_thousand_edges() {
     let (edges, services) = (1_000_u32, 1_000_usize);
     let fleet = large(services);
-    let names = Names::of(&fleet);
-    let (mut window, mut demand) = (Window::default(), Demand::default());
-    let place = |ms: u64| PlaceLoad {
+    let names = NameIndex::of(&fleet);
+    let (mut window, mut demand) = (TrafficWindow::default(), Demand::default());
+    let place = |ms: u64| RegionLoad {
         region: "aws/eu-central-1".to_owned(),
         issued: 20,
         errors: 0,
@@ -311,15 +311,15 @@ fn what_a_thousand_edges_cost() {
         took: Millis(20 * ms),
     };
     let class =
-        |i| ClassLoad { class: format!("s{i}/all"), interval: Millis(1_000), dropped: 0, places: vec![place(20)] };
+        |i| ClassLoad { class: format!("s{i}/all"), interval: Millis(1_000), dropped: 0, regions: vec![place(20)] };
     let mut load = report("", "aws/eu-central-1", 0, 0);
-    let LoadIn::Reported { classes, .. } = &mut load else { unreachable!() };
+    let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
     *classes = (0..services).map(class).collect();
     let (mut taken, mut cycled) = (Duration::ZERO, Duration::ZERO);
     for second in 0..6 {
         let (now, begun) = (at(second * 1_000), Instant::now());
         for i in 0..edges {
-            let LoadIn::Reported { edge, group, classes, .. } = &mut load else { unreachable!() };
+            let LoadEvent::Reported { edge, group, classes, .. } = &mut load else { unreachable!() };
             *edge = format!("edge-{i}");
             demand.take(&names, group, classes, now);
             window.take(&fleet, &names, &load, now);

@@ -17,7 +17,7 @@ use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, Permitted};
 /// | `place` | `{"jurisdiction": "DE", "providers": [..]}`: the receiver's country and who serves there, sorted |
 /// | `kind` | `safety`, `voluntary` or `economic` |
 #[must_use]
-pub fn question(fleet: &Fleet, class: ClassIx, place: Jurisdiction, kind: MoveKind) -> String {
+pub fn policy_input(fleet: &Fleet, class: ClassIx, place: Jurisdiction, kind: MoveKind) -> String {
     let of = &fleet.classes[class.at()];
     let (anywhere, countries) = match &of.permitted {
         Permitted::Anywhere => (true, Vec::new()),
@@ -29,7 +29,7 @@ pub fn question(fleet: &Fleet, class: ClassIx, place: Jurisdiction, kind: MoveKi
     json!({
         "class": of.name.as_str(),
         "client_can_set": of.client_can_set,
-        "kind": kind.word(),
+        "kind": kind.as_str(),
         "permitted": { "anywhere": anywhere, "countries": countries },
         "place": { "jurisdiction": place.as_str(), "providers": providers },
         "priority": of.priority,
@@ -40,8 +40,8 @@ pub fn question(fleet: &Fleet, class: ClassIx, place: Jurisdiction, kind: MoveKi
 }
 
 /// SHA-256 of an input document.
-pub(crate) fn hash(question: &str) -> [u8; 32] {
+pub(crate) fn hash(input: &str) -> [u8; 32] {
     let mut hash = [0_u8; 32];
-    hash.copy_from_slice(digest(&SHA256, question.as_bytes()).as_ref());
+    hash.copy_from_slice(digest(&SHA256, input.as_bytes()).as_ref());
     hash
 }

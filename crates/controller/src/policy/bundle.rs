@@ -19,7 +19,7 @@ pub const SIZE_MAX_BYTES: usize = 256 << 10;
 /// because timing cannot be replayed.
 pub const EVALUATION_MAX_MS: u64 = 100;
 /// Maximum cached answers. When the cache is full, the lower half by hash is evicted.
-const KEPT_MAX: usize = 1 << 18;
+const CACHE_MAX: usize = 1 << 18;
 /// Maximum bracket nesting. The parser tries each bracket in two ways, so its time doubles with every level.
 const NESTING_MAX: usize = 12;
 /// The rule that is evaluated.
@@ -73,7 +73,7 @@ pub struct Bundle {
 
 struct Inner {
     engine: Engine,
-    kept: BTreeMap<[u8; 32], PolicyAnswer>,
+    cache: BTreeMap<[u8; 32], PolicyAnswer>,
 }
 
 impl fmt::Debug for Bundle {
@@ -85,11 +85,11 @@ impl fmt::Debug for Bundle {
 
 /// The result of one evaluation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum PolicyEvaluation {
     /// Evaluated now.
     Fresh(PolicyAnswer),
     /// Served from the cache.
-    Kept(PolicyAnswer),
+    Cached(PolicyAnswer),
     /// Evaluation failed, or its result was undefined or malformed.
     Failed(String),
 }
@@ -108,9 +108,9 @@ impl Bundle {
         if !files.iter().zip(&packages).any(declared) {
             return Err(PolicyError::NoDecision);
         }
-        engine.compile_with_entrypoint(&RULE.into()).map_err(|e| refused(&e.to_string()))?;
+        engine.compile_with_entrypoint(&RULE.into()).map_err(|e| compile_error(&e.to_string()))?;
         let hash = hash(&files);
-        Ok(Self { hash, files, inner: Mutex::new(Inner { engine, kept: BTreeMap::new() }) })
+        Ok(Self { hash, files, inner: Mutex::new(Inner { engine, cache: BTreeMap::new() }) })
     }
 
     /// SHA-256 over the sorted names and texts: equal content, equal hash.
@@ -124,21 +124,21 @@ impl Bundle {
     }
 
     /// Evaluates one JSON input, given with its hash.
-    pub(crate) fn ask(&self, question: &str, question_hash: [u8; 32]) -> Asked {
+    pub(crate) fn query(&self, question: &str, question_hash: [u8; 32]) -> PolicyEvaluation {
         // A poisoned lock means a panic inside the engine: its memory is rebuilt by the next `set_input`.
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(answer) = inner.kept.get(&question_hash) {
-            return Asked::Kept(answer.clone());
+        if let Some(answer) = inner.cache.get(&question_hash) {
+            return PolicyEvaluation::Cached(answer.clone());
         }
         match evaluate(&mut inner.engine, question) {
             Ok(answer) => {
-                if inner.kept.len() >= KEPT_MAX {
-                    inner.kept = inner.kept.split_off(&[0x80; 32]);
+                if inner.cache.len() >= CACHE_MAX {
+                    inner.cache = inner.cache.split_off(&[0x80; 32]);
                 }
-                inner.kept.insert(question_hash, answer.clone());
-                Asked::Fresh(answer)
+                inner.cache.insert(question_hash, answer.clone());
+                PolicyEvaluation::Fresh(answer)
             }
-            Err(why) => Asked::Failed(why),
+            Err(why) => PolicyEvaluation::Failed(why),
         }
     }
 }
@@ -168,7 +168,7 @@ pub(crate) fn engine(files: &[(String, String)]) -> Result<(Engine, Vec<String>)
             let message = format!("brackets are nested deeper than {NESTING_MAX}");
             return Err(PolicyError::Compile { file: file.clone(), line, message });
         }
-        packages.push(engine.add_policy(file.clone(), text.clone()).map_err(|e| refused(&e.to_string()))?);
+        packages.push(engine.add_policy(file.clone(), text.clone()).map_err(|e| compile_error(&e.to_string()))?);
     }
     if let Some((file, line, name)) = recursive(&mut engine) {
         let message = format!("`{name}` can come to call itself; Rego knows no recursion");
@@ -191,21 +191,21 @@ fn hash(files: &[(String, String)]) -> [u8; 32] {
 }
 
 /// Parses the compiler's message: a line `--> file:line:column`, the marked source, then `error: …`.
-pub(crate) fn refused(message: &str) -> PolicyError {
+pub(crate) fn compile_error(message: &str) -> PolicyError {
     let place = message.lines().find_map(|l| l.trim().strip_prefix("--> "));
     let mut parts = place.unwrap_or_default().rsplitn(3, ':');
     let (_column, line, file) = (parts.next(), parts.next(), parts.next());
-    let words = message.lines().rev().find_map(|l| l.trim().strip_prefix("error: ")).unwrap_or(message).trim();
+    let text = message.lines().rev().find_map(|l| l.trim().strip_prefix("error: ")).unwrap_or(message).trim();
     PolicyError::Compile {
         file: file.unwrap_or_default().to_owned(),
         line: line.and_then(|l| l.parse().ok()).unwrap_or(0),
-        message: words.to_owned(),
+        message: text.to_owned(),
     }
 }
 
 fn evaluate(engine: &mut Engine, question: &str) -> Result<PolicyAnswer, String> {
     engine.set_input_json(question).map_err(|e| format!("the question was not taken: {e}"))?;
-    let value = engine.eval_rule(RULE.to_owned()).map_err(|e| match refused(&e.to_string()) {
+    let value = engine.eval_rule(RULE.to_owned()).map_err(|e| match compile_error(&e.to_string()) {
         PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
         PolicyError::Compile { message, .. } => message,
         other => other.to_string(),

@@ -1,22 +1,23 @@
 //! Finds the moves that one policy denied and the next allows.
 
 use std::collections::BTreeSet;
-use tidegate_domain::{Fleet, Jurisdiction, Mask, MoveKind};
+use tidegate_domain::{Fleet, Jurisdiction, MoveKind, PolicyMask};
 
 /// Describes each denial that ends. Moves newly permitted by the configuration itself are left out, because its own
 /// diff reports them.
 #[must_use]
-pub fn lifted(old: (&Fleet, &Mask), new: (&Fleet, &Mask)) -> Vec<String> {
+pub fn lifted_denials(old: (&Fleet, &PolicyMask), new: (&Fleet, &PolicyMask)) -> Vec<String> {
     let (denied, allowed) = (answered(old, false), answered(new, true));
-    let sentence =
-        |(class, to, kind): &(_, _, MoveKind)| format!("{class}: the policy now allows {} moves to {to}", kind.word());
+    let sentence = |(class, to, kind): &(_, _, MoveKind)| {
+        format!("{class}: the policy now allows {} moves to {to}", kind.as_str())
+    };
     denied.intersection(&allowed).map(sentence).collect()
 }
 
-fn answered((fleet, mask): (&Fleet, &Mask), allow: bool) -> BTreeSet<(String, Jurisdiction, MoveKind)> {
+fn answered((fleet, mask): (&Fleet, &PolicyMask), allow: bool) -> BTreeSet<(String, Jurisdiction, MoveKind)> {
     let such = mask
         .answers
         .iter()
-        .filter(|((class, to, _), a)| a.allow == allow && fleet.classes[class.at()].permitted.holds(*to));
+        .filter(|((class, to, _), a)| a.allow == allow && fleet.classes[class.at()].permitted.contains(*to));
     such.map(|((class, to, kind), _)| (fleet.class_name(*class), *to, *kind)).collect()
 }

@@ -3,14 +3,14 @@
 //! When evaluation fails, the same bundle's last answer applies, or else the move is denied. Every answer is then
 //! intersected with the configuration.
 
-use crate::policy::ask::{hash, question};
-use crate::policy::bundle::{Asked, Bundle};
+use crate::policy::ask::{hash, policy_input};
+use crate::policy::bundle::{Bundle, PolicyEvaluation};
 use std::collections::BTreeSet;
-use tidegate_domain::{ClassIx, Fleet, Jurisdiction, Mask, MoveKind, PolicyAnswer};
+use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, PolicyAnswer, PolicyMask};
 
 /// The source of a logged answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
+pub enum AnswerOrigin {
     /// Evaluated now.
     Evaluated,
     /// Evaluation failed, and the previous mask's answer applies.
@@ -36,14 +36,14 @@ pub struct DecisionLogEntry {
     pub kind: MoveKind,
     /// The answer in the mask.
     pub answer: PolicyAnswer,
-    pub origin: Origin,
+    pub origin: AnswerOrigin,
     /// Policy allowed what the configuration forbids; the configuration won.
     pub widening_refused: bool,
 }
 
 /// An input that the policy failed to evaluate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EvaluationFault {
+pub struct PolicyEvaluationError {
     /// `service/class`.
     pub class: String,
     /// The receiver's country.
@@ -53,20 +53,20 @@ pub struct EvaluationFault {
     /// SHA-256 of the input.
     pub input_hash: [u8; 32],
     /// The error, with file and line where known.
-    pub what: String,
+    pub message: String,
     /// Whether the previous mask's answer applies. Otherwise the move is denied.
-    pub stands: bool,
+    pub used_previous: bool,
 }
 
 /// A complete mask with its decision log and errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MaskOutcome {
     /// One answer per class, country of a serving region and kind of move.
-    pub mask: Mask,
+    pub mask: PolicyMask,
     /// New decisions, in the mask's order.
     pub decisions: Vec<DecisionLogEntry>,
     /// Evaluation errors. At load any error rejects the revision. At run time it raises an alarm.
-    pub faults: Vec<EvaluationFault>,
+    pub errors: Vec<PolicyEvaluationError>,
 }
 
 impl Bundle {
@@ -76,17 +76,17 @@ impl Bundle {
     /// previous answer applies, narrowed to the fleet's permitted sets, provided that it came from this bundle.
     /// Otherwise the move is denied.
     #[must_use]
-    pub fn mask(&self, fleet: &Fleet, previous: Option<&Mask>) -> MaskOutcome {
+    pub fn mask(&self, fleet: &Fleet, previous: Option<&PolicyMask>) -> MaskOutcome {
         let bundle = self.hash();
         let previous = previous.filter(|p| p.bundle == bundle);
         let serving = fleet.regions.iter().filter(|r| !r.vantage_only);
-        let places: BTreeSet<Jurisdiction> = serving.map(|r| r.jurisdiction).collect();
-        let mask = Mask { bundle, ..Mask::default() };
-        let mut out = MaskOutcome { mask, decisions: Vec::new(), faults: Vec::new() };
+        let countries: BTreeSet<Jurisdiction> = serving.map(|r| r.jurisdiction).collect();
+        let mask = PolicyMask { bundle, ..PolicyMask::default() };
+        let mut out = MaskOutcome { mask, decisions: Vec::new(), errors: Vec::new() };
         for class in (0..fleet.classes.len()).map(ClassIx::from) {
-            for place in &places {
+            for place in &countries {
                 for kind in MoveKind::ALL {
-                    self.one(fleet, (class, *place, kind), previous, &mut out);
+                    self.evaluate_one(fleet, (class, *place, kind), previous, &mut out);
                 }
             }
         }
@@ -94,30 +94,37 @@ impl Bundle {
         out
     }
 
-    fn one(
+    fn evaluate_one(
         &self,
         fleet: &Fleet,
         key: (ClassIx, Jurisdiction, MoveKind),
-        previous: Option<&Mask>,
+        previous: Option<&PolicyMask>,
         out: &mut MaskOutcome,
     ) {
         let (class, place, kind) = key;
-        let input = question(fleet, class, place, kind);
+        let input = policy_input(fleet, class, place, kind);
         let input_hash = hash(&input);
-        let (answer, origin) = match self.ask(&input, input_hash) {
-            Asked::Kept(answer) => (answer, None),
-            Asked::Fresh(answer) => (answer, Some(Origin::Evaluated)),
-            Asked::Failed(what) => {
+        let (answer, origin) = match self.query(&input, input_hash) {
+            PolicyEvaluation::Cached(answer) => (answer, None),
+            PolicyEvaluation::Fresh(answer) => (answer, Some(AnswerOrigin::Evaluated)),
+            PolicyEvaluation::Failed(what) => {
                 let last = previous.and_then(|p| p.answers.get(&key)).cloned();
                 let name = fleet.class_name(class);
-                let stands = last.is_some();
-                out.faults.push(EvaluationFault { class: name, place, kind, input_hash, what: what.clone(), stands });
+                let used_previous = last.is_some();
+                out.errors.push(PolicyEvaluationError {
+                    class: name,
+                    place,
+                    kind,
+                    input_hash,
+                    message: what.clone(),
+                    used_previous,
+                });
                 let denied = || PolicyAnswer { allow: false, reason: format!("policy failed: {what}") };
-                let origin = if stands { Origin::LastAnswer } else { Origin::Denied };
+                let origin = if used_previous { AnswerOrigin::LastAnswer } else { AnswerOrigin::Denied };
                 (last.unwrap_or_else(denied), Some(origin))
             }
         };
-        let permitted = fleet.classes[class.at()].permitted.holds(place);
+        let permitted = fleet.classes[class.at()].permitted.contains(place);
         let widening_refused = answer.allow && !permitted;
         let answer = if widening_refused {
             PolicyAnswer { allow: false, reason: format!("the configuration does not permit {place}") }
@@ -142,7 +149,7 @@ impl Bundle {
 }
 
 /// Classes that share a Deployment share its pods, so a country that policy denies to one is denied to all.
-fn share_denials(fleet: &Fleet, mask: &mut Mask) {
+fn share_denials(fleet: &Fleet, mask: &mut PolicyMask) {
     for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
         let (classes, country) =
             (&fleet.placement_of(pool).classes, fleet.regions[fleet.cluster_of(pool).region.at()].jurisdiction);

@@ -1,10 +1,10 @@
-//! Evaluates residency policy in Rego, in process. Takes policy sources and produces a [`Mask`] with a decision log.
+//! Evaluates residency policy in Rego, in process. Takes policy sources and produces a [`PolicyMask`] with a decision log.
 //!
 //! The crate does no I/O, rejects impure builtins, and puts no floats in the input. Policy can only narrow: every
 //! answer is intersected with the fleet's permitted sets. Input and output are documented in `config/policy/README.md`
-//! and at [`question`].
+//! and at [`policy_input`].
 //!
-//! [`Mask`]: tidegate_domain::Mask
+//! [`PolicyMask`]: tidegate_domain::Mask
 
 mod ask;
 mod bundle;
@@ -16,8 +16,8 @@ mod rego_tests;
 #[cfg(test)]
 mod tests;
 
-pub use ask::question;
+pub use ask::policy_input;
 pub use bundle::{Bundle, EVALUATION_MAX_MS, PolicyError, SIZE_MAX_BYTES};
-pub use lifted::lifted;
-pub use mask::{DecisionLogEntry, EvaluationFault, MaskOutcome, Origin};
+pub use lifted::lifted_denials;
+pub use mask::{AnswerOrigin, DecisionLogEntry, MaskOutcome, PolicyEvaluationError};
 pub use rego_tests::{TestOutcome, run_tests};

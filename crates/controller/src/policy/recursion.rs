@@ -17,12 +17,12 @@ pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> 
                 Rule::Spec { .. } => continue,
             };
             let span = rule.span();
-            let Some(name) = words(refr.span().text()).pop().map(|w| w.text) else { continue };
+            let Some(name) = identifiers(refr.span().text()).pop().map(|w| w.text) else { continue };
             let file = module.package.span.source.get_path().clone();
             places.entry(name.clone()).or_insert((file.to_string(), span.line as usize));
             // Skip the head's own `name(`, which is not a call.
             let body = span.text().split_once('(').map_or("", |t| t.1);
-            let calls = words(body).into_iter().filter(|w| w.calls).map(|w| w.text);
+            let calls = identifiers(body).into_iter().filter(|w| w.calls).map(|w| w.text);
             called.entry(name).or_default().extend(calls);
         }
     }
@@ -40,18 +40,18 @@ pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> 
     places.get(name).map(|(file, line)| (file.clone(), *line, name.clone()))
 }
 
-struct Word {
+struct RegoIdentifier {
     text: String,
     /// Whether it is followed by a parenthesis or preceded by `as` (`with f as g` calls g).
     calls: bool,
 }
 
-fn words(text: &str) -> Vec<Word> {
+fn identifiers(text: &str) -> Vec<RegoIdentifier> {
     // `data.p["f"](x)` calls f, so treat a name in brackets as an identifier.
     let code = code_of(&text.replace("[\"", "[ ").replace("\"]", " ]"));
     let bytes = code.as_bytes();
     let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
-    let (mut at, mut found): (usize, Vec<Word>) = (0, Vec::new());
+    let (mut at, mut found): (usize, Vec<RegoIdentifier>) = (0, Vec::new());
     while at < bytes.len() {
         let length = bytes[at..].iter().take_while(|b| is_word(**b)).count();
         if length > 0 {
@@ -60,7 +60,7 @@ fn words(text: &str) -> Vec<Word> {
             // A path may follow `as`, and each of its parts counts as called.
             let in_path = found.last().is_some_and(|w| w.calls) && code[..at].trim_end().ends_with('.');
             let calls = rest.starts_with('(') || after_as || in_path;
-            found.push(Word { text: code[at..at + length].to_owned(), calls });
+            found.push(RegoIdentifier { text: code[at..at + length].to_owned(), calls });
         }
         at += length.max(1);
     }
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_that_come_back_are_found() {
+    fn recursive_functions_are_found() {
         assert_eq!(of("f(x) := f(x)").as_deref(), Some("a.rego:5 f"));
         assert_eq!(of("f(x) := g(x)\n\ng(x) := x + f(x)").as_deref(), Some("a.rego:5 f"));
         assert_eq!(of("f(x) := y if {\n\ty := data.a.f(x)\n}").as_deref(), Some("a.rego:5 f"));

@@ -1,6 +1,6 @@
 //! Runs tests that are written in Rego: rules named `test_*`, each passing when it is true.
 
-use crate::policy::bundle::{Bundle, PolicyError, RULE, engine, refused};
+use crate::policy::bundle::{Bundle, PolicyError, RULE, compile_error, engine};
 use regorus::Value;
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<Test
     files.extend(tests.iter().filter(|t| !bundle.files().contains(t)).cloned());
     files.sort();
     let (mut engine, _) = engine(&files)?;
-    let compiled = engine.compile_with_entrypoint(&RULE.into()).map_err(|e| refused(&e.to_string()))?;
+    let compiled = engine.compile_with_entrypoint(&RULE.into()).map_err(|e| compile_error(&e.to_string()))?;
     let is_test = |path: &&String| path.rsplit('.').next().is_some_and(|last| last.starts_with("test_"));
     let names: BTreeSet<String> = compiled.get_rules().keys().filter(is_test).cloned().collect();
     // Rego ORs rules of the same name, so a passing test would hide a failing one.
@@ -42,7 +42,7 @@ pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<Test
                 Ok(Value::Bool(true)) => String::new(),
                 Ok(Value::Undefined) => "undefined: an expression of it is not true".to_owned(),
                 Ok(other) => format!("{other}, not true"),
-                Err(error) => refused(&error.to_string()).to_string(),
+                Err(error) => compile_error(&error.to_string()).to_string(),
             };
             TestOutcome { name, passed: what.is_empty(), what }
         })

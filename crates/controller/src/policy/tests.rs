@@ -4,9 +4,9 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Area, AreaIx, Bps, Check, CheckKind, Class, ClassIx, ClassMatch, Fleet, Jurisdiction, Listener, Mask, MilliRps,
-    Millis, MoveKind, Name, Permitted, PicoDollars, PolicyAnswer, Provider, ProviderIx, Region, RegionName, Route,
-    Service, ServiceIx,
+    Area, AreaIx, Bps, CheckKind, Class, ClassIx, ClassMatch, Fleet, HealthCheck, Jurisdiction, Listener, MilliRps,
+    Millis, MoveKind, Name, Permitted, PicoDollars, PolicyAnswer, PolicyMask, Provider, ProviderIx, Region, RegionName,
+    Route, Service, ServiceIx,
 };
 
 const SHIPPED: &str = include_str!("../../../../config/policy/residency.rego");
@@ -25,7 +25,7 @@ fn rules(body: &str) -> String {
 fn name(text: &str) -> Name {
     Name::new(text).expect("name")
 }
-fn law(text: &str) -> Jurisdiction {
+fn country(text: &str) -> Jurisdiction {
     Jurisdiction::new(text).expect("country")
 }
 
@@ -34,7 +34,7 @@ fn fleet() -> Fleet {
     let region = |provider: usize, full: &str, place: &str| Region {
         name: RegionName::new(full).expect("region"),
         provider: ProviderIx::from(provider),
-        jurisdiction: law(place),
+        jurisdiction: country(place),
         area: AreaIx(0),
         zone: None,
         capacity: MilliRps(1),
@@ -60,7 +60,7 @@ fn fleet() -> Fleet {
         routes: vec![Route { prefix: "/".to_owned(), timeout: Millis(1), per_try_timeout: Millis(1), retries: 0 }],
         classes: vec![ClassIx(0), ClassIx(1)],
         unmatched: None,
-        check: Check {
+        check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: Millis(500),
             timeout: Millis(500),
@@ -80,7 +80,7 @@ fn fleet() -> Fleet {
         ],
         services: vec![service],
         classes: vec![
-            class("eu", Permitted::Only(BTreeSet::from([law("DE"), law("NL")]))),
+            class("eu", Permitted::Only(BTreeSet::from([country("DE"), country("NL")]))),
             class("open", Permitted::Anywhere),
         ],
         ..Fleet::default()
@@ -91,18 +91,18 @@ fn fleet() -> Fleet {
 fn the_shipped_policy_follows_the_permitted_sets() {
     let (fleet, bundle) = (fleet(), bundle(SHIPPED));
     let out = bundle.mask(&fleet, None);
-    assert_eq!(out.faults, []);
+    assert_eq!(out.errors, []);
     // 2 classes × 3 countries × 3 kinds. NL is evaluated once although it has two regions.
     assert_eq!((out.mask.answers.len(), out.decisions.len()), (18, 18));
     for kind in MoveKind::ALL {
         for place in ["DE", "NL", "BE"] {
-            assert_eq!(out.mask.allows(ClassIx(0), law(place), kind), place != "BE");
-            assert!(out.mask.allows(ClassIx(1), law(place), kind));
+            assert_eq!(out.mask.allows(ClassIx(0), country(place), kind), place != "BE");
+            assert!(out.mask.allows(ClassIx(1), country(place), kind));
         }
     }
-    let why = out.mask.reason(ClassIx(0), law("BE"), MoveKind::Safety);
+    let why = out.mask.reason(ClassIx(0), country("BE"), MoveKind::Safety);
     assert_eq!(why, "payroll/eu may be in DE, NL only, and BE is not among them");
-    assert!(out.decisions.iter().all(|d| d.bundle == bundle.hash() && d.origin == Origin::Evaluated));
+    assert!(out.decisions.iter().all(|d| d.bundle == bundle.hash() && d.origin == AnswerOrigin::Evaluated));
     assert!(!out.decisions.iter().any(|d| d.widening_refused));
 }
 
@@ -128,13 +128,13 @@ fn denial_of_one_class_binds_all_that_share_its_pods() {
     fleet.kubernetes.pools.push(PodPool { placement: 0.into(), cluster: 0.into(), endpoint: Some(0.into()) });
     let mask =
         bundle(&rules(r#"decision := {"allow": input.class == "open", "reason": "audit"}"#)).mask(&fleet, None).mask;
-    assert!(!mask.allows(ClassIx(1), law("NL"), MoveKind::Safety));
-    assert_eq!(mask.reason(ClassIx(1), law("NL"), MoveKind::Safety), "shares its pods with payroll/eu: audit");
-    assert!(mask.allows(ClassIx(1), law("DE"), MoveKind::Safety));
+    assert!(!mask.allows(ClassIx(1), country("NL"), MoveKind::Safety));
+    assert_eq!(mask.reason(ClassIx(1), country("NL"), MoveKind::Safety), "shares its pods with payroll/eu: audit");
+    assert!(mask.allows(ClassIx(1), country("DE"), MoveKind::Safety));
 }
 
 #[test]
-fn answers_are_kept_by_question_and_not_logged_twice() {
+fn answers_are_cached_by_input_and_logged_once() {
     let (mut fleet, bundle) = (fleet(), bundle(SHIPPED));
     let first = bundle.mask(&fleet, None);
     let again = bundle.mask(&fleet, Some(&first.mask));
@@ -146,9 +146,9 @@ fn answers_are_kept_by_question_and_not_logged_twice() {
 }
 
 #[test]
-fn the_question_is_canonical() {
+fn input_is_canonical_json() {
     assert_eq!(
-        question(&fleet(), ClassIx(0), law("NL"), MoveKind::Economic),
+        policy_input(&fleet(), ClassIx(0), country("NL"), MoveKind::Economic),
         r#"{"class":"eu","client_can_set":true,"kind":"economic","permitted":{"anywhere":false,"countries":["DE","NL"]},"place":{"jurisdiction":"NL","providers":["aws","gcp"]},"priority":0,"service":"payroll","version":1}"#
     );
 }
@@ -176,12 +176,12 @@ fn the_shipped_rego_tests_pass_and_a_changed_policy_fails_them() {
 #[test]
 fn two_tests_of_one_name_are_refused() {
     let tests = [("t.rego".to_owned(), "package t\ntest_a if true\ntest_a if false\n".to_owned())];
-    let said = run_tests(&bundle(SHIPPED), &tests).expect_err("refused").to_string();
-    assert!(said.starts_with("t.rego:3: `data.t.test_a` is defined twice"), "{said}");
+    let message = run_tests(&bundle(SHIPPED), &tests).expect_err("refused").to_string();
+    assert!(message.starts_with("t.rego:3: `data.t.test_a` is defined twice"), "{message}");
 }
 
 #[test]
-fn a_bundle_that_cannot_be_asked_is_refused_at_load() {
+fn unusable_bundle_is_rejected_at_load() {
     let refused = |text: &str| Bundle::compile(files(text)).map(|_| ()).expect_err("refused").to_string();
     assert!(Bundle::compile(Vec::new()).is_err());
     let syntax = refused(&rules("decision := {"));
@@ -190,7 +190,7 @@ fn a_bundle_that_cannot_be_asked_is_refused_at_load() {
     for late in ["{\"allow\": x, \"reason\": \"\"}", "{\"allow\": no_such_function(1), \"reason\": \"\"}"] {
         if let Ok(bundle) = Bundle::compile(files(&rules(&format!("decision := {late}")))) {
             let out = bundle.mask(&fleet(), None);
-            assert_eq!(out.faults.len(), 18, "{late}");
+            assert_eq!(out.errors.len(), 18, "{late}");
             assert!(out.mask.answers.values().all(|a| !a.allow), "{late}");
         }
     }
@@ -224,58 +224,58 @@ fn failing() -> Vec<(String, &'static str)> {
 }
 
 #[test]
-fn a_policy_that_fails_denies_where_nothing_stood_before() {
+fn failing_policy_denies_without_a_previous_answer() {
     let fleet = fleet();
     for (text, complaint) in failing() {
         let out = bundle(&text).mask(&fleet, None);
         // Two classes, three kinds, one country.
-        assert_eq!(out.faults.len(), 6, "{text}");
-        for fault in &out.faults {
-            assert!(fault.what.contains(complaint) && !fault.stands, "{text}\n{fault:?}");
+        assert_eq!(out.errors.len(), 6, "{text}");
+        for fault in &out.errors {
+            assert!(fault.message.contains(complaint) && !fault.used_previous, "{text}\n{fault:?}");
         }
         for kind in MoveKind::ALL {
-            assert!(!out.mask.allows(ClassIx(1), law("BE"), kind), "{text}");
-            assert!(out.mask.reason(ClassIx(1), law("BE"), kind).starts_with("policy failed: "), "{text}");
-            assert!(out.mask.allows(ClassIx(1), law("DE"), kind), "{text}");
+            assert!(!out.mask.allows(ClassIx(1), country("BE"), kind), "{text}");
+            assert!(out.mask.reason(ClassIx(1), country("BE"), kind).starts_with("policy failed: "), "{text}");
+            assert!(out.mask.allows(ClassIx(1), country("DE"), kind), "{text}");
         }
-        assert_eq!(out.decisions.iter().filter(|d| d.origin == Origin::Denied).count(), 6, "{text}");
+        assert_eq!(out.decisions.iter().filter(|d| d.origin == AnswerOrigin::Denied).count(), 6, "{text}");
     }
 }
 
 #[test]
-fn the_last_answer_stands_but_only_narrows() {
+fn previous_answer_is_reused_but_cannot_widen() {
     let fleet = fleet();
     for (text, _) in failing() {
         let bundle = bundle(&text);
         let allow = PolicyAnswer { allow: true, reason: String::new() };
-        let mut before = Mask { bundle: bundle.hash(), ..Mask::default() };
+        let mut before = PolicyMask { bundle: bundle.hash(), ..PolicyMask::default() };
         for class in [0, 1] {
             for kind in MoveKind::ALL {
-                before.answers.insert((ClassIx(class), law("BE"), kind), allow.clone());
+                before.answers.insert((ClassIx(class), country("BE"), kind), allow.clone());
             }
         }
         let out = bundle.mask(&fleet, Some(&before));
-        assert!(out.faults.iter().all(|f| f.stands), "{text}");
+        assert!(out.errors.iter().all(|f| f.used_previous), "{text}");
         for kind in MoveKind::ALL {
-            assert!(out.mask.allows(ClassIx(1), law("BE"), kind), "{text}");
+            assert!(out.mask.allows(ClassIx(1), country("BE"), kind), "{text}");
             // The previous mask allowed it, but the configuration never did.
-            assert!(!out.mask.allows(ClassIx(0), law("BE"), kind), "{text}");
+            assert!(!out.mask.allows(ClassIx(0), country("BE"), kind), "{text}");
         }
         // Answers from another bundle are ignored.
         before.bundle = [7; 32];
-        assert!(!bundle.mask(&fleet, Some(&before)).mask.allows(ClassIx(1), law("BE"), MoveKind::Safety), "{text}");
+        assert!(!bundle.mask(&fleet, Some(&before)).mask.allows(ClassIx(1), country("BE"), MoveKind::Safety), "{text}");
     }
 }
 
 #[test]
 fn a_policy_cannot_widen() {
     let out = bundle(&rules("decision := {\"allow\": true, \"reason\": \"\"}")).mask(&fleet(), None);
-    assert_eq!(out.faults, []);
-    assert!(!out.mask.allows(ClassIx(0), law("BE"), MoveKind::Safety));
-    assert_eq!(out.mask.reason(ClassIx(0), law("BE"), MoveKind::Safety), "the configuration does not permit BE");
+    assert_eq!(out.errors, []);
+    assert!(!out.mask.allows(ClassIx(0), country("BE"), MoveKind::Safety));
+    assert_eq!(out.mask.reason(ClassIx(0), country("BE"), MoveKind::Safety), "the configuration does not permit BE");
     let refused: Vec<_> = out.decisions.iter().filter(|d| d.widening_refused).collect();
     assert_eq!(refused.len(), 3);
-    assert!(refused.iter().all(|d| d.class == "payroll/eu" && d.place == law("BE")));
+    assert!(refused.iter().all(|d| d.class == "payroll/eu" && d.place == country("BE")));
 }
 
 #[test]
@@ -285,8 +285,8 @@ fn a_policy_can_narrow_by_kind_of_move() {
          decision := {\"allow\": false, \"reason\": \"only in need\"} if input.kind != \"safety\"",
     );
     let mask = bundle(&text).mask(&fleet(), None).mask;
-    assert!(mask.allows(ClassIx(0), law("DE"), MoveKind::Safety));
-    assert_eq!(mask.reason(ClassIx(0), law("DE"), MoveKind::Economic), "only in need");
+    assert!(mask.allows(ClassIx(0), country("DE"), MoveKind::Safety));
+    assert_eq!(mask.reason(ClassIx(0), country("DE"), MoveKind::Economic), "only in need");
 }
 
 #[test]
@@ -299,12 +299,12 @@ fn endless_work_is_cut_off_and_denied() {
     fleet.classes.truncate(1);
     fleet.regions.truncate(1);
     let out = bundle(&text).mask(&fleet, None);
-    assert_eq!(out.faults.len(), 3, "{:?}", out.decisions);
-    assert!(!out.mask.allows(ClassIx(0), law("DE"), MoveKind::Safety));
+    assert_eq!(out.errors.len(), 3, "{:?}", out.decisions);
+    assert!(!out.mask.allows(ClassIx(0), country("DE"), MoveKind::Safety));
 }
 
 #[test]
-fn recursion_is_a_fault_not_a_crash() {
+fn recursion_is_an_error_not_a_crash() {
     let function = rules("f(x) := f(x)\n\ndecision := {\"allow\": f(1), \"reason\": \"\"}");
     let refused = Bundle::compile(files(&function)).expect_err("recursive").to_string();
     assert_eq!(refused, "residency.rego:5: `f` can come to call itself; Rego knows no recursion");
@@ -312,7 +312,7 @@ fn recursion_is_a_fault_not_a_crash() {
     let rule = rules("a := b\n\nb := a\n\ndecision := {\"allow\": a, \"reason\": \"\"}");
     match Bundle::compile(files(&rule)) {
         Err(error) => assert!(!error.to_string().is_empty()),
-        Ok(bundle) => assert!(!bundle.mask(&fleet(), None).faults.is_empty()),
+        Ok(bundle) => assert!(!bundle.mask(&fleet(), None).errors.is_empty()),
     }
 }
 
@@ -351,10 +351,10 @@ proptest! {
             "decision := {{\"allow\": true, \"reason\": \"\"}} if {{\n\tinput.place.jurisdiction in [{}]\n\
              \tinput.place.jurisdiction != \"{}\"\n}}", list.join(", "), places[broken]));
         let (fleet, bundle) = (fleet(), bundle(&text));
-        let mut last = Mask { bundle: bundle.hash(), ..Mask::default() };
+        let mut last = PolicyMask { bundle: bundle.hash(), ..PolicyMask::default() };
         for place in places {
             let answer = PolicyAnswer { allow: true, reason: String::new() };
-            last.answers.insert((ClassIx(0), law(place), MoveKind::Safety), answer);
+            last.answers.insert((ClassIx(0), country(place), MoveKind::Safety), answer);
         }
         let out = bundle.mask(&fleet, before.then_some(&last));
         for (class, place, kind) in out.mask.answers.keys() {

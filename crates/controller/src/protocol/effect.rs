@@ -3,7 +3,7 @@
 use crate::protocol::input::Ticket;
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Wall};
-use tidegate_store::record::{BlobHash, Driver};
+use tidegate_store::record::{BlobHash, LeaderRow};
 
 /// An action for the I/O task.
 #[derive(Debug)]
@@ -42,11 +42,11 @@ pub enum Effect {
         decision: u64,
     },
     /// Serve a canary plan to one edge until the next [`Self::Publish`]. `None` ends the canary.
-    Try(Option<Trial>),
+    Canary(Option<CanaryPlan>),
     /// Send the target lists of a new revision to the probers.
     Targets(Arc<Fleet>),
     /// Notify event subscribers. The event is already in the journal, or about to be.
-    Tell(Told),
+    Notify(EventNotification),
     /// All edges have acknowledged a decision's plan. Used for metrics.
     Acked {
         /// Decision id.
@@ -55,29 +55,29 @@ pub enum Effect {
         after: Millis,
     },
     /// A healthy subject was found down or gray. Used for metrics.
-    Detected(Detected),
+    Detected(DetectionLatency),
     /// Reply to an operator's command.
-    Answer {
+    Reply {
         /// Identifies the command.
         ticket: Ticket,
-        answer: Result<Answer, Denial>,
+        answer: Result<CommandReply, Denial>,
     },
     /// Take over from a leader that is silent or stepping down, in one transaction that rewrites the journal end. Reply
-    /// with `Input::Led`.
-    Lead {
+    /// with `Input::CampaignResult`.
+    Campaign {
         /// Preconditions for the takeover, and the term that the new one must exceed.
-        seen: Claim,
+        seen: LeaderClaim,
         /// This server's identity for the new leader row.
-        me: Identity,
+        me: ServerIdentity,
     },
-    /// Write the leader row if its term is still current, then reply with `Input::Beaten`.
-    Beat {
+    /// Write the leader row if its term is still current, then reply with `Input::HeartbeatResult`.
+    Heartbeat {
         /// Identifies the heartbeat.
         number: u64,
-        row: Driver,
+        row: LeaderRow,
     },
     /// This server lost its term and is now a follower. Read the leader row and the persisted state as at startup, then
-    /// reply with `Input::Driver` and `Input::Followed`.
+    /// reply with `Input::Leader` and `Input::Followed`.
     Follow,
     /// Another server has taken over this standalone server's store. Stop deciding.
     Stop {
@@ -88,7 +88,7 @@ pub enum Effect {
 
 /// A server's name and operator API address.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Identity {
+pub struct ServerIdentity {
     /// Its name, unique among the servers of a store.
     pub name: String,
     /// Its operator API: `http://10.0.0.1:8400`.
@@ -97,7 +97,7 @@ pub struct Identity {
 
 /// Preconditions of a takeover attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Claim {
+pub struct LeaderClaim {
     /// Expected revision of the leader row. 0 means that it must be absent. `None` accepts any, because the leader is
     /// stepping down.
     pub row: Option<u64>,
@@ -107,7 +107,7 @@ pub struct Claim {
 
 /// Detection latency of one failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Detected {
+pub struct DetectionLatency {
     /// `provider`, `region`, `endpoint`, `place` (a service in a region) or `path` (a region unreachable from one
     /// side).
     pub kind: &'static str,
@@ -122,7 +122,7 @@ pub struct Detected {
 
 /// The plan served to a canary edge.
 #[derive(Debug, Clone)]
-pub struct Trial {
+pub struct CanaryPlan {
     /// Rollout id.
     pub id: u64,
     /// The edge's name.
@@ -134,7 +134,7 @@ pub struct Trial {
     pub plan: Arc<Plan>,
 }
 
-impl Trial {
+impl CanaryPlan {
     /// Names the canary's snapshot variant. Regular variants are named after their group.
     #[must_use]
     pub fn variant(&self) -> String {
@@ -144,7 +144,7 @@ impl Trial {
 
 /// An event for subscribers and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct EventNotification {
     /// Journal sequence, provisional until the pending write is durable. 0 if the event is not journalled.
     pub sequence: u64,
     /// Wall-clock time.
@@ -165,7 +165,7 @@ pub struct Told {
 
 /// A granted request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct CommandReply {
     /// Id of a drain or of a rollout; 0 otherwise.
     pub id: u64,
     /// Human-readable description of the result.
@@ -176,7 +176,7 @@ pub struct Answer {
     pub changed: bool,
 }
 
-impl Answer {
+impl CommandReply {
     pub(crate) fn applied(id: u64, sentences: Vec<String>) -> Self {
         Self { id, sentences, plans: None, changed: true }
     }
@@ -206,9 +206,9 @@ pub enum DenialKind {
     /// Another configuration was applied since this one was compared.
     Raced,
     /// Another configuration's canary is running.
-    OnTrial,
+    CanaryRunning,
     /// No edge is available as a canary.
-    NobodyTries,
+    NoCanaryEdge,
     /// Some failure would have no authorised plan.
     Gap,
     /// The store is full.
@@ -218,7 +218,7 @@ pub enum DenialKind {
     /// The store is not loaded yet.
     NotReady,
     /// This server is a follower.
-    Follows,
+    NotLeader,
 }
 
 /// A refused request.
@@ -228,22 +228,22 @@ pub struct Denial {
     /// The reason.
     pub why: String,
     /// The remedy.
-    pub lift: String,
+    pub remedy: String,
     /// Individual errors.
     pub details: Vec<String>,
     /// Operator API address of the server that can accept the request.
-    pub elsewhere: Option<String>,
+    pub leader_url: Option<String>,
 }
 
 impl Denial {
-    pub(crate) fn new(kind: DenialKind, why: impl Into<String>, lift: impl Into<String>) -> Self {
-        Self { kind, why: why.into(), lift: lift.into(), details: Vec::new(), elsewhere: None }
+    pub(crate) fn new(kind: DenialKind, why: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { kind, why: why.into(), remedy: remedy.into(), details: Vec::new(), leader_url: None }
     }
 
     /// The reason, details and remedy in one line.
     pub(crate) fn describe(&self) -> String {
         let details = if self.details.is_empty() { String::new() } else { format!(": {}", self.details.join("; ")) };
-        let lift = if self.lift.is_empty() { String::new() } else { format!(" ({})", self.lift) };
-        format!("{}{details}{lift}", self.why)
+        let remedy = if self.remedy.is_empty() { String::new() } else { format!(" ({})", self.remedy) };
+        format!("{}{details}{remedy}", self.why)
     }
 }

@@ -4,10 +4,12 @@ use crate::policy::Bundle;
 use std::hash::Hash;
 use std::sync::Arc;
 use tidegate_domain::{
-    Arrived, Cause, DeploymentName, EndpointIx, Fleet, Millis, Mono, Name, PoolObservation, Revision, RttClass,
-    TargetState, VantageSelf, Wall,
+    AvailableReading, DeploymentName, EndpointIx, Fleet, Millis, Mono, Name, PoolObservation, ProbeFailure, Revision,
+    RttClass, TargetState, VantageHealth, Wall,
 };
-use tidegate_store::record::{BlobHash, CommittedPlan, Decision, Driver, KeptBooks, Link, NamedIntents, Rollout};
+use tidegate_store::record::{
+    BlobHash, ChainLink, CommittedPlan, Decision, LeaderRow, NamedIntents, Rollout, SavedCostState,
+};
 
 /// Both clocks, read once per input by the I/O task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +26,7 @@ pub struct Ticket(pub u64);
 
 /// A vantage report as delivered by gossip: identified by name, for any fleet revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReportIn {
+pub struct IncomingReport {
     pub vantage: String,
     /// Identifies the prober's process start.
     pub incarnation: u64,
@@ -33,18 +35,18 @@ pub struct ReportIn {
     /// `Revision::short` of the target list that the indexes refer to.
     pub revision: u64,
     /// The prober's own health.
-    pub own: VantageSelf,
+    pub own: VantageHealth,
     /// By target index.
     pub targets: Vec<TargetState>,
     /// By target index.
     pub rtt: Vec<RttClass>,
     /// Known causes of unhealthy targets, in ascending target index.
-    pub causes: Vec<(u32, Cause)>,
+    pub causes: Vec<(u32, ProbeFailure)>,
 }
 
 /// An event on an edge's load report stream, using fleet names instead of wire names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LoadIn {
+pub enum LoadEvent {
     /// A report stream was accepted. Nothing has been reported yet.
     Opened {
         /// The edge's name.
@@ -84,7 +86,7 @@ pub struct ClassLoad {
     /// Requests that the edge shed.
     pub dropped: u64,
     /// Counts by region.
-    pub places: Vec<PlaceLoad>,
+    pub regions: Vec<RegionLoad>,
 }
 
 /// Per-endpoint counts in a load report, if the edge provides them.
@@ -96,7 +98,7 @@ pub struct EndpointLoads {
     pub rows: Vec<EndpointLoad>,
 }
 
-/// One endpoint in a load report. Its requests are also counted in [`PlaceLoad`].
+/// One endpoint in a load report. Its requests are also counted in [`RegionLoad`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndpointLoad {
     pub endpoint: EndpointIx,
@@ -112,7 +114,7 @@ pub struct EndpointLoad {
 
 /// One region of a class in a load report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlaceLoad {
+pub struct RegionLoad {
     /// `aws/us-east-1`.
     pub region: String,
     /// Requests sent, including retries.
@@ -139,53 +141,53 @@ pub struct Candidate {
 
 /// How a new configuration is rolled out.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum First {
+pub enum RolloutMode {
     /// All edges, at once.
     All,
     /// One canary edge first.
-    Edge {
+    Canary {
         /// The edge to use. `None` picks the one with the least at risk.
         named: Option<String>,
         /// Eligible edges: connected and fully on the current generation.
-        edges: Vec<EdgeHere>,
+        edges: Vec<ConnectedEdge>,
     },
 }
 
 /// A connected edge.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct EdgeHere {
+pub struct ConnectedEdge {
     pub name: String,
     /// Its client group.
     pub group: String,
     /// Whether it is connected to another server, which learns that a canary has ended only through the store.
-    pub elsewhere: bool,
+    pub remote: bool,
 }
 
 /// The state of a canary edge, as seen by the I/O task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Tried {
+pub enum CanaryEdgeState {
     /// The edge has acknowledged the whole configuration.
-    Taken,
+    Acked,
     /// The configuration was not sent because it cannot be translated for an edge.
-    Untold {
+    Untranslatable {
         /// The reason.
-        words: String,
+        message: String,
     },
     /// The edge has disconnected.
-    Gone,
+    Disconnected,
 }
 
 /// An operator command. Names are resolved against the fleet that is current when it is handled.
 #[derive(Debug, Clone)]
-pub enum Ask {
+pub enum OperatorCommand {
     /// Move traffic off a location.
     Drain {
         /// `aws` or `aws/us-east-1`.
-        place: String,
+        location: String,
         /// Only this service.
         service: Option<String>,
         /// Expire after this duration.
-        lasting: Option<Millis>,
+        duration: Option<Millis>,
         /// Grace period for open streams.
         grace: Millis,
         /// Preview only.
@@ -194,7 +196,7 @@ pub enum Ask {
     /// Let a location receive traffic again.
     Restore {
         /// `aws` or `aws/us-east-1`.
-        place: String,
+        location: String,
         /// Only this service.
         service: Option<String>,
         /// Preview only.
@@ -209,10 +211,10 @@ pub enum Ask {
         /// Applies to economic moves.
         economic: bool,
         /// Expire after this duration.
-        lasting: Option<Millis>,
+        duration: Option<Millis>,
     },
     /// Pause, resume or abort ramps.
-    Ramp(RampAsk),
+    Ramp(RampCommand),
     /// Change a database's primary. The controller replies once the command is journalled, and the I/O task forwards
     /// it.
     Database {
@@ -225,16 +227,16 @@ pub enum Ask {
         /// The vantage that the prober joins as.
         vantage: String,
         /// The token's lifetime.
-        lasting: Millis,
+        ttl: Millis,
     },
     /// Override the probed health of a provider's API, or clear the override.
     ProviderApi {
         /// `aws`.
         provider: String,
         /// `true` for impaired, `false` for healthy, `None` to clear the override.
-        trouble: Option<bool>,
+        impaired: Option<bool>,
         /// The override's lifetime.
-        lasting: Millis,
+        duration: Millis,
     },
     /// Apply a new configuration atomically.
     Reload {
@@ -251,7 +253,7 @@ pub enum Ask {
         /// Human-readable list of changes.
         changes: Vec<String>,
         /// Which edges get it first.
-        first: First,
+        first: RolloutMode,
         /// Preview only.
         dry_run: bool,
     },
@@ -262,21 +264,21 @@ pub enum Ask {
     },
 }
 
-impl Ask {
+impl OperatorCommand {
     /// Describes the command as a noun phrase, for recording a rejection.
     #[must_use]
-    pub fn noun(&self) -> String {
-        let of = |place: &str, service: &Option<String>| match service {
-            None => place.to_owned(),
-            Some(service) => format!("{place} for {service}"),
+    pub fn description(&self) -> String {
+        let of = |location: &str, service: &Option<String>| match service {
+            None => location.to_owned(),
+            Some(service) => format!("{location} for {service}"),
         };
         let preview = |dry_run: bool, noun: String| if dry_run { format!("a preview of {noun}") } else { noun };
         match self {
-            Self::Drain { place, service, dry_run, .. } => {
-                preview(*dry_run, format!("the drain of {}", of(place, service)))
+            Self::Drain { location, service, dry_run, .. } => {
+                preview(*dry_run, format!("the drain of {}", of(location, service)))
             }
-            Self::Restore { place, service, dry_run } => {
-                preview(*dry_run, format!("the restore of {}", of(place, service)))
+            Self::Restore { location, service, dry_run } => {
+                preview(*dry_run, format!("the restore of {}", of(location, service)))
             }
             Self::Automation { pause, safety, economic, .. } => {
                 let what = if *pause { "a pause" } else { "a resumption" };
@@ -290,18 +292,18 @@ impl Ask {
             }
             Self::Database { order, .. } => order.clone(),
             Self::Invite { vantage, .. } => format!("a join token for vantage {vantage}"),
-            Self::ProviderApi { provider, trouble, .. } => {
-                let word = match trouble {
+            Self::ProviderApi { provider, impaired, .. } => {
+                let state = match impaired {
                     Some(true) => "trouble",
                     Some(false) => "health",
                     None => "cleared",
                 };
-                format!("an override ({word}) for the API of {provider}")
+                format!("an override ({state}) for the API of {provider}")
             }
             Self::Withdraw { .. } => "the withdrawal of a canary".to_owned(),
-            Self::Ramp(RampAsk::Pause) => "a pause of the ramps".to_owned(),
-            Self::Ramp(RampAsk::Resume) => "a resumption of the ramps".to_owned(),
-            Self::Ramp(RampAsk::Abort) => "an abort of the ramps".to_owned(),
+            Self::Ramp(RampCommand::Pause) => "a pause of the ramps".to_owned(),
+            Self::Ramp(RampCommand::Resume) => "a resumption of the ramps".to_owned(),
+            Self::Ramp(RampCommand::Abort) => "an abort of the ramps".to_owned(),
             Self::Reload { candidate, yes_remove, accept_gap, dry_run, .. } => {
                 let leave = if *yes_remove { " with --yes-remove" } else { "" };
                 let gap = if *accept_gap { " with --accept-gap" } else { "" };
@@ -313,7 +315,7 @@ impl Ask {
 
 /// A command for ramps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RampAsk {
+pub enum RampCommand {
     /// Hold ramps at their current weights.
     Pause,
     /// Continue paused ramps.
@@ -324,51 +326,51 @@ pub enum RampAsk {
 
 /// The result of an [`crate::Effect::Persist`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stored {
+pub enum WriteResult {
     /// The write is durable.
     Done {
         /// The store's revision after the write.
         revision: u64,
     },
     /// Another server wrote, so the journal end did not match. This server must stop and reload.
-    Lost,
+    Conflict,
     /// The disk is full and nothing was written.
     Full {
         /// The store's error message.
-        words: String,
+        message: String,
     },
     /// A timeout or error with unknown outcome. The journal end is read before any further write.
     Unavailable {
         /// The store's error message.
-        words: String,
+        message: String,
     },
 }
 
-/// The result of an [`crate::Effect::Lead`].
+/// The result of an [`crate::Effect::Campaign`].
 #[derive(Debug)]
-pub enum Led {
+pub enum CampaignResult {
     /// This server is now the leader.
-    Taken {
+    Won {
         /// Its term.
         term: u64,
         /// Persisted state, read after taking the term.
-        loaded: Box<Loaded>,
+        loaded: Box<LoadedState>,
     },
     /// The leader row had changed, so nothing was written.
-    Refused,
+    Lost,
     /// A timeout or error. It is unknown whether the term was taken.
     Unavailable {
         /// The store's error message.
-        words: String,
+        message: String,
     },
 }
 
 /// The result of reading the journal end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Head {
+pub enum HeadRead {
     /// The read succeeded.
-    Is {
-        end: Link,
+    Found {
+        end: ChainLink,
         /// The revision that wrote it, or 0 if there is none.
         revision: u64,
     },
@@ -380,34 +382,34 @@ pub enum Head {
 #[derive(Debug)]
 pub enum Input {
     /// The store was read at startup. Always the first input.
-    Loaded(Box<Loaded>),
+    Loaded(Box<LoadedState>),
     /// A vantage report arrived.
-    Report(ReportIn),
+    Report(IncomingReport),
     /// A cluster agent reported. It starts no cycle: the next one, within a second, reads it.
     Cluster(ClusterUpdate),
     /// Feed readings. Prices apply from the next cost evaluation, and eviction notices immediately.
-    Readings(Vec<Arrived>),
-    /// Cost state saved before this server restarted. Sent after `Loaded`.
-    Books(KeptBooks),
+    Readings(Vec<AvailableReading>),
+    /// Cost state saved before this server restarted. Sent after `LoadedState`.
+    CostState(SavedCostState),
     /// An edge's load.
-    Load(LoadIn),
+    Load(LoadEvent),
     /// The load of an edge that is connected to another server.
-    LoadElsewhere {
+    RemoteLoad {
         /// Identifies that server's process, because each numbers its streams independently.
         server: Arc<str>,
         /// When it was reported, by this process's clock. Updates from other servers may arrive late.
         at: Mono,
-        load: LoadIn,
+        load: LoadEvent,
     },
     /// An operator command.
-    Ask {
+    Command {
         /// Identifies the reply.
         ticket: Ticket,
         /// Subject of the token.
         by: String,
         /// The operator's reason.
         reason: String,
-        ask: Ask,
+        command: OperatorCommand,
     },
     /// A request was rejected before reaching the controller (by a role or guard check), and must be audited.
     Refused {
@@ -421,7 +423,7 @@ pub enum Input {
         why: String,
     },
     /// Journals that an eviction notice was given or withdrawn. The notice itself arrives as a reading.
-    Noticed {
+    EvictionNotice {
         /// The source of the notice.
         by: String,
         /// The operator's reason.
@@ -429,10 +431,10 @@ pub enum Input {
         /// An endpoint, or a host.
         endpoint: String,
         /// The notice's duration. Zero withdraws it.
-        lasting: Millis,
+        duration: Millis,
     },
     /// Journals a finding made outside this loop, such as a database failover.
-    Found {
+    Finding {
         /// `database payroll`.
         about: String,
         /// The new state, such as `fencing`.
@@ -444,13 +446,13 @@ pub enum Input {
     Stored {
         /// `Effect::Persist::number`.
         number: u64,
-        answer: Stored,
+        answer: WriteResult,
     },
     /// The result of the [`crate::Effect::ReadHead`] with this number.
     Head {
         /// `Effect::ReadHead::number`.
         number: u64,
-        head: Head,
+        head: HeadRead,
     },
     /// A subscriber rejected a resource.
     Nacked {
@@ -461,7 +463,7 @@ pub enum Input {
         /// The rejected generation.
         generation: u64,
         /// The subscriber's error message.
-        words: String,
+        message: String,
     },
     /// This server's current gossip members, up or suspect. Sent on every change.
     Members(Vec<String>),
@@ -474,10 +476,10 @@ pub enum Input {
         outstanding: Vec<String>,
     },
     /// The state of the canary edge changed.
-    Trial {
-        /// [`crate::Trial::id`].
+    Canary {
+        /// [`crate::Canary::id`].
         id: u64,
-        seen: Tried,
+        seen: CanaryEdgeState,
     },
     /// A prober exchanged its join token for the gossip keyring.
     Joined {
@@ -485,22 +487,22 @@ pub enum Input {
         vantage: Name,
     },
     /// The persisted state after another server wrote a plan, an intent or a configuration.
-    Followed(Box<Loaded>),
+    Followed(Box<LoadedState>),
     /// The leader row. Sent at startup and on every change.
-    Driver {
+    Leader {
         /// The revision that wrote the row, or 0 if there is none.
         revision: u64,
-        driver: Option<Driver>,
+        leader: Option<LeaderRow>,
     },
-    /// The store answered an [`crate::Effect::Lead`].
-    Led(Led),
+    /// The store answered an [`crate::Effect::Campaign`].
+    CampaignResult(CampaignResult),
     /// Store health as seen by a follower. Sent on every change.
-    Looked(StoreState),
-    /// The result of the [`crate::Effect::Beat`] with this number. `Stored::Lost` means that the term has ended.
-    Beaten {
-        /// `Effect::Beat::number`.
+    StoreHealth(StoreState),
+    /// The result of the [`crate::Effect::Heartbeat`] with this number. `WriteResult::Conflict` means that the term has ended.
+    HeartbeatResult {
+        /// `Effect::Heartbeat::number`.
         number: u64,
-        answer: Stored,
+        answer: WriteResult,
     },
     /// The requested deadline or a regular tick has passed.
     Tick,
@@ -508,17 +510,17 @@ pub enum Input {
 
 /// Persisted state at startup, and the fleet to run.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedState {
     /// Revision of [`crate::keys::END`]; 0 for an empty store.
     pub end_revision: u64,
     /// End of the journal.
-    pub end: Link,
+    pub end: ChainLink,
     /// The last term used. This server takes the next one.
     pub term: u64,
     /// The last committed plan.
     pub committed: Option<CommittedPlan>,
     /// The fleet that the plan belongs to.
-    pub fleet_then: Option<Fleet>,
+    pub committed_fleet: Option<Fleet>,
     /// Journal sequence of the plan's decision, or 0 if there is none.
     pub decision_sequence: u64,
     /// That decision.
@@ -528,7 +530,7 @@ pub struct Loaded {
     /// The most recent rollout, if any is recorded.
     pub rollout: Option<Rollout>,
     /// The plan and fleet of the running canary, if any.
-    pub trial: Option<(CommittedPlan, Fleet)>,
+    pub canary: Option<(CommittedPlan, Fleet)>,
     /// Root of the stored documents.
     pub documents: Option<BlobHash>,
     /// The fleet to run: from the directory, or from the store if the directory has errors.
@@ -537,21 +539,21 @@ pub struct Loaded {
     pub version: String,
 }
 
-impl Loaded {
+impl LoadedState {
     /// The state of an empty store, for callers that run without one.
     #[must_use]
     pub fn empty(candidate: Candidate, version: &str) -> Self {
         Self {
             end_revision: 0,
-            end: Link::default(),
+            end: ChainLink::default(),
             term: 0,
             committed: None,
-            fleet_then: None,
+            committed_fleet: None,
             decision_sequence: 0,
             decision: None,
             intents: None,
             rollout: None,
-            trial: None,
+            canary: None,
             documents: None,
             candidate,
             version: version.to_owned(),
@@ -564,21 +566,21 @@ impl Loaded {
 pub enum StoreState {
     /// Writes succeed.
     #[default]
-    Well,
+    Healthy,
     /// Full: safety moves only.
     Full {
         /// The store's error message.
-        words: String,
+        message: String,
     },
     /// No answer.
     Unavailable {
         /// The store's error message.
-        words: String,
+        message: String,
     },
     /// The store was rolled back to an older copy under running servers, and none of them will lead on it.
-    Older {
+    RolledBack {
         /// Describes the lost state and how to recover.
-        words: String,
+        message: String,
     },
 }
 

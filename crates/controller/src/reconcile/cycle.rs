@@ -1,8 +1,8 @@
 //! Classifies the result of a planning cycle: whether it changes the plan, and whether that may wait.
 
-use crate::state::change::Change;
+use crate::state::change::StateChange;
 use crate::state::decisions::Decisions;
-use tidegate_domain::{CycleInput, CycleOutput, MoveKind, State};
+use tidegate_domain::{CycleInput, CycleOutput, MoveKind, PlannerState};
 
 /// The effect of a cycle on the plan.
 #[derive(Debug, Clone, Copy)]
@@ -16,15 +16,15 @@ pub(crate) struct Urgency {
 }
 
 impl Urgency {
-    pub(crate) fn of(input: &CycleInput, output: &CycleOutput, change: &Change, decisions: &Decisions) -> Self {
+    pub(crate) fn of(input: &CycleInput, output: &CycleOutput, change: &StateChange, decisions: &Decisions) -> Self {
         // A plan is urgent if it is unpublished or was changed by observations alone. Adding or expiring an intent is
         // not urgent.
         let unpublished = decisions.published.is_none();
-        let moved = output.state.plan != input.state.plan || change.turn.is_some() || unpublished;
+        let moved = output.state.plan != input.state.plan || change.config_change.is_some() || unpublished;
         let moves = &output.report.moves;
-        let sensed = moves.is_empty() && change.intents.is_none() && !only_scales_down(input, output);
-        let urgent = unpublished || sensed || moves.iter().any(|m| m.kind == MoveKind::Safety);
-        let safety = moved && urgent && change.asked.is_none();
+        let observation_driven = moves.is_empty() && change.intents.is_none() && !only_scales_down(input, output);
+        let urgent = unpublished || observation_driven || moves.iter().any(|m| m.kind == MoveKind::Safety);
+        let safety = moved && urgent && change.reply.is_none();
         Self { moved, urgent, safety }
     }
 }
@@ -33,14 +33,14 @@ impl Urgency {
 fn only_scales_down(input: &CycleInput, output: &CycleOutput) -> bool {
     let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
     let lower = new.replicas != old.replicas && new.replicas.iter().all(|r| old.replicas_of(r.pool) >= Some(r.count));
-    lower && (&old.splits, &old.endpoints_out) == (&new.splits, &new.endpoints_out)
+    lower && (&old.splits, &old.excluded_endpoints) == (&new.splits, &new.excluded_endpoints)
 }
 
 /// Keeps the output's observations but restores the previous weights.
-pub(crate) fn standing(input: &CycleInput, output: CycleOutput) -> CycleOutput {
+pub(crate) fn with_previous_weights(input: &CycleInput, output: CycleOutput) -> CycleOutput {
     let CycleOutput { state, verdicts, mut report, wake } = output;
     let before = &input.state;
-    let state = State {
+    let state = PlannerState {
         plan: before.plan.clone(),
         ramps: before.ramps.clone(),
         moved: before.moved.clone(),

@@ -5,55 +5,55 @@
 //! rewrites both.
 
 use crate::observe::reports::Reports;
-use crate::protocol::effect::{Claim, Denial, DenialKind, Effect, Identity};
-use crate::protocol::input::{Led, Loaded, Now, StoreState, Stored};
+use crate::protocol::effect::{Denial, DenialKind, Effect, LeaderClaim, ServerIdentity};
+use crate::protocol::input::{CampaignResult, LoadedState, Now, StoreState, WriteResult};
 use crate::state::schedule::Schedule;
 use crate::storage::outbox::Outbox;
 use tidegate_domain::{Millis, Mono};
-use tidegate_store::record::Driver;
+use tidegate_store::record::LeaderRow;
 
 /// Interval between the leader's heartbeats.
 const BEAT: Millis = Millis(500);
 /// A follower may take over after this much silence: two heartbeats lost and the third late.
-const SILENCE: Millis = Millis(1_500);
+const ELECTION_TIMEOUT: Millis = Millis(1_500);
 /// Extra election delay for a server that receives reports from too few probers.
-const DEAF: Millis = Millis(250);
+const LOW_VISIBILITY_DELAY: Millis = Millis(250);
 /// A leader silent for this long is reported as absent. Any server that could take over has done so by then.
-const GONE: Millis = Millis(5_000);
+const LEADER_EXPIRY: Millis = Millis(5_000);
 /// Delay before the next heartbeat after an unanswered one: twice the election timeout. The write may still have
 /// landed, so a leader that kept sending would look alive while it gets no responses. The pause lets another server
 /// take over.
-const OVERDUE: Millis = Millis(2 * SILENCE.0);
+const OVERDUE: Millis = Millis(2 * ELECTION_TIMEOUT.0);
 /// Retry delay for an unanswered takeover attempt. Reading all persisted state can be slow.
-const READING: Millis = Millis(10_000);
+const CAMPAIGN_TIMEOUT: Millis = Millis(10_000);
 
 /// A prober reports every second, and counts as silent after missing two reports.
-const QUIET: Millis = Millis(2_000);
+const PROBER_SILENCE: Millis = Millis(2_000);
 
 /// This server's role in the election.
 #[derive(Debug, Default)]
 enum Part {
     /// The only server of its store.
     #[default]
-    Alone,
+    Standalone,
     /// Another server is the leader, or there is none yet.
-    Follows {
-        me: Identity,
+    Follower {
+        me: ServerIdentity,
         seen: Seen,
         /// Earliest time of the next takeover attempt.
-        again: Mono,
+        next_attempt: Mono,
         /// A takeover attempt went unanswered and may have succeeded.
-        doubts: bool,
+        may_have_won: bool,
     },
     /// This server is the leader.
-    Drives {
-        me: Identity,
+    Leader {
+        me: ServerIdentity,
         next: Mono,
-        asked: Option<Asked>,
+        in_flight: Option<Asked>,
         /// A new leader does not step down before this time, so that prober reports can reach it.
-        listens: Mono,
+        grace_until: Mono,
         /// Its last heartbeat said that it receives reports from too few probers.
-        yields: bool,
+        stepping_down: bool,
         /// Its last heartbeat went unanswered.
         unanswered: bool,
     },
@@ -67,8 +67,8 @@ struct Asked {
 }
 impl Asked {
     /// Whether it still delays the next heartbeat.
-    fn waits(asked: Option<Self>, now: Now) -> bool {
-        asked.is_some_and(|a| now.mono.since(a.at) < OVERDUE)
+    fn waits(in_flight: Option<Self>, now: Now) -> bool {
+        in_flight.is_some_and(|a| now.mono.since(a.at) < OVERDUE)
     }
 }
 
@@ -77,23 +77,23 @@ impl Asked {
 struct Seen {
     /// The revision that wrote it, or 0 if there is no row. `None` until it is first read.
     revision: Option<u64>,
-    driver: Option<Driver>,
+    leader: Option<LeaderRow>,
     /// When this process last saw it change.
     at: Mono,
 }
 impl Seen {
     /// Returns the leader as seen by the follower `me`. Rows outlive their servers, so a long-silent row is ignored. So
     /// is one that names `me`, left by an unanswered takeover or a previous incarnation.
-    fn driver(&self, me: &Identity, now: Mono) -> Option<&Driver> {
-        self.driver.as_ref().filter(|_| now.since(self.at) < GONE && !self.names(me))
+    fn leader(&self, me: &ServerIdentity, now: Mono) -> Option<&LeaderRow> {
+        self.leader.as_ref().filter(|_| now.since(self.at) < LEADER_EXPIRY && !self.names(me))
     }
-    fn names(&self, me: &Identity) -> bool {
-        self.driver.as_ref().is_some_and(|driver| (&driver.name, &driver.api) == (&me.name, &me.api))
+    fn names(&self, me: &ServerIdentity) -> bool {
+        self.leader.as_ref().is_some_and(|leader| (&leader.name, &leader.api) == (&me.name, &me.api))
     }
     /// When the election timeout ends. After an unanswered takeover, a row that names `me` is known to be ours. After a
     /// restart it could belong to another server that was given the same name by mistake.
-    fn silent_at(&self, me: &Identity, doubts: bool) -> Mono {
-        if self.revision == Some(0) || (doubts && self.names(me)) { self.at } else { self.at + SILENCE }
+    fn silent_at(&self, me: &ServerIdentity, may_have_won: bool) -> Mono {
+        if self.revision == Some(0) || (may_have_won && self.names(me)) { self.at } else { self.at + ELECTION_TIMEOUT }
     }
 }
 
@@ -103,14 +103,14 @@ pub(crate) struct Takeover {
     /// This server's name.
     pub(crate) who: String,
     pub(crate) term: u64,
-    pub(crate) loaded: Box<Loaded>,
+    pub(crate) loaded: Box<LoadedState>,
 }
 
 /// This server's role and term.
 #[derive(Debug, Default)]
 pub(crate) struct Election {
     /// This server's role in leader election.
-    part: Part,
+    role: Part,
     pub(crate) term: u64,
     /// The highest term seen from any server. Tracked here because the store may lose it.
     term_seen: u64,
@@ -120,165 +120,183 @@ pub(crate) struct Election {
 
 impl Election {
     /// Starts as a follower.
-    pub(crate) fn among(me: Identity) -> Self {
-        Self { part: Part::Follows { me, seen: Seen::default(), again: Mono(0), doubts: false }, ..Self::default() }
+    pub(crate) fn among(me: ServerIdentity) -> Self {
+        Self {
+            role: Part::Follower { me, seen: Seen::default(), next_attempt: Mono(0), may_have_won: false },
+            ..Self::default()
+        }
     }
 
     /// Whether this is the only server of its store.
     pub(crate) fn is_alone(&self) -> bool {
-        matches!(self.part, Part::Alone)
+        matches!(self.role, Part::Standalone)
     }
 
     /// Whether this server is the leader, or the only server.
     pub(crate) fn drives(&self) -> bool {
-        !matches!(self.part, Part::Follows { .. })
+        !matches!(self.role, Part::Follower { .. })
     }
 
     /// The leader as of the last cycle.
-    pub(crate) fn driver(&self, schedule: &Schedule) -> Option<Driver> {
-        match &self.part {
-            Part::Follows { me, seen, .. } => seen.driver(me, schedule.cycled).cloned(),
-            Part::Drives { me, yields, .. } => Some(self.row(me, *yields, schedule)),
-            Part::Alone => None,
+    pub(crate) fn driver(&self, schedule: &Schedule) -> Option<LeaderRow> {
+        match &self.role {
+            Part::Follower { me, seen, .. } => seen.leader(me, schedule.cycled).cloned(),
+            Part::Leader { me, stepping_down, .. } => Some(self.row(me, *stepping_down, schedule)),
+            Part::Standalone => None,
         }
     }
 
-    fn row(&self, Identity { name, api }: &Identity, yields: bool, schedule: &Schedule) -> Driver {
-        Driver { term: self.term, beat: schedule.cycles, name: name.clone(), api: api.clone(), yields }
+    fn row(
+        &self,
+        ServerIdentity { name, api }: &ServerIdentity,
+        stepping_down: bool,
+        schedule: &Schedule,
+    ) -> LeaderRow {
+        LeaderRow { term: self.term, heartbeat: schedule.cycles, name: name.clone(), api: api.clone(), stepping_down }
     }
 
     /// On a follower, returns a denial that redirects to the leader or explains why there is none.
-    pub(crate) fn not_here(&self, store: &StoreState, now: Now) -> Option<Denial> {
-        let Part::Follows { me, seen, .. } = &self.part else { return None };
-        if let Some(Driver { name, api, .. }) = seen.driver(me, now.mono) {
-            let (why, lift) = (format!("this server is a follower; {name} is the leader"), format!("ask {api}"));
-            return Some(Denial { elsewhere: Some(api.clone()), ..Denial::new(DenialKind::Follows, why, lift) });
+    pub(crate) fn follower_denial(&self, store: &StoreState, now: Now) -> Option<Denial> {
+        let Part::Follower { me, seen, .. } = &self.role else { return None };
+        if let Some(LeaderRow { name, api, .. }) = seen.leader(me, now.mono) {
+            let (why, remedy) = (format!("this server is a follower; {name} is the leader"), format!("ask {api}"));
+            return Some(Denial { leader_url: Some(api.clone()), ..Denial::new(DenialKind::NotLeader, why, remedy) });
         }
-        let (why, lift) = match store {
-            StoreState::Well | StoreState::Full { .. } => {
+        let (why, remedy) = match store {
+            StoreState::Healthy | StoreState::Full { .. } => {
                 ("no server is the leader now".to_owned(), "one takes over within seconds: try again")
             }
-            StoreState::Unavailable { words } => (
-                format!("this server sees no leader, because its store does not answer: {words}"),
+            StoreState::Unavailable { message } => (
+                format!("this server sees no leader, because its store does not answer: {message}"),
                 "bring the store back (`tidegate explain runbook store-away`), or ask a server that reaches it",
             ),
-            StoreState::Older { words } => {
-                (format!("no server is the leader: {words}"), "`tidegate explain runbook restore` explains how to recover")
-            }
+            StoreState::RolledBack { message } => (
+                format!("no server is the leader: {message}"),
+                "`tidegate explain runbook restore` explains how to recover",
+            ),
         };
-        Some(Denial::new(DenialKind::Follows, why, lift))
+        Some(Denial::new(DenialKind::NotLeader, why, remedy))
     }
 
     /// Whether at least half of the fleet's probers have reported recently.
-    fn hears_probers(reports: &Reports, now: Now) -> bool {
-        let lately = reports.newest.iter().flatten().filter(|r| r.arrived + QUIET >= now.mono);
+    fn has_prober_reports(reports: &Reports, now: Now) -> bool {
+        let lately = reports.newest.iter().flatten().filter(|r| r.arrived + PROBER_SILENCE >= now.mono);
         lately.count() * 2 >= reports.newest.len()
     }
 
     /// Sends a heartbeat or attempts a takeover if one is due. A leader cut off from its probers cannot see outages, so
     /// its heartbeats offer to step down and a server that receives their reports takes over. If there is none, it
     /// stays the leader.
-    pub(crate) fn play_part(&mut self, reports: &Reports, schedule: &Schedule, out: &mut Outbox, now: Now) {
-        let (number, hears) = (out.number(), Self::hears_probers(reports, now));
-        match &mut self.part {
-            Part::Alone => {}
-            Part::Follows { me, seen, again, doubts } => {
+    pub(crate) fn run_election(&mut self, reports: &Reports, schedule: &Schedule, out: &mut Outbox, now: Now) {
+        let (number, sees_probers) = (out.number(), Self::has_prober_reports(reports, now));
+        match &mut self.role {
+            Part::Standalone => {}
+            Part::Follower { me, seen, next_attempt, may_have_won } => {
                 let Some(revision) = seen.revision else { return };
-                let silent = seen.silent_at(me, *doubts) <= now.mono;
-                let yields = hears && seen.driver.as_ref().is_some_and(|d| d.yields);
-                if *again > now.mono || !(silent || yields) {
+                let silent = seen.silent_at(me, *may_have_won) <= now.mono;
+                let stepping_down = sees_probers && seen.leader.as_ref().is_some_and(|d| d.stepping_down);
+                if *next_attempt > now.mono || !(silent || stepping_down) {
                     return;
                 }
-                let others = seen.at + SILENCE + DEAF;
-                if !hears && revision > 0 && now.mono < others {
-                    *again = others;
+                let others = seen.at + ELECTION_TIMEOUT + LOW_VISIBILITY_DELAY;
+                if !sees_probers && revision > 0 && now.mono < others {
+                    *next_attempt = others;
                     return;
                 }
-                *again = now.mono + READING;
-                let seen = Claim { row: silent.then_some(revision), above: self.term_seen };
-                out.push(Effect::Lead { seen, me: me.clone() });
+                *next_attempt = now.mono + CAMPAIGN_TIMEOUT;
+                let seen = LeaderClaim { row: silent.then_some(revision), above: self.term_seen };
+                out.push(Effect::Campaign { seen, me: me.clone() });
             }
-            Part::Drives { me, next, asked, listens, yields, unanswered } => {
-                if Asked::waits(*asked, now) || *next > now.mono {
+            Part::Leader { me, next, in_flight, grace_until, stepping_down, unanswered } => {
+                if Asked::waits(*in_flight, now) || *next > now.mono {
                     return;
                 }
                 *next = now.mono + BEAT;
-                *asked = Some(Asked { number, at: now.mono });
-                *yields = !hears && *listens <= now.mono;
+                *in_flight = Some(Asked { number, at: now.mono });
+                *stepping_down = !sees_probers && *grace_until <= now.mono;
                 // Offer to step down after an unanswered heartbeat, since this one too could land unanswered and reset
                 // the followers' timeouts.
-                let (me, yields) = (me.clone(), std::mem::replace(unanswered, true) || *yields);
-                let row = self.row(&me, yields, schedule);
-                out.push(Effect::Beat { number, row });
+                let (me, stepping_down) = (me.clone(), std::mem::replace(unanswered, true) || *stepping_down);
+                let row = self.row(&me, stepping_down, schedule);
+                out.push(Effect::Heartbeat { number, row });
             }
         }
     }
 
-    /// When [`Self::play_part`] next has work if no input arrives.
-    pub(crate) fn part_due(&self) -> Option<Mono> {
-        let after = |asked: &Option<Asked>, due: Mono| asked.map_or(due, |a| (a.at + OVERDUE).max(due));
-        match &self.part {
-            Part::Alone => None,
-            Part::Follows { seen: Seen { revision: None, .. }, .. } => None,
-            Part::Follows { me, seen, again, doubts } => Some(seen.silent_at(me, *doubts).max(*again)),
-            Part::Drives { next, asked, .. } => Some(after(asked, *next)),
+    /// When [`Self::run_election`] next has work if no input arrives.
+    pub(crate) fn election_deadline(&self) -> Option<Mono> {
+        let after = |in_flight: &Option<Asked>, due: Mono| in_flight.map_or(due, |a| (a.at + OVERDUE).max(due));
+        match &self.role {
+            Part::Standalone => None,
+            Part::Follower { seen: Seen { revision: None, .. }, .. } => None,
+            Part::Follower { me, seen, next_attempt, may_have_won } => {
+                Some(seen.silent_at(me, *may_have_won).max(*next_attempt))
+            }
+            Part::Leader { next, in_flight, .. } => Some(after(in_flight, *next)),
         }
     }
 
     /// Handles a read or change of the leader row. The revision may go down, because a wiped or restored store restarts
     /// its count.
-    pub(crate) fn heard_driver(&mut self, revision: u64, driver: Option<Driver>, now: Now) {
-        self.observe_term(driver.as_ref().map_or(0, |driver| driver.term));
-        if let Part::Follows { seen, .. } = &mut self.part
+    pub(crate) fn on_leader_row(&mut self, revision: u64, leader: Option<LeaderRow>, now: Now) {
+        self.observe_term(leader.as_ref().map_or(0, |leader| leader.term));
+        if let Part::Follower { seen, .. } = &mut self.role
             && seen.revision != Some(revision)
         {
-            *seen = Seen { revision: Some(revision), driver, at: now.mono };
+            *seen = Seen { revision: Some(revision), leader, at: now.mono };
         }
     }
 
     /// Handles the result of a takeover attempt.
-    pub(crate) fn led(&mut self, answer: Led, generation: u64, now: Now) -> Option<Takeover> {
-        let Part::Follows { me, seen, again, doubts } = &mut self.part else { return None };
+    pub(crate) fn led(&mut self, answer: CampaignResult, generation: u64, now: Now) -> Option<Takeover> {
+        let Part::Follower { me, seen, next_attempt, may_have_won } = &mut self.role else { return None };
         match answer {
-            Led::Taken { term, loaded }
-                if seen.driver.as_ref().is_some_and(|d| d.term > term)
+            CampaignResult::Won { term, loaded }
+                if seen.leader.as_ref().is_some_and(|d| d.term > term)
                     || loaded.committed.as_ref().is_some_and(|c| c.generation < generation) =>
             {
                 // This server stalled after taking the term, and another leader has since moved on.
-                *again = now.mono + BEAT;
+                *next_attempt = now.mono + BEAT;
             }
-            Led::Taken { term, loaded } => {
+            CampaignResult::Won { term, loaded } => {
                 let me = std::mem::take(me);
-                let (who, listens) = (me.name.clone(), now.mono + QUIET);
+                let (who, grace_until) = (me.name.clone(), now.mono + PROBER_SILENCE);
                 // Become the leader first, so that another server's canary is not served. It is rolled back below.
-                self.part = Part::Drives { me, next: now.mono, asked: None, listens, yields: false, unanswered: false };
+                self.role = Part::Leader {
+                    me,
+                    next: now.mono,
+                    in_flight: None,
+                    grace_until,
+                    stepping_down: false,
+                    unanswered: false,
+                };
                 return Some(Takeover { who, term, loaded });
             }
             // Another server's heartbeat or takeover came first, and its row will arrive.
-            Led::Refused => *again = now.mono + BEAT,
-            Led::Unavailable { .. } => (*again, *doubts) = (now.mono + BEAT, true),
+            CampaignResult::Lost => *next_attempt = now.mono + BEAT,
+            CampaignResult::Unavailable { .. } => (*next_attempt, *may_have_won) = (now.mono + BEAT, true),
         }
         None
     }
 
     /// Takes the store's answer to a heartbeat. Returns false if this server is not the leader, and the answer is stale.
-    pub(crate) fn beaten(&mut self, number: u64, answer: &Stored) -> bool {
-        let Part::Drives { asked, next, unanswered, .. } = &mut self.part else { return false };
-        *unanswered &= matches!(answer, Stored::Unavailable { .. });
-        if let Some(beat) = asked.take_if(|a| a.number == number)
-            && matches!(answer, Stored::Unavailable { .. })
+    pub(crate) fn beaten(&mut self, number: u64, answer: &WriteResult) -> bool {
+        let Part::Leader { in_flight, next, unanswered, .. } = &mut self.role else { return false };
+        *unanswered &= matches!(answer, WriteResult::Unavailable { .. });
+        if let Some(heartbeat) = in_flight.take_if(|a| a.number == number)
+            && matches!(answer, WriteResult::Unavailable { .. })
         {
-            *next = (beat.at + OVERDUE).max(*next);
+            *next = (heartbeat.at + OVERDUE).max(*next);
         }
         true
     }
 
     /// Becomes a follower. Returns false if this server was not the leader.
     pub(crate) fn step_down(&mut self, now: Now) -> bool {
-        let Part::Drives { me, .. } = &mut self.part else { return false };
+        let Part::Leader { me, .. } = &mut self.role else { return false };
         let me = std::mem::take(me);
-        let seen = Seen { revision: None, driver: None, at: now.mono };
-        self.part = Part::Follows { me, seen, again: now.mono, doubts: false };
+        let seen = Seen { revision: None, leader: None, at: now.mono };
+        self.role = Part::Follower { me, seen, next_attempt: now.mono, may_have_won: false };
         true
     }
 

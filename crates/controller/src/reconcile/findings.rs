@@ -1,68 +1,75 @@
 //! Holds the last cycle's health results and emits events for what changed.
 
-use crate::observe::detection_time::Accusers;
+use crate::observe::detection_time::FailureOnsets;
 use crate::protocol::effect::Effect;
 use crate::protocol::input::Now;
 use crate::state::current::Current;
-use crate::state::model::{AlarmLine, AtEdges};
+use crate::state::model::{AlarmLine, EdgeMeasurements};
 use crate::storage::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    Accused, CycleOutput, EndpointIx, Finding, Fleet, Health, Mono, PodView, Report, State, Verdict, View,
+    CycleOutput, CycleReport, EndpointIx, Finding, Fleet, Health, Mono, Observations, PlannerState, PodView, Subject,
+    Verdict,
 };
 use tidegate_store::record::EventKind;
 
 /// The last cycle's results.
 #[derive(Debug, Default)]
-pub(crate) struct Senses {
+pub(crate) struct Findings {
     pub(crate) verdicts: Arc<Vec<Verdict>>,
-    pub(crate) report: Arc<Report>,
+    pub(crate) report: Arc<CycleReport>,
     pub(crate) alarms: Vec<AlarmLine>,
-    pub(crate) at_edges: Arc<AtEdges>,
+    pub(crate) edge_measurements: Arc<EdgeMeasurements>,
     pub(crate) pods: Arc<PodView>,
     /// The last announced health of each subject.
-    told: BTreeMap<Accused, Health>,
+    announced: BTreeMap<Subject, Health>,
     /// Subjects seen alive since they were last Down. Only these count as detected when they go down.
-    lived: BTreeSet<Accused>,
+    seen_alive: BTreeSet<Subject>,
     /// Announced findings, by subject and label.
     findings: BTreeSet<(String, &'static str)>,
     /// Set on taking a term. Current state is announced again, so that the journal has it even if events were lost
     /// between leaders.
-    pub(crate) anew: bool,
+    pub(crate) reannounce: bool,
     /// Whether the verdicts still use the previous fleet's indexes.
-    turned: bool,
+    reindexed: bool,
 }
 
-impl Senses {
+impl Findings {
     /// Reindexes the announced health of the subjects that still exist in `new`.
-    pub(crate) fn turn(&mut self, old: &Fleet, new: &Fleet) {
-        let by_name = |fleet: &Fleet| -> BTreeMap<String, Accused> {
-            let providers = (0..fleet.providers.len()).map(|i| Accused::Provider(i.into()));
-            let regions = (0..fleet.regions.len()).map(|i| Accused::Region(i.into()));
-            let endpoints = (0..fleet.endpoints.len()).map(|i| Accused::Endpoint(i.into()));
+    pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
+        let by_name = |fleet: &Fleet| -> BTreeMap<String, Subject> {
+            let providers = (0..fleet.providers.len()).map(|i| Subject::Provider(i.into()));
+            let regions = (0..fleet.regions.len()).map(|i| Subject::Region(i.into()));
+            let endpoints = (0..fleet.endpoints.len()).map(|i| Subject::Endpoint(i.into()));
             // An endpoint may share a provider's name, so the kind is part of the key.
-            let named = |a: Accused| (format!("{} {}", a.kind(), fleet.accused_name(a)), a);
+            let named = |a: Subject| (format!("{} {}", a.kind(), fleet.subject_name(a)), a);
             providers.chain(regions).chain(endpoints).map(named).collect()
         };
         self.pods = Arc::default();
         let there = by_name(new);
         let moved =
-            by_name(old).into_iter().filter_map(|(name, was)| Some((*there.get(&name)?, *self.told.get(&was)?)));
-        (self.told, self.turned) = (moved.collect(), true);
-        let lives = |(a, h): (&Accused, &Health)| matches!(h, Health::Healthy | Health::Degraded).then_some(*a);
-        self.lived = self.told.iter().filter_map(lives).collect();
+            by_name(old).into_iter().filter_map(|(name, was)| Some((*there.get(&name)?, *self.announced.get(&was)?)));
+        (self.announced, self.reindexed) = (moved.collect(), true);
+        let lives = |(a, h): (&Subject, &Health)| matches!(h, Health::Healthy | Health::Degraded).then_some(*a);
+        self.seen_alive = self.announced.iter().filter_map(lives).collect();
     }
 
     /// Saves a cycle's edge measurements for readers, unless they use the indexes of a fleet that is not persisted yet.
-    pub(crate) fn keep_edges(&mut self, view: &View, accusers: &mut Accusers, turns: bool, now: Mono) {
-        if !turns {
+    pub(crate) fn save_edge_measurements(
+        &mut self,
+        view: &Observations,
+        onsets: &mut FailureOnsets,
+        config_changes: bool,
+        now: Mono,
+    ) {
+        if !config_changes {
             self.pods = Arc::new(view.pods.clone());
-            accusers.look(view, now);
+            onsets.record_edges(view, now);
         }
         let (demand, traffic, endpoints) = (view.measured_demand.clone(), view.traffic.clone(), view.endpoints.clone());
-        let kept = AtEdges { demand, traffic, endpoints };
-        self.at_edges = Arc::new(if turns { AtEdges::default() } else { kept });
+        let measurements = EdgeMeasurements { demand, traffic, endpoints };
+        self.edge_measurements = Arc::new(if config_changes { EdgeMeasurements::default() } else { measurements });
     }
 
     /// Adopts a cycle's output and announces the verdicts and alarms that changed.
@@ -70,7 +77,7 @@ impl Senses {
         &mut self,
         output: CycleOutput,
         current: &mut Current,
-        accusers: &Accusers,
+        onsets: &FailureOnsets,
         decision: u64,
         out: &mut Outbox,
         now: Now,
@@ -78,82 +85,92 @@ impl Senses {
         let Some(live) = current.live.clone() else { return };
         let CycleOutput { state, verdicts, report, .. } = output;
         let found = tidegate_planner::why::findings(&state, &live.fleet);
-        let last =
-            if std::mem::take(&mut self.turned) || self.anew { Arc::default() } else { Arc::clone(&self.verdicts) };
+        let last = if std::mem::take(&mut self.reindexed) || self.reannounce {
+            Arc::default()
+        } else {
+            Arc::clone(&self.verdicts)
+        };
         let same =
-            |at: usize, v: &Verdict| last.get(at).is_some_and(|l| (l.accused, l.health) == (v.accused, v.health));
+            |at: usize, v: &Verdict| last.get(at).is_some_and(|l| (l.subject, l.health) == (v.subject, v.health));
         for (_, verdict) in verdicts.iter().enumerate().filter(|(at, v)| !same(*at, v)) {
-            let from = self.told.insert(verdict.accused, verdict.health).unwrap_or(Health::Unknown);
+            let from = self.announced.insert(verdict.subject, verdict.health).unwrap_or(Health::Unknown);
             let changed = from != verdict.health;
             if changed {
                 out.extend(
-                    accusers.note_detected(&mut self.lived, &live.fleet, verdict, from, &state).map(Effect::Detected),
+                    onsets
+                        .note_detected(&mut self.seen_alive, &live.fleet, verdict, from, &state)
+                        .map(Effect::Detected),
                 );
             }
-            if changed || (self.anew && is_news(&live.fleet, &state, verdict)) {
-                let (accused, to) = (live.fleet.accused_name(verdict.accused), verdict.health);
+            if changed || (self.reannounce && should_reannounce(&live.fleet, &state, verdict)) {
+                let (subject, to) = (live.fleet.subject_name(verdict.subject), verdict.health);
                 let evidence = verdict.evidence(&live.fleet, &found);
                 out.note_of(
                     now,
                     "electorate",
                     Some(decision),
-                    EventKind::VerdictChanged { accused, from, to, evidence },
+                    EventKind::VerdictChanged { subject, from, to, evidence },
                 );
             }
         }
-        out.extend(accusers.note_found(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
-        self.turn_findings(&found, decision, out, now);
-        self.turn_alarms(&live.fleet, &report, out, now);
-        self.anew = false;
+        out.extend(onsets.note_found(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
+        self.update_findings(&found, decision, out, now);
+        self.update_alarms(&live.fleet, &report, out, now);
+        self.reannounce = false;
         current.state = Arc::new(state);
         self.verdicts = Arc::new(verdicts);
         self.report = Arc::new(report);
     }
 
     /// Announces findings that began or ended. They are compared by name, so a reload changes nothing.
-    fn turn_findings(&mut self, found: &[Finding], decision: u64, out: &mut Outbox, now: Now) {
-        let mut standing = BTreeSet::new();
+    fn update_findings(&mut self, found: &[Finding], decision: u64, out: &mut Outbox, now: Now) {
+        let mut active = BTreeSet::new();
         for f in found {
-            let key = (format!("{} {}", f.kind, f.name), f.word);
-            if self.anew || !self.findings.contains(&key) {
-                let (about, finding, evidence) = (key.0.clone(), f.word.to_owned(), f.evidence.clone());
-                let kind = EventKind::FindingChanged { about, finding, stands: true, evidence };
+            let key = (format!("{} {}", f.kind, f.name), f.status);
+            if self.reannounce || !self.findings.contains(&key) {
+                let (about, finding, evidence) = (key.0.clone(), f.status.to_owned(), f.evidence.clone());
+                let kind = EventKind::FindingChanged { about, finding, active: true, evidence };
                 out.note_of(now, "electorate", Some(decision), kind);
             }
-            standing.insert(key);
+            active.insert(key);
         }
-        for (about, word) in std::mem::replace(&mut self.findings, standing) {
-            if !self.findings.contains(&(about.clone(), word)) {
-                let (finding, evidence) = (word.to_owned(), String::new());
-                let kind = EventKind::FindingChanged { about, finding, stands: false, evidence };
+        for (about, label) in std::mem::replace(&mut self.findings, active) {
+            if !self.findings.contains(&(about.clone(), label)) {
+                let (finding, evidence) = (label.to_owned(), String::new());
+                let kind = EventKind::FindingChanged { about, finding, active: false, evidence };
                 out.note_of(now, "electorate", Some(decision), kind);
             }
         }
     }
 
     /// Announces alarms that were raised or cleared. They are compared by text, because indexes may change in a reload.
-    fn turn_alarms(&mut self, fleet: &Fleet, report: &Report, out: &mut Outbox, now: Now) {
-        let standing = std::mem::take(&mut self.alarms);
+    fn update_alarms(&mut self, fleet: &Fleet, report: &CycleReport, out: &mut Outbox, now: Now) {
+        let active = std::mem::take(&mut self.alarms);
         let mut lines: Vec<AlarmLine> = Vec::new();
         for alarm in &report.alarms {
-            let text = tidegate_planner::why::alarm_sentence(alarm, fleet);
-            let held = standing.iter().find(|s| s.text == text);
-            if self.anew || held.is_none() {
+            let text = tidegate_planner::why::alarm_message(alarm, fleet);
+            let stored = active.iter().find(|s| s.text == text);
+            if self.reannounce || stored.is_none() {
                 out.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });
             }
-            lines.push(AlarmLine { alarm: alarm.clone(), since: held.map_or(now.mono, |h| h.since), text });
+            lines.push(AlarmLine { alarm: alarm.clone(), since: stored.map_or(now.mono, |h| h.since), text });
         }
-        for gone in standing.into_iter().filter(|s| lines.iter().all(|l| l.text != s.text)) {
+        for gone in active.into_iter().filter(|s| lines.iter().all(|l| l.text != s.text)) {
             out.note(now, "kernel", "", EventKind::AlarmCleared { alarm: gone.text });
         }
         self.alarms = lines;
     }
 
     /// Combines the output's weights with the observations made while the write was pending.
-    pub(crate) fn under_newer_senses(&self, output: CycleOutput, sensed: &State, wake: Option<Mono>) -> CycleOutput {
+    pub(crate) fn with_newer_observations(
+        &self,
+        output: CycleOutput,
+        observation_driven: &PlannerState,
+        wake: Option<Mono>,
+    ) -> CycleOutput {
         // Take plan-related state from the output and keep the newer observations.
-        let State { plan, ramps, moved, forced, returning, displaced, received, pools, .. } = output.state;
-        let State {
+        let PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, .. } = output.state;
+        let PlannerState {
             endpoints,
             regions,
             providers,
@@ -161,16 +178,16 @@ impl Senses {
             before_downs,
             cut_off,
             paths,
-            blamed,
+            passive_failures,
             outliers,
             apis,
             partition,
             suspected_paths,
-            unheard,
-            followed,
+            low_visibility: unreachable,
+            followed_failures,
             ..
-        } = sensed.clone();
-        let state = State {
+        } = observation_driven.clone();
+        let state = PlannerState {
             endpoints,
             regions,
             providers,
@@ -184,14 +201,14 @@ impl Senses {
             displaced,
             cut_off,
             paths,
-            blamed,
+            passive_failures,
             outliers,
             apis,
             partition,
             suspected_paths,
-            unheard,
-            received,
-            followed,
+            low_visibility: unreachable,
+            diversions,
+            followed_failures,
             pools,
         };
         let (verdicts, report) = ((*self.verdicts).clone(), (*self.report).clone());
@@ -201,8 +218,8 @@ impl Senses {
 
 /// Whether an unchanged verdict is announced again in a new term. Unmentioned subjects are implicitly healthy, and an
 /// unmentioned endpoint has its region's health.
-fn is_news(fleet: &Fleet, state: &State, verdict: &Verdict) -> bool {
+fn should_reannounce(fleet: &Fleet, state: &PlannerState, verdict: &Verdict) -> bool {
     let region = |e: EndpointIx| state.regions.get(fleet.endpoints[e.at()].region.at()).map(|(health, _)| *health);
-    let by_itself = !matches!(verdict.accused, Accused::Endpoint(e) if region(e) == Some(verdict.health));
+    let by_itself = !matches!(verdict.subject, Subject::Endpoint(e) if region(e) == Some(verdict.health));
     verdict.health != Health::Healthy && by_itself
 }

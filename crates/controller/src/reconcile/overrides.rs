@@ -1,24 +1,24 @@
 //! Commands that pause automation, hold ramps, and override the health of providers' APIs.
 
-use crate::protocol::effect::{Answer, Denial, DenialKind};
-use crate::protocol::input::{Now, RampAsk};
-use crate::state::change::{Asked, Asker, Change};
+use crate::protocol::effect::{CommandReply, Denial, DenialKind};
+use crate::protocol::input::{Now, RampCommand};
+use crate::state::change::{Asked, Requester, StateChange};
 use crate::state::context::Context;
-use crate::state::current::{Current, Live};
+use crate::state::current::{ActiveConfig, Current};
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
 use crate::storage::journal::{clip, event};
-use tidegate_domain::{ApiWord, Millis, MoveKind, ProviderIx, Subject, Switch, Wall};
+use tidegate_domain::{ApiOverride, AutomationSwitch, Millis, MoveKind, Principal, ProviderIx, Wall};
 use tidegate_store::record::EventKind;
 
 /// Shortest and longest lifetime of an API override, which must always expire.
-const WORD_MIN: Millis = Millis(1_000);
-const WORD_MAX: Millis = Millis(7 * 86_400_000);
+const API_OVERRIDE_MIN: Millis = Millis(1_000);
+const API_OVERRIDE_MAX: Millis = Millis(7 * 86_400_000);
 /// All intents must fit in one store value.
-const WORDS_MAX: usize = 50;
+const API_OVERRIDE_COUNT_MAX: usize = 50;
 
-pub(crate) fn ask_automation(
+pub(crate) fn request_automation(
     cx: Context,
-    asker: &Asker,
+    requester: &Requester,
     pause: bool,
     (safety, economic): (bool, bool),
     until: Option<Wall>,
@@ -27,7 +27,7 @@ pub(crate) fn ask_automation(
         let why = "no kind of automation is named";
         return Err(Denial::new(DenialKind::BadRequest, why, "name `safety`, `economic` or both"));
     }
-    let to = if pause { intents::paused(&asker.reason, &asker.by, until) } else { Switch::On };
+    let to = if pause { intents::paused(&requester.reason, &requester.by, until) } else { AutomationSwitch::On };
     let mut intents = cx.current.intents.clone();
     let (mut sentences, mut events) = (Vec::new(), Vec::new());
     let halves = [
@@ -39,101 +39,105 @@ pub(crate) fn ask_automation(
             continue;
         }
         *switch = to.clone();
-        let (word, what) = if pause {
+        let (state, what) = if pause {
             ("paused", EventKind::AutomationPaused { kind, until })
         } else {
             ("on", EventKind::AutomationResumed { kind })
         };
-        sentences.push(format!("automation of {} moves is {word}", kind.word()));
-        events.push(event(&asker.by, &asker.reason, what));
+        sentences.push(format!("automation of {} moves is {state}", kind.as_str()));
+        events.push(event(&requester.by, &requester.reason, what));
     }
     if events.is_empty() {
-        return Ok(Asked::Told(Answer::unchanged(vec!["automation is already in that state".to_owned()])));
+        return Ok(Asked::Reply(CommandReply::unchanged(vec!["automation is already in that state".to_owned()])));
     }
-    let answer = Answer::applied(0, sentences);
+    let answer = CommandReply::applied(0, sentences);
     Ok(Asked::set_intents(intents, events, answer))
 }
 
 /// Sets or replaces the override of a provider's API health. A `trouble` of `None` clears it.
-pub(crate) fn ask_provider_api(
+pub(crate) fn request_provider_api(
     cx: Context,
-    live: &Live,
-    asker: &Asker,
+    live: &ActiveConfig,
+    requester: &Requester,
     name: &str,
-    trouble: Option<bool>,
-    (lasting, wall): (Millis, Wall),
+    impaired: Option<bool>,
+    (duration, wall): (Millis, Wall),
 ) -> Result<Asked, Denial> {
     let fleet = &live.fleet;
-    if trouble.is_some() && !(WORD_MIN..=WORD_MAX).contains(&lasting) {
-        let (why, lift) = (format!("an override cannot last {lasting}"), "give a duration from 1s to 7d; the override can be renewed");
-        return Err(Denial::new(DenialKind::BadRequest, why, lift));
+    if impaired.is_some() && !(API_OVERRIDE_MIN..=API_OVERRIDE_MAX).contains(&duration) {
+        let (why, remedy) = (
+            format!("an override cannot last {duration}"),
+            "give a duration from 1s to 7d; the override can be renewed",
+        );
+        return Err(Denial::new(DenialKind::BadRequest, why, remedy));
     }
     let found = fleet.providers.iter().position(|p| p.name.as_str() == name);
     let Some(provider) = found.map(ProviderIx::from) else {
         let known: Vec<&str> = fleet.providers.iter().map(|p| p.name.as_str()).collect();
-        let (why, lift) = (format!("the fleet has no provider `{name}`"), format!("name one of: {}", known.join(", ")));
-        return Err(Denial::new(DenialKind::NotFound, why, lift));
+        let (why, remedy) =
+            (format!("the fleet has no provider `{name}`"), format!("name one of: {}", known.join(", ")));
+        return Err(Denial::new(DenialKind::NotFound, why, remedy));
     };
-    let (mut intents, until) = (cx.current.intents.clone(), wall + lasting);
-    let stood = intents.api_words.iter().any(|w| w.provider == provider);
-    intents.api_words.retain(|w| w.provider != provider);
+    let (mut intents, until) = (cx.current.intents.clone(), wall + duration);
+    let existed = intents.api_overrides.iter().any(|w| w.provider == provider);
+    intents.api_overrides.retain(|w| w.provider != provider);
     let of = fleet.providers[provider.at()].name.clone();
-    let (sentence, kind) = match trouble {
-        None if !stood => {
+    let (message, kind) = match impaired {
+        None if !existed => {
             let nothing = vec![format!("the API of {name} has no override")];
-            return Ok(Asked::Told(Answer::unchanged(nothing)));
+            return Ok(Asked::Reply(CommandReply::unchanged(nothing)));
         }
         None => {
-            let sentence = format!("probes determine the health of the API of {name} again");
-            (sentence, EventKind::ApiWordEnded { provider: of })
+            let message = format!("probes determine the health of the API of {name} again");
+            (message, EventKind::ApiOverrideEnded { provider: of })
         }
-        Some(_) if intents.api_words.len() >= WORDS_MAX => {
-            let why = format!("the APIs of {WORDS_MAX} providers already have overrides");
+        Some(_) if intents.api_overrides.len() >= API_OVERRIDE_COUNT_MAX => {
+            let why = format!("the APIs of {API_OVERRIDE_COUNT_MAX} providers already have overrides");
             return Err(Denial::new(DenialKind::TooMany, why, "clear one with --forget"));
         }
-        Some(trouble) => {
-            let (reason, by) = (clip(&asker.reason, REASON_MAX), Subject(clip(&asker.by, SUBJECT_MAX)));
-            intents.api_words.push(ApiWord { provider, trouble, reason, by, until });
-            intents.api_words.sort_by_key(|w| w.provider);
-            let sentence = match trouble {
+        Some(impaired) => {
+            let (reason, by) = (clip(&requester.reason, REASON_MAX), Principal(clip(&requester.by, SUBJECT_MAX)));
+            intents.api_overrides.push(ApiOverride { provider, impaired, reason, by, until });
+            intents.api_overrides.sort_by_key(|w| w.provider);
+            let message = match impaired {
                 true => format!("{name} keeps its traffic; nothing but safety moves changes what it carries"),
                 false => format!("the API of {name} counts as healthy, whatever the probes see"),
             };
-            (sentence, EventKind::ApiSaid { provider: of, trouble, until })
+            (message, EventKind::ApiOverrideSet { provider: of, impaired, until })
         }
     };
-    let events = vec![event(&asker.by, &asker.reason, kind)];
-    let answer = Answer::applied(0, vec![sentence]);
+    let events = vec![event(&requester.by, &requester.reason, kind)];
+    let answer = CommandReply::applied(0, vec![message]);
     Ok(Asked::set_intents(intents, events, answer))
 }
 
-pub(crate) fn ask_ramp(cx: Context, asker: &Asker, ask: RampAsk, now: Now) -> Asked {
+pub(crate) fn request_ramp(cx: Context, requester: &Requester, command: RampCommand, now: Now) -> Asked {
     let mut intents = cx.current.intents.clone();
-    let (sentence, what) = match ask {
-        RampAsk::Pause => {
+    let (message, what) = match command {
+        RampCommand::Pause => {
             intents.ramps_paused = true;
             ("ramps are paused; safety moves do not wait", EventKind::RampsPaused)
         }
-        RampAsk::Resume => {
+        RampCommand::Resume => {
             intents.ramps_paused = false;
             intents.ramps_aborted_until = None;
             ("ramps are resumed", EventKind::RampsResumed)
         }
-        RampAsk::Abort => {
-            intents.ramps_aborted_until = Some(now.wall + intents::ABORT_LASTS);
+        RampCommand::Abort => {
+            intents.ramps_aborted_until = Some(now.wall + intents::ABORT_DURATION);
             ("ramps end where they are; nothing voluntary or economic moves for an hour", EventKind::RampsAborted)
         }
     };
     if intents == cx.current.intents {
-        return Asked::Told(Answer::unchanged(vec!["ramps are already in that state".to_owned()]));
+        return Asked::Reply(CommandReply::unchanged(vec!["ramps are already in that state".to_owned()]));
     }
-    let events = vec![event(&asker.by, &asker.reason, what)];
-    let answer = Answer::applied(0, vec![sentence.to_owned()]);
+    let events = vec![event(&requester.by, &requester.reason, what)];
+    let answer = CommandReply::applied(0, vec![message.to_owned()]);
     Asked::set_intents(intents, events, answer)
 }
 
 /// Returns a change that removes expired intents, if there are any.
-pub(crate) fn expiry(current: &Current, now: Now) -> Option<Change> {
+pub(crate) fn expiry(current: &Current, now: Now) -> Option<StateChange> {
     let live = current.live.as_ref()?;
     let mut expired = current.intents.clone();
     let ended = intents::expire(&mut expired, now.wall);
@@ -141,5 +145,5 @@ pub(crate) fn expiry(current: &Current, now: Now) -> Option<Change> {
         return None;
     }
     let events = ended.events(&live.fleet);
-    Some(Change { intents: Some(expired), events, ..Change::default() })
+    Some(StateChange { intents: Some(expired), events, ..StateChange::default() })
 }

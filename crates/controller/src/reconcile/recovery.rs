@@ -7,8 +7,8 @@ use crate::state::current::Current;
 use crate::state::decisions::{Decisions, LastDecision};
 use crate::storage::persist;
 use std::sync::Arc;
-use tidegate_domain::{ClassIx, Fleet, Mask, Pid, Plan, Ramp, RampPhase, State};
-use tidegate_store::record::{BlobHash, CommittedPlan, Decision, NamedIntents, Rollout, UnderWay};
+use tidegate_domain::{ClassIx, Fleet, PidState, Plan, PlannerState, PolicyMask, Ramp, RampPhase};
+use tidegate_store::record::{BlobHash, CommittedPlan, CommittedRamp, Decision, NamedIntents, Rollout};
 
 /// Chooses the configuration for a store whose documents are `stored`. A wiped store has none, and then the active one
 /// stays: the candidate dates from this server's start and may permit what has since been forbidden.
@@ -16,7 +16,7 @@ pub(crate) fn configuration(
     current: &mut Current,
     candidate: Candidate,
     stored: Option<BlobHash>,
-) -> (Arc<Fleet>, Arc<Mask>) {
+) -> (Arc<Fleet>, Arc<PolicyMask>) {
     if let Some(live) = current.live.as_ref().filter(|_| stored.is_none() && !current.documents.is_empty()) {
         current.documents_stored = false;
         return (Arc::clone(&live.fleet), Arc::clone(&live.mask));
@@ -37,13 +37,13 @@ pub(crate) fn restore_decision(
     rollout: Option<&Rollout>,
 ) -> u64 {
     // A canary has a decision too, but no committed plan.
-    let (tried, sequence) = rollout.map_or((0, 0), |r| (r.decision, r.sequence));
+    let (canary_decision, sequence) = rollout.map_or((0, 0), |r| (r.decision, r.sequence));
     decisions.last_decision_sequence = decision_sequence.max(sequence);
     if let Some(d) = decision.filter(|d| decisions.last_decision.as_ref().is_none_or(|l| l.id != d.id)) {
         decisions.last_decision =
             Some(LastDecision { id: d.id, at: d.at, mono: None, summary: d.summary, acked: None });
     }
-    tried
+    canary_decision
 }
 
 /// Restores the intents. Returns the IDs of drains whose location the fleet no longer has.
@@ -66,49 +66,55 @@ pub(crate) fn restore_intents(
 /// Merges a committed plan into the planner's state. Returns the plan if it can be published for `fleet`.
 pub(crate) fn restore_plan<'a>(
     current: &'a mut Current,
-    sensed: State,
+    observed: PlannerState,
     committed: CommittedPlan,
-    fleet_then: Option<&Fleet>,
+    committed_fleet: Option<&Fleet>,
     fleet: &Fleet,
     now: Now,
 ) -> Option<&'a Plan> {
-    let same_fleet = fleet_then.is_none_or(|then| then.revision == fleet.revision);
-    let state = joined(sensed, committed, fleet_then.filter(|_| !same_fleet), fleet, now);
+    let same_fleet = committed_fleet.is_none_or(|then| then.revision == fleet.revision);
+    let state = merge_committed(observed, committed, committed_fleet.filter(|_| !same_fleet), fleet, now);
     current.state = Arc::new(state);
     current.state.plan.as_ref().filter(|p| same_fleet && p.fleet == fleet.revision)
 }
 
 /// Merges the committed plan with local observations. `then` is the plan's fleet, if it differs from the current one.
 /// Only a server that saw a class move knows when it did. Otherwise every wait restarts in full.
-fn joined(sensed: State, committed: CommittedPlan, then: Option<&Fleet>, fleet: &Fleet, now: Now) -> State {
-    let ramp = |r: &UnderWay| Ramp {
+fn merge_committed(
+    observed: PlannerState,
+    committed: CommittedPlan,
+    then: Option<&Fleet>,
+    fleet: &Fleet,
+    now: Now,
+) -> PlannerState {
+    let ramp = |r: &CommittedRamp| Ramp {
         class: r.class,
         group: r.group,
         kind: r.kind,
         started: now.mono,
         stepped: now.mono,
         phase: RampPhase::Settling,
-        pid: Pid::default(),
+        pid: PidState::default(),
     };
-    let mut stood = State {
+    let mut persisted = PlannerState {
         plan: Some(committed.plan),
         returning: committed.returning,
         displaced: committed.displaced,
         ramps: committed.ramps.iter().map(ramp).collect(),
-        ..State::default()
+        ..PlannerState::default()
     };
     if let Some(then) = then {
-        stood = tidegate_planner::carry_over(then, &stood, fleet);
+        persisted = tidegate_planner::remap_state(then, &persisted, fleet);
     }
-    let State { plan, returning, displaced, ramps, .. } = stood;
+    let PlannerState { plan, returning, displaced, ramps, .. } = persisted;
     let moved = (0..fleet.classes.len()).map(ClassIx::from).map(|class| {
-        let stays = sensed.plan.as_ref().zip(plan.as_ref()).is_some_and(|(was, is)| same_shares(was, is, class));
-        let known = sensed.moved.get(class.at()).copied().filter(|_| stays);
-        let forced = sensed.forced.get(class.at()).copied().filter(|_| stays);
+        let stays = observed.plan.as_ref().zip(plan.as_ref()).is_some_and(|(was, is)| same_shares(was, is, class));
+        let known = observed.moved.get(class.at()).copied().filter(|_| stays);
+        let forced = observed.forced.get(class.at()).copied().filter(|_| stays);
         (known.unwrap_or(Some(now.mono)), forced.unwrap_or(Some(now.mono)))
     });
     let (moved, forced) = moved.unzip();
-    State { plan, returning, displaced, ramps, moved, forced, ..sensed }
+    PlannerState { plan, returning, displaced, ramps, moved, forced, ..observed }
 }
 
 /// Whether a class has the same splits in both plans.

@@ -1,27 +1,27 @@
 //! Validates a new configuration and applies it atomically, either to all edges or to a canary edge first.
 
 use crate::observe::canary;
-use crate::observe::config_diff::{self, Changed};
-use crate::protocol::effect::{Answer, Denial, DenialKind};
-use crate::protocol::input::{Candidate, EdgeHere, First, Now};
+use crate::observe::config_diff::{self, ChangedItem};
+use crate::protocol::effect::{CommandReply, Denial, DenialKind};
+use crate::protocol::input::{Candidate, ConnectedEdge, Now, RolloutMode};
 use crate::reconcile::rollouts::Rollouts;
-use crate::state::change::{Asked, Asker, Change, Passed, Turn};
+use crate::state::change::{Asked, ConfigSwitch, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
-use crate::state::current::Live;
+use crate::state::current::ActiveConfig;
 use crate::state::intents::{REASON_MAX, SUBJECT_MAX};
-use crate::state::stages::{self, Word};
+use crate::state::stages::{self, CanaryEvent};
 use crate::storage::journal::{clip, event};
 use crate::storage::persist;
 use std::sync::Arc;
-use tidegate_domain::RolloutStage::Taken;
-use tidegate_domain::{Fleet, Revision, RolloutStage, Subject};
+use tidegate_domain::RolloutStage::Complete;
+use tidegate_domain::{Fleet, Principal, Revision, RolloutStage};
 use tidegate_store::record::{Event, EventKind, NamedIntents, Rollout};
 
 /// Maximum ended drains listed in the journal. The reply lists all of them.
 const NAMED_MAX: usize = 8;
 /// Minimum requests in the window for a change to count as exercised. This many must fail before a canary is rolled
 /// back.
-const TRIED_BY: u64 = 5;
+const MIN_EXERCISING_REQUESTS: u64 = 5;
 /// Maximum unexercised changes listed.
 const UNTRIED_MAX: usize = 8;
 /// Maximum lines of changes in a rollout row, and bytes per line. The row must fit in one store value.
@@ -30,14 +30,14 @@ const CHANGE_MAX: usize = 300;
 
 /// Options of a reload command.
 #[derive(Debug, Clone)]
-pub(crate) struct Reload {
+pub(crate) struct ReloadOptions {
     /// The revision that the I/O task compared with.
     pub(crate) from: Revision,
     pub(crate) removals: Vec<String>,
     pub(crate) yes_remove: bool,
     pub(crate) accept_gap: bool,
     pub(crate) changes: Vec<String>,
-    pub(crate) first: First,
+    pub(crate) first: RolloutMode,
     pub(crate) dry_run: bool,
 }
 
@@ -49,64 +49,75 @@ fn warning(edge: &str, untried: &[&str]) -> Option<String> {
     Some(format!("not tried: edge {edge} has too few requests for {}{more}", named.join(", ")))
 }
 
-pub(crate) fn ask_reload(
+pub(crate) fn request_reload(
     cx: Context,
     rollouts: &Rollouts,
-    live: &Live,
-    asker: &Asker,
+    live: &ActiveConfig,
+    requester: &Requester,
     candidate: Candidate,
-    how: Reload,
+    options: ReloadOptions,
     now: Now,
 ) -> Result<Asked, Denial> {
     let Candidate { fleet, bundle, sources } = candidate;
     let outcome = bundle.mask(&fleet, None);
-    if !outcome.faults.is_empty() {
-        let lift = "fix the policy; the current configuration stays active";
-        let mut denial = Denial::new(DenialKind::BadRequest, "the policy does not answer every question", lift);
-        denial.details = outcome.faults.iter().map(|f| format!("{} to {}: {}", f.class, f.place, f.what)).collect();
+    if !outcome.errors.is_empty() {
+        let remedy = "fix the policy; the current configuration stays active";
+        let mut denial = Denial::new(DenialKind::BadRequest, "the policy does not answer every question", remedy);
+        denial.details = outcome.errors.iter().map(|f| format!("{} to {}: {}", f.class, f.place, f.message)).collect();
         return Err(denial);
     }
     let mask = Arc::new(outcome.mask);
-    if how.from != live.fleet.revision {
-        let why =
-            format!("revision {} was applied meanwhile; this one was compared with {}", live.fleet.revision, how.from);
+    if options.from != live.fleet.revision {
+        let why = format!(
+            "revision {} was applied meanwhile; this one was compared with {}",
+            live.fleet.revision, options.from
+        );
         return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
     }
-    if !how.removals.is_empty() && !how.yes_remove {
+    if !options.removals.is_empty() && !options.yes_remove {
         let why = "the new configuration removes too much";
         let denial = Denial::new(DenialKind::Removes, why, "if this is intended, pass --yes-remove");
-        return Err(Denial { details: how.removals, ..denial });
+        return Err(Denial { details: options.removals, ..denial });
     }
     if fleet.revision == live.fleet.revision && mask == live.mask {
         let sentences = vec![format!("revision {} and its policy are already active", fleet.revision)];
-        return Ok(Asked::Told(Answer::unchanged(sentences)));
+        return Ok(Asked::Reply(CommandReply::unchanged(sentences)));
     }
     let changed = config_diff::between(&live.fleet, &fleet);
-    let edge = first(cx, rollouts, (&live.fleet, &fleet), &changed, &how.first, now)?;
+    let edge = first(cx, rollouts, (&live.fleet, &fleet), &changed, &options.first, now)?;
     let gaps = tidegate_planner::gaps(&fleet, &mask);
-    if !gaps.is_empty() && !how.accept_gap {
+    if !gaps.is_empty() && !options.accept_gap {
         let why = format!("under revision {} {} losses have no authorised plan", fleet.revision, gaps.len());
-        let lift = "add capacity or a permitted place for these classes, or accept the gap with --accept-gap";
-        return Err(Denial { details: gaps, ..Denial::new(DenialKind::Gap, why, lift) });
+        let remedy = "add capacity or a permitted place for these classes, or accept the gap with --accept-gap";
+        return Err(Denial { details: gaps, ..Denial::new(DenialKind::Gap, why, remedy) });
     }
-    let lifted = crate::policy::lifted((&live.fleet, &live.mask), (&fleet, &mask));
-    let widens: Vec<String> = lifted.iter().map(|sentence| format!("WIDENS {sentence}")).collect();
-    let row = row_of(cx, live, &fleet.revision, &sources, asker, ([widens.clone(), how.changes].concat(), edge), now)?;
-    let turn = Turn { live: Live { fleet, mask, gaps: Arc::new(gaps) }, documents: sources };
-    let passed = Passed { turn, row, yes_remove: how.yes_remove, accept_gap: how.accept_gap };
-    let (change, mut answer) = turning(cx, live, asker, passed.clone(), now);
+    let lifted = crate::policy::lifted_denials((&live.fleet, &live.mask), (&fleet, &mask));
+    let widens: Vec<String> = lifted.iter().map(|message| format!("WIDENS {message}")).collect();
+    let row = row_of(
+        cx,
+        live,
+        &fleet.revision,
+        &sources,
+        requester,
+        ([widens.clone(), options.changes].concat(), edge),
+        now,
+    )?;
+    let config_change = ConfigSwitch { live: ActiveConfig { fleet, mask, gaps: Arc::new(gaps) }, documents: sources };
+    let validated =
+        ValidatedConfig { config_change, row, yes_remove: options.yes_remove, accept_gap: options.accept_gap };
+    let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
     answer.sentences.extend(widens);
-    if !passed.row.edge.is_empty() {
-        answer.sentences.insert(0, format!("edge {} tries it first", passed.row.edge));
-        answer.sentences.extend(warning(&passed.row.edge, &untried(cx, &changed, &passed.row.edge, now)));
+    if !validated.row.edge.is_empty() {
+        answer.sentences.insert(0, format!("edge {} tries it first", validated.row.edge));
+        answer.sentences.extend(warning(&validated.row.edge, &untried(cx, &changed, &validated.row.edge, now)));
     }
-    if how.dry_run {
-        return Ok(Asked::Told(Answer::unchanged(answer.sentences)));
+    if options.dry_run {
+        return Ok(Asked::Reply(CommandReply::unchanged(answer.sentences)));
     }
-    if passed.row.edge.is_empty() {
-        return Ok(Asked::Changes(Box::new(change), answer));
+    if validated.row.edge.is_empty() {
+        return Ok(Asked::Persist(Box::new(change), answer));
     }
-    Ok(Asked::Tries(Box::new((passed, change)), answer))
+    Ok(Asked::Canary(Box::new((validated, change)), answer))
 }
 
 /// Chooses the canary edge. An empty name means that all edges get the configuration at once.
@@ -114,35 +125,35 @@ fn first(
     cx: Context,
     rollouts: &Rollouts,
     fleets: (&Fleet, &Fleet),
-    changed: &[Changed],
-    first: &First,
+    changed: &[ChangedItem],
+    first: &RolloutMode,
     now: Now,
-) -> Result<EdgeHere, Denial> {
-    let First::Edge { named, edges } = first else { return Ok(EdgeHere::default()) };
-    if let Some(trial) = &rollouts.trial {
-        let Rollout { id, to, edge, .. } = &trial.passed.row;
+) -> Result<ConnectedEdge, Denial> {
+    let RolloutMode::Canary { named, edges } = first else { return Ok(ConnectedEdge::default()) };
+    if let Some(canary) = &rollouts.canary {
+        let Rollout { id, to, edge, .. } = &canary.config.row;
         let why = format!("edge {edge} is trying configuration {to} (rollout {id})");
-        let lift = "wait until `tidegate config history` shows its end, or end it with `tidegate config rollback --reason WHY`";
-        return Err(Denial::new(DenialKind::OnTrial, why, lift));
+        let remedy = "wait until `tidegate config history` shows its end, or end it with `tidegate config rollback --reason WHY`";
+        return Err(Denial::new(DenialKind::CanaryRunning, why, remedy));
     }
-    let fare = |edge: &str| cx.observed.window.fare(edge, now.mono);
+    let stats = |edge: &str| cx.observed.window.request_stats(edge, now.mono);
     let untried = |edge: &str| untried(cx, changed, edge, now).len();
-    canary::choose(fleets, named.as_deref(), edges, fare, untried).cloned()
+    canary::choose(fleets, named.as_deref(), edges, stats, untried).cloned()
 }
 
 /// Returns the changes that a canary on `edge` would not exercise.
-fn untried<'a>(cx: Context, changed: &'a [Changed], edge: &str, now: Now) -> Vec<&'a str> {
-    let too_few = |which| cx.observed.window.issued(edge, which, now.mono) < TRIED_BY;
-    changed.iter().filter(|c| c.met_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
+fn untried<'a>(cx: Context, changed: &'a [ChangedItem], edge: &str, now: Now) -> Vec<&'a str> {
+    let too_few = |which| cx.observed.window.issued(edge, which, now.mono) < MIN_EXERCISING_REQUESTS;
+    changed.iter().filter(|c| c.exercised_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
 }
 
 fn row_of(
     cx: Context,
-    live: &Live,
+    live: &ActiveConfig,
     to: &Revision,
     documents: &[(String, Vec<u8>)],
-    asker: &Asker,
-    (changes, edge): (Vec<String>, EdgeHere),
+    requester: &Requester,
+    (changes, edge): (Vec<String>, ConnectedEdge),
     now: Now,
 ) -> Result<Rollout, Denial> {
     let too_long = || {
@@ -156,8 +167,8 @@ fn row_of(
         // The journal sequence grows with every persisted rollout, so ids are unique.
         id: cx.journal.end.sequence + 1,
         at: now.wall,
-        by: Subject(clip(&asker.by, SUBJECT_MAX)),
-        reason: clip(&asker.reason, REASON_MAX),
+        by: Principal(clip(&requester.by, SUBJECT_MAX)),
+        reason: clip(&requester.reason, REASON_MAX),
         from: live.fleet.revision,
         to: *to,
         documents: persist::root_of(documents).ok_or_else(too_long)?,
@@ -167,45 +178,61 @@ fn row_of(
         decision: 0,
         sequence: 0,
         plan: None,
-        stage: RolloutStage::Taken,
+        stage: RolloutStage::Complete,
         why: String::new(),
         ended: Some(now.wall),
     })
 }
 
 /// Builds the change that applies a configuration to all edges, and its reply.
-fn turning(cx: Context, live: &Live, asker: &Asker, passed: Passed, now: Now) -> (Change, Answer) {
-    let Passed { turn, row, yes_remove, accept_gap } = passed;
-    let (from, to) = (live.fleet.revision, turn.live.fleet.revision);
-    let gaps = turn.live.gaps.to_vec();
+fn apply_config_change(
+    cx: Context,
+    live: &ActiveConfig,
+    requester: &Requester,
+    validated: ValidatedConfig,
+    now: Now,
+) -> (StateChange, CommandReply) {
+    let ValidatedConfig { config_change, row, yes_remove, accept_gap } = validated;
+    let (from, to) = (live.fleet.revision, config_change.live.fleet.revision);
+    let gaps = config_change.live.gaps.to_vec();
     let mut sentences = vec![format!("revision {to} replaces {from}")];
     sentences.extend(gaps.iter().map(|f| format!("not protected: {f}")));
     let named = NamedIntents::of(&cx.current.intents, &live.fleet);
-    let (intents, gone) = named.resolve(&turn.live.fleet);
+    let (intents, gone) = named.resolve(&config_change.live.fleet);
     sentences.extend(gone.iter().map(|id| format!("drain #{id} ends: its place is gone")));
     let kind = EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps };
-    let mut events = vec![event(&asker.by, &asker.reason, kind)];
+    let mut events = vec![event(&requester.by, &requester.reason, kind)];
     let ended = named.drains.into_iter().filter(|d| gone.contains(&d.id)).take(NAMED_MAX);
     events.extend(ended.map(|d| {
-        let kind = EventKind::DrainExpired { id: d.id, place: d.place, service: d.service };
-        event(&asker.by, "the new configuration no longer has its place", kind)
+        let kind = EventKind::DrainExpired { id: d.id, location: d.location, service: d.service };
+        event(&requester.by, "the new configuration no longer has its place", kind)
     }));
-    let answer = Answer::applied(row.id, sentences);
-    let rollout = Some(Rollout { stage: RolloutStage::Taken, ended: Some(now.wall), ..row });
-    (Change { turn: Some(turn), intents: Some(intents), rollout, events, ..Change::default() }, answer)
+    let answer = CommandReply::applied(row.id, sentences);
+    let rollout = Some(Rollout { stage: RolloutStage::Complete, ended: Some(now.wall), ..row });
+    (
+        StateChange {
+            config_change: Some(config_change),
+            intents: Some(intents),
+            rollout,
+            events,
+            ..StateChange::default()
+        },
+        answer,
+    )
 }
 
 /// The change that promotes a canary to all edges, once it has passed.
-pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<Change> {
-    let mut passed = rollouts.trial.as_ref().filter(|t| t.passes)?.passed.clone();
+pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<StateChange> {
+    let mut validated = rollouts.canary.as_ref().filter(|t| t.passes)?.config.clone();
     let live = cx.current.live.as_ref()?;
-    let Rollout { by, reason, to, .. } = &passed.row;
-    let asked = format!("the configuration {to}");
-    let asker = Asker { ticket: None, by: by.0.clone(), reason: reason.clone(), asked };
-    passed.row.why = stages::next(passed.row.stage, Word::Well).map_or("", |step| step.sentence).to_owned();
-    let Rollout { id, to, edge, why: words, decision, .. } = passed.row.clone();
-    let (mut change, answer) = turning(cx, live, &asker, passed, now);
-    let kind = EventKind::RolloutMoved { id, to, edge, stage: Taken, words };
+    let Rollout { by, reason, to, .. } = &validated.row;
+    let reply = format!("the configuration {to}");
+    let requester = Requester { ticket: None, by: by.0.clone(), reason: reason.clone(), description: reply };
+    validated.row.why =
+        stages::next(validated.row.stage, CanaryEvent::Healthy).map_or("", |step| step.message).to_owned();
+    let Rollout { id, to, edge, why: api_overrides, decision, .. } = validated.row.clone();
+    let (mut change, answer) = apply_config_change(cx, live, &requester, validated, now);
+    let kind = EventKind::RolloutMoved { id, to, edge, stage: Complete, message: api_overrides };
     change.events.push(Event { decision: Some(decision), ..event("server", "", kind) });
-    Some(Change { asked: Some((asker, answer)), ..change })
+    Some(StateChange { reply: Some((requester, answer)), ..change })
 }

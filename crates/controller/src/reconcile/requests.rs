@@ -1,40 +1,40 @@
 //! Operator commands: resolved against the fleet, validated by the planner, recorded, then answered.
 
-use crate::protocol::effect::{Answer, Denial, DenialKind};
+use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::Now;
-use crate::state::change::{Asked, Asker};
+use crate::state::change::{Asked, Requester};
 use crate::state::context::Context;
-use crate::state::current::Live;
+use crate::state::current::ActiveConfig;
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
 use crate::storage::journal::{clip, event};
 use crate::storage::outbox::Outbox;
 use std::sync::Arc;
-use tidegate_domain::{Drain, Fleet, Millis, Subject, Wall};
-use tidegate_planner::{DrainPreview, DrainRefusal};
-use tidegate_store::record::{EventKind, Place};
+use tidegate_domain::{Drain, Fleet, Millis, Principal, Wall};
+use tidegate_planner::{DrainError, DrainPreview};
+use tidegate_store::record::{EventKind, Location};
 
-pub(crate) fn ask_drain(
+pub(crate) fn request_drain(
     cx: Context,
-    live: &Live,
-    asker: &Asker,
-    (place, service): (&str, Option<&str>),
-    (lasting, grace): (Option<Millis>, Millis),
+    live: &ActiveConfig,
+    requester: &Requester,
+    (location, service): (&str, Option<&str>),
+    (duration, grace): (Option<Millis>, Millis),
     dry_run: bool,
     now: Now,
 ) -> Result<Asked, Denial> {
-    let scope = intents::scope(&live.fleet, place)?;
+    let scope = intents::scope(&live.fleet, location)?;
     let service = intents::service(&live.fleet, service)?;
     let same = cx.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
-    if let Some(same) = same.filter(|d| d.until.is_none() && lasting.is_none()) {
+    if let Some(same) = same.filter(|d| d.until.is_none() && duration.is_none()) {
         let (id, by, why) = (same.id, &same.by.0, &same.reason);
-        let sentence = format!("drain #{id} of {} is already active (by {by}: {why})", place);
-        return Ok(Asked::Told(Answer { id, ..Answer::unchanged(vec![sentence]) }));
+        let message = format!("drain #{id} of {} is already active (by {by}: {why})", location);
+        return Ok(Asked::Reply(CommandReply { id, ..CommandReply::unchanged(vec![message]) }));
     }
     if same.is_none() && cx.current.intents.drains.len() >= intents::DRAINS_MAX {
         let why = format!("{} drains are already active", intents::DRAINS_MAX);
         return Err(Denial::new(DenialKind::TooMany, why, "restore a place, or drain a provider as a whole"));
     }
-    let until = lasting.map(|l| now.wall + l);
+    let until = duration.map(|l| now.wall + l);
     let drain = Drain {
         // The journal sequence grows with every persisted drain, so ids are unique.
         id: same.map_or(cx.journal.end.sequence + 1, |d| d.id),
@@ -42,38 +42,38 @@ pub(crate) fn ask_drain(
         service,
         until,
         grace,
-        reason: clip(&asker.reason, REASON_MAX),
-        by: Subject(clip(&asker.by, SUBJECT_MAX)),
+        reason: clip(&requester.reason, REASON_MAX),
+        by: Principal(clip(&requester.by, SUBJECT_MAX)),
         at: same.map_or(now.wall, |d| d.at),
     };
     let view = cx.view(&cx.current.intents, now);
     let preview = tidegate_planner::drain_check(&live.fleet, &live.mask, &cx.current.state, &view, &drain, now.mono)
         .map_err(|refusal| unsafe_drain(&refusal))?;
-    let mut sentences = steps(&preview, &live.fleet, place);
+    let mut sentences = steps(&preview, &live.fleet, location);
     if same.is_some() {
-        sentences.insert(0, prolonged(&drain, place, now.wall));
+        sentences.insert(0, extension_message(&drain, location, now.wall));
     }
     let plans = cx.decisions.published.clone().map(|now| (now, Arc::new(preview.plan)));
     if dry_run {
-        return Ok(Asked::Told(Answer { plans, ..Answer::unchanged(sentences) }));
+        return Ok(Asked::Reply(CommandReply { plans, ..CommandReply::unchanged(sentences) }));
     }
-    let place = named(place)?;
+    let location = parse_location(location)?;
     let of = service.map(|s| live.fleet.services[s.at()].name.clone());
-    let kind = EventKind::DrainRequested { id: drain.id, place, service: of, until };
+    let kind = EventKind::DrainRequested { id: drain.id, location, service: of, until };
     let mut intents = cx.current.intents.clone();
     intents.restores.retain(|r| r.scope != scope || r.service != service);
     intents.drains.retain(|d| d.id != drain.id);
-    let answer = Answer { id: drain.id, sentences, plans, changed: true };
+    let answer = CommandReply { id: drain.id, sentences, plans, changed: true };
     intents.drains.push(drain);
     intents.drains.sort_by_key(|d| d.id);
-    let events = vec![event(&asker.by, &asker.reason, kind)];
+    let events = vec![event(&requester.by, &requester.reason, kind)];
     Ok(Asked::set_intents(intents, events, answer))
 }
 
 /// Records the invitation without changing the plan. The I/O task creates the token.
-pub(crate) fn ask_invite(
+pub(crate) fn request_invite(
     fleet: &Fleet,
-    asker: &Asker,
+    requester: &Requester,
     vantage: &str,
     until: Wall,
     out: &mut Outbox,
@@ -82,27 +82,27 @@ pub(crate) fn ask_invite(
     let found = fleet.vantages.iter().find(|v| v.name.as_str() == vantage).map(|v| v.name.clone());
     let Some(vantage) = found else {
         let known: Vec<&str> = fleet.vantages.iter().map(|v| v.name.as_str()).collect();
-        let lift = format!("name one of: {}; add a new vantage to the configuration first", known.join(", "));
-        return Err(Denial::new(DenialKind::NotFound, format!("the fleet has no vantage `{vantage}`"), lift));
+        let remedy = format!("name one of: {}; add a new vantage to the configuration first", known.join(", "));
+        return Err(Denial::new(DenialKind::NotFound, format!("the fleet has no vantage `{vantage}`"), remedy));
     };
-    let sentence = format!("the token lets one prober join as {vantage}, once");
-    out.note(now, &asker.by, &asker.reason, EventKind::ProberInvited { vantage, until });
-    Ok(Asked::Told(Answer::applied(0, vec![sentence])))
+    let message = format!("the token lets one prober join as {vantage}, once");
+    out.note(now, &requester.by, &requester.reason, EventKind::ProberInvited { vantage, until });
+    Ok(Asked::Reply(CommandReply::applied(0, vec![message])))
 }
 
-pub(crate) fn ask_restore(
+pub(crate) fn request_restore(
     cx: Context,
-    live: &Live,
-    asker: &Asker,
-    (place, service): (&str, Option<&str>),
+    live: &ActiveConfig,
+    requester: &Requester,
+    (location, service): (&str, Option<&str>),
     dry_run: bool,
     now: Now,
 ) -> Result<Asked, Denial> {
-    let scope = intents::scope(&live.fleet, place)?;
+    let scope = intents::scope(&live.fleet, location)?;
     let service = intents::service(&live.fleet, service)?;
-    if let Some(wider) = intents::wider(&live.fleet, &cx.current.intents.drains, scope, service) {
-        let whole = intents::place(&live.fleet, wider.scope);
-        let why = format!("{place} stays drained by drain #{} of {whole}, which covers more", wider.id);
+    if let Some(wider) = intents::broader_drain(&live.fleet, &cx.current.intents.drains, scope, service) {
+        let whole = intents::scope_name(&live.fleet, wider.scope);
+        let why = format!("{location} stays drained by drain #{} of {whole}, which covers more", wider.id);
         let of = if wider.service.is_none() { "all its services" } else { "that service" };
         return Err(Denial::new(
             DenialKind::Covered,
@@ -115,53 +115,58 @@ pub(crate) fn ask_restore(
     let mut sentences: Vec<String> = ended
         .iter()
         .map(|d| {
-            let of = intents::place(&live.fleet, d.scope);
+            let of = intents::scope_name(&live.fleet, d.scope);
             format!("drain #{} of {of} ends ({}: {})", d.id, d.by.0, d.reason)
         })
         .collect();
     if ended.is_empty() {
-        sentences.push(format!("no drain of {place} is active"));
+        sentences.push(format!("no drain of {location} is active"));
     }
     let leave = "may receive traffic again once it is healthy, by the slow ramp, without waiting for the dwell time";
-    sentences.push(format!("{place} {leave}"));
+    sentences.push(format!("{location} {leave}"));
     if dry_run {
-        return Ok(Asked::Told(Answer::unchanged(sentences)));
+        return Ok(Asked::Reply(CommandReply::unchanged(sentences)));
     }
     let of = service.map(|s| live.fleet.services[s.at()].name.clone());
-    let events = vec![event(&asker.by, &asker.reason, EventKind::Restored { place: named(place)?, service: of })];
-    let answer = Answer::applied(0, sentences);
+    let events = vec![event(
+        &requester.by,
+        &requester.reason,
+        EventKind::Restored { location: parse_location(location)?, service: of },
+    )];
+    let answer = CommandReply::applied(0, sentences);
     Ok(Asked::set_intents(intents, events, answer))
 }
 
 /// Journals a database command; the caller forwards it once it is stored.
-pub(crate) fn ask_database(cx: Context, asker: &Asker, database: String, order: String) -> Asked {
-    let events = vec![event(&asker.by, &asker.reason, EventKind::DatabaseOrdered { database, order })];
+pub(crate) fn ask_database(cx: Context, requester: &Requester, database: String, order: String) -> Asked {
+    let events = vec![event(&requester.by, &requester.reason, EventKind::DatabaseCommand { database, command: order })];
     // Include the unchanged intents, because only a change with intents is answered after its write.
-    Asked::set_intents(cx.current.intents.clone(), events, Answer::unchanged(Vec::new()))
+    Asked::set_intents(cx.current.intents.clone(), events, CommandReply::unchanged(Vec::new()))
 }
 
-fn named(place: &str) -> Result<Place, Denial> {
-    Place::new(place).map_err(|e| Denial::new(DenialKind::BadRequest, e.to_string(), "name a provider or a region"))
+fn parse_location(location: &str) -> Result<Location, Denial> {
+    Location::new(location)
+        .map_err(|e| Denial::new(DenialKind::BadRequest, e.to_string(), "name a provider or a region"))
 }
 
-fn prolonged(drain: &Drain, place: &str, now: Wall) -> String {
+fn extension_message(drain: &Drain, location: &str, now: Wall) -> String {
     match drain.until {
-        Some(until) => format!("drain #{} of {place} is already active; it now ends in {}", drain.id, until - now),
-        None => format!("drain #{} of {place} is already active; it now lasts until restored", drain.id),
+        Some(until) => format!("drain #{} of {location} is already active; it now ends in {}", drain.id, until - now),
+        None => format!("drain #{} of {location} is already active; it now lasts until restored", drain.id),
     }
 }
 
 /// Splits the refusal at its last semicolon into the reason and the remedy.
-fn unsafe_drain(refusal: &DrainRefusal) -> Denial {
-    let words = refusal.to_string();
-    let (why, lift) = words.rsplit_once("; ").unwrap_or((&words, ""));
-    Denial::new(DenialKind::Unsafe, why, lift)
+fn unsafe_drain(refusal: &DrainError) -> Denial {
+    let api_overrides = refusal.to_string();
+    let (why, remedy) = api_overrides.rsplit_once("; ").unwrap_or((&api_overrides, ""));
+    Denial::new(DenialKind::Unsafe, why, remedy)
 }
 
 /// Describes the steps of a drain.
-fn steps(preview: &DrainPreview, fleet: &Fleet, place: &str) -> Vec<String> {
+fn steps(preview: &DrainPreview, fleet: &Fleet, location: &str) -> Vec<String> {
     if preview.steps.is_empty() {
-        return vec![format!("{place} carries no traffic now; the drain keeps it empty")];
+        return vec![format!("{location} carries no traffic now; the drain keeps it empty")];
     }
     let mut sentences = Vec::new();
     for (number, step) in preview.steps.iter().enumerate() {

@@ -1,47 +1,47 @@
 //! A read-only view of the controller's state, from which requests are validated and planner inputs are built.
 
-use crate::observe::observations::Observations;
+use crate::observe::observations::Observers;
 use crate::protocol::input::Now;
-use crate::state::change::{Change, Turn};
-use crate::state::current::{Current, Live};
+use crate::state::change::{ConfigSwitch, StateChange};
+use crate::state::current::{ActiveConfig, Current};
 use crate::state::decisions::Decisions;
 use crate::storage::journal::Journal;
 use std::sync::Arc;
-use tidegate_domain::{CycleInput, Intents, View};
+use tidegate_domain::{CycleInput, Intents, Observations};
 
 /// The state that a cycle or a request reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) current: &'a Current,
     pub(crate) decisions: &'a Decisions,
-    pub(crate) observed: &'a Observations,
+    pub(crate) observed: &'a Observers,
     pub(crate) journal: &'a Journal,
 }
 
 impl Context<'_> {
     /// The planner's view of the observations, under `intents`.
-    pub(crate) fn view(&self, intents: &Intents, now: Now) -> View {
+    pub(crate) fn view(&self, intents: &Intents, now: Now) -> Observations {
         self.observed.view(self.current.fleet(), intents, self.decisions.is_acknowledged(), now)
     }
 
     /// The planner's input with `change` applied, and the configuration that it uses.
-    pub(crate) fn cycle_input(&self, old: &Live, change: &Change, now: Now) -> (CycleInput, Live) {
+    pub(crate) fn cycle_input(&self, old: &ActiveConfig, change: &StateChange, now: Now) -> (CycleInput, ActiveConfig) {
         let mut view = self.view(change.intents.as_ref().unwrap_or(&self.current.intents), now);
-        let (live, state) = match &change.turn {
+        let (live, state) = match &change.config_change {
             None => (old.clone(), (*self.current.state).clone()),
-            Some(Turn { live: new, .. }) => {
+            Some(ConfigSwitch { live: new, .. }) => {
                 // Until the change is durable, reports still arrive under the current fleet.
-                view.reports = self.observed.reports.turned(&old.fleet, &new.fleet);
+                view.reports = self.observed.reports.reindexed(&old.fleet, &new.fleet);
                 let mut demand = self.observed.demand.clone();
-                demand.turn(&old.fleet, &new.fleet);
-                let economy = self.observed.economy.turned(&old.fleet, &new.fleet);
+                demand.reindex(&old.fleet, &new.fleet);
+                let economy = self.observed.economy.reindexed(&old.fleet, &new.fleet);
                 view.measured_demand = economy.with_demand(demand.measured(), now.wall);
-                view.weighed = economy.weighed;
+                view.cost = economy.evaluation;
                 // These use the old fleet's indexes, and are measured again within seconds.
                 view.traffic.clear();
                 view.endpoints.clear();
                 view.pods = self.observed.clusters.view(&new.fleet, now.mono);
-                (new.clone(), tidegate_planner::carry_over(&old.fleet, &self.current.state, &new.fleet))
+                (new.clone(), tidegate_planner::remap_state(&old.fleet, &self.current.state, &new.fleet))
             }
         };
         let (fleet, mask) = (Arc::clone(&live.fleet), Arc::clone(&live.mask));

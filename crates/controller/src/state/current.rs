@@ -5,14 +5,14 @@ use crate::state::intents::{self, Override};
 use crate::storage::outbox::Outbox;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tidegate_domain::{Fleet, Intents, Mask, State};
+use tidegate_domain::{Fleet, Intents, PlannerState, PolicyMask};
 use tidegate_store::record::EventKind;
 
 /// The active fleet, its policy mask, and data derived from both.
 #[derive(Debug, Clone)]
-pub(crate) struct Live {
+pub(crate) struct ActiveConfig {
     pub(crate) fleet: Arc<Fleet>,
-    pub(crate) mask: Arc<Mask>,
+    pub(crate) mask: Arc<PolicyMask>,
     /// Descriptions of the failures for which no plan serves all demand.
     pub(crate) gaps: Arc<Vec<String>>,
 }
@@ -20,9 +20,9 @@ pub(crate) struct Live {
 /// The state that the next cycle starts from.
 #[derive(Debug, Default)]
 pub(crate) struct Current {
-    pub(crate) live: Option<Live>,
+    pub(crate) live: Option<ActiveConfig>,
     /// Shared with the read snapshot built after every step.
-    pub(crate) state: Arc<State>,
+    pub(crate) state: Arc<PlannerState>,
     pub(crate) intents: Intents,
     pub(crate) documents_stored: bool,
     /// Whether the store holds the intents, or there have never been any.

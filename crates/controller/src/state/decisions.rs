@@ -2,7 +2,7 @@
 
 use crate::protocol::effect::Effect;
 use crate::protocol::input::Now;
-use crate::storage::journal::told_decision;
+use crate::storage::journal::decision_notification;
 use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Decisions {
     }
 
     /// Records which decision produced a generation, because edges refer to generations.
-    pub(crate) fn remember(&mut self, generation: u64, decision: u64) {
+    pub(crate) fn remember_decision(&mut self, generation: u64, decision: u64) {
         self.decisions.push_back((generation, decision));
         if self.decisions.len() > DECISIONS_MAX {
             self.decisions.pop_front();
@@ -104,9 +104,9 @@ impl Decisions {
             u64::from(self.last_decision.as_ref().is_some_and(|l| l.acked.is_none() && l.mono.is_some()));
         let (id, at, summary) = (decision.id, decision.at, decision.summary.clone());
         self.last_decision = Some(LastDecision { id, at, mono: Some(cycled), summary, acked: None });
-        self.remember(decision.generation, decision.id);
+        self.remember_decision(decision.generation, decision.id);
         let generation = decision.generation;
         out.push(Effect::Publish { fleet, plan, generation, decision: decision.id });
-        out.push(Effect::Tell(told_decision(sequence, now.mono, decision)));
+        out.push(Effect::Notify(decision_notification(sequence, now.mono, decision)));
     }
 }

@@ -4,13 +4,13 @@ use crate::protocol::effect::{Denial, DenialKind};
 use crate::storage::journal::event;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiWord, Automation, Drain, Fleet, Intents, Millis, MoveKind, Name, ProviderIx, RegionName, Restore, Scope,
-    ServiceIx, Subject, Switch, Wall,
+    ApiOverride, Automation, AutomationSwitch, Drain, Fleet, Intents, Millis, MoveKind, Name, Principal, ProviderIx,
+    RegionName, Restore, Scope, ServiceIx, Wall,
 };
-use tidegate_store::record::{Event, EventKind, Place};
+use tidegate_store::record::{Event, EventKind, Location};
 
 /// How long voluntary and economic moves are blocked after a ramp is aborted.
-pub(crate) const ABORT_LASTS: Millis = Millis(3_600_000);
+pub(crate) const ABORT_DURATION: Millis = Millis(3_600_000);
 /// Maximum active drains and restores. Together they must fit in one store value.
 pub(crate) const DRAINS_MAX: usize = 100;
 const RESTORES_MAX: usize = 50;
@@ -23,18 +23,18 @@ const EXPIRED_MAX: usize = 8;
 const ANNOUNCE: Millis = Millis(15 * 60_000);
 
 /// Resolves `aws` or `aws/us-east-1` against the fleet.
-pub(crate) fn scope(fleet: &Fleet, place: &str) -> Result<Scope, Denial> {
-    let found = if place.contains('/') {
-        RegionName::new(place).ok().and_then(|n| fleet.region(&n)).map(Scope::Region)
+pub(crate) fn scope(fleet: &Fleet, location: &str) -> Result<Scope, Denial> {
+    let found = if location.contains('/') {
+        RegionName::new(location).ok().and_then(|n| fleet.region(&n)).map(Scope::Region)
     } else {
-        Name::new(place).ok().and_then(|n| fleet.provider(&n)).map(Scope::Provider)
+        Name::new(location).ok().and_then(|n| fleet.provider(&n)).map(Scope::Provider)
     };
     found.ok_or_else(|| {
         let mut known: Vec<String> = fleet.providers.iter().map(|p| p.name.to_string()).collect();
         known.extend(fleet.regions.iter().map(|r| r.name.to_string()));
         Denial::new(
             DenialKind::NotFound,
-            format!("the fleet has no place `{place}`"),
+            format!("the fleet has no place `{location}`"),
             format!("name one of: {}", known.join(", ")),
         )
     })
@@ -54,7 +54,7 @@ pub(crate) fn service(fleet: &Fleet, name: Option<&str>) -> Result<Option<Servic
 }
 
 /// Returns the name of a scope.
-pub(crate) fn place(fleet: &Fleet, scope: Scope) -> String {
+pub(crate) fn scope_name(fleet: &Fleet, scope: Scope) -> String {
     match scope {
         Scope::Provider(p) => fleet.providers[p.at()].name.to_string(),
         Scope::Region(r) => fleet.regions[r.at()].name.to_string(),
@@ -73,7 +73,7 @@ pub(crate) fn ended_by(fleet: &Fleet, drain: &Drain, scope: Scope, service: Opti
 }
 
 /// Finds a drain that covers all of `scope` but that restoring `scope` would not end.
-pub(crate) fn wider<'a>(
+pub(crate) fn broader_drain<'a>(
     fleet: &Fleet,
     drains: &'a [Drain],
     scope: Scope,
@@ -97,8 +97,8 @@ pub(crate) fn restore(
     service: Option<ServiceIx>,
     at: Wall,
 ) -> Vec<Drain> {
-    let (ended, kept) = intents.drains.drain(..).partition(|d| ended_by(fleet, d, scope, service));
-    intents.drains = kept;
+    let (ended, saved) = intents.drains.drain(..).partition(|d| ended_by(fleet, d, scope, service));
+    intents.drains = saved;
     intents.restores.retain(|r| (r.scope, r.service) != (scope, service));
     if intents.restores.len() >= RESTORES_MAX {
         intents.restores.remove(0);
@@ -109,60 +109,59 @@ pub(crate) fn restore(
 
 /// Intents that have expired.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ended {
+pub(crate) struct ExpiredIntents {
     pub(crate) drains: Vec<Drain>,
     pub(crate) pauses: Vec<MoveKind>,
     /// Providers whose API override expired.
-    pub(crate) words: Vec<ProviderIx>,
+    pub(crate) api_overrides: Vec<ProviderIx>,
     /// Whether restores or ramp aborts expired. These have no event of their own.
     pub(crate) others: bool,
 }
-impl Ended {
+impl ExpiredIntents {
     pub(crate) fn is_empty(&self) -> bool {
-        self.drains.is_empty() && self.pauses.is_empty() && self.words.is_empty() && !self.others
+        self.drains.is_empty() && self.pauses.is_empty() && self.api_overrides.is_empty() && !self.others
     }
     /// Returns the events to journal.
     pub(crate) fn events(&self, fleet: &Fleet) -> Vec<Event> {
         let drains = self.drains.iter().filter_map(|drain| {
-            let place = Place::new(&place(fleet, drain.scope)).ok()?;
+            let location = Location::new(&scope_name(fleet, drain.scope)).ok()?;
             let service = drain.service.map(|s| fleet.services[s.at()].name.clone());
-            Some(event("expiry", &drain.reason, EventKind::DrainExpired { id: drain.id, place, service }))
+            Some(event("expiry", &drain.reason, EventKind::DrainExpired { id: drain.id, location, service }))
         });
-        let resumed = |kind: &MoveKind| {
-            event("expiry", "the pause expired", EventKind::AutomationResumed { kind: *kind })
-        };
-        let word = |of: &ProviderIx| {
+        let resumed =
+            |kind: &MoveKind| event("expiry", "the pause expired", EventKind::AutomationResumed { kind: *kind });
+        let api_event = |of: &ProviderIx| {
             let provider = fleet.providers[of.at()].name.clone();
-            event("expiry", "the override expired", EventKind::ApiWordEnded { provider })
+            event("expiry", "the override expired", EventKind::ApiOverrideEnded { provider })
         };
-        drains.chain(self.pauses.iter().map(resumed)).chain(self.words.iter().map(word)).collect()
+        drains.chain(self.pauses.iter().map(resumed)).chain(self.api_overrides.iter().map(api_event)).collect()
     }
 }
 
 /// Removes the intents that have expired by `wall`.
-pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> Ended {
-    let mut ended = Ended::default();
-    let mut room = EXPIRED_MAX;
+pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> ExpiredIntents {
+    let mut ended = ExpiredIntents::default();
+    let mut remaining = EXPIRED_MAX;
     let over = |d: &Drain| d.until.is_some_and(|u| u <= wall);
-    let (gone, kept) = intents.drains.drain(..).partition(|d| {
-        let ends = over(d) && room > 0;
-        room -= usize::from(ends);
+    let (gone, saved) = intents.drains.drain(..).partition(|d| {
+        let ends = over(d) && remaining > 0;
+        remaining -= usize::from(ends);
         ends
     });
-    intents.drains = kept;
+    intents.drains = saved;
     ended.drains = gone;
     let Automation { safety, economic } = &mut intents.automation;
     for (kind, switch) in [(MoveKind::Safety, safety), (MoveKind::Economic, economic)] {
-        if matches!(switch, Switch::Paused { .. }) && switch.is_on(wall) {
-            *switch = Switch::On;
+        if matches!(switch, AutomationSwitch::Paused { .. }) && switch.is_on(wall) {
+            *switch = AutomationSwitch::On;
             ended.pauses.push(kind);
         }
     }
-    let over = |w: &ApiWord| w.until <= wall;
-    ended.words = intents.api_words.iter().filter(|w| over(w)).map(|w| w.provider).collect();
-    intents.api_words.retain(|w| !over(w));
+    let over = |w: &ApiOverride| w.until <= wall;
+    ended.api_overrides = intents.api_overrides.iter().filter(|w| over(w)).map(|w| w.provider).collect();
+    intents.api_overrides.retain(|w| !over(w));
     let before = intents.restores.len();
-    intents.restores.retain(|r| r.ends() > wall);
+    intents.restores.retain(|r| r.expires_at() > wall);
     ended.others = intents.restores.len() != before;
     if intents.ramps_aborted_until.is_some_and(|u| u <= wall) {
         intents.ramps_aborted_until = None;
@@ -177,14 +176,14 @@ pub(crate) enum Override {
     Drain(u64, Wall),
     Pause(MoveKind, Wall),
     Abort(Wall),
-    ApiWord(ProviderIx, Wall),
+    ProviderApi(ProviderIx, Wall),
 }
 
 /// Returns the next expiry time of each kind of override.
 pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str, Option<Wall>> {
-    let until = |switch: &Switch| match switch {
-        Switch::Paused { until, .. } => *until,
-        Switch::On => None,
+    let until = |switch: &AutomationSwitch| match switch {
+        AutomationSwitch::Paused { until, .. } => *until,
+        AutomationSwitch::On => None,
     };
     let Intents {
         drains,
@@ -192,9 +191,9 @@ pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str,
         automation: Automation { safety, economic },
         ramps_paused: _,
         ramps_aborted_until,
-        api_words,
+        api_overrides,
     } = intents;
-    let words = api_words.iter().map(|w| ("api_word", Some(w.until)));
+    let words = api_overrides.iter().map(|w| ("api_word", Some(w.until)));
     let drains = drains.iter().map(|d| ("drain", d.until)).chain(words);
     let others = [
         ("drain", None),
@@ -218,28 +217,34 @@ pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(
     let soon = |until: Option<Wall>| until.filter(|u| *u > wall && *u - wall <= ANNOUNCE);
     let drains = intents.drains.iter().filter_map(|d| {
         let until = soon(d.until)?;
-        Some((Override::Drain(d.id, until), format!("the drain of {} ends in {}", place(fleet, d.scope), until - wall)))
+        Some((
+            Override::Drain(d.id, until),
+            format!("the drain of {} ends in {}", scope_name(fleet, d.scope), until - wall),
+        ))
     });
     let Automation { safety, economic } = &intents.automation;
     let switches = [(MoveKind::Safety, safety), (MoveKind::Economic, economic)];
     let pauses = switches.into_iter().filter_map(|(kind, switch)| match switch {
-        Switch::Paused { until, .. } => {
+        AutomationSwitch::Paused { until, .. } => {
             let until = soon(*until)?;
-            let text = format!("the pause of {} automation ends in {}", kind.word(), until - wall);
+            let text = format!("the pause of {} automation ends in {}", kind.as_str(), until - wall);
             Some((Override::Pause(kind, until), text))
         }
-        Switch::On => None,
+        AutomationSwitch::On => None,
     });
-    let words = intents.api_words.iter().filter_map(|w| {
+    let api_overrides = intents.api_overrides.iter().filter_map(|w| {
         let (until, name) = (soon(Some(w.until))?, &fleet.providers[w.provider.at()].name);
-        Some((Override::ApiWord(w.provider, until), format!("the override for the API of {name} ends in {}", until - wall)))
+        Some((
+            Override::ProviderApi(w.provider, until),
+            format!("the override for the API of {name} ends in {}", until - wall),
+        ))
     });
     let abort = soon(intents.ramps_aborted_until)
         .map(|until| (Override::Abort(until), format!("the hold on ramps after an abort ends in {}", until - wall)));
-    drains.chain(pauses).chain(words).chain(abort).collect()
+    drains.chain(pauses).chain(api_overrides).chain(abort).collect()
 }
 
 /// A paused switch.
-pub(crate) fn paused(reason: &str, by: &str, until: Option<Wall>) -> Switch {
-    Switch::Paused { reason: reason.to_owned(), by: Subject(by.to_owned()), until }
+pub(crate) fn paused(reason: &str, by: &str, until: Option<Wall>) -> AutomationSwitch {
+    AutomationSwitch::Paused { reason: reason.to_owned(), by: Principal(by.to_owned()), until }
 }

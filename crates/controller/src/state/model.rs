@@ -1,17 +1,18 @@
 //! The immutable snapshot that readers get after every step, in place of access to the controller.
 
 use crate::observe::economy::Economy;
-use crate::observe::loads::{self, Connected, DrainPhase, DrainProgress, Loads};
-use crate::observe::reports::Unused;
+use crate::observe::loads::{self, ConnectedEdges, DrainPhase, DrainProgress, Loads};
+use crate::observe::reports::DiscardReason;
 use crate::protocol::input::StoreState;
 use crate::state::decisions::LastDecision;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{
-    Alarm, ClassIx, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents, LostMember, Mask, MilliRps,
-    Mono, Plan, PodView, Reason, Report, Serving, SplitReport, State, Traffic, VantageReport, Verdict, VoteKind, Wall,
+    Alarm, ClassIx, CycleReport, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents, LostMember,
+    MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason, Serving, SplitReport, TrafficStats, VantageReport,
+    Verdict, VoteKind, Wall,
 };
-use tidegate_store::record::{Driver, Rollout};
+use tidegate_store::record::{LeaderRow, Rollout};
 
 /// An active alarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,11 +26,11 @@ pub struct AlarmLine {
 
 /// Edge measurements as read by the last cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct AtEdges {
+pub struct EdgeMeasurements {
     /// Demand, where it exceeds the declared one.
     pub demand: Vec<(ClassIx, GroupIx, MilliRps)>,
     /// Requests and errors by site.
-    pub traffic: Vec<Traffic>,
+    pub traffic: Vec<TrafficStats>,
     /// Requests and errors of outlier endpoints.
     pub endpoints: Vec<EndpointTraffic>,
 }
@@ -39,7 +40,7 @@ pub struct AtEdges {
 pub struct Model {
     pub fleet: Arc<Fleet>,
     /// The policy mask.
-    pub mask: Arc<Mask>,
+    pub mask: Arc<PolicyMask>,
     /// The committed plan; none before the first.
     pub plan: Option<Arc<Plan>>,
     /// Its generation.
@@ -47,19 +48,19 @@ pub struct Model {
     /// The last term that this server held.
     pub term: u64,
     /// Whether this server is the leader.
-    pub drives: bool,
+    pub is_leader: bool,
     /// The current leader. `None` if this server is standalone or has seen no leader for some seconds.
-    pub driver: Option<Driver>,
+    pub leader: Option<LeaderRow>,
     /// The planner's state.
-    pub state: Arc<State>,
+    pub state: Arc<PlannerState>,
     /// Verdicts of the last cycle.
     pub verdicts: Arc<Vec<Verdict>>,
     /// Explanation of the last cycle.
-    pub report: Arc<Report>,
+    pub report: Arc<CycleReport>,
     /// Vantage reports as read by the last cycle.
     pub reports: Arc<Vec<Option<VantageReport>>>,
     /// Edge measurements as read by the last cycle.
-    pub at_edges: Arc<AtEdges>,
+    pub edge_measurements: Arc<EdgeMeasurements>,
     /// Cluster and pod observations as read by the last cycle.
     pub pods: Arc<PodView>,
     /// The edges' load reports.
@@ -93,7 +94,7 @@ pub struct Model {
     /// Configured vantages that have dropped out of the gossip.
     pub lost_members: Vec<LostMember>,
     /// Discarded reports, by reason.
-    pub unused: BTreeMap<Unused, u64>,
+    pub unused: BTreeMap<DiscardReason, u64>,
     /// Journal entries lost.
     pub journal_dropped: u64,
     /// Store health.
@@ -103,31 +104,31 @@ pub struct Model {
 impl Model {
     /// Whether this server knows that there is no leader. It cannot know while the store is unreachable.
     #[must_use]
-    pub fn nobody_drives(&self) -> bool {
-        !self.drives && self.driver.is_none() && !matches!(self.store, StoreState::Unavailable { .. })
+    pub fn is_leaderless(&self) -> bool {
+        !self.is_leader && self.leader.is_none() && !matches!(self.store, StoreState::Unavailable { .. })
     }
 
     /// Whether the last cycle allowed economic moves: no pause, held ramp or freeze window applied.
     #[must_use]
-    pub fn may_move_for_money(&self) -> bool {
+    pub fn economic_moves_allowed(&self) -> bool {
         let (wall, intents) = (self.cycled_at, &self.intents);
         let frozen = self.fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&wall));
-        let held = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall);
-        intents.automation.economic.is_on(wall) && intents.automation.safety.is_on(wall) && !frozen && !held
+        let stored = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall);
+        intents.automation.economic.is_on(wall) && intents.automation.safety.is_on(wall) && !frozen && !stored
     }
 
     /// Whether this edge is running a canary configuration.
     #[must_use]
-    pub fn tries(&self, edge: &str) -> bool {
-        self.rollout.as_ref().is_some_and(|r| r.stage.is_trial() && r.edge == edge)
+    pub fn is_canary(&self, edge: &str) -> bool {
+        self.rollout.as_ref().is_some_and(|r| r.stage.is_canary() && r.edge == edge)
     }
 
     /// Returns the progress of an active drain.
     #[must_use]
-    pub fn drain_progress(&self, drain: &Drain, connected: &Connected, now: Mono) -> DrainProgress {
+    pub fn drain_progress(&self, drain: &Drain, connected: &ConnectedEdges, now: Mono) -> DrainProgress {
         let mut progress = loads::progress(&self.loads, &self.fleet, self.plan.as_deref(), drain, connected, now);
         if progress.phase == DrainPhase::Stepping {
-            progress.waits = self.waits_but_for_money();
+            progress.waits = self.non_cost_waits();
         }
         progress
     }
@@ -149,29 +150,30 @@ impl Model {
     /// cost come last, because a large fleet always has some.
     #[must_use]
     pub fn waits(&self) -> Vec<String> {
-        let mut all = self.waits_but_for_money();
-        all.extend(self.waits_for(|reason| matches!(reason, Reason::Weighed(_))));
+        let mut all = self.non_cost_waits();
+        all.extend(self.waits_for(|reason| matches!(reason, Reason::Cost(_))));
         all
     }
 
-    fn waits_but_for_money(&self) -> Vec<String> {
-        self.waits_for(|reason| !matches!(reason, Reason::Weighed(_)))
+    fn non_cost_waits(&self) -> Vec<String> {
+        self.waits_for(|reason| !matches!(reason, Reason::Cost(_)))
     }
 
-    fn waits_for(&self, such: impl Fn(&Reason) -> bool) -> Vec<String> {
+    fn waits_for(&self, filter: impl Fn(&Reason) -> bool) -> Vec<String> {
         let fleet = &self.fleet;
         let mut all: Vec<String> = Vec::new();
-        let law = |r: &Reason| matches!(r, Reason::NotPermitted { .. });
+        let not_permitted = |r: &Reason| matches!(r, Reason::NotPermitted { .. });
         let forbidden = |s: &SplitReport| {
-            let places = s.regions.iter().all(|r| r.disposition == Disposition::Excluded && r.reasons.iter().any(law));
+            let places =
+                s.regions.iter().all(|r| r.disposition == Disposition::Excluded && r.reasons.iter().any(not_permitted));
             let serving = self.plan.as_ref().and_then(|p| p.split(s.class, s.group)).map(|s| s.serving);
             serving == Some(Serving::WrongJurisdiction) || (!s.regions.is_empty() && places)
         };
         for split in self.report.splits.iter().filter(|s| !forbidden(s)) {
             let first = all.len();
-            for reason in split.waits.iter().filter(|reason| such(reason)) {
+            for reason in split.waits.iter().filter(|reason| filter(reason)) {
                 let (class, group) = (fleet.class_name(split.class), &fleet.groups[split.group.at()].name);
-                let text = format!("{class} at {group}: {}", tidegate_planner::why::sentence(reason, fleet));
+                let text = format!("{class} at {group}: {}", tidegate_planner::why::reason_message(reason, fleet));
                 if !all[first..].contains(&text) {
                     all.push(text);
                 }
@@ -190,12 +192,12 @@ impl Model {
         };
         let why = match tidegate_planner::health::not_eligible(&self.fleet, Some(report), now) {
             None => match self.state.cut_off.iter().find(|c| c.vantage.at() == vantage) {
-                Some(cut) => tidegate_planner::why::cut_off_sentence(cut),
+                Some(cut) => tidegate_planner::why::cut_off_message(cut),
                 None => return Ok(()),
             },
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),
-            Some(VoteKind::CutOff) => format!("reaches only {} references", report.own.references_reached),
-            Some(VoteKind::SelfDoubt) => {
+            Some(VoteKind::CutOff) => format!("reaches only {} references", report.local_health.references_reached),
+            Some(VoteKind::Unreliable) => {
                 "its local health is poor: its loop ran late, or it was cut off just before".to_owned()
             }
             Some(VoteKind::OtherRevision) => "reports on another fleet revision".to_owned(),

@@ -19,8 +19,8 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub(crate) fn beat(&self) -> Mono {
-        let beat = self.cycled + BEAT;
-        self.wake.map_or(beat, |w| w.max(self.cycled + Millis(1)).min(beat))
+        let next_cycle = self.cycled + BEAT;
+        self.wake.map_or(next_cycle, |w| w.max(self.cycled + Millis(1)).min(next_cycle))
     }
 
     pub(crate) fn due(&self, now: Now) -> bool {
@@ -28,11 +28,11 @@ impl Schedule {
     }
 
     /// Makes the next step run a cycle.
-    pub(crate) fn mark(&mut self) {
+    pub(crate) fn mark_dirty(&mut self) {
         self.dirty = true;
     }
 
-    pub(crate) fn unmark(&mut self, now: Now) {
+    pub(crate) fn mark_cycled(&mut self, now: Now) {
         self.dirty = false;
         (self.cycled, self.cycled_at) = (now.mono, now.wall);
         self.cycles += 1;

@@ -1,14 +1,14 @@
 //! The canary rollout's state transition table, with a message for each transition. `rollout` produces the events.
 
-use tidegate_domain::RolloutStage::{self, Back, Taken, Trying, Watched};
+use tidegate_domain::RolloutStage::{self, CanaryRunning, CanarySent, Complete, RolledBack};
 
 /// An event in a canary rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Word {
+pub enum CanaryEvent {
     /// The edge acknowledged the whole configuration.
-    Took,
+    Acked,
     /// The configuration cannot be translated to xDS.
-    Untold,
+    Untranslatable,
     /// The edge rejected part of it.
     Refused,
     /// The edge has not answered in time.
@@ -18,7 +18,7 @@ pub enum Word {
     /// More of the edge's requests fail, or far fewer succeed.
     Worse,
     /// The edge's requests were no worse than before for one settle time.
-    Well,
+    Healthy,
     /// Another plan had to be published.
     Overtaken,
     /// An operator withdrew it.
@@ -28,16 +28,16 @@ pub enum Word {
     /// The server that started it is no longer the leader.
     Orphaned,
 }
-impl Word {
+impl CanaryEvent {
     /// All events.
     pub const ALL: [Self; 11] = [
-        Self::Took,
-        Self::Untold,
+        Self::Acked,
+        Self::Untranslatable,
         Self::Refused,
         Self::Silent,
         Self::Left,
         Self::Worse,
-        Self::Well,
+        Self::Healthy,
         Self::Overtaken,
         Self::Withdrawn,
         Self::Declined,
@@ -47,17 +47,17 @@ impl Word {
 
 /// One transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Step {
+pub struct CanaryTransition {
     pub from: RolloutStage,
     /// The triggering event.
-    pub word: Word,
+    pub event: CanaryEvent,
     pub to: RolloutStage,
     /// Human-readable description.
-    pub sentence: &'static str,
+    pub message: &'static str,
 }
 
-const fn step(from: RolloutStage, word: Word, to: RolloutStage, sentence: &'static str) -> Step {
-    Step { from, word, to, sentence }
+const fn step(from: RolloutStage, event: CanaryEvent, to: RolloutStage, message: &'static str) -> CanaryTransition {
+    CanaryTransition { from, event, to, message }
 }
 
 const REFUSED: &str = "the edge refused it";
@@ -67,30 +67,30 @@ const WITHDRAWN: &str = "it was taken back on request";
 const ORPHANED: &str = "the server that started it stopped, or is no longer the leader";
 
 /// All transitions. Any other event is ignored.
-pub const STEPS: [Step; 16] = [
-    step(Trying, Word::Took, Watched, "the canary is running on the edge"),
-    step(Trying, Word::Untold, Back, "it cannot be translated for the edge"),
-    step(Trying, Word::Refused, Back, REFUSED),
-    step(Trying, Word::Silent, Back, "the edge did not take it in time"),
-    step(Trying, Word::Left, Back, LEFT),
-    step(Trying, Word::Overtaken, Back, OVERTAKEN),
-    step(Trying, Word::Withdrawn, Back, WITHDRAWN),
-    step(Trying, Word::Orphaned, Back, ORPHANED),
+pub const TRANSITIONS: [CanaryTransition; 16] = [
+    step(CanarySent, CanaryEvent::Acked, CanaryRunning, "the canary is running on the edge"),
+    step(CanarySent, CanaryEvent::Untranslatable, RolledBack, "it cannot be translated for the edge"),
+    step(CanarySent, CanaryEvent::Refused, RolledBack, REFUSED),
+    step(CanarySent, CanaryEvent::Silent, RolledBack, "the edge did not take it in time"),
+    step(CanarySent, CanaryEvent::Left, RolledBack, LEFT),
+    step(CanarySent, CanaryEvent::Overtaken, RolledBack, OVERTAKEN),
+    step(CanarySent, CanaryEvent::Withdrawn, RolledBack, WITHDRAWN),
+    step(CanarySent, CanaryEvent::Orphaned, RolledBack, ORPHANED),
     // An edge may reject a configuration after acknowledging it.
-    step(Watched, Word::Refused, Back, REFUSED),
-    step(Watched, Word::Left, Back, LEFT),
-    step(Watched, Word::Worse, Back, "the edge's requests got worse"),
-    step(Watched, Word::Overtaken, Back, OVERTAKEN),
-    step(Watched, Word::Withdrawn, Back, WITHDRAWN),
-    step(Watched, Word::Orphaned, Back, ORPHANED),
-    step(Watched, Word::Declined, Back, "it was refused on its way to all edges"),
-    step(Watched, Word::Well, Taken, "the canary was healthy, and all edges take it"),
+    step(CanaryRunning, CanaryEvent::Refused, RolledBack, REFUSED),
+    step(CanaryRunning, CanaryEvent::Left, RolledBack, LEFT),
+    step(CanaryRunning, CanaryEvent::Worse, RolledBack, "the edge's requests got worse"),
+    step(CanaryRunning, CanaryEvent::Overtaken, RolledBack, OVERTAKEN),
+    step(CanaryRunning, CanaryEvent::Withdrawn, RolledBack, WITHDRAWN),
+    step(CanaryRunning, CanaryEvent::Orphaned, RolledBack, ORPHANED),
+    step(CanaryRunning, CanaryEvent::Declined, RolledBack, "it was refused on its way to all edges"),
+    step(CanaryRunning, CanaryEvent::Healthy, Complete, "the canary was healthy, and all edges take it"),
 ];
 
 /// Returns the transition for `word`, if there is one.
 #[must_use]
-pub fn next(from: RolloutStage, word: Word) -> Option<Step> {
-    STEPS.into_iter().find(|s| (s.from, s.word) == (from, word))
+pub fn next(from: RolloutStage, event: CanaryEvent) -> Option<CanaryTransition> {
+    TRANSITIONS.into_iter().find(|s| (s.from, s.event) == (from, event))
 }
 
 #[cfg(test)]
@@ -99,31 +99,32 @@ mod tests {
 
     /// Compares the table with its readable snapshot. Update the snapshot only deliberately.
     #[test]
-    fn the_table_is_this() {
-        let drawn: String = STEPS
+    fn transition_table_matches_snapshot() {
+        let drawn: String = TRANSITIONS
             .iter()
             .map(|s| {
-                format!("{:<8} {:<10} {:<12} {}\n", s.from.word(), format!("{:?}", s.word), s.to.word(), s.sentence)
+                format!("{:<8} {:<10} {:<12} {}\n", s.from.as_str(), format!("{:?}", s.event), s.to.as_str(), s.message)
             })
             .collect();
         assert_eq!(drawn, include_str!("stages.txt"), "found:\n{drawn}");
     }
 
     #[test]
-    fn each_word_leads_on_or_back_and_never_out_of_an_end() {
+    fn transitions_are_unique_and_never_leave_a_terminal_stage() {
         for from in RolloutStage::ALL {
-            for word in Word::ALL {
-                let rows: Vec<&Step> = STEPS.iter().filter(|s| (s.from, s.word) == (from, word)).collect();
-                assert!(rows.len() <= 1, "{from:?} {word:?} has two transitions");
-                assert_eq!(next(from, word).as_ref(), rows.first().copied());
-                assert!(rows.iter().all(|s| s.to > from), "{from:?} {word:?} does not advance");
-                assert!(from.is_trial() || rows.is_empty(), "{from:?} is terminal");
+            for event in CanaryEvent::ALL {
+                let rows: Vec<&CanaryTransition> =
+                    TRANSITIONS.iter().filter(|s| (s.from, s.event) == (from, event)).collect();
+                assert!(rows.len() <= 1, "{from:?} {event:?} has two transitions");
+                assert_eq!(next(from, event).as_ref(), rows.first().copied());
+                assert!(rows.iter().all(|s| s.to > from), "{from:?} {event:?} does not advance");
+                assert!(from.is_canary() || rows.is_empty(), "{from:?} is terminal");
             }
-            let ways_back = STEPS.iter().filter(|s| s.from == from && s.to == Back).count();
-            assert_eq!(from.is_trial(), ways_back > 0, "{from:?} must have a rollback");
+            let ways_back = TRANSITIONS.iter().filter(|s| s.from == from && s.to == RolledBack).count();
+            assert_eq!(from.is_canary(), ways_back > 0, "{from:?} must have a rollback");
         }
         // Only a healthy canary is promoted.
-        let taken: Vec<_> = STEPS.iter().filter(|s| s.to == Taken).map(|s| (s.from, s.word)).collect();
-        assert_eq!(taken, [(Watched, Word::Well)]);
+        let taken: Vec<_> = TRANSITIONS.iter().filter(|s| s.to == Complete).map(|s| (s.from, s.event)).collect();
+        assert_eq!(taken, [(CanaryRunning, CanaryEvent::Healthy)]);
     }
 }

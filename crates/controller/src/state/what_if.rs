@@ -10,10 +10,10 @@ use crate::state::intents;
 use crate::state::model::Model;
 use std::sync::Arc;
 use tidegate_domain::{
-    Accused, CycleInput, Economics, Figure, Millis, Move, PicoDollars, Plan, PodStart, Pool, Quote, Reason, Ruling,
-    Scope, ServiceIx, Sheet, View, Wall,
+    AcceptedValue, CostBreakdown, CostDecision, CycleInput, Economics, InstancePool, Millis, Move, Observations,
+    PicoDollars, Plan, PodStart, Quote, Reason, Scope, ServiceIx, Subject, Wall,
 };
-use tidegate_planner::weigh::{self, Scene};
+use tidegate_planner::weigh::{self, CostInput};
 
 /// The predicted effect of a loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,13 +29,13 @@ pub struct WhatIf {
 }
 
 /// Forecast horizon in price time, and the maximum number of steps.
-const AHEAD: (Millis, u64) = (Millis(24 * Millis::HOUR.0), 288);
+const HORIZON: (Millis, u64) = (Millis(24 * Millis::HOUR.0), 288);
 /// Limit on splits × regions × steps per query. Large fleets take longer steps.
 const WORK_MAX: usize = 10_000_000;
 
 /// A price change for a location's instances, both spot and on demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Repriced {
+pub struct PriceChange {
     /// `azure` or `azure/westeurope`.
     pub place: String,
     /// Percentage of the current price: 300 means three times as much.
@@ -44,24 +44,24 @@ pub struct Repriced {
 
 /// An economic move that would start.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Later {
+pub struct ForecastMove {
     /// Delay in price time.
     pub after: Millis,
     /// The cost decision behind it.
-    pub ruling: Ruling,
+    pub decision: CostDecision,
 }
 
 /// A one-day forecast, assuming that nothing else changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Foreseen {
+pub struct WhatIfForecast {
     /// The immediate effect.
-    pub at_once: WhatIf,
+    pub immediate: WhatIf,
     /// Economic moves, in order.
-    pub moves: Vec<Later>,
+    pub moves: Vec<ForecastMove>,
     /// The plan at the end.
     pub end: Plan,
     /// Cost breakdowns at the end, with the last decision for each split.
-    pub sheets: Vec<Sheet>,
+    pub breakdowns: Vec<CostBreakdown>,
     /// Hourly cost of all cost-evaluated classes: now, after the immediate effect, and at the end.
     pub hourly: [PicoDollars; 3],
 }
@@ -75,10 +75,10 @@ impl Model {
     pub fn what_if(&self, lose: &[String], now: Now) -> Result<WhatIf, Denial> {
         let lost = self.lost(lose)?;
         if lost.is_empty() {
-            let lift = "name a provider or a region, such as `aws` or `aws/us-east-1`";
-            return Err(Denial::new(DenialKind::BadRequest, "no lost provider or region is given", lift));
+            let remedy = "name a provider or a region, such as `aws` or `aws/us-east-1`";
+            return Err(Denial::new(DenialKind::BadRequest, "no lost provider or region is given", remedy));
         }
-        self.at_once(&self.input(now), &lost)
+        self.immediate_effect(&self.input(now), &lost)
     }
 
     /// Like `what_if`, with price changes (either list may be empty), and with the next day's economic moves under the
@@ -86,70 +86,70 @@ impl Model {
     ///
     /// # Errors
     /// When a location is not in the fleet or has no pool, the fleet has no economics, or there is no plan yet.
-    pub fn foresee(&self, lose: &[String], prices: &[Repriced], now: Now) -> Result<Foreseen, Denial> {
+    pub fn forecast(&self, lose: &[String], prices: &[PriceChange], now: Now) -> Result<WhatIfForecast, Denial> {
         let Some(economics) = &self.fleet.economics else {
-            let lift = "declare pools and workloads: docs/concepts/cost.md";
-            return Err(Denial::new(DenialKind::BadRequest, "this fleet has no prices to change", lift));
+            let remedy = "declare pools and workloads: docs/concepts/cost.md";
+            return Err(Denial::new(DenialKind::BadRequest, "this fleet has no prices to change", remedy));
         };
         let (lost, mut input) = (self.lost(lose)?, self.input(now));
         let mut economy = self.economy.as_ref().clone();
-        let before = hourly(&sheets(&input, &economy));
+        let before = hourly(&cost_breakdowns(&input, &economy));
         economy.quotes = self.repriced(economics, prices, now.wall)?;
-        let mut books = economy.books.as_ref().clone();
-        input.view.weighed.cheapest =
-            weigh::weigh(&scene(&input, &economy.quotes), &mut books, &[], Millis(0)).cheapest;
-        let at_once = self.at_once(&input, &lost)?;
-        input.state = tidegate_planner::suppose(&input, &lost).state;
-        let then = hourly(&sheets(&input, &economy));
+        let mut cost_state = economy.cost_state.as_ref().clone();
+        input.view.cost.cheapest =
+            weigh::evaluate(&scene(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;
+        let immediate = self.immediate_effect(&input, &lost)?;
+        input.state = tidegate_planner::simulate_cycle(&input, &lost).state;
+        let then = hourly(&cost_breakdowns(&input, &economy));
         let size = self.fleet.classes.len() * self.fleet.groups.len() * self.fleet.regions.len();
-        let steps = ((WORK_MAX / size.max(1)) as u64).clamp(12, AHEAD.1);
-        let tick = Millis(economics.hour.0 * (AHEAD.0.0 / Millis::HOUR.0) / steps).max(Millis(1));
+        let steps = ((WORK_MAX / size.max(1)) as u64).clamp(12, HORIZON.1);
+        let tick = Millis(economics.hour.0 * (HORIZON.0.0 / Millis::HOUR.0) / steps).max(Millis(1));
         let mut moves = Vec::new();
         for step in 0..steps {
-            economy.weigh(scene(&input, &[]), tick);
-            input.view.weighed = economy.weighed.clone();
-            let output = tidegate_planner::suppose(&input, &lost);
+            economy.evaluate(scene(&input, &[]), tick);
+            input.view.cost = economy.evaluation.clone();
+            let output = tidegate_planner::simulate_cycle(&input, &lost);
             let goes_on =
                 |m: &Move| input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (m.class, m.group, m.kind));
             for begun in output.report.moves.into_iter().filter(|m| !goes_on(m)) {
-                if let Reason::Weighed(ruling) = begun.cause {
-                    moves.push(Later { after: Millis(AHEAD.0.0 * step / steps), ruling: *ruling });
+                if let Reason::Cost(decision) = begun.cause {
+                    moves.push(ForecastMove { after: Millis(HORIZON.0.0 * step / steps), decision: *decision });
                 }
             }
             (input.state, input.now, input.view.wall) = (output.state, input.now + tick, input.view.wall + tick);
             input.view.reports.iter_mut().flatten().for_each(|report| report.arrived = report.arrived + tick);
         }
-        let sheets = sheets(&input, &economy);
-        Ok(Foreseen {
-            at_once,
+        let breakdowns = cost_breakdowns(&input, &economy);
+        Ok(WhatIfForecast {
+            immediate,
             moves,
             end: input.state.plan.unwrap_or_default(),
-            hourly: [before, then, hourly(&sheets)],
-            sheets,
+            hourly: [before, then, hourly(&breakdowns)],
+            breakdowns,
         })
     }
 
     /// Returns the cost breakdown by region, for one service or all.
     #[must_use]
-    pub fn sheets(&self, service: Option<ServiceIx>, now: Now) -> Vec<Sheet> {
-        weigh::sheets(&scene(&self.input(now), &self.economy.quotes), &self.economy.books, service)
+    pub fn cost_breakdowns(&self, service: Option<ServiceIx>, now: Now) -> Vec<CostBreakdown> {
+        weigh::breakdowns(&scene(&self.input(now), &self.economy.quotes), &self.economy.cost_state, service)
     }
 
-    fn lost(&self, lose: &[String]) -> Result<Vec<Accused>, Denial> {
-        lose.iter().map(|place| intents::scope(&self.fleet, place).map(Accused::from)).collect()
+    fn lost(&self, lose: &[String]) -> Result<Vec<Subject>, Denial> {
+        lose.iter().map(|location| intents::scope(&self.fleet, location).map(Subject::from)).collect()
     }
 
-    fn at_once(&self, input: &CycleInput, lost: &[Accused]) -> Result<WhatIf, Denial> {
+    fn immediate_effect(&self, input: &CycleInput, lost: &[Subject]) -> Result<WhatIf, Denial> {
         let Some(before) = self.plan.clone() else {
-            let lift = "the first plan comes with the first cycle; try again in a moment";
-            return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", lift));
+            let remedy = "the first plan comes with the first cycle; try again in a moment";
+            return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", remedy));
         };
         let found = tidegate_planner::what_if(input, lost);
         Ok(WhatIf { before, after: found.plan, gaps: found.gaps, starts: found.starts })
     }
 
     /// Returns the quotes with these price changes applied. Figures that are fresh now never go stale.
-    fn repriced(&self, economics: &Economics, prices: &[Repriced], now: Wall) -> Result<Vec<Quote>, Denial> {
+    fn repriced(&self, economics: &Economics, prices: &[PriceChange], now: Wall) -> Result<Vec<Quote>, Denial> {
         let mut quotes = self.economy.quotes.clone();
         quotes.resize(self.fleet.regions.len(), Quote::default());
         let ever = Wall(i64::MAX);
@@ -158,21 +158,21 @@ impl Model {
             let others = [available.as_mut().map(|f| &mut f.fresh_until), carbon.as_mut().map(|f| &mut f.fresh_until)];
             prices.into_iter().chain(others).flatten().filter(|until| **until > now).for_each(|until| *until = ever);
         }
-        for Repriced { place, per_cent } in prices {
-            let scope = intents::scope(&self.fleet, place)?;
-            let within = |p: &&Pool| {
+        for PriceChange { place: location, per_cent } in prices {
+            let scope = intents::scope(&self.fleet, location)?;
+            let within = |p: &&InstancePool| {
                 [Scope::Region(p.region), Scope::Provider(self.fleet.provider_of(p.region))].contains(&scope)
             };
             if !economics.pools.iter().any(|p| within(&p)) {
-                let why = format!("{place} has no pool of instances, and so no price to change");
+                let why = format!("{location} has no pool of instances, and so no price to change");
                 return Err(Denial::new(DenialKind::BadRequest, why, "declare one: docs/concepts/cost.md"));
             }
             for pool in economics.pools.iter().filter(within) {
                 let quote = &mut quotes[pool.region.at()];
                 let listed =
-                    quote.on_demand.get_or_insert(Figure { value: pool.list_price, at: now, fresh_until: ever });
+                    quote.on_demand.get_or_insert(AcceptedValue { value: pool.list_price, at: now, fresh_until: ever });
                 for figure in quote.spot.iter_mut().chain([listed]) {
-                    figure.value = figure.value.part(u64::from(*per_cent), 100);
+                    figure.value = figure.value.mul_div(u64::from(*per_cent), 100);
                 }
             }
         }
@@ -180,15 +180,15 @@ impl Model {
     }
 
     fn input(&self, now: Now) -> CycleInput {
-        let view = View {
+        let view = Observations {
             reports: self.reports.as_ref().clone(),
-            measured_demand: self.at_edges.demand.clone(),
-            traffic: self.at_edges.traffic.clone(),
-            endpoints: self.at_edges.endpoints.clone(),
+            measured_demand: self.edge_measurements.demand.clone(),
+            traffic: self.edge_measurements.traffic.clone(),
+            endpoints: self.edge_measurements.endpoints.clone(),
             lost_members: self.lost_members.clone(),
             held_receivers: Vec::new(),
             pods: self.pods.as_ref().clone(),
-            weighed: self.economy.weighed.clone(),
+            cost: self.economy.evaluation.clone(),
             intents: self.intents.as_ref().clone(),
             wall: now.wall,
         };
@@ -197,14 +197,14 @@ impl Model {
     }
 }
 
-fn scene<'a>(CycleInput { fleet, mask, state, view, now }: &'a CycleInput, quotes: &'a [Quote]) -> Scene<'a> {
-    Scene { fleet, mask, state, view, quotes, now: *now }
+fn scene<'a>(CycleInput { fleet, mask, state, view, now }: &'a CycleInput, quotes: &'a [Quote]) -> CostInput<'a> {
+    CostInput { fleet, mask, state, view, quotes, now: *now }
 }
 
-fn sheets(input: &CycleInput, economy: &Economy) -> Vec<Sheet> {
-    weigh::sheets(&scene(input, &economy.quotes), &economy.books, None)
+fn cost_breakdowns(input: &CycleInput, economy: &Economy) -> Vec<CostBreakdown> {
+    weigh::breakdowns(&scene(input, &economy.quotes), &economy.cost_state, None)
 }
 
-fn hourly(sheets: &[Sheet]) -> PicoDollars {
-    sheets.iter().flat_map(|s| &s.lines).map(|line| line.hourly.total().share(line.share)).sum()
+fn hourly(breakdowns: &[CostBreakdown]) -> PicoDollars {
+    breakdowns.iter().flat_map(|s| &s.lines).map(|line| line.hourly.total().share(line.share)).sum()
 }

@@ -4,7 +4,9 @@
 
 use crate::storage::keys;
 use std::ops::RangeInclusive;
-use tidegate_store::record::{Decision, Entry, EntryBody, Link, RecordError, Row, decode_entry, verify_chain_from};
+use tidegate_store::record::{
+    ChainLink, Decision, Entry, EntryBody, RecordError, Row, decode_entry, verify_chain_from,
+};
 use tidegate_store::{Store, StoreError};
 
 /// Maximum entries per page.
@@ -14,7 +16,7 @@ const BLOCK_BITS: u32 = 8;
 
 /// Why the journal cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadError {
+pub enum JournalReadError {
     /// The store did not answer.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -34,7 +36,7 @@ pub enum ReadError {
         "{what}: it was put back from an older copy. Take what it holds by `tidegate store backup FILE`, restore that into another prefix \
          by `xds-server --restore`, and start all servers there"
     )]
-    Older {
+    RolledBack {
         /// Description of the lost state.
         what: String,
     },
@@ -52,7 +54,7 @@ fn numbered(
     prefix: &str,
     among: RangeInclusive<u64>,
     limit: usize,
-) -> Result<Vec<(u64, Row)>, ReadError> {
+) -> Result<Vec<(u64, Row)>, JournalReadError> {
     let mut found = Vec::new();
     let (mut block, last) = (*among.start() >> BLOCK_BITS, *among.end() >> BLOCK_BITS);
     let digits = 16 - BLOCK_BITS as usize / 4;
@@ -60,7 +62,7 @@ fn numbered(
         let (_, rows) = store.range(&format!("{prefix}{block:0digits$x}"))?;
         for (key, row) in rows {
             let number = key.strip_prefix(prefix).and_then(|n| u64::from_str_radix(n, 16).ok());
-            let number = number.ok_or_else(|| ReadError::Damaged { what: format!("the key `{key}`") })?;
+            let number = number.ok_or_else(|| JournalReadError::Damaged { what: format!("the key `{key}`") })?;
             if among.contains(&number) && found.len() < limit {
                 found.push((number, row));
             }
@@ -70,12 +72,12 @@ fn numbered(
     Ok(found)
 }
 
-pub(crate) fn entry(sequence: u64, row: &Row) -> Result<Entry, ReadError> {
-    decode_entry(&row.value).map_err(|why| ReadError::Entry { sequence, why })
+pub(crate) fn entry(sequence: u64, row: &Row) -> Result<Entry, JournalReadError> {
+    decode_entry(&row.value).map_err(|why| JournalReadError::Entry { sequence, why })
 }
 
 /// Returns entries with the number in their key, which equals their sequence unless the journal was tampered with.
-fn slice(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<(u64, Entry)>, ReadError> {
+fn slice(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<(u64, Entry)>, JournalReadError> {
     let rows = numbered(store, keys::JOURNAL, after.saturating_add(1)..=last, limit.min(SLICE_MAX))?;
     rows.iter().map(|(number, row)| Ok((*number, entry(*number, row)?))).collect()
 }
@@ -84,20 +86,20 @@ fn slice(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<(
 ///
 /// # Errors
 /// When the store does not answer or the end cannot be decoded.
-pub fn end(store: &dyn Store) -> Result<Link, ReadError> {
+pub fn end(store: &dyn Store) -> Result<ChainLink, JournalReadError> {
     end_at(store).map(|(end, _)| end)
 }
 
 /// The end of the journal and the revision that wrote it.
-pub(crate) fn end_at(store: &dyn Store) -> Result<(Link, u64), ReadError> {
+pub(crate) fn end_at(store: &dyn Store) -> Result<(ChainLink, u64), JournalReadError> {
     end_of(store.get(keys::END)?.as_ref())
 }
 
 /// Decodes the journal end and its revision from a row.
-pub(crate) fn end_of(row: Option<&Row>) -> Result<(Link, u64), ReadError> {
-    let Some(row) = row else { return Ok((Link::default(), 0)) };
+pub(crate) fn end_of(row: Option<&Row>) -> Result<(ChainLink, u64), JournalReadError> {
+    let Some(row) = row else { return Ok((ChainLink::default(), 0)) };
     let end = keys::decode_end(&row.value);
-    let end = end.ok_or_else(|| ReadError::Damaged { what: "the end of the journal".to_owned() })?;
+    let end = end.ok_or_else(|| JournalReadError::Damaged { what: "the end of the journal".to_owned() })?;
     Ok((end, row.modified))
 }
 
@@ -105,22 +107,22 @@ pub(crate) fn end_of(row: Option<&Row>) -> Result<(Link, u64), ReadError> {
 ///
 /// # Errors
 /// When the store does not answer, or an entry is damaged.
-pub fn entries(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<Entry>, ReadError> {
+pub fn entries(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<Entry>, JournalReadError> {
     let whole = |(number, entry): (u64, Entry)| match entry.sequence {
         sequence if sequence == number => Ok(entry),
-        other => {
-            Err(ReadError::Damaged { what: format!("entry {number} of the journal, which calls itself {other},") })
-        }
+        other => Err(JournalReadError::Damaged {
+            what: format!("entry {number} of the journal, which calls itself {other},"),
+        }),
     };
     slice(store, after, last, limit)?.into_iter().map(whole).collect()
 }
 
 /// A verified page of the journal.
 #[derive(Debug)]
-pub struct Checked {
+pub struct VerifiedPage {
     pub entries: Vec<Entry>,
     /// Description of the break in the hash chain, if any.
-    pub fault: Option<String>,
+    pub chain_error: Option<String>,
     /// Start of the next page. `None` at the end of the journal.
     pub next: Option<u64>,
 }
@@ -130,16 +132,16 @@ pub struct Checked {
 ///
 /// # Errors
 /// When the store does not answer, or an entry is damaged.
-pub fn checked(store: &dyn Store, after: u64, limit: usize) -> Result<Checked, ReadError> {
+pub fn verified_page(store: &dyn Store, after: u64, limit: usize) -> Result<VerifiedPage, JournalReadError> {
     let end = end(store)?;
     let before = match after {
-        0 => Some(Link::default()),
+        0 => Some(ChainLink::default()),
         after => slice(store, after - 1, after, 1)?.first().map(|(_, entry)| entry.link()),
     };
     let slice = slice(store, after, end.sequence, limit.max(1))?;
     let next = slice.last().map(|(number, _)| *number).filter(|s| *s < end.sequence);
     let entries: Vec<Entry> = slice.into_iter().map(|(_, entry)| entry).collect();
-    let fault = match before.map(|before| verify_chain_from(before, &entries)) {
+    let chain_error = match before.map(|before| verify_chain_from(before, &entries)) {
         None => Some(format!("entry {after} is missing")),
         Some(Err(broken)) => Some(broken.to_string()),
         Some(Ok(last)) if next.is_none() && last.sequence < end.sequence => {
@@ -150,23 +152,23 @@ pub fn checked(store: &dyn Store, after: u64, limit: usize) -> Result<Checked, R
         }
         Some(Ok(_)) => None,
     };
-    Ok(Checked { entries, fault, next })
+    Ok(VerifiedPage { entries, chain_error, next })
 }
 
 /// The decision of this id, if it is on record.
 ///
 /// # Errors
 /// When the store does not answer, or what it holds is damaged.
-pub fn decision(store: &dyn Store, id: u64) -> Result<Option<Decision>, ReadError> {
+pub fn decision(store: &dyn Store, id: u64) -> Result<Option<Decision>, JournalReadError> {
     match store.get(&keys::decision(id))? {
         Some(row) => decision_of(store, id, &row),
         None => Ok(None),
     }
 }
 
-fn decision_of(store: &dyn Store, id: u64, index: &Row) -> Result<Option<Decision>, ReadError> {
+fn decision_of(store: &dyn Store, id: u64, index: &Row) -> Result<Option<Decision>, JournalReadError> {
     let bytes: Result<[u8; 8], _> = index.value.as_slice().try_into();
-    let bytes = bytes.map_err(|_| ReadError::Damaged { what: format!("the index of decision {id}") })?;
+    let bytes = bytes.map_err(|_| JournalReadError::Damaged { what: format!("the index of decision {id}") })?;
     let sequence = u64::from_be_bytes(bytes);
     let Some(row) = store.get(&keys::journal(sequence))? else { return Ok(None) };
     match entry(sequence, &row)?.body {
@@ -179,7 +181,12 @@ fn decision_of(store: &dyn Store, id: u64, index: &Row) -> Result<Option<Decisio
 ///
 /// # Errors
 /// When the store does not answer, or what it holds is damaged.
-pub fn decisions(store: &dyn Store, after: Option<u64>, last: u64, limit: usize) -> Result<Vec<Decision>, ReadError> {
+pub fn decisions(
+    store: &dyn Store,
+    after: Option<u64>,
+    last: u64,
+    limit: usize,
+) -> Result<Vec<Decision>, JournalReadError> {
     let limit = limit.clamp(1, SLICE_MAX);
     // Ids are consecutive, so the newest are found by counting back.
     let after = after.unwrap_or(last.saturating_sub(limit as u64));

@@ -3,12 +3,12 @@
 //! Assigns sequence numbers and bounds entry sizes. A failed write loses no events. Events are dropped, and counted,
 //! only when the queue is full.
 
-use crate::protocol::effect::Told;
+use crate::protocol::effect::EventNotification;
 use crate::protocol::input::Now;
 use crate::storage::keys;
 use std::collections::VecDeque;
-use tidegate_domain::{Mono, Subject, Wall};
-use tidegate_store::record::{Decision, Entry, EntryBody, Event, EventKind, Link, encode_entry};
+use tidegate_domain::{Mono, Principal, Wall};
+use tidegate_store::record::{ChainLink, Decision, Entry, EntryBody, Event, EventKind, encode_entry};
 
 /// Queue limit, so that an unavailable store cannot exhaust memory. Further events are dropped and counted.
 pub(crate) const WAITING_MAX: usize = 4_096;
@@ -22,19 +22,19 @@ const GAPS_MAX: usize = 16;
 
 /// Builds an event of `kind` caused by `subject`.
 pub(crate) fn event(subject: &str, reason: &str, kind: EventKind) -> Event {
-    Event { subject: Subject(subject.to_owned()), reason: reason.to_owned(), kind, decision: None }
+    Event { subject: Principal(subject.to_owned()), reason: reason.to_owned(), kind, decision: None }
 }
 
 /// Events queued for the journal.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     /// The persisted journal end.
-    pub(crate) end: Link,
+    pub(crate) end: ChainLink,
     waiting: VecDeque<(Now, Event)>,
     /// Sequence of the last entry in flight, and how many of `waiting` are in that write.
-    under_way: Option<(u64, usize)>,
+    in_flight: Option<(u64, usize)>,
     /// Set when another server writes the journal. Local events then go to subscribers but are not persisted.
-    pub(crate) elsewhere: bool,
+    pub(crate) read_only: bool,
     /// Events that were never written.
     pub(crate) dropped: u64,
 }
@@ -43,10 +43,10 @@ pub(crate) struct Journal {
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) puts: Vec<(String, Vec<u8>)>,
-    pub(crate) end: Link,
+    pub(crate) end: ChainLink,
     pub(crate) taken: usize,
     /// Notifications for this write's own events, sent once it is durable.
-    pub(crate) told: Vec<Told>,
+    pub(crate) notifications: Vec<EventNotification>,
 }
 
 impl Draft {
@@ -70,32 +70,32 @@ impl Journal {
 
     /// Queues an event and returns its notification. The sequence assumes that the write in flight succeeds, and is 0
     /// if the event will not be journalled.
-    pub(crate) fn note(&mut self, now: Now, event: Event) -> Told {
+    pub(crate) fn note(&mut self, now: Now, event: Event) -> EventNotification {
         let event = bounded(event);
-        if self.elsewhere {
-            return told(0, now, &event);
+        if self.read_only {
+            return notification(0, now, &event);
         }
         if self.waiting.len() >= WAITING_MAX {
             self.dropped += 1;
-            return told(0, now, &event);
+            return notification(0, now, &event);
         }
-        let (last, ahead) = self.under_way.unwrap_or((self.end.sequence, 0));
+        let (last, ahead) = self.in_flight.unwrap_or((self.end.sequence, 0));
         let sequence = last + (self.waiting.len() - ahead) as u64 + 1;
-        let told = told(sequence, now, &event);
+        let notice = notification(sequence, now, &event);
         self.waiting.push_back((now, event));
-        told
+        notice
     }
 
     /// Chains the next entries: queued events, then `own`.
     pub(crate) fn draft(&self, now: Now, own: Vec<Event>) -> Draft {
         let taken = self.waiting.len().min(PER_WRITE);
-        let mut draft = Draft { puts: Vec::new(), end: self.end, taken, told: Vec::new() };
+        let mut draft = Draft { puts: Vec::new(), end: self.end, taken, notifications: Vec::new() };
         for (at, event) in self.waiting.iter().take(taken) {
             draft.chain(at.wall, EntryBody::Event(event.clone()));
         }
         for event in own {
             let event = bounded(event);
-            draft.told.push(told(draft.end.sequence + 1, now, &event));
+            draft.notifications.push(notification(draft.end.sequence + 1, now, &event));
             draft.chain(now.wall, EntryBody::Event(event));
         }
         draft
@@ -103,12 +103,12 @@ impl Journal {
 
     /// Marks the draft as in flight.
     pub(crate) fn sent(&mut self, draft: &Draft) {
-        self.under_way = Some((draft.end.sequence, draft.taken));
+        self.in_flight = Some((draft.end.sequence, draft.taken));
     }
 
     /// Marks the draft as durable up to `end`.
-    pub(crate) fn kept(&mut self, end: Link) {
-        let taken = self.under_way.take().map_or(0, |(_, taken)| taken);
+    pub(crate) fn on_persisted(&mut self, end: ChainLink) {
+        let taken = self.in_flight.take().map_or(0, |(_, taken)| taken);
         self.waiting.drain(..taken.min(self.waiting.len()));
         self.end = end;
     }
@@ -117,13 +117,13 @@ impl Journal {
     pub(crate) fn abandon(&mut self) {
         self.dropped += self.waiting.len() as u64;
         self.waiting.clear();
-        self.under_way = None;
-        self.elsewhere = true;
+        self.in_flight = None;
+        self.read_only = true;
     }
 
     /// Marks the write as failed. Its events stay queued.
-    pub(crate) fn not_kept(&mut self) {
-        self.under_way = None;
+    pub(crate) fn on_write_failed(&mut self) {
+        self.in_flight = None;
     }
 }
 
@@ -140,33 +140,33 @@ pub(crate) fn clip(text: &str, max: usize) -> String {
 fn bounded(Event { subject, reason, kind, decision }: Event) -> Event {
     let cut = |text: String| if text.len() > TEXT_MAX { clip(&text, TEXT_MAX) } else { text };
     let kind = match kind {
-        EventKind::Refused { asked, why } => EventKind::Refused { asked: cut(asked), why: cut(why) },
+        EventKind::Refused { request, why } => EventKind::Refused { request: cut(request), why: cut(why) },
         EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
             let gaps = gaps.into_iter().take(GAPS_MAX).map(cut).collect();
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }
         }
-        EventKind::RolloutMoved { id, to, edge, stage, words } => {
-            EventKind::RolloutMoved { id, to, edge: cut(edge), stage, words: cut(words) }
+        EventKind::RolloutMoved { id, to, edge, stage, message } => {
+            EventKind::RolloutMoved { id, to, edge: cut(edge), stage, message: cut(message) }
         }
         EventKind::Acked { node, resource_type, version, generation } => {
             EventKind::Acked { node: cut(node), resource_type: cut(resource_type), version: cut(version), generation }
         }
-        EventKind::Nacked { node, resource_type, version, words } => EventKind::Nacked {
+        EventKind::Nacked { node, resource_type, version, message } => EventKind::Nacked {
             node: cut(node),
             resource_type: cut(resource_type),
             version: cut(version),
-            words: cut(words),
+            message: cut(message),
         },
         EventKind::AlarmRaised { alarm } => EventKind::AlarmRaised { alarm: cut(alarm) },
         EventKind::AlarmCleared { alarm } => EventKind::AlarmCleared { alarm: cut(alarm) },
-        EventKind::VerdictChanged { accused, from, to, evidence } => {
-            EventKind::VerdictChanged { accused: cut(accused), from, to, evidence: cut(evidence) }
+        EventKind::VerdictChanged { subject: subject_name, from, to, evidence } => {
+            EventKind::VerdictChanged { subject: cut(subject_name), from, to, evidence: cut(evidence) }
         }
-        EventKind::FindingChanged { about, finding, stands, evidence } => {
-            EventKind::FindingChanged { about: cut(about), finding: cut(finding), stands, evidence: cut(evidence) }
+        EventKind::FindingChanged { about, finding, active, evidence } => {
+            EventKind::FindingChanged { about: cut(about), finding: cut(finding), active, evidence: cut(evidence) }
         }
-        EventKind::DatabaseOrdered { database, order } => {
-            EventKind::DatabaseOrdered { database: cut(database), order: cut(order) }
+        EventKind::DatabaseCommand { database, command } => {
+            EventKind::DatabaseCommand { database: cut(database), command: cut(command) }
         }
         EventKind::Started { version } => EventKind::Started { version: cut(version) },
         same @ (EventKind::DrainRequested { .. }
@@ -179,22 +179,22 @@ fn bounded(Event { subject, reason, kind, decision }: Event) -> Event {
         | EventKind::RampsPaused
         | EventKind::RampsResumed
         | EventKind::RampsAborted
-        | EventKind::ApiSaid { .. }
-        | EventKind::ApiWordEnded { .. }
+        | EventKind::ApiOverrideSet { .. }
+        | EventKind::ApiOverrideEnded { .. }
         | EventKind::TermTaken { .. }) => same,
     };
-    Event { subject: Subject(cut(subject.0)), reason: cut(reason), kind, decision }
+    Event { subject: Principal(cut(subject.0)), reason: cut(reason), kind, decision }
 }
 
-fn told(sequence: u64, now: Now, event: &Event) -> Told {
-    let (kind, about, by) = words(&event.kind, &event.subject.0);
+fn notification(sequence: u64, now: Now, event: &Event) -> EventNotification {
+    let (kind, about, by) = describe(&event.kind, &event.subject.0);
     let decision = event.decision;
-    Told { sequence, at: now.wall, mono: now.mono, decision, kind, about, by, text: event.sentence() }
+    EventNotification { sequence, at: now.wall, mono: now.mono, decision, kind, about, by, text: event.sentence() }
 }
 
 /// Builds the notification for a decision.
-pub(crate) fn told_decision(sequence: u64, mono: Mono, decision: &Decision) -> Told {
-    Told {
+pub(crate) fn decision_notification(sequence: u64, mono: Mono, decision: &Decision) -> EventNotification {
+    EventNotification {
         sequence,
         at: decision.at,
         mono,
@@ -208,36 +208,38 @@ pub(crate) fn told_decision(sequence: u64, mono: Mono, decision: &Decision) -> T
 
 /// Rebuilds the notification for a journal entry. Monotonic time is not persisted.
 #[must_use]
-pub fn told_again(entry: &Entry) -> Told {
+pub fn notification_from_entry(entry: &Entry) -> EventNotification {
     let then = Now { mono: Mono(0), wall: entry.at };
     match &entry.body {
-        EntryBody::Decision(decision) => told_decision(entry.sequence, then.mono, decision),
-        EntryBody::Event(event) => told(entry.sequence, then, event),
+        EntryBody::Decision(decision) => decision_notification(entry.sequence, then.mono, decision),
+        EntryBody::Event(event) => notification(entry.sequence, then, event),
     }
 }
 
 /// Returns an event's kind, subject and actor for its notification.
-fn words(kind: &EventKind, subject: &str) -> (&'static str, String, Option<String>) {
+fn describe(kind: &EventKind, subject: &str) -> (&'static str, String, Option<String>) {
     let by = Some(subject.to_owned());
     match kind {
-        EventKind::DrainRequested { place, .. } => ("drain", place.to_string(), by),
-        EventKind::Restored { place, .. } => ("restore", place.to_string(), by),
-        EventKind::DrainExpired { place, .. } => ("expiry", place.to_string(), None),
+        EventKind::DrainRequested { location, .. } => ("drain", location.to_string(), by),
+        EventKind::Restored { location, .. } => ("restore", location.to_string(), by),
+        EventKind::DrainExpired { location, .. } => ("expiry", location.to_string(), None),
         EventKind::AutomationPaused { kind, .. } | EventKind::AutomationResumed { kind } => {
-            ("automation", kind.word().to_owned(), by)
+            ("automation", kind.as_str().to_owned(), by)
         }
         EventKind::ConfigReloaded { to, .. } => ("config", to.to_string(), by),
         EventKind::RolloutMoved { to, .. } => ("rollout", to.to_string(), by),
-        EventKind::Refused { asked, .. } => ("refused", asked.clone(), by),
+        EventKind::Refused { request, .. } => ("refused", request.clone(), by),
         EventKind::Acked { node, .. } => ("acked", node.clone(), None),
         EventKind::Nacked { node, .. } => ("nacked", node.clone(), None),
         EventKind::AlarmRaised { alarm } | EventKind::AlarmCleared { alarm } => ("alarm", alarm.clone(), None),
-        EventKind::VerdictChanged { accused, .. } => ("verdict", accused.clone(), None),
+        EventKind::VerdictChanged { subject: subject_name, .. } => ("verdict", subject_name.clone(), None),
         EventKind::FindingChanged { about, .. } => ("finding", about.clone(), None),
         EventKind::ProberInvited { vantage, .. } => ("join", vantage.to_string(), by),
-        EventKind::DatabaseOrdered { database, .. } => ("promotion", database.clone(), None),
+        EventKind::DatabaseCommand { database, .. } => ("promotion", database.clone(), None),
         EventKind::ProberJoined { vantage } => ("join", vantage.to_string(), None),
-        EventKind::ApiSaid { provider, .. } | EventKind::ApiWordEnded { provider } => ("api", provider.to_string(), by),
+        EventKind::ApiOverrideSet { provider, .. } | EventKind::ApiOverrideEnded { provider } => {
+            ("api", provider.to_string(), by)
+        }
         EventKind::RampsPaused | EventKind::RampsResumed | EventKind::RampsAborted => ("ramp", String::new(), by),
         EventKind::TermTaken { .. } | EventKind::Started { .. } => ("server", String::new(), None),
     }

@@ -1,6 +1,6 @@
 //! Store keys, and the encodings of the journal end and the configuration documents.
 
-use tidegate_store::record::Link;
+use tidegate_store::record::ChainLink;
 
 /// End of the journal: every transaction compares and rewrites it, so that two servers can never both write.
 pub const END: &str = "tidegate/v1/end";
@@ -11,7 +11,7 @@ pub const INTENTS: &str = "tidegate/v1/intents";
 /// Term of the newest server, eight bytes big-endian.
 pub const TERM: &str = "tidegate/v1/term";
 /// The leader and its heartbeat.
-pub const DRIVER: &str = "tidegate/v1/driver";
+pub const LEADER: &str = "tidegate/v1/driver";
 /// Prefix of the member list: one row per server that shares the store, keyed by name.
 pub const SERVERS: &str = "tidegate/v1/server/";
 /// Root blob of the configuration's documents, 32 bytes.
@@ -28,7 +28,7 @@ pub const POOLS: &str = "tidegate/v1/pool/";
 /// The store's layout version, four bytes big-endian. Absent in stores that predate versioning.
 pub const LAYOUT: &str = "tidegate/v1/layout";
 /// The layout that this build writes. It also reads the previous one.
-pub const LAYOUT_NOW: u32 = 1;
+pub const CURRENT_LAYOUT: u32 = 1;
 /// Present while a backup is being restored, so that no server starts on a partial store.
 pub const RESTORING: &str = "tidegate/v1/restoring";
 /// Prefix of each server's start counter, eight bytes big-endian.
@@ -57,7 +57,7 @@ pub fn config(id: u64) -> String {
 
 /// The end of the journal as bytes: format 1, sequence, hash.
 #[must_use]
-pub fn encode_end(end: &Link) -> Vec<u8> {
+pub fn encode_end(end: &ChainLink) -> Vec<u8> {
     let mut bytes = vec![1];
     bytes.extend(end.sequence.to_be_bytes());
     bytes.extend(end.hash);
@@ -65,11 +65,11 @@ pub fn encode_end(end: &Link) -> Vec<u8> {
 }
 /// The end of the journal from bytes; none for another format.
 #[must_use]
-pub fn decode_end(bytes: &[u8]) -> Option<Link> {
+pub fn decode_end(bytes: &[u8]) -> Option<ChainLink> {
     let (format, rest) = bytes.split_first()?;
     let sequence = u64::from_be_bytes(rest.get(..8)?.try_into().ok()?);
     let hash = rest.get(8..)?.try_into().ok()?;
-    (*format == 1).then_some(Link { sequence, hash })
+    (*format == 1).then_some(ChainLink { sequence, hash })
 }
 
 /// Documents as bytes: format 1, then name and text, each after its length in four bytes big-endian.
@@ -110,8 +110,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_values_come_back() {
-        let end = Link { sequence: 7, hash: [9; 32] };
+    fn end_and_documents_round_trip() {
+        let end = ChainLink { sequence: 7, hash: [9; 32] };
         assert_eq!(decode_end(&encode_end(&end)), Some(end));
         assert_eq!(decode_end(&[1, 2]), None);
         let documents = vec![("a.yaml".to_owned(), b"x: 1".to_vec()), ("b".to_owned(), Vec::new())];
@@ -124,12 +124,12 @@ mod tests {
     }
     /// The previous version reads these during a rolling upgrade.
     #[test]
-    fn bytes_and_keys_stay() {
+    fn encodings_and_keys_are_stable() {
         let end = [&[1, 0, 0, 0, 0, 0, 0, 1, 2][..], &[9; 32]].concat();
-        assert_eq!(encode_end(&Link { sequence: 258, hash: [9; 32] }), end);
+        assert_eq!(encode_end(&ChainLink { sequence: 258, hash: [9; 32] }), end);
         assert_eq!(encode_documents(&[("a".to_owned(), b"x: 1".to_vec())]), b"\x01\0\0\0\x01a\0\0\0\x04x: 1");
         let numbered = [journal(255), decision(16), config(1)];
-        let named = [END, PLAN, INTENTS, TERM, DRIVER, SERVERS, DOCUMENTS, ROLLOUT, RESOLVED, LAYOUT, RESTORING, START];
+        let named = [END, PLAN, INTENTS, TERM, LEADER, SERVERS, DOCUMENTS, ROLLOUT, RESOLVED, LAYOUT, RESTORING, START];
         let all = named.into_iter().chain(numbered.iter().map(String::as_str));
         assert_eq!(
             all.filter_map(|key| key.strip_prefix("tidegate/v1/")).collect::<Vec<_>>().join(" "),

@@ -37,12 +37,12 @@ impl Outbox {
     /// Queues an event for the journal and notifies subscribers.
     pub(crate) fn note(&mut self, now: Now, subject: &str, reason: &str, kind: EventKind) {
         let told = self.journal.note(now, event(subject, reason, kind));
-        self.out.push(Effect::Tell(told));
+        self.out.push(Effect::Notify(told));
     }
 
     /// Like `note`, for an event that belongs to a decision.
     pub(crate) fn note_of(&mut self, now: Now, subject: &str, decision: Option<u64>, kind: EventKind) {
         let told = self.journal.note(now, Event { decision, ..event(subject, "", kind) });
-        self.out.push(Effect::Tell(told));
+        self.out.push(Effect::Notify(told));
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! The caller opens the store. Damaged data is reported as an error, never guessed at.
 
-use crate::protocol::effect::{Claim, Identity};
-use crate::protocol::input::{Candidate, Head, Input, Led, Loaded, Stored};
-use crate::storage::history::{self, ReadError};
+use crate::protocol::effect::{LeaderClaim, ServerIdentity};
+use crate::protocol::input::{CampaignResult, Candidate, HeadRead, Input, LoadedState, WriteResult};
+use crate::storage::history::{self, JournalReadError};
 use crate::storage::keys;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -12,8 +12,8 @@ use std::iter;
 use std::net::IpAddr;
 use tidegate_domain::Fleet;
 use tidegate_store::record::{
-    BlobError, BlobHash, CommittedPlan, Decision, Driver, EntryBody, Rollout, assemble, chunk, decode_committed_plan,
-    decode_driver, decode_fleet, decode_named_intents, decode_rollout, encode_driver, parts_of,
+    BlobError, BlobHash, CommittedPlan, Decision, EntryBody, LeaderRow, Rollout, assemble, chunk,
+    decode_committed_plan, decode_driver, decode_fleet, decode_named_intents, decode_rollout, encode_driver, parts_of,
 };
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn, Urgency};
 
@@ -26,23 +26,23 @@ pub fn write(
     blobs: &[(BlobHash, Vec<u8>)],
     safety: bool,
     term: Option<u64>,
-) -> Stored {
+) -> WriteResult {
     let urgency = if safety { Urgency::Safety } else { Urgency::Ordinary };
     if let Err(error) = store.put_blobs(blobs, urgency) {
-        return answer(&error);
+        return write_failure(&error);
     }
     let mut txn = Txn::of(puts.into_iter().map(|(key, value)| Op::put(key, value)).collect())
-        .when(keys::END, stands(end_revision));
+        .when(keys::END, revision_is(end_revision));
     // Checking the end is not enough: a new leader rewrites the same end, which a write with an unknown outcome would
     // take for its own.
     if let Some(term) = term {
-        txn = txn.when(keys::TERM, own(term));
+        txn = txn.when(keys::TERM, term_is(term));
     }
     txn.urgency = urgency;
     match store.txn(txn) {
-        Ok(outcome) if outcome.succeeded => Stored::Done { revision: outcome.revision },
-        Ok(_) => Stored::Lost,
-        Err(error) => answer(&error),
+        Ok(outcome) if outcome.succeeded => WriteResult::Done { revision: outcome.revision },
+        Ok(_) => WriteResult::Conflict,
+        Err(error) => write_failure(&error),
     }
 }
 
@@ -50,48 +50,48 @@ pub fn write(
 ///
 /// # Errors
 /// When the store does not answer, or the row is damaged.
-pub fn driver(store: &dyn Store) -> Result<(u64, Option<Driver>), ReadError> {
-    driver_of(store.get(keys::DRIVER)?.as_ref())
+pub fn leader(store: &dyn Store) -> Result<(u64, Option<LeaderRow>), JournalReadError> {
+    leader_of(store.get(keys::LEADER)?.as_ref())
 }
 
-fn driver_of(row: Option<&Row>) -> Result<(u64, Option<Driver>), ReadError> {
+fn leader_of(row: Option<&Row>) -> Result<(u64, Option<LeaderRow>), JournalReadError> {
     let Some(row) = row else { return Ok((0, None)) };
-    let driver = decode_driver(&row.value).map_err(|why| damaged(format!("the leader's row ({why})")))?;
-    Ok((row.modified, Some(driver)))
+    let leader_row = decode_driver(&row.value).map_err(|why| damaged(format!("the leader's row ({why})")))?;
+    Ok((row.modified, Some(leader_row)))
 }
 
 /// The head keys, which point to everything else.
-const NAMES: [&str; 8] =
-    [keys::DRIVER, keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::END, keys::TERM, keys::RESTORING];
+const HEAD_KEYS: [&str; 8] =
+    [keys::LEADER, keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::END, keys::TERM, keys::RESTORING];
 
 /// A consistent snapshot of the head keys, read in one request because the store may be far away.
 #[derive(Debug, Clone)]
-pub struct Stands(BTreeMap<&'static str, Row>);
+pub struct HeadSnapshot(BTreeMap<&'static str, Row>);
 
-impl Stands {
+impl HeadSnapshot {
     /// Reads the current values.
     ///
     /// # Errors
     /// When the store does not answer.
     pub fn read(store: &dyn Store) -> Result<Self, StoreError> {
-        let rows = NAMES.into_iter().zip(store.get_all(&NAMES)?);
+        let rows = HEAD_KEYS.into_iter().zip(store.get_all(&HEAD_KEYS)?);
         Ok(Self(rows.filter_map(|(key, row)| Some((key, row?))).collect()))
     }
     /// Returns the leader row and the revision that wrote it, or 0 if there was no leader.
     ///
     /// # Errors
     /// When the row is damaged.
-    pub fn driver(&self) -> Result<(u64, Option<Driver>), ReadError> {
-        driver_of(self.0.get(keys::DRIVER))
+    pub fn leader(&self) -> Result<(u64, Option<LeaderRow>), JournalReadError> {
+        leader_of(self.0.get(keys::LEADER))
     }
     /// Returns the root hash of the stored configuration documents, or `None` for an empty store.
     ///
     /// # Errors
     /// When the hash is damaged.
-    pub fn documents(&self) -> Result<Option<BlobHash>, ReadError> {
+    pub fn documents(&self) -> Result<Option<BlobHash>, JournalReadError> {
         self.root(keys::DOCUMENTS)
     }
-    fn root(&self, key: &str) -> Result<Option<BlobHash>, ReadError> {
+    fn root(&self, key: &str) -> Result<Option<BlobHash>, JournalReadError> {
         root_of_row(key, self.0.get(key))
     }
     fn written(&self, key: &str) -> u64 {
@@ -101,52 +101,53 @@ impl Stands {
 
 /// The head revisions that a server last saw in a shared store.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Heads {
-    driver: Option<u64>,
+pub struct HeadPoller {
+    leader: Option<u64>,
     /// Revisions of the plan, the intents, the documents and the latest rollout.
-    stands: Option<[u64; 4]>,
+    revisions: Option<[u64; 4]>,
 }
 
 /// Changes since the last poll.
 #[derive(Debug)]
-pub struct News {
-    /// The leader row if it changed, for `Input::Driver`.
-    pub driver: Option<(u64, Option<Driver>)>,
+pub struct HeadChanges {
+    /// The leader row if it changed, for `Input::Leader`.
+    pub leader: Option<(u64, Option<LeaderRow>)>,
     /// Whether persisted state changed and must be read for `Input::Followed`.
-    pub stands: bool,
+    pub state_changed: bool,
     /// The head keys that point to that state.
-    pub names: Stands,
+    pub heads: HeadSnapshot,
 }
 
-impl Heads {
+impl HeadPoller {
     /// Polls the store. Each change is reported once, so call [`Self::forget`] if the result could not be used.
     ///
     /// # Errors
     /// When the store does not answer, or the leader row is damaged. Nothing is marked as seen.
-    pub fn look(&mut self, store: &dyn Store) -> Result<News, ReadError> {
-        let names = Stands::read(store)?;
-        let (revision, driver) = names.driver()?;
-        let written = [keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT].map(|key| names.written(key));
-        let driver = (self.driver.replace(revision) != Some(revision)).then_some((revision, driver));
-        Ok(News { driver, stands: self.stands.replace(written) != Some(written), names })
+    pub fn poll(&mut self, store: &dyn Store) -> Result<HeadChanges, JournalReadError> {
+        let heads = HeadSnapshot::read(store)?;
+        let (revision, leader_row) = heads.leader()?;
+        let written = [keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT].map(|key| heads.written(key));
+        let leader_row = (self.leader.replace(revision) != Some(revision)).then_some((revision, leader_row));
+        Ok(HeadChanges { leader: leader_row, state_changed: self.revisions.replace(written) != Some(written), heads })
     }
     /// Polls the store and returns the changes as controller inputs. State is `read` only if `follows`, checked after
     /// the poll, is true, because a leader knows its own writes. After an error the changes are reported again.
     ///
     /// # Errors
-    /// Those of [`Self::look`] and of `read`.
-    pub fn news<E: From<ReadError>>(
+    /// Those of [`Self::poll`] and of `read`.
+    pub fn poll_inputs<E: From<JournalReadError>>(
         &mut self,
         store: &dyn Store,
         follows: impl FnOnce() -> bool,
-        read: impl FnOnce(&Stands) -> Result<Loaded, E>,
+        read: impl FnOnce(&HeadSnapshot) -> Result<LoadedState, E>,
     ) -> Result<Vec<Input>, E> {
         let before = *self;
-        let inputs = self.look(store).map_err(E::from).and_then(|news| {
-            let driver = news.driver.map(|(revision, driver)| Input::Driver { revision, driver });
-            let mut inputs: Vec<Input> = driver.into_iter().collect();
-            if news.stands && follows() {
-                inputs.push(Input::Followed(Box::new(read(&news.names)?)));
+        let inputs = self.poll(store).map_err(E::from).and_then(|changes| {
+            let leader_row =
+                changes.leader.map(|(revision, leader_row)| Input::Leader { revision, leader: leader_row });
+            let mut inputs: Vec<Input> = leader_row.into_iter().collect();
+            if changes.state_changed && follows() {
+                inputs.push(Input::Followed(Box::new(read(&changes.heads)?)));
             }
             Ok(inputs)
         });
@@ -161,11 +162,11 @@ impl Heads {
     }
 }
 
-fn own(term: u64) -> Condition {
+fn term_is(term: u64) -> Condition {
     Condition::Value(term.to_be_bytes().to_vec())
 }
 
-fn stands(revision: u64) -> Condition {
+fn revision_is(revision: u64) -> Condition {
     if revision == 0 { Condition::Absent } else { Condition::Modified(revision) }
 }
 
@@ -173,11 +174,11 @@ fn stands(revision: u64) -> Condition {
 ///
 /// # Errors
 /// When the store does not answer, or the term is damaged.
-pub fn term(store: &dyn Store) -> Result<u64, ReadError> {
+pub fn term(store: &dyn Store) -> Result<u64, JournalReadError> {
     term_of(store.get(keys::TERM)?.as_ref())
 }
 
-fn term_of(row: Option<&Row>) -> Result<u64, ReadError> {
+fn term_of(row: Option<&Row>) -> Result<u64, JournalReadError> {
     let Some(row) = row else { return Ok(0) };
     Ok(u64::from_be_bytes(row.value.as_slice().try_into().map_err(|_| damaged("the term"))?))
 }
@@ -188,45 +189,50 @@ fn term_of(row: Option<&Row>) -> Result<u64, ReadError> {
 ///
 /// # Errors
 /// When the store does not answer: the term may have been taken.
-pub fn lead(store: &dyn Store, seen: Claim, me: &Identity, loaded: Loaded) -> Result<Option<(u64, Loaded)>, ReadError> {
+pub fn take_term(
+    store: &dyn Store,
+    seen: LeaderClaim,
+    me: &ServerIdentity,
+    loaded: LoadedState,
+) -> Result<Option<(u64, LoadedState)>, JournalReadError> {
     let term = loaded.term.max(seen.above) + 1;
-    let before = if loaded.term == 0 { Condition::Absent } else { own(loaded.term) };
-    let row = Driver { term, beat: 0, name: me.name.clone(), api: me.api.clone(), yields: false };
+    let before = if loaded.term == 0 { Condition::Absent } else { term_is(loaded.term) };
+    let row = LeaderRow { term, heartbeat: 0, name: me.name.clone(), api: me.api.clone(), stepping_down: false };
     let txn = Txn::of(vec![
-        Op::put(keys::DRIVER, encode_driver(&row)),
+        Op::put(keys::LEADER, encode_driver(&row)),
         Op::put(keys::TERM, term.to_be_bytes()),
         Op::put(keys::END, keys::encode_end(&loaded.end)),
     ]);
-    let end = stands(loaded.end_revision);
+    let end = revision_is(loaded.end_revision);
     let txn = txn.when(keys::END, end).when(keys::TERM, before);
-    let txn = seen.row.into_iter().fold(txn, |txn, row| txn.when(keys::DRIVER, stands(row)));
+    let txn = seen.row.into_iter().fold(txn, |txn, row| txn.when(keys::LEADER, revision_is(row)));
     let outcome = store.txn(txn.urgent())?;
-    Ok(outcome.succeeded.then_some((term, Loaded { end_revision: outcome.revision, term, ..loaded })))
+    Ok(outcome.succeeded.then_some((term, LoadedState { end_revision: outcome.revision, term, ..loaded })))
 }
 
-/// Executes an [`crate::Effect::Lead`]. State is `read` before the term is taken, so that the new leader can send
+/// Executes an [`crate::Effect::Campaign`]. State is `read` before the term is taken, so that the new leader can send
 /// heartbeats immediately.
-pub fn take_over<E: From<ReadError> + Display>(
+pub fn take_over<E: From<JournalReadError> + Display>(
     store: &dyn Store,
-    seen: Claim,
-    me: &Identity,
-    read: impl FnOnce() -> Result<Loaded, E>,
-) -> Led {
-    match read().and_then(|loaded| lead(store, seen, me, loaded).map_err(E::from)) {
-        Ok(Some((term, loaded))) => Led::Taken { term, loaded: Box::new(loaded) },
-        Ok(None) => Led::Refused,
-        Err(error) => Led::Unavailable { words: format!("{error:#}") },
+    seen: LeaderClaim,
+    me: &ServerIdentity,
+    read: impl FnOnce() -> Result<LoadedState, E>,
+) -> CampaignResult {
+    match read().and_then(|loaded| take_term(store, seen, me, loaded).map_err(E::from)) {
+        Ok(Some((term, loaded))) => CampaignResult::Won { term, loaded: Box::new(loaded) },
+        Ok(None) => CampaignResult::Lost,
+        Err(error) => CampaignResult::Unavailable { message: format!("{error:#}") },
     }
 }
 
 /// Writes the leader's heartbeat if its term is still current.
 #[must_use]
-pub fn beat(store: &dyn Store, row: &Driver) -> Stored {
-    let txn = Txn::of(vec![Op::put(keys::DRIVER, encode_driver(row))]);
-    match store.txn(txn.when(keys::TERM, own(row.term)).urgent()) {
-        Ok(outcome) if outcome.succeeded => Stored::Done { revision: outcome.revision },
-        Ok(_) => Stored::Lost,
-        Err(error) => answer(&error),
+pub fn heartbeat(store: &dyn Store, row: &LeaderRow) -> WriteResult {
+    let txn = Txn::of(vec![Op::put(keys::LEADER, encode_driver(row))]);
+    match store.txn(txn.when(keys::TERM, term_is(row.term)).urgent()) {
+        Ok(outcome) if outcome.succeeded => WriteResult::Done { revision: outcome.revision },
+        Ok(_) => WriteResult::Conflict,
+        Err(error) => write_failure(&error),
     }
 }
 
@@ -235,8 +241,8 @@ pub fn beat(store: &dyn Store, row: &Driver) -> Stored {
 /// # Errors
 /// When the store does not answer. The others then notice the missing heartbeats.
 pub fn resign(store: &dyn Store, term: u64) -> Result<(), StoreError> {
-    let txn = Txn::of(vec![Op::delete(keys::DRIVER)]);
-    store.txn(txn.when(keys::TERM, own(term))).map(|_| ())
+    let txn = Txn::of(vec![Op::delete(keys::LEADER)]);
+    store.txn(txn.when(keys::TERM, term_is(term))).map(|_| ())
 }
 
 /// Computes and stores the next start number of the server `name`.
@@ -251,16 +257,16 @@ pub fn number_start(store: &dyn Store, name: &str, next: impl Fn(Option<u64>) ->
     Ok(start)
 }
 
-fn answer(error: &StoreError) -> Stored {
-    let words = error.to_string();
+fn write_failure(error: &StoreError) -> WriteResult {
+    let message = error.to_string();
     match error {
-        StoreError::Full { .. } => Stored::Full { words },
-        _ => Stored::Unavailable { words },
+        StoreError::Full { .. } => WriteResult::Full { message },
+        _ => WriteResult::Unavailable { message },
     }
 }
 
-fn damaged(what: impl Into<String>) -> ReadError {
-    ReadError::Damaged { what: what.into() }
+fn damaged(what: impl Into<String>) -> JournalReadError {
+    JournalReadError::Damaged { what: what.into() }
 }
 
 /// Returns those of the wanted blobs that exist.
@@ -273,7 +279,7 @@ fn blobs(store: &dyn Store, wanted: &[BlobHash]) -> Result<BTreeMap<BlobHash, Ve
 ///
 /// # Errors
 /// When the store does not answer, or a chunk is missing or does not match its hash.
-pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, ReadError> {
+pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, JournalReadError> {
     let broken = |why: BlobError| damaged(format!("the blob {root} ({why})"));
     let mut found = blobs(store, &[root])?;
     let mut others = parts_of(root, |hash| found.get(&hash).cloned()).map_err(broken)?;
@@ -284,11 +290,11 @@ pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, ReadError> {
     assemble(root, |hash| found.get(&hash).cloned()).map_err(broken)
 }
 
-fn root_at(store: &dyn Store, key: &str) -> Result<Option<BlobHash>, ReadError> {
+fn root_at(store: &dyn Store, key: &str) -> Result<Option<BlobHash>, JournalReadError> {
     root_of_row(key, store.get(key)?.as_ref())
 }
 
-fn root_of_row(key: &str, row: Option<&Row>) -> Result<Option<BlobHash>, ReadError> {
+fn root_of_row(key: &str, row: Option<&Row>) -> Result<Option<BlobHash>, JournalReadError> {
     let Some(row) = row else { return Ok(None) };
     let bytes: [u8; 32] = row.value.as_slice().try_into().map_err(|_| damaged(format!("`{key}`")))?;
     Ok(Some(BlobHash(bytes)))
@@ -297,7 +303,7 @@ fn root_of_row(key: &str, row: Option<&Row>) -> Result<Option<BlobHash>, ReadErr
 /// Document names and contents.
 type Documents = Vec<(String, Vec<u8>)>;
 
-/// Computes the root hash that [`Stands::documents`] would return for these documents.
+/// Computes the root hash that [`HeadSnapshot::documents`] would return for these documents.
 #[must_use]
 pub fn root_of(documents: &[(String, Vec<u8>)]) -> Option<BlobHash> {
     chunk(&keys::encode_documents(documents)).ok().map(|c| c.root)
@@ -307,7 +313,7 @@ pub fn root_of(documents: &[(String, Vec<u8>)]) -> Option<BlobHash> {
 ///
 /// # Errors
 /// When the store does not answer, or they are damaged.
-pub fn documents(store: &dyn Store) -> Result<Option<Documents>, ReadError> {
+pub fn documents(store: &dyn Store) -> Result<Option<Documents>, JournalReadError> {
     root_at(store, keys::DOCUMENTS)?.map(|root| documents_of(store, root)).transpose()
 }
 
@@ -315,7 +321,7 @@ pub fn documents(store: &dyn Store) -> Result<Option<Documents>, ReadError> {
 ///
 /// # Errors
 /// When the store does not answer, or they are missing or damaged.
-pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, ReadError> {
+pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, JournalReadError> {
     let bytes = body(store, root)?;
     keys::decode_documents(&bytes).ok_or_else(|| damaged("the configuration"))
 }
@@ -343,20 +349,20 @@ pub fn resolved(store: &dyn Store) -> BTreeMap<String, Vec<IpAddr>> {
 ///
 /// # Errors
 /// When the store is full or does not answer.
-pub fn keep_resolved(
+pub fn save_resolved(
     store: &dyn Store,
     resolved: &BTreeMap<String, Vec<IpAddr>>,
     term: Option<u64>,
 ) -> Result<(), StoreError> {
-    let (mut parts, mut room) = (vec![Vec::new()], RESOLVED_BYTES);
+    let (mut parts, mut remaining) = (vec![Vec::new()], RESOLVED_BYTES);
     for (host, all) in resolved {
         let lines = all.iter().map(|a| format!("{a}\n")).collect::<String>().into_bytes();
         let bytes = host.len() + lines.len() + 8;
-        if bytes > room {
+        if bytes > remaining {
             parts.push(Vec::new());
-            room = RESOLVED_BYTES;
+            remaining = RESOLVED_BYTES;
         }
-        room = room.saturating_sub(bytes);
+        remaining = remaining.saturating_sub(bytes);
         if let Some(part) = parts.last_mut() {
             part.push((host.clone(), lines));
         }
@@ -364,48 +370,53 @@ pub fn keep_resolved(
     let puts = parts.iter().enumerate().map(|(n, part)| Op::put(resolved_key(n), keys::encode_documents(part)));
     let unused = (parts.len()..RESOLVED_KEYS).map(|n| Op::delete(resolved_key(n)));
     let txn = Txn::of(puts.chain(unused).collect());
-    store.txn(term.into_iter().fold(txn, |txn, term| txn.when(keys::TERM, own(term)))).map(|_| ())
+    store.txn(term.into_iter().fold(txn, |txn, term| txn.when(keys::TERM, term_is(term)))).map(|_| ())
 }
 
 /// Writes or deletes the last known state of a pool, unless `term` is over.
 ///
 /// # Errors
 /// When the store is full or does not answer.
-pub fn keep_pool(store: &dyn Store, key: &str, value: Option<Vec<u8>>, term: u64) -> Result<(), StoreError> {
+pub fn save_pool(store: &dyn Store, key: &str, value: Option<Vec<u8>>, term: u64) -> Result<(), StoreError> {
     let op = value.map_or_else(|| Op::delete(key), |value| Op::put(key, value));
-    store.txn(Txn::of(vec![op]).when(keys::TERM, own(term))).map(|_| ())
+    store.txn(Txn::of(vec![op]).when(keys::TERM, term_is(term))).map(|_| ())
 }
 
 /// Loads the controller's initial state. `version` is the software version.
 ///
 /// # Errors
 /// When the store does not answer, or anything in it is damaged.
-pub fn load(store: &dyn Store, candidate: Candidate, version: &str) -> Result<Loaded, ReadError> {
-    load_of(store, &Stands::read(store)?, candidate, version)
+pub fn load(store: &dyn Store, candidate: Candidate, version: &str) -> Result<LoadedState, JournalReadError> {
+    load_of(store, &HeadSnapshot::read(store)?, candidate, version)
 }
 
 /// Like [`load`], from head keys that were already read.
 ///
 /// # Errors
 /// Those of [`load`].
-pub fn load_of(store: &dyn Store, names: &Stands, candidate: Candidate, version: &str) -> Result<Loaded, ReadError> {
-    if names.0.contains_key(keys::RESTORING) {
-        return Err(ReadError::HalfRestored);
+pub fn load_of(
+    store: &dyn Store,
+    heads: &HeadSnapshot,
+    candidate: Candidate,
+    version: &str,
+) -> Result<LoadedState, JournalReadError> {
+    if heads.0.contains_key(keys::RESTORING) {
+        return Err(JournalReadError::HalfRestored);
     }
-    let (end, end_revision) = history::end_of(names.0.get(keys::END))?;
-    let committed = names.root(keys::PLAN)?.map(|root| plan(store, root)).transpose()?;
-    let fleet_then = committed.as_ref().map(|c| fleet_of(store, c)).transpose()?;
-    let term = term_of(names.0.get(keys::TERM))?;
-    let intents = names.0.get(keys::INTENTS).map(|row| decode_named_intents(&row.value)).transpose();
+    let (end, end_revision) = history::end_of(heads.0.get(keys::END))?;
+    let committed = heads.root(keys::PLAN)?.map(|root| plan(store, root)).transpose()?;
+    let committed_fleet = committed.as_ref().map(|c| fleet_of(store, c)).transpose()?;
+    let term = term_of(heads.0.get(keys::TERM))?;
+    let intents = heads.0.get(keys::INTENTS).map(|row| decode_named_intents(&row.value)).transpose();
     let intents = intents.map_err(|why| damaged(format!("the record of operator intents ({why})")))?;
     let (decision_sequence, decision) = match &committed {
         None => (0, None),
         Some(committed) => decision(store, committed.decision, end.sequence)?,
     };
-    let rollout = names.0.get(keys::ROLLOUT).map(|row| decode_rollout(&row.value)).transpose();
+    let rollout = heads.0.get(keys::ROLLOUT).map(|row| decode_rollout(&row.value)).transpose();
     let rollout = rollout.map_err(|why| damaged(format!("`{}` ({why})", keys::ROLLOUT)))?;
-    let root = rollout.as_ref().filter(|r| r.stage.is_trial()).and_then(|r| r.plan);
-    let trial = match root {
+    let root = rollout.as_ref().filter(|r| r.stage.is_canary()).and_then(|r| r.plan);
+    let canary = match root {
         None => None,
         Some(root) => {
             let plan = plan(store, root)?;
@@ -413,18 +424,18 @@ pub fn load_of(store: &dyn Store, names: &Stands, candidate: Candidate, version:
             Some((plan, fleet))
         }
     };
-    let (documents, version) = (names.documents()?, version.to_owned());
-    Ok(Loaded {
+    let (documents, version) = (heads.documents()?, version.to_owned());
+    Ok(LoadedState {
         end_revision,
         end,
         term,
         committed,
-        fleet_then,
+        committed_fleet,
         decision_sequence,
         decision,
         intents,
         rollout,
-        trial,
+        canary,
         documents,
         candidate,
         version,
@@ -435,7 +446,7 @@ pub fn load_of(store: &dyn Store, names: &Stands, candidate: Candidate, version:
 ///
 /// # Errors
 /// When the store does not answer, or a row is damaged.
-pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, ReadError> {
+pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, JournalReadError> {
     let (_, rows) = store.range(keys::CONFIG)?;
     let each =
         rows.iter().map(|(key, row)| decode_rollout(&row.value).map_err(|why| damaged(format!("`{key}` ({why})"))));
@@ -444,12 +455,12 @@ pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, ReadError> {
 
 /// Returns the committed plan's decision and its journal sequence. It is usually among the last entries before `end`,
 /// so those are fetched with the index to save a round trip.
-fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decision>), ReadError> {
+fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decision>), JournalReadError> {
     const LAST: u64 = 8;
     let last: Vec<u64> = (end.saturating_sub(LAST) + 1..=end).collect();
-    let names: Vec<String> = iter::once(keys::decision(id)).chain(last.iter().map(|n| keys::journal(*n))).collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut rows = store.get_all(&names)?.into_iter();
+    let heads: Vec<String> = iter::once(keys::decision(id)).chain(last.iter().map(|n| keys::journal(*n))).collect();
+    let heads: Vec<&str> = heads.iter().map(String::as_str).collect();
+    let mut rows = store.get_all(&heads)?.into_iter();
     let index = rows.next().flatten().and_then(|row| Some(u64::from_be_bytes(row.value.try_into().ok()?)));
     let sequence = index.ok_or_else(|| damaged(format!("the index of decision {id}")))?;
     let row = match last.into_iter().zip(rows).find(|(number, _)| *number == sequence) {
@@ -468,23 +479,23 @@ fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decisio
 ///
 /// # Errors
 /// When the read fails. The outcome then stays unknown.
-pub fn head(store: &dyn Store) -> Result<Head, ReadError> {
-    history::end_at(store).map(|(end, revision)| Head::Is { end, revision })
+pub fn head(store: &dyn Store) -> Result<HeadRead, JournalReadError> {
+    history::end_at(store).map(|(end, revision)| HeadRead::Found { end, revision })
 }
 
 /// Returns the committed plan, or `None` before the first.
 ///
 /// # Errors
 /// When the store does not answer, or the plan is damaged.
-pub fn committed(store: &dyn Store) -> Result<Option<CommittedPlan>, ReadError> {
+pub fn committed(store: &dyn Store) -> Result<Option<CommittedPlan>, JournalReadError> {
     root_at(store, keys::PLAN)?.map(|root| plan(store, root)).transpose()
 }
 
-fn plan(store: &dyn Store, root: BlobHash) -> Result<CommittedPlan, ReadError> {
+fn plan(store: &dyn Store, root: BlobHash) -> Result<CommittedPlan, JournalReadError> {
     decode_committed_plan(&body(store, root)?).map_err(|why| damaged(format!("the plan ({why})")))
 }
 
-fn fleet_of(store: &dyn Store, committed: &CommittedPlan) -> Result<Fleet, ReadError> {
+fn fleet_of(store: &dyn Store, committed: &CommittedPlan) -> Result<Fleet, JournalReadError> {
     decode_fleet(&body(store, committed.fleet_blob)?).map_err(|why| damaged(format!("the fleet ({why})")))
 }
 

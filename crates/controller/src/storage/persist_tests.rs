@@ -2,8 +2,8 @@
 
 use super::*;
 use tidegate_domain::Millis;
-use tidegate_store::conformance::Hand;
-use tidegate_store::{Changed, LeaseId, Memory, Reason, Row, Snapshot, StoreHealth, TxnOutcome, Watch};
+use tidegate_store::conformance::ManualClock;
+use tidegate_store::{LeaseId, Memory, Row, Snapshot, StoreHealth, TxnOutcome, UnavailableReason, Watch, WriteEffect};
 
 /// A store whose blob reads time out.
 #[derive(Debug)]
@@ -11,7 +11,7 @@ struct WithoutBlobs(Memory);
 
 impl Store for WithoutBlobs {
     fn get_blob(&self, _: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
-        Err(StoreError::unavailable(Reason::TimedOut, "no answer in 1s", Changed::No))
+        Err(StoreError::unavailable(UnavailableReason::TimedOut, "no answer in 1s", WriteEffect::No))
     }
     fn revision(&self) -> Result<u64, StoreError> {
         self.0.revision()
@@ -55,29 +55,29 @@ impl Store for WithoutBlobs {
 }
 
 #[test]
-fn a_blob_that_is_not_answered_is_not_called_damaged() {
-    let store = WithoutBlobs(Memory::new(Hand::default().clock(), 64));
+fn blob_read_timeout_is_not_reported_as_damage() {
+    let store = WithoutBlobs(Memory::new(ManualClock::default().clock(), 64));
     let kept = chunk(b"a plan").unwrap();
     for (_, bytes) in &kept.blobs {
         store.put_blob(bytes, Urgency::Ordinary).unwrap();
     }
     let away = body(&store, kept.root).unwrap_err();
-    assert!(matches!(away, ReadError::Store(StoreError::Unavailable { .. })), "{away}");
+    assert!(matches!(away, JournalReadError::Store(StoreError::Unavailable { .. })), "{away}");
     assert_eq!(body(&store.0, kept.root).unwrap(), b"a plan");
     let missing = body(&store.0, BlobHash([7; 32])).unwrap_err();
     assert!(missing.to_string().contains("restore a copy of the store"), "{missing}");
 }
 
 #[test]
-fn addresses_of_more_names_than_a_key_holds_are_kept_and_forgotten() {
-    let store = Memory::new(Hand::default().clock(), 64);
+fn resolved_addresses_span_several_keys_and_shrink_again() {
+    let store = Memory::new(ManualClock::default().clock(), 64);
     let of = |count: usize| -> BTreeMap<String, Vec<IpAddr>> {
         let name = |n| format!("a-rather-long-host-name-of-an-endpoint-{n}.example");
         (0..count).map(|n| (name(n), vec![[192, 0, 2, 1].into(), [192, 0, 2, 2].into()])).collect()
     };
     for count in [10, 2_000, 10, 0] {
-        keep_resolved(&store, &of(count), None).unwrap();
+        save_resolved(&store, &of(count), None).unwrap();
         assert_eq!(resolved(&store), of(count));
     }
-    assert!(keep_resolved(&store, &of(20_000), None).is_err());
+    assert!(save_resolved(&store, &of(20_000), None).is_err());
 }

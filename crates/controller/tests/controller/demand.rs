@@ -12,7 +12,7 @@ fn report(w: &mut World, seconds: u64, per_cent: impl Fn(u64) -> u64) {
             let load = |c: usize| {
                 let declared = fleet.demand(ClassIx::from(c), GroupIx::from(g)).0;
                 let issued = declared * per_cent(second) / 100_000;
-                let places = vec![PlaceLoad {
+                let regions = vec![RegionLoad {
                     region: "aws/us-east-1".to_owned(),
                     issued,
                     errors: 0,
@@ -20,11 +20,11 @@ fn report(w: &mut World, seconds: u64, per_cent: impl Fn(u64) -> u64) {
                     timed: 0,
                     took: Millis(0),
                 }];
-                ClassLoad { class: fleet.class_name(ClassIx::from(c)), interval: Millis(1_000), dropped: 0, places }
+                ClassLoad { class: fleet.class_name(ClassIx::from(c)), interval: Millis(1_000), dropped: 0, regions }
             };
             let classes = (0..fleet.classes.len()).map(load).collect();
             let (edge, group) = (format!("edge-{g}"), group.name.to_string());
-            w.feed(vec![Input::Load(LoadIn::Reported {
+            w.feed(vec![Input::Load(LoadEvent::Reported {
                 edge,
                 group,
                 stream: 1,
@@ -39,12 +39,12 @@ fn report(w: &mut World, seconds: u64, per_cent: impl Fn(u64) -> u64) {
 fn shed(w: &World, class: &str, group: &str) -> u16 {
     match w.split(class, group).serving {
         Serving::Routed { shed } => shed.get(),
-        Serving::WrongJurisdiction | Serving::NoPlace => 0,
+        Serving::WrongJurisdiction | Serving::NoRegion => 0,
     }
 }
 
 #[test]
-fn an_overload_that_nobody_declared_sheds_the_low_class_only_until_the_reports_end() {
+fn undeclared_overload_sheds_only_the_low_class_until_reports_stop() {
     let mut w = World::settled(payroll(&[]));
     let before = w.plan();
     report(&mut w, 20, |_| 100);

@@ -20,7 +20,7 @@ fn of<'a>(w: &'a World, kind: &'a str, found: &'a str, by: &'a str) -> impl Iter
 }
 
 #[test]
-fn a_down_is_counted_from_when_two_providers_agree() {
+fn latency_counts_from_when_two_providers_agree() {
     let mut w = settled();
     w.kill("aws");
     let died = w.clock;
@@ -41,7 +41,7 @@ fn a_down_is_counted_from_when_two_providers_agree() {
 }
 
 #[test]
-fn who_died_with_an_accusation_says_nothing_of_the_next_outage() {
+fn last_report_of_a_dead_vantage_does_not_affect_the_next_outage() {
     let mut w = settled();
     let (liar, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
     w.blind.insert(liar, BTreeSet::from([aws]));
@@ -59,7 +59,7 @@ fn who_died_with_an_accusation_says_nothing_of_the_next_outage() {
 
 /// The vantage is wrong for a long time before the real outage.
 #[test]
-fn one_voice_alone_begins_nothing() {
+fn single_vantage_does_not_start_the_clock() {
     let mut w = settled();
     let (liar, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
     w.blind.insert(liar, BTreeSet::from([aws]));
@@ -71,7 +71,7 @@ fn one_voice_alone_begins_nothing() {
 }
 
 #[test]
-fn what_is_down_and_for_a_while_unknown_is_found_once() {
+fn outage_interrupted_by_unknown_is_detected_once() {
     let mut w = settled();
     w.kill("aws");
     w.run(20_000);
@@ -89,14 +89,14 @@ fn what_is_down_and_for_a_while_unknown_is_found_once() {
 }
 
 #[test]
-fn what_the_edges_find_is_told_apart() {
+fn edge_detections_are_labelled_separately() {
     let (place, soon) = ("aws/eu-central-1", Millis(10_000));
     for (per_mille, found) in [(1_000, "down"), (120, "gray")] {
         let mut w = settled();
         w.edges = true;
         w.run(10_000);
         let at = w.region(place);
-        w.erring.insert(at, per_mille);
+        w.error_rates.insert(at, per_mille);
         w.run(12_000);
         let of_places: Vec<Millis> = of(&w, "place", found, "edges").collect();
         assert!(of_places.len() == 1 && of_places[0] < soon, "{found}: {:?}", w.detected);
@@ -105,13 +105,13 @@ fn what_the_edges_find_is_told_apart() {
 }
 
 #[test]
-fn a_path_that_is_lost_is_told_too() {
+fn lost_path_is_measured() {
     let mut w = settled();
     let at = w.region("aws/us-east-1");
     // Only the vantages near the German clients lose the path.
     let fleet = w.fleet();
     let group = fleet.group(&Name::new("edge-de").unwrap()).unwrap();
-    for v in tidegate_planner::health::near(&fleet, group) {
+    for v in tidegate_planner::health::probers_near(&fleet, group) {
         w.blind.insert(v.at(), BTreeSet::from([at]));
     }
     w.run(10_000);

@@ -1,7 +1,7 @@
 //! Runs random histories of reports, drains, restores, pauses, reloads, store failures and restarts. The checks of
 //! `world::checks` run after every step, and each publication is checked as it happens.
 
-use crate::world::shell::Fault;
+use crate::world::shell::StoreFault;
 use crate::world::*;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
@@ -9,37 +9,41 @@ use tidegate_controller::*;
 use tidegate_domain::*;
 
 /// (action, location, milliseconds to run afterwards)
-type Deed = (u8, u8, u16);
+type RandomAction = (u8, u8, u16);
 
 const PLACES: [&str; 6] = ["aws", "azure", "gcp", "aws/eu-central-1", "azure/westeurope", "gcp/europe-west4"];
 
-fn apply(w: &mut World, (what, place, _): Deed) {
+fn apply(w: &mut World, (what, place, _): RandomAction) {
     let at = usize::from(place);
     let name = PLACES[at % PLACES.len()];
-    let lasting = (place % 2 == 0).then_some(Millis(4_000 + 100 * u64::from(place)));
+    let duration = (place % 2 == 0).then_some(Millis(4_000 + 100 * u64::from(place)));
     match what {
         0 => w.kill(["aws", "azure", "gcp"][at % 3]),
         1 => _ = w.dead.insert(w.region(PLACES[3 + at % 3])),
         2 | 3 => w.dead.clear(),
-        4 | 5 => _ = w.ask_only(drain_for(name, lasting)),
-        6 => _ = w.ask_only(restore(name)),
+        4 | 5 => _ = w.send_command(drain_for(name, duration)),
+        6 => _ = w.send_command(restore(name)),
         7 => {
             let (pause, safety) = (place % 3 > 0, place % 2 == 0);
-            w.ask_only(Ask::Automation { pause, safety, economic: !safety, lasting });
+            w.send_command(OperatorCommand::Automation { pause, safety, economic: !safety, duration });
         }
-        8 => _ = w.ask_only(Ask::Ramp([RampAsk::Pause, RampAsk::Resume, RampAsk::Abort][at % 3])),
+        8 => {
+            _ = w.send_command(OperatorCommand::Ramp(
+                [RampCommand::Pause, RampCommand::Resume, RampCommand::Abort][at % 3],
+            ))
+        }
         9 => {
             let faults = [
-                Fault::Full,
-                Fault::FullForAll,
-                Fault::Away { kept: true, head: true },
-                Fault::Away { kept: false, head: true },
-                Fault::Away { kept: true, head: false },
-                Fault::Away { kept: false, head: false },
+                StoreFault::Full,
+                StoreFault::FullForAll,
+                StoreFault::Timeout { kept: true, head: true },
+                StoreFault::Timeout { kept: false, head: true },
+                StoreFault::Timeout { kept: true, head: false },
+                StoreFault::Timeout { kept: false, head: false },
             ];
             w.fault(faults[at % faults.len()]);
         }
-        10 | 11 => w.fault(Fault::None),
+        10 | 11 => w.fault(StoreFault::None),
         12 => w.restart(),
         13 => {
             let new = if w.candidate.fleet.rules.settle == Millis(10_000) {
@@ -50,12 +54,21 @@ fn apply(w: &mut World, (what, place, _): Deed) {
             // The directory has changed even if the server rejects the reload, and a later restart picks it up.
             let from = w.model().fleet.revision;
             let ask = match reload(&new, from) {
-                Ask::Reload { candidate, from, removals, yes_remove, changes, first, dry_run, .. } => {
-                    Ask::Reload { candidate, from, removals, yes_remove, accept_gap: true, changes, first, dry_run }
+                OperatorCommand::Reload { candidate, from, removals, yes_remove, changes, first, dry_run, .. } => {
+                    OperatorCommand::Reload {
+                        candidate,
+                        from,
+                        removals,
+                        yes_remove,
+                        accept_gap: true,
+                        changes,
+                        first,
+                        dry_run,
+                    }
                 }
                 other => other,
             };
-            w.ask_only(ask);
+            w.send_command(ask);
             w.candidate = new;
         }
         14 => w.wrong_path = !w.wrong_path,
@@ -63,32 +76,32 @@ fn apply(w: &mut World, (what, place, _): Deed) {
     }
 }
 
-fn history(deeds: &[Deed], breaks: fn(&mut World)) -> Result<(), TestCaseError> {
+fn history(actions: &[RandomAction], breaks: fn(&mut World)) -> Result<(), TestCaseError> {
     let mut w = World::settled(payroll(&[]));
     breaks(&mut w);
     let mut asked = 0;
-    for deed in deeds {
-        apply(&mut w, *deed);
-        asked += usize::from((4..=8).contains(&deed.0) || deed.0 == 13);
-        w.run(u64::from(deed.2));
-        checks::journal(&w.shelf).map_err(TestCaseError::fail)?;
+    for action in actions {
+        apply(&mut w, *action);
+        asked += usize::from((4..=8).contains(&action.0) || action.0 == 13);
+        w.run(u64::from(action.2));
+        checks::journal(&w.sim_store).map_err(TestCaseError::fail)?;
         prop_assert!(!w.stopped, "only another server stops this one");
     }
     // After all failures end, everything must be recorded, published and answered.
-    if w.shelf.fault != Fault::Torn {
-        w.fault(Fault::None);
+    if w.sim_store.fault != StoreFault::Torn {
+        w.fault(StoreFault::None);
     }
     w.wrong_path = false;
     w.dead.clear();
     w.silent.clear();
     w.run(8_000);
     checks::whole(&w).map_err(TestCaseError::fail)?;
-    let (last, committed) = (w.published.last().unwrap(), w.shelf.committed().unwrap());
+    let (last, committed) = (w.published.last().unwrap(), w.sim_store.committed().unwrap());
     prop_assert_eq!((last.generation, &*last.plan), (committed.generation, &committed.plan));
-    prop_assert_eq!(w.model().store, StoreState::Well);
-    let restarts = deeds.iter().filter(|d| d.0 == 12).count();
+    prop_assert_eq!(w.model().store, StoreState::Healthy);
+    let restarts = actions.iter().filter(|d| d.0 == 12).count();
     prop_assert!(restarts > 0 || w.answers.len() == asked, "{} of {} were answered", w.answers.len(), asked);
-    let stored = w.shelf.intents().unwrap_or_default();
+    let stored = w.sim_store.intents().unwrap_or_default();
     let named = tidegate_store::record::NamedIntents::of(&w.model().intents, &w.model().fleet);
     prop_assert_eq!(stored, named, "stored intents match the active ones");
     Ok(())
@@ -97,24 +110,24 @@ fn history(deeds: &[Deed], breaks: fn(&mut World)) -> Result<(), TestCaseError> 
 fn run(cases: u32, breaks: fn(&mut World)) -> Result<(), String> {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
     let rng = TestRng::deterministic_rng(config.rng_algorithm);
-    let deeds = prop::collection::vec((0_u8..16, any::<u8>(), 20_u16..6_000), 5..25);
+    let actions = prop::collection::vec((0_u8..16, any::<u8>(), 20_u16..6_000), 5..25);
     let mut runner = TestRunner::new_with_rng(config, rng);
-    runner.run(&deeds, |deeds| history(&deeds, breaks)).map_err(|e| e.to_string())
+    runner.run(&actions, |actions| history(&actions, breaks)).map_err(|e| e.to_string())
 }
 
 #[test]
-fn whatever_happens_what_is_published_is_recorded_and_permitted() {
+fn published_plans_are_always_recorded_and_permitted() {
     run(64, |_| {}).unwrap();
 }
 
 #[test]
-fn a_server_that_forgets_wishes_at_a_restart_is_found_out() {
+fn checker_detects_intents_lost_on_restart() {
     let found = run(64, |w| w.forgetful = true).unwrap_err();
     assert!(found.contains("stored intents match the active ones"), "{found}");
 }
 
 #[test]
-fn a_store_that_tears_a_write_is_found_out() {
-    let found = run(64, |w| w.fault(Fault::Torn)).unwrap_err();
+fn checker_detects_torn_writes() {
+    let found = run(64, |w| w.fault(StoreFault::Torn)).unwrap_err();
     assert!(found.contains("committed is"), "{found}");
 }

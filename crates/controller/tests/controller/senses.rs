@@ -7,65 +7,69 @@ use tidegate_domain::*;
 fn settled() -> World {
     World::settled(payroll(&[]))
 }
-fn say(trouble: Option<bool>, lasting: u64) -> Ask {
-    Ask::ProviderApi { provider: "aws".to_owned(), trouble, lasting: Millis(lasting) }
+fn api_override(impaired: Option<bool>, duration: u64) -> OperatorCommand {
+    OperatorCommand::ProviderApi { provider: "aws".to_owned(), impaired, duration: Millis(duration) }
 }
 fn findings(w: &World) -> Vec<String> {
-    w.model().findings().into_iter().map(|f| format!("{} {} {}", f.kind, f.name, f.word)).collect()
+    w.model().findings().into_iter().map(|f| format!("{} {} {}", f.kind, f.name, f.status)).collect()
 }
 
 #[test]
-fn a_word_on_an_api_holds_what_is_asked_for_and_ends_by_itself() {
+fn api_override_blocks_drains_and_expires() {
     let mut w = settled();
     w.run(40_000);
-    let stood = w.carried("aws");
-    assert!(stood > 0 && w.ask(say(Some(true), 60_000)).unwrap().changed);
+    let initial = w.carried("aws");
+    assert!(initial > 0 && w.command(api_override(Some(true), 60_000)).unwrap().changed);
     w.run(1_000);
     assert_eq!(findings(&w), ["api aws in trouble"]);
-    let denial = w.ask(drain("aws")).unwrap_err();
+    let denial = w.command(drain("aws")).unwrap_err();
     assert!(denial.kind == DenialKind::Unsafe && denial.why.contains("the API of aws is impaired"), "{denial:?}");
     w.run(56_000);
-    assert_eq!(w.told_of("alarm").iter().filter(|t| t.text.contains("override for the API of aws ends in")).count(), 1);
+    assert_eq!(
+        w.notifications_of("alarm").iter().filter(|t| t.text.contains("override for the API of aws ends in")).count(),
+        1
+    );
     assert_eq!(w.model().override_ends(w.now().wall)["api_word"].map(|e| (e - w.now().wall).0 > 0), Some(true));
     w.run(6_000);
     assert!(findings(&w).is_empty());
-    let (said, told) = (w.told_of("api"), w.told_of("finding"));
-    let texts: Vec<&str> = said.iter().map(|t| t.text.as_str()).collect();
+    let (api_events, finding_events) = (w.notifications_of("api"), w.notifications_of("finding"));
+    let texts: Vec<&str> = api_events.iter().map(|t| t.text.as_str()).collect();
     assert!(texts[0].starts_with("ann said that the API of aws is in trouble until"), "{texts:?}");
     assert!(texts[1].starts_with("expiry ended the override for the API of aws"), "{texts:?}");
-    assert_eq!(told.len(), 2, "begun and over");
-    w.ask(drain("aws")).unwrap();
+    assert_eq!(finding_events.len(), 2, "begun and over");
+    w.command(drain("aws")).unwrap();
     w.until(60_000, "aws empty", |w| w.carried("aws") == 0);
     checks::whole(&w).unwrap();
 }
 
 #[test]
-fn a_word_outlives_a_restart_and_is_taken_back() {
+fn api_override_survives_restart_and_can_be_cleared() {
     let mut w = settled();
-    w.ask(say(Some(true), 3_600_000)).unwrap();
+    w.command(api_override(Some(true), 3_600_000)).unwrap();
     w.restart();
     w.run(10_000);
     assert_eq!(findings(&w), ["api aws in trouble"]);
-    assert!(w.ask(say(None, 1)).unwrap().changed);
+    assert!(w.command(api_override(None, 1)).unwrap().changed);
     w.run(1_000);
     assert!(findings(&w).is_empty());
-    assert!(!w.ask(say(None, 1)).unwrap().changed, "nothing to take back");
+    assert!(!w.command(api_override(None, 1)).unwrap().changed, "nothing to take back");
     checks::whole(&w).unwrap();
 }
 
 #[test]
-fn words_that_make_no_sense_are_refused() {
+fn invalid_api_overrides_are_rejected() {
     let mut w = settled();
-    let unknown = Ask::ProviderApi { provider: "awz".to_owned(), trouble: Some(true), lasting: Millis(60_000) };
-    assert_eq!(w.ask(unknown).unwrap_err().kind, DenialKind::NotFound);
-    for lasting in [0, 8 * 86_400_000] {
-        let denial = w.ask(say(Some(true), lasting)).unwrap_err();
-        assert!(denial.kind == DenialKind::BadRequest && denial.lift.contains("1s to 7d"), "{denial:?}");
+    let unknown =
+        OperatorCommand::ProviderApi { provider: "awz".to_owned(), impaired: Some(true), duration: Millis(60_000) };
+    assert_eq!(w.command(unknown).unwrap_err().kind, DenialKind::NotFound);
+    for duration in [0, 8 * 86_400_000] {
+        let denial = w.command(api_override(Some(true), duration)).unwrap_err();
+        assert!(denial.kind == DenialKind::BadRequest && denial.remedy.contains("1s to 7d"), "{denial:?}");
     }
 }
 
 #[test]
-fn probed_apis_are_heard_over_a_reload_and_by_a_quorum() {
+fn probed_api_is_found_impaired_by_a_quorum() {
     let probed = payroll(&[(
         "name: aws\nspec: {}",
         "name: aws\nspec: { apiStatus: { url: \"https://api.aws.example/ping\" } }",
@@ -87,14 +91,14 @@ fn probed_apis_are_heard_over_a_reload_and_by_a_quorum() {
 }
 
 #[test]
-fn lost_members_whose_places_are_well_are_a_cut_and_no_verdict() {
+fn lost_members_in_healthy_regions_indicate_a_partition() {
     let mut w = settled();
     w.run(20_000);
     let names = |w: &World, but: &[&str]| {
         let all = w.fleet().vantages.iter().map(|v| v.name.to_string()).collect::<Vec<_>>();
         Input::Members(all.into_iter().filter(|n| !but.contains(&n.as_str())).collect())
     };
-    let (stood, all) = (w.plan(), names(&w, &[]));
+    let (initial, all) = (w.plan(), names(&w, &[]));
     w.feed(vec![all]);
     let one = names(&w, &["gcp-1"]);
     w.feed(vec![one]);
@@ -114,7 +118,7 @@ fn lost_members_whose_places_are_well_are_a_cut_and_no_verdict() {
     assert_eq!(findings(&w), ["gossip of this server cut"]);
     let evidence = w.model().findings()[0].evidence.clone();
     assert_eq!(evidence, "2 of 8 probers are unreachable although their regions are healthy: azure-1, gcp-1");
-    assert_eq!(w.plan(), stood, "nothing moves");
+    assert_eq!(w.plan(), initial, "nothing moves");
     w.run(61_000);
     assert!(w.model().alarms.iter().any(|a| a.alarm == Alarm::Partition), "{:?}", w.model().alarms);
     let all = names(&w, &[]);
@@ -125,18 +129,18 @@ fn lost_members_whose_places_are_well_are_a_cut_and_no_verdict() {
 }
 
 #[test]
-fn an_outage_is_no_cut() {
+fn outage_is_not_a_partition() {
     let mut w = settled();
     w.run(20_000);
-    let heard = |w: &World, cloud: &str| {
+    let members = |w: &World, cloud: &str| {
         let all = w.fleet().vantages.iter().map(|v| v.name.to_string()).collect::<Vec<_>>();
         Input::Members(all.into_iter().filter(|n| cloud.is_empty() || !n.starts_with(cloud)).collect())
     };
-    let all = heard(&w, "");
+    let all = members(&w, "");
     w.feed(vec![all]);
     w.kill("aws");
     w.run(3_000);
-    let fewer = heard(&w, "aws");
+    let fewer = members(&w, "aws");
     w.feed(vec![fewer]);
     let cut = |w: &World| findings(w).iter().any(|f| f.starts_with("gossip"));
     for _ in 0..20 {
@@ -153,11 +157,11 @@ fn an_outage_is_no_cut() {
 
 /// The old host's clock was ahead, so its replacement has a lower incarnation.
 #[test]
-fn a_vantage_whose_machine_was_replaced_is_believed_after_a_silence() {
+fn replaced_vantage_host_is_accepted_after_a_silence() {
     let mut w = settled();
-    let ahead = ReportIn { incarnation: 9, ..w.report(0) };
+    let ahead = IncomingReport { incarnation: 9, ..w.report(0) };
     w.feed(vec![Input::Report(ahead)]);
-    let old = |w: &World| w.model().unused.get(&Unused::Old).copied().unwrap_or(0);
+    let old = |w: &World| w.model().unused.get(&DiscardReason::Old).copied().unwrap_or(0);
     let before = old(&w);
     w.run(20_000);
     let refused = old(&w);

@@ -18,16 +18,16 @@ const SENDERS_MAX: usize = 4096;
 /// off a known member.
 const SKEW_MAX_MS: u64 = 15 * 60_000;
 /// How long a peer is assumed to know our full identity after addressing us by it.
-const KNOWS_FOR: Millis = Millis(600_000);
+const KNOWN_IDENTITY_TTL: Millis = Millis(600_000);
 
 /// A sender's highest counter and which of the 1,024 before it were seen.
 #[derive(Debug, Clone, Default)]
-struct Window {
+struct ReplayWindow {
     highest: u32,
     bits: [u64; (WINDOW / 64) as usize],
 }
 
-impl Window {
+impl ReplayWindow {
     /// Marks `counter`; false when it was marked before or lies outside the window.
     fn mark(&mut self, counter: u32) -> bool {
         let (word, bit) = slot(counter);
@@ -56,41 +56,41 @@ fn slot(counter: u32) -> (usize, u64) {
 }
 
 #[derive(Debug)]
-struct Sender {
+struct PeerEntry {
     id: Id,
-    window: Window,
+    window: ReplayWindow,
     /// When the sender last addressed us by our full identity.
-    named_us: Option<Mono>,
-    heard: u64,
+    addressed_us_at: Option<Mono>,
+    last_seen: u64,
 }
 
 /// The fields of a datagram that the replay check needs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Mark {
+pub(crate) struct DatagramMeta {
     /// The sender's hash.
     pub(crate) from: u64,
     pub(crate) counter: u32,
     /// Whether it is addressed to our full identity rather than just our address.
-    pub(crate) names_us: bool,
+    pub(crate) addressed_by_identity: bool,
 }
 
 /// Known senders and their replay windows.
 #[derive(Debug, Default)]
-pub(crate) struct Acquaintance {
+pub(crate) struct PeerTable {
     /// Keyed by identity hash.
-    senders: BTreeMap<u64, Sender>,
+    senders: BTreeMap<u64, PeerEntry>,
     /// Hash of the newest generation for each address and name.
     newest: BTreeMap<(SocketAddr, Arc<str>), u64>,
-    heard: u64,
+    admitted: u64,
     /// Whether any sender was ever evicted.
-    forgot: bool,
+    evicted: bool,
 }
 
-impl Acquaintance {
+impl PeerTable {
     /// Admits a datagram that carries the sender's full identity. Clocks are in milliseconds since 1970.
-    pub(crate) fn admit_whole(
+    pub(crate) fn admit_full_identity(
         &mut self,
-        mark: Mark,
+        mark: DatagramMeta,
         id: &Id,
         (theirs, ours): (u64, u64),
         now: Mono,
@@ -100,11 +100,11 @@ impl Acquaintance {
             return Err(DropReason::Malformed);
         }
         if !self.senders.contains_key(&mark.from) {
-            self.may_begin(id)?;
+            self.check_generation(id)?;
             if theirs.abs_diff(ours) > SKEW_MAX_MS {
                 return Err(DropReason::Clock);
             }
-            self.begin(id.clone(), mark.from);
+            self.insert(id.clone(), mark.from);
         }
         self.admit_known(mark, now).map(|_| ())
     }
@@ -114,51 +114,51 @@ impl Acquaintance {
     /// is newer than our own start.
     pub(crate) fn admit_known_or(
         &mut self,
-        mark: Mark,
+        mark: DatagramMeta,
         find: impl FnOnce() -> Option<Id>,
         now: Mono,
     ) -> Result<Id, DropReason> {
         if !self.senders.contains_key(&mark.from) {
             // An evicted sender could be replayed, so after an eviction we require the full identity and clock.
-            let may_find = mark.names_us && !self.forgot;
+            let may_find = mark.addressed_by_identity && !self.evicted;
             let id = may_find.then(find).flatten().ok_or(DropReason::UnknownMember)?;
-            self.may_begin(&id)?;
-            self.begin(id, mark.from);
+            self.check_generation(&id)?;
+            self.insert(id, mark.from);
         }
         self.admit_known(mark, now)
     }
 
-    fn admit_known(&mut self, mark: Mark, now: Mono) -> Result<Id, DropReason> {
+    fn admit_known(&mut self, mark: DatagramMeta, now: Mono) -> Result<Id, DropReason> {
         let sender = self.senders.get_mut(&mark.from).ok_or(DropReason::UnknownMember)?;
         if !sender.window.mark(mark.counter) {
             return Err(DropReason::Replayed);
         }
-        self.heard += 1;
-        sender.heard = self.heard;
-        if mark.names_us {
-            sender.named_us = Some(now);
+        self.admitted += 1;
+        sender.last_seen = self.admitted;
+        if mark.addressed_by_identity {
+            sender.addressed_us_at = Some(now);
         }
         Ok(sender.id.clone())
     }
 
-    fn may_begin(&self, id: &Id) -> Result<(), DropReason> {
+    fn check_generation(&self, id: &Id) -> Result<(), DropReason> {
         let before = self.newest.get(&(id.addr, Arc::clone(&id.name))).and_then(|hash| self.senders.get(hash));
         let over = before.is_some_and(|before| before.id.generation >= id.generation);
         if over { Err(DropReason::Replayed) } else { Ok(()) }
     }
 
-    fn begin(&mut self, id: Id, hash: u64) {
+    fn insert(&mut self, id: Id, hash: u64) {
         if let Some(before) = self.newest.insert((id.addr, Arc::clone(&id.name)), hash) {
             self.senders.remove(&before);
         }
         if self.senders.len() >= SENDERS_MAX {
-            let oldest = self.senders.iter().min_by_key(|(_, s)| s.heard).map(|(hash, _)| *hash);
+            let oldest = self.senders.iter().min_by_key(|(_, s)| s.last_seen).map(|(hash, _)| *hash);
             if let Some(gone) = oldest.and_then(|hash| self.senders.remove(&hash)) {
                 self.newest.remove(&(gone.id.addr, gone.id.name));
-                self.forgot = true;
+                self.evicted = true;
             }
         }
-        let sender = Sender { id, window: Window::default(), named_us: None, heard: self.heard };
+        let sender = PeerEntry { id, window: ReplayWindow::default(), addressed_us_at: None, last_seen: self.admitted };
         self.senders.insert(hash, sender);
     }
 
@@ -170,19 +170,19 @@ impl Acquaintance {
     /// Whether the peer knows our identity. It does if it recently addressed us by it, because a member never evicts a
     /// peer it is talking to.
     pub(crate) fn knows_us(&self, hash: u64, now: Mono) -> bool {
-        let named = self.senders.get(&hash).and_then(|sender| sender.named_us);
-        named.is_some_and(|at| now.since(at) < KNOWS_FOR)
+        let named = self.senders.get(&hash).and_then(|sender| sender.addressed_us_at);
+        named.is_some_and(|at| now.since(at) < KNOWN_IDENTITY_TTL)
     }
 
     /// Makes the next datagram to this peer carry our full identity.
     pub(crate) fn may_not_know_us(&mut self, hash: u64) {
         if let Some(sender) = self.senders.get_mut(&hash) {
-            sender.named_us = None;
+            sender.addressed_us_at = None;
         }
     }
 
     /// Records that our identity has changed, so no peer knows it yet.
-    pub(crate) fn begin_anew(&mut self) {
-        self.senders.values_mut().for_each(|sender| sender.named_us = None);
+    pub(crate) fn identity_changed(&mut self) {
+        self.senders.values_mut().for_each(|sender| sender.addressed_us_at = None);
     }
 }

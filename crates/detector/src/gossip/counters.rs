@@ -29,19 +29,19 @@ pub struct Counters {
     /// Times this node ran over 150 ms late and postponed its timers.
     pub stalls: u64,
     /// Times a suspicion was extended by 500 ms because local health was poor.
-    pub held_in_doubt: u64,
+    pub held_for_local_health: u64,
     /// Direct TCP checks of suspects.
     pub confirms: u64,
     /// Times a suspicion was extended by 500 ms because the suspect was reachable over TCP.
     pub held_reached: u64,
     /// Keyrings reloaded at runtime.
-    pub keyrings_taken: u64,
+    pub keyrings_loaded: u64,
     /// Keyring files rejected at runtime. The previous keys stay in use.
     pub keyrings_refused: u64,
     /// Reports delivered to the application.
     pub reports: u64,
     /// Reports from other vantages relayed to the servers.
-    pub passed: u64,
+    pub relayed: u64,
     /// Digests that referred to a full report this node does not have.
     pub digests_unresolved: u64,
     /// Broadcasts in another version of the report format.
@@ -63,7 +63,7 @@ impl Counters {
 
 /// A metric family, identical in every program that runs a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Family {
+pub struct CounterFamily {
     /// Name without the prefix `tidegate_`.
     pub name: &'static str,
     /// Help text.
@@ -77,11 +77,11 @@ pub struct Family {
 impl Counters {
     /// Returns all counters as metric families.
     #[must_use]
-    pub fn families(&self) -> Vec<Family> {
-        let one = |name, help, count| Family { name, help, label: None, series: vec![(None, count)] };
+    pub fn families(&self) -> Vec<CounterFamily> {
+        let one = |name, help, count| CounterFamily { name, help, label: None, series: vec![(None, count)] };
         let many = |name, help, label, series: &[(&'static str, u64)]| {
             let series = series.iter().map(|(value, count)| (Some(*value), *count)).collect();
-            Family { name, help, label: Some(label), series }
+            CounterFamily { name, help, label: Some(label), series }
         };
         let dropped = DropReason::ALL.map(|reason| (reason.as_str(), self.dropped(reason)));
         let datagrams = [("sent", self.sent), ("received", self.received)];
@@ -90,13 +90,13 @@ impl Counters {
             ("refuted", self.refuted),
             ("confirmed", self.confirmed),
             ("asked", self.confirms),
-            ("held_in_doubt", self.held_in_doubt),
+            ("held_in_doubt", self.held_for_local_health),
             ("held_reached", self.held_reached),
         ];
-        let keyrings = [("taken", self.keyrings_taken), ("refused", self.keyrings_refused)];
+        let keyrings = [("taken", self.keyrings_loaded), ("refused", self.keyrings_refused)];
         let reports = [
             ("taken", self.reports),
-            ("passed_on", self.passed),
+            ("passed_on", self.relayed),
             ("unresolved", self.digests_unresolved),
             ("other_format", self.reports_other_format),
             ("malformed", self.reports_malformed),

@@ -43,7 +43,7 @@ impl Bucket {
 
 /// Token buckets and exemptions by source address.
 #[derive(Debug)]
-pub(crate) struct Flood {
+pub(crate) struct FloodLimiter {
     failing: BTreeMap<IpAddr, Bucket>,
     trusted: BTreeMap<IpAddr, Mono>,
     /// Shared by addresses that do not fit in `failing`.
@@ -51,7 +51,7 @@ pub(crate) struct Flood {
     swept: Mono,
 }
 
-impl Flood {
+impl FloodLimiter {
     pub(crate) fn new(now: Mono) -> Self {
         Self { failing: BTreeMap::new(), trusted: BTreeMap::new(), others: Bucket::new(now), swept: now }
     }
@@ -99,7 +99,7 @@ impl Flood {
     }
 
     #[cfg(test)]
-    pub(crate) fn remembered(&self) -> (usize, usize) {
+    pub(crate) fn table_sizes(&self) -> (usize, usize) {
         (self.failing.len(), self.trusted.len())
     }
 }

@@ -3,12 +3,12 @@
 //! Each accepts arbitrary bytes, returns whether they were accepted, and panics on failure.
 
 use crate::gossip::identity::{Id, Role, WireCodec, tag_of};
-use crate::gossip::join::{Invitations, Joining, NONCE_BYTES, TOKEN_BYTES};
+use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
 use crate::gossip::keyring::Keyring;
 use crate::gossip::node::Node;
 use crate::gossip::report::{OwnReport, decode, encode_full};
 use crate::gossip::seal::{DropReason, MAX_DATAGRAM, OVERHEAD, Sealer};
-use crate::gossip::wire::{self, Content, Rest};
+use crate::gossip::wire::{self, Content, ContentBody};
 use crate::gossip::words::{Config, Event};
 use foca::{Codec, Message as Said};
 use prost::Message;
@@ -47,7 +47,7 @@ fn sender() -> Id {
 
 /// A member's first message.
 fn announcement(sender: &Id) -> Vec<u8> {
-    let (whole, rest) = (Some((sender.clone(), START_MS + 2)), Rest::Updates(Vec::new()));
+    let (whole, rest) = (Some((sender.clone(), START_MS + 2)), ContentBody::Updates(Vec::new()));
     wire::write(&Content { whole, incarnation: 0, tag: tag_of(&Said::Announce), number: 0, about: None, rest })
 }
 
@@ -60,22 +60,22 @@ pub fn datagram(data: &[u8]) -> bool {
     let mut node = node(own, name);
     node.handle(Event::Datagram { from: address(2), bytes: data }, NOW);
     let forged = node.counters().dropped(DropReason::Forged);
-    let mut taken = node.counters().received > 0;
+    let mut accepted = node.counters().received > 0;
     let fits = &data[..data.len().min(MAX_DATAGRAM - OVERHEAD)];
     let sender = sender();
     let mut sealer = Sealer::new(keyring, sender.hash());
     let own = node.foca().identity().clone();
     let by_address = Id::at(own.addr);
-    let greeting = announcement(&sender);
+    let announce = announcement(&sender);
     // Send to our address and to our full identity, then again after the sender has announced itself.
-    for (content, to) in [(fits, &by_address), (fits, &own), (&greeting[..], &by_address), (fits, &own)] {
+    for (content, to) in [(fits, &by_address), (fits, &own), (&announce[..], &by_address), (fits, &own)] {
         let Some(sealed) = sealer.seal(content, to.hash()) else { continue };
         let counted = |node: &Node| (node.counters().received, node.counters().dropped(DropReason::Malformed));
         let before = counted(&node);
         node.handle(Event::Datagram { from: sender.addr, bytes: &sealed }, NOW);
         let once = counted(&node);
         // Decrypted, and foca did not reject it.
-        taken |= content == fits && once == (before.0 + 1, before.1);
+        accepted |= content == fits && once == (before.0 + 1, before.1);
         node.handle(Event::Datagram { from: sender.addr, bytes: &sealed }, NOW);
         assert!(once.0 <= before.0 + 1 && node.counters().received == once.0, "once");
         assert_eq!(node.counters().dropped(DropReason::Forged), forged, "a datagram sealed with the key must decrypt");
@@ -87,7 +87,7 @@ pub fn datagram(data: &[u8]) -> bool {
         assert!(node.next_deadline().is_some_and(|at| at > now));
     }
     assert!(node.members().len() <= 65, "only a key holder can add members");
-    taken
+    accepted
 }
 
 /// Decodes `data` as a vantage report. Accepted input must round-trip to an equal report.
@@ -136,20 +136,20 @@ pub fn keyring(data: &[u8]) -> bool {
 pub fn join(data: &[u8]) -> bool {
     let Ok(name) = Name::new("v1") else { return false };
     let token = format!("tgj_{}", "07".repeat(TOKEN_BYTES));
-    let Ok(own) = Joining::new(&token, &name, [1; NONCE_BYTES]) else { return false };
+    let Ok(own) = JoinAttempt::new(&token, &name, [1; NONCE_BYTES]) else { return false };
     assert!(own.open(&JoinReply { sealed: data.to_vec() }).is_err(), "a forged reply must be rejected");
-    let mut open = Invitations::default();
-    assert!(open.invite(name.clone(), Millis(60_000), [7; TOKEN_BYTES], NOW).is_ok());
-    if let Ok(asked) = JoinRequest::decode(data) {
-        let let_in = open.redeem(&asked, KEY, NOW).is_ok();
-        assert_eq!(let_in, asked == own.request(), "the keyring requires a valid proof");
-        if let_in {
+    let mut open = JoinTokens::default();
+    assert!(open.issue(name.clone(), Millis(60_000), [7; TOKEN_BYTES], NOW).is_ok());
+    if let Ok(request) = JoinRequest::decode(data) {
+        let admitted = open.redeem(&request, KEY, NOW).is_ok();
+        assert_eq!(admitted, request == own.request(), "the keyring requires a valid proof");
+        if admitted {
             return true;
         }
     }
     let text = String::from_utf8_lossy(data);
-    let Ok(other) = Joining::new(&text, &name, [1; NONCE_BYTES]) else { return false };
-    let let_in = open.redeem(&other.request(), KEY, NOW).is_ok();
-    assert_eq!(let_in, text.trim() == token || other.request() == own.request());
-    let_in
+    let Ok(other) = JoinAttempt::new(&text, &name, [1; NONCE_BYTES]) else { return false };
+    let admitted = open.redeem(&other.request(), KEY, NOW).is_ok();
+    assert_eq!(admitted, text.trim() == token || other.request() == own.request());
+    admitted
 }

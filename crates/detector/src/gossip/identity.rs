@@ -96,7 +96,7 @@ const OBSERVER: u8 = 0x80;
 const NAME_MAX: u8 = 63;
 
 /// Writes an unsigned LEB128 varint.
-pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number > 0x7f {
         out.push(0x80 | (number & 0x7f) as u8);
         number >>= 7;
@@ -104,7 +104,7 @@ pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-pub(crate) fn get_number(buf: &mut impl Buf) -> Result<u64, CodecError> {
+pub(crate) fn get_varint(buf: &mut impl Buf) -> Result<u64, CodecError> {
     let mut number = 0_u64;
     for shift in (0..64).step_by(7) {
         let byte = buf.try_get_u8()?;
@@ -132,7 +132,7 @@ pub(crate) fn put_id(out: &mut Vec<u8>, id: &Id) {
         IpAddr::V6(ip) => out.extend_from_slice(&ip.octets()),
     }
     out.put_u16(id.addr.port());
-    put_number(out, id.generation);
+    put_varint(out, id.generation);
     out.put_u32(id.salt);
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn get_id(buf: &mut impl Buf) -> Result<Id, CodecError> {
         // Only a placeholder has no name, and it is always an observer.
         return Err(CodecError::Tag);
     }
-    let generation = get_number(buf)?;
+    let generation = get_varint(buf)?;
     let role = if first & OBSERVER == 0 { Role::Prober } else { Role::Observer };
     Ok(Id { name: Arc::from(name), addr, generation, role, salt: buf.try_get_u32()? })
 }
@@ -274,13 +274,13 @@ impl Codec<Id> for WireCodec {
     fn encode_member(&mut self, member: &Member<Id>, buf: impl BufMut) -> Result<(), CodecError> {
         let mut out = Vec::with_capacity(64);
         put_id(&mut out, member.id());
-        put_number(&mut out, u64::from(member.incarnation()) << 2 | state_tag(member.state()));
+        put_varint(&mut out, u64::from(member.incarnation()) << 2 | state_tag(member.state()));
         put_all(buf, &out)
     }
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Id>, CodecError> {
         let id = get_id(&mut buf)?;
-        let number = get_number(&mut buf)?;
+        let number = get_varint(&mut buf)?;
         let incarnation = u16::try_from(number >> 2).map_err(|_| CodecError::Tag)?;
         Ok(Member::new(id, incarnation, state_of(number)?))
     }

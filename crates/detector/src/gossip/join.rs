@@ -18,9 +18,9 @@ pub const TOKEN_BYTES: usize = ID + SECRET;
 /// Length of a request's nonce.
 pub const NONCE_BYTES: usize = 16;
 /// Maximum number of outstanding tokens.
-const OPEN_MAX: usize = 256;
+const OUTSTANDING_MAX: usize = 256;
 /// Maximum lifetime of a token.
-pub const LASTS_MAX: Millis = Millis(24 * 3_600_000);
+pub const TOKEN_TTL_MAX: Millis = Millis(24 * 3_600_000);
 
 const ID: usize = 8;
 const SECRET: usize = 32;
@@ -29,18 +29,18 @@ const SALT: &[u8] = b"tidegate join 1";
 
 /// Failure to issue a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum InviteError {
+pub enum IssueTokenError {
     /// Too many tokens are outstanding.
-    #[error("{OPEN_MAX} join tokens are outstanding; they expire within a day")]
+    #[error("{OUTSTANDING_MAX} join tokens are outstanding; they expire within a day")]
     TooMany,
     /// The lifetime is out of range.
-    #[error("a join token's lifetime must be at least a second and at most {LASTS_MAX}")]
-    Lasts,
+    #[error("a join token's lifetime must be at least a second and at most {TOKEN_TTL_MAX}")]
+    InvalidTtl,
 }
 
 /// Reason a join request was rejected. The token, if any, is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum JoinRefusal {
+pub enum RedeemTokenError {
     /// No such token is outstanding on this server.
     #[error("the join token is unknown to this server, has expired, or the server restarted: create a new one")]
     Unknown,
@@ -60,7 +60,7 @@ pub enum JoinRefusal {
 pub enum JoinError {
     /// Not a token.
     #[error("invalid join token: expected `{PREFIX}` and {} hexadecimal digits", 2 * TOKEN_BYTES)]
-    Form,
+    Malformed,
     /// The reply cannot be decrypted.
     #[error("cannot decrypt the reply: it is not from the server that issued the token")]
     Forged,
@@ -88,7 +88,7 @@ impl Secret {
         Some(Self { prove, seal: prk })
     }
 
-    fn proven(id: &[u8], vantage: &str, nonce: &[u8]) -> Vec<u8> {
+    fn proof_input(id: &[u8], vantage: &str, nonce: &[u8]) -> Vec<u8> {
         [id, nonce, vantage.as_bytes()].concat()
     }
 
@@ -100,12 +100,12 @@ impl Secret {
     }
 }
 
-fn once() -> Nonce {
+fn zero_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
 #[derive(Debug)]
-struct Open {
+struct IssuedToken {
     vantage: Name,
     until: Mono,
     secret: Secret,
@@ -116,30 +116,30 @@ struct Open {
 
 /// The unexpired tokens that a server has issued.
 #[derive(Debug, Default)]
-pub struct Invitations(BTreeMap<Vec<u8>, Open>);
+pub struct JoinTokens(BTreeMap<Vec<u8>, IssuedToken>);
 
-impl Invitations {
+impl JoinTokens {
     /// Issues a token for one vantage, to be shown once. `random` must be unguessable.
     ///
     /// # Errors
     /// If too many tokens are outstanding or the lifetime is out of range. Nothing changes.
-    pub fn invite(
+    pub fn issue(
         &mut self,
         vantage: Name,
-        lasts: Millis,
+        ttl: Millis,
         random: [u8; TOKEN_BYTES],
         now: Mono,
-    ) -> Result<String, InviteError> {
+    ) -> Result<String, IssueTokenError> {
         self.0.retain(|_, open| open.until > now);
-        if self.0.len() >= OPEN_MAX {
-            return Err(InviteError::TooMany);
+        if self.0.len() >= OUTSTANDING_MAX {
+            return Err(IssueTokenError::TooMany);
         }
-        if lasts < Millis(1_000) || lasts > LASTS_MAX {
-            return Err(InviteError::Lasts);
+        if ttl < Millis(1_000) || ttl > TOKEN_TTL_MAX {
+            return Err(IssueTokenError::InvalidTtl);
         }
         let (id, secret) = random.split_at(ID);
-        let secret = Secret::of(secret).ok_or(InviteError::Lasts)?;
-        self.0.insert(id.to_vec(), Open { vantage, until: now + lasts, secret, used: None });
+        let secret = Secret::of(secret).ok_or(IssueTokenError::InvalidTtl)?;
+        self.0.insert(id.to_vec(), IssuedToken { vantage, until: now + ttl, secret, used: None });
         Ok(format!("{PREFIX}{}", hex_of(&random)))
     }
 
@@ -147,23 +147,28 @@ impl Invitations {
     ///
     /// # Errors
     /// If the token is unknown or used, or the proof is wrong.
-    pub fn redeem(&mut self, asked: &JoinRequest, keyring: &str, now: Mono) -> Result<(Name, JoinReply), JoinRefusal> {
-        let JoinRequest { token, vantage, nonce, proof } = asked;
-        let open = self.0.get_mut(token).filter(|open| open.until > now).ok_or(JoinRefusal::Unknown)?;
-        let proven = Secret::proven(token, vantage, nonce);
+    pub fn redeem(
+        &mut self,
+        request: &JoinRequest,
+        keyring: &str,
+        now: Mono,
+    ) -> Result<(Name, JoinReply), RedeemTokenError> {
+        let JoinRequest { token, vantage, nonce, proof } = request;
+        let open = self.0.get_mut(token).filter(|open| open.until > now).ok_or(RedeemTokenError::Unknown)?;
+        let proven = Secret::proof_input(token, vantage, nonce);
         let good = hmac::verify(&open.secret.prove, &proven, proof).is_ok();
         if !good || nonce.len() != NONCE_BYTES || open.vantage.as_str() != vantage {
-            return Err(JoinRefusal::Proof { vantage: vantage.chars().take(64).collect() });
+            return Err(RedeemTokenError::Proof { vantage: vantage.chars().take(64).collect() });
         }
         match &open.used {
             Some((used, reply)) if used == nonce => return Ok((open.vantage.clone(), reply.clone())),
-            Some(_) => return Err(JoinRefusal::Used),
+            Some(_) => return Err(RedeemTokenError::Used),
             None => {}
         }
         let mut sealed = keyring.as_bytes().to_vec();
-        let key = open.secret.sealing(nonce).ok_or(JoinRefusal::Unknown)?;
-        let done = key.seal_in_place_append_tag(once(), Aad::from(vantage.as_bytes()), &mut sealed);
-        done.map_err(|_| JoinRefusal::Unknown)?;
+        let key = open.secret.sealing(nonce).ok_or(RedeemTokenError::Unknown)?;
+        let done = key.seal_in_place_append_tag(zero_nonce(), Aad::from(vantage.as_bytes()), &mut sealed);
+        done.map_err(|_| RedeemTokenError::Unknown)?;
         let reply = JoinReply { sealed };
         open.used = Some((nonce.clone(), reply.clone()));
         Ok((open.vantage.clone(), reply))
@@ -172,22 +177,22 @@ impl Invitations {
 
 /// The prober's side of a join. The same request may be retried if the reply is lost.
 #[derive(Debug)]
-pub struct Joining {
+pub struct JoinAttempt {
     secret: Secret,
     request: JoinRequest,
 }
 
-impl Joining {
+impl JoinAttempt {
     /// Prepares a request from the operator's `token` and a random `nonce`.
     ///
     /// # Errors
     /// If the token is malformed.
     pub fn new(token: &str, vantage: &Name, nonce: [u8; NONCE_BYTES]) -> Result<Self, JoinError> {
-        let digits = token.trim().strip_prefix(PREFIX).ok_or(JoinError::Form)?;
-        let bytes: [u8; TOKEN_BYTES] = hex(digits).ok_or(JoinError::Form)?;
+        let digits = token.trim().strip_prefix(PREFIX).ok_or(JoinError::Malformed)?;
+        let bytes: [u8; TOKEN_BYTES] = hex(digits).ok_or(JoinError::Malformed)?;
         let (id, secret) = bytes.split_at(ID);
-        let secret = Secret::of(secret).ok_or(JoinError::Form)?;
-        let proof = hmac::sign(&secret.prove, &Secret::proven(id, vantage.as_str(), &nonce));
+        let secret = Secret::of(secret).ok_or(JoinError::Malformed)?;
+        let proof = hmac::sign(&secret.prove, &Secret::proof_input(id, vantage.as_str(), &nonce));
         let request = JoinRequest {
             token: id.to_vec(),
             vantage: vantage.to_string(),
@@ -210,7 +215,7 @@ impl Joining {
     pub fn open(&self, reply: &JoinReply) -> Result<String, JoinError> {
         let mut sealed = reply.sealed.clone();
         let key = self.secret.sealing(&self.request.nonce).ok_or(JoinError::Forged)?;
-        let opened = key.open_in_place(once(), Aad::from(self.request.vantage.as_bytes()), &mut sealed);
+        let opened = key.open_in_place(zero_nonce(), Aad::from(self.request.vantage.as_bytes()), &mut sealed);
         let text = String::from_utf8_lossy(opened.map_err(|_| JoinError::Forged)?).into_owned();
         Keyring::parse(&text)?;
         Ok(text)

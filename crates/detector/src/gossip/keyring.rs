@@ -130,13 +130,13 @@ fn key_of(bytes: &[u8; 32]) -> Option<(u32, LessSafeKey)> {
 /// File metadata that changes however the file is edited or replaced. The mode is included because some kernels' file
 /// timestamps are too coarse to show an immediate `chmod`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     inode: u64,
     length: u64,
     mode: u32,
     changed: (i64, i64),
 }
-impl Stamp {
+impl FileStamp {
     fn of(metadata: &Metadata) -> Self {
         let changed = (metadata.ctime(), metadata.ctime_nsec());
         Self { inode: metadata.ino(), length: metadata.len(), mode: metadata.mode(), changed }
@@ -148,7 +148,7 @@ impl Stamp {
 pub struct KeyFile {
     path: PathBuf,
     /// `None` if the file did not exist.
-    seen: Option<Stamp>,
+    seen: Option<FileStamp>,
 }
 
 impl KeyFile {
@@ -182,8 +182,8 @@ impl KeyFile {
     ///
     /// # Errors
     /// As [`KeyFile::open`]. The keys in use are unaffected.
-    pub fn look(&mut self) -> Option<Result<Keyring, KeyringError>> {
-        let now = std::fs::metadata(&self.path).ok().map(|metadata| Stamp::of(&metadata));
+    pub fn reload_if_changed(&mut self) -> Option<Result<Keyring, KeyringError>> {
+        let now = std::fs::metadata(&self.path).ok().map(|metadata| FileStamp::of(&metadata));
         if now == self.seen {
             return None;
         }
@@ -193,15 +193,15 @@ impl KeyFile {
     }
 }
 
-fn read(path: &Path) -> (Option<Stamp>, Result<Keyring, KeyringError>) {
+fn read(path: &Path) -> (Option<FileStamp>, Result<Keyring, KeyringError>) {
     let (stamp, text) = read_text(path);
     (stamp, text.and_then(|text| Keyring::parse(&text)))
 }
 
-fn read_text(path: &Path) -> (Option<Stamp>, Result<String, KeyringError>) {
+fn read_text(path: &Path) -> (Option<FileStamp>, Result<String, KeyringError>) {
     // The stamp is taken first, so a write during the read shows at the next poll. An unreadable file has a stamp too,
     // so that it is reported only once.
-    let stamp = std::fs::metadata(path).ok().map(|metadata| Stamp::of(&metadata));
+    let stamp = std::fs::metadata(path).ok().map(|metadata| FileStamp::of(&metadata));
     let text = secret::read(path).map_err(|error| match error {
         SecretError::Unreadable { error, .. } => KeyringError::Io { path: path.display().to_string(), source: error },
         SecretError::Exposed { mode, .. } => KeyringError::Mode { path: path.display().to_string(), mode },

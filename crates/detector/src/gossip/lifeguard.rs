@@ -15,19 +15,19 @@ use tidegate_domain::{Millis, Mono};
 pub(crate) const CONFIRM_WITHIN: Millis = Millis(500);
 /// Offsets at which a direct check opens a connection, until one succeeds. A lost SYN is only retransmitted after a
 /// second (tcp(7)), which is too late, and a 150 ms loss burst must not hit every attempt.
-pub const QUESTION_TRIES: [Millis; 3] = [Millis(0), Millis(150), Millis(300)];
+pub const CONFIRM_ATTEMPTS: [Millis; 3] = [Millis(0), Millis(150), Millis(300)];
 /// A suspicion is extended in steps of this length, with a new direct check in each.
 const STEP: Millis = CONFIRM_WITHIN;
 /// Maximum extensions for poor local health. They at most double a 2 s suspicion.
-const DOUBT_STEPS: u8 = 4;
+const LOCAL_HEALTH_STEPS: u8 = 4;
 /// Maximum extensions while the member is reachable over TCP. They give it one more suspicion period to refute.
 const REACHED_STEPS: u8 = 4;
 /// Maximum total extension of a suspicion.
 #[cfg(test)]
-pub(crate) const HELD_MAX: Millis = Millis(STEP.0 * (DOUBT_STEPS + REACHED_STEPS) as u64);
+pub(crate) const HELD_MAX: Millis = Millis(STEP.0 * (LOCAL_HEALTH_STEPS + REACHED_STEPS) as u64);
 
 /// How long local health stays poor after a stall: two probes, enough to read the replies queued in the socket.
-const LATE_DOUBT: Millis = Millis(1_000);
+const STALL_PENALTY: Millis = Millis(1_000);
 /// Number of recent probes considered, and how many must have failed.
 const PROBES: usize = 3;
 const PROBES_FAILED: usize = 2;
@@ -45,7 +45,7 @@ pub(crate) struct LocalHealth {
 impl LocalHealth {
     /// Records that the event loop ran late.
     pub(crate) fn late(&mut self, now: Mono) {
-        self.late_until = Some(now + LATE_DOUBT);
+        self.late_until = Some(now + STALL_PENALTY);
     }
 
     /// Records a finished probe. `failed` is the member that answered neither directly nor indirectly.
@@ -57,7 +57,7 @@ impl LocalHealth {
 
     /// Whether the problem is probably local. The failed probes must have gone to different members, so one dead member
     /// in a small fleet does not count.
-    pub(crate) fn doubts(&self, now: Mono) -> bool {
+    pub(crate) fn is_degraded(&self, now: Mono) -> bool {
         if self.late_until.is_some_and(|until| now < until) {
             return true;
         }
@@ -71,14 +71,14 @@ impl LocalHealth {
 
 /// Identifies a suspicion by the member's address, generation and incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Accused {
+pub(crate) struct SuspectId {
     pub(crate) addr: SocketAddr,
     pub(crate) generation: u64,
     pub(crate) incarnation: u16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Answer {
+enum ConfirmState {
     Awaited(u64),
     Reached,
     /// The check failed or never started, so there is no reason to wait.
@@ -88,20 +88,20 @@ enum Answer {
 #[derive(Debug)]
 struct Suspicion {
     timer: Timer<Id>,
-    doubt_steps: u8,
-    answer: Answer,
+    local_health_steps: u8,
+    answer: ConfirmState,
     reached_steps: u8,
 }
 
 /// Outcome when a suspicion's timer fires.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(crate) enum SuspicionOutcome {
     /// Extended because local health is poor. Check the member again now.
-    InDoubt(Millis),
+    LocallyDegraded(Millis),
     /// Extended because the member is reachable over TCP. Check it again now.
     Reached(Millis),
     /// Expired: foca gets its timer, even if the member was `reached` until the end.
-    Stands { timer: Timer<Id>, reached: bool },
+    Expired { timer: Timer<Id>, reached: bool },
     /// No such suspicion is pending.
     Unknown,
 }
@@ -109,58 +109,58 @@ pub(crate) enum Ended {
 /// Pending suspicions, one per suspect.
 #[derive(Debug, Default)]
 pub(crate) struct Suspicions {
-    waiting: BTreeMap<Accused, Suspicion>,
-    asked: u64,
+    waiting: BTreeMap<SuspectId, Suspicion>,
+    last_confirm: u64,
 }
 
 impl Suspicions {
     /// Stores foca's timer and returns true if the suspicion is new. Further failed probes do not move the deadline,
     /// but replace the timer, since foca only recognises the latest.
-    pub(crate) fn raise(&mut self, accused: Accused, timer: Timer<Id>) -> bool {
-        if let Some(known) = self.waiting.get_mut(&accused) {
+    pub(crate) fn raise(&mut self, suspect_id: SuspectId, timer: Timer<Id>) -> bool {
+        if let Some(known) = self.waiting.get_mut(&suspect_id) {
             known.timer = timer;
             return false;
         }
-        let suspicion = Suspicion { timer, doubt_steps: 0, answer: Answer::None, reached_steps: 0 };
-        self.waiting.insert(accused, suspicion);
+        let suspicion = Suspicion { timer, local_health_steps: 0, answer: ConfirmState::None, reached_steps: 0 };
+        self.waiting.insert(suspect_id, suspicion);
         true
     }
 
     /// Starts a direct check of `accused` and returns its number. Any earlier check is superseded.
-    pub(crate) fn ask(&mut self, accused: &Accused) -> Option<u64> {
-        let suspicion = self.waiting.get_mut(accused)?;
-        self.asked += 1;
-        suspicion.answer = Answer::Awaited(self.asked);
-        Some(self.asked)
+    pub(crate) fn start_confirm(&mut self, suspect_id: &SuspectId) -> Option<u64> {
+        let suspicion = self.waiting.get_mut(suspect_id)?;
+        self.last_confirm += 1;
+        suspicion.answer = ConfirmState::Awaited(self.last_confirm);
+        Some(self.last_confirm)
     }
 
     /// Records a check's result. Results for ended suspicions or superseded checks are ignored.
     pub(crate) fn answered(&mut self, number: u64, reached: bool) {
-        let awaited = self.waiting.values_mut().find(|s| s.answer == Answer::Awaited(number));
+        let awaited = self.waiting.values_mut().find(|s| s.answer == ConfirmState::Awaited(number));
         if let Some(suspicion) = awaited {
-            suspicion.answer = if reached { Answer::Reached } else { Answer::None };
+            suspicion.answer = if reached { ConfirmState::Reached } else { ConfirmState::None };
         }
     }
 
     /// Removes a suspicion because the member answered or is already down or gone.
-    pub(crate) fn drop(&mut self, accused: &Accused) {
-        self.waiting.remove(accused);
+    pub(crate) fn drop(&mut self, suspect_id: &SuspectId) {
+        self.waiting.remove(suspect_id);
     }
 
     /// Handles a suspicion's timeout.
-    pub(crate) fn end(&mut self, accused: &Accused, doubting: bool) -> Ended {
-        let Some(suspicion) = self.waiting.get_mut(accused) else { return Ended::Unknown };
-        if doubting && suspicion.doubt_steps < DOUBT_STEPS {
-            suspicion.doubt_steps += 1;
-            return Ended::InDoubt(STEP);
+    pub(crate) fn end(&mut self, suspect_id: &SuspectId, degraded: bool) -> SuspicionOutcome {
+        let Some(suspicion) = self.waiting.get_mut(suspect_id) else { return SuspicionOutcome::Unknown };
+        if degraded && suspicion.local_health_steps < LOCAL_HEALTH_STEPS {
+            suspicion.local_health_steps += 1;
+            return SuspicionOutcome::LocallyDegraded(STEP);
         }
-        if suspicion.answer == Answer::Reached && suspicion.reached_steps < REACHED_STEPS {
+        if suspicion.answer == ConfirmState::Reached && suspicion.reached_steps < REACHED_STEPS {
             suspicion.reached_steps += 1;
-            return Ended::Reached(STEP);
+            return SuspicionOutcome::Reached(STEP);
         }
-        self.waiting.remove(accused).map_or(Ended::Unknown, |suspicion| Ended::Stands {
+        self.waiting.remove(suspect_id).map_or(SuspicionOutcome::Unknown, |suspicion| SuspicionOutcome::Expired {
             timer: suspicion.timer,
-            reached: suspicion.answer == Answer::Reached,
+            reached: suspicion.answer == ConfirmState::Reached,
         })
     }
 

@@ -29,11 +29,11 @@ mod tuning;
 mod wire;
 mod words;
 
-pub use counters::{Counters, Family};
+pub use counters::{CounterFamily, Counters};
 pub use identity::{Role, next_start};
 pub use keyring::{KeyFile, Keyring, KeyringError};
-pub use lifeguard::QUESTION_TRIES;
+pub use lifeguard::CONFIRM_ATTEMPTS;
 pub use node::Node;
-pub use report::{OwnReport, ReportIn};
+pub use report::{OwnReport, ReceivedReport};
 pub use seal::{DropReason, MAX_DATAGRAM};
 pub use words::{Config, Effect, Event, GossipOutput, MemberInfo, PublishError};

@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use tidegate_domain::{Millis, Mono};
 
 /// Time after which every node knows a new member. Fifteen retransmissions by each node take two seconds.
-const SPREAD: Millis = Millis(10_000);
+const PROPAGATION_TIME: Millis = Millis(10_000);
 /// Time per member for a new node to learn the whole membership.
-const HEARD_OF_EACH: Millis = Millis(600);
+const LEARN_TIME_PER_MEMBER: Millis = Millis(600);
 /// Capacity of the cache. When full it is cleared and refilled on demand.
 const NAMES_MAX: usize = 8_192;
 
 #[derive(Debug, Default)]
-pub(crate) struct Names(BTreeMap<u64, (Id, Mono)>);
+pub(crate) struct IdentityCache(BTreeMap<u64, (Id, Mono)>);
 
-impl Names {
+impl IdentityCache {
     /// Resolves a hash. `among` searches foca's members.
     pub(crate) fn find(&mut self, hash: u64, among: &dyn Fn(u64) -> Option<Id>, now: Mono) -> Option<Id> {
         if let Some((id, _)) = self.0.get(&hash) {
@@ -28,7 +28,7 @@ impl Names {
     }
 
     /// Records a live member.
-    pub(crate) fn is_up(&mut self, id: &Id, now: Mono) {
+    pub(crate) fn mark_up(&mut self, id: &Id, now: Mono) {
         let hash = id.hash();
         if !self.0.contains_key(&hash) {
             self.learn(hash, id, now);
@@ -36,7 +36,7 @@ impl Names {
     }
 
     /// Removes an identity that has been superseded.
-    pub(crate) fn is_over(&mut self, id: &Id) {
+    pub(crate) fn remove(&mut self, id: &Id) {
         self.0.remove(&id.hash());
     }
 
@@ -44,7 +44,7 @@ impl Names {
     pub(crate) fn short(&mut self, id: &Id, now: Mono) -> Option<u64> {
         let hash = id.hash();
         match self.0.get(&hash) {
-            Some((_, since)) => (now.since(*since) >= SPREAD).then_some(hash),
+            Some((_, since)) => (now.since(*since) >= PROPAGATION_TIME).then_some(hash),
             None => {
                 self.learn(hash, id, now);
                 None
@@ -56,7 +56,7 @@ impl Names {
     /// it in turn.
     pub(crate) fn knows_all(&self, hash: u64, now: Mono) -> bool {
         let all = u64::try_from(self.0.len()).unwrap_or(u64::MAX);
-        let heard_of_all = Millis(HEARD_OF_EACH.0.saturating_mul(all)).max(SPREAD);
+        let heard_of_all = Millis(LEARN_TIME_PER_MEMBER.0.saturating_mul(all)).max(PROPAGATION_TIME);
         self.0.get(&hash).is_some_and(|(_, since)| now.since(*since) >= heard_of_all)
     }
 

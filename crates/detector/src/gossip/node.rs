@@ -6,14 +6,16 @@
 //! member's round-trip time. The node also rejoins after losing all members, seals datagrams and paces its own reports.
 
 use crate::gossip::counters::Counters;
-use crate::gossip::flood::Flood;
+use crate::gossip::flood::FloodLimiter;
 use crate::gossip::identity::{Id, Role, WireCodec};
-use crate::gossip::lifeguard::{Accused, CONFIRM_WITHIN, Ended, LocalHealth, Suspicions};
-use crate::gossip::post::{Moment, Post, Sealed, Taken};
-use crate::gossip::probing::{Over, Probing};
-use crate::gossip::report::{OwnReport, Unread, encode_digest, encode_full, pack_states, pack_user_paths, states_hash};
+use crate::gossip::lifeguard::{CONFIRM_WITHIN, LocalHealth, SuspectId, SuspicionOutcome, Suspicions};
+use crate::gossip::post::{ClockReading, Inbound, Sealed, Transport};
+use crate::gossip::probing::{ProbeEnd, Probing};
+use crate::gossip::report::{
+    DecodeReportError, OwnReport, encode_digest, encode_full, pack_states, pack_user_paths, states_hash,
+};
 use crate::gossip::seal::DropReason;
-use crate::gossip::spread::{Heard, ReportSpread};
+use crate::gossip::spread::{ReportCache, ReportEvent};
 use crate::gossip::tuning::{GOSSIP_EVERY, PROBE_PERIOD, foca_config};
 use crate::gossip::words::{Config, Effect, Event, GossipOutput, MemberInfo, PublishError};
 use foca::{Codec, Foca, Header, Identity, Message, Notification, OwnedNotification, Runtime, State, Timer};
@@ -24,7 +26,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
-use tidegate_domain::{Cause, Millis, Mono, Name};
+use tidegate_domain::{Millis, Mono, Name, ProbeFailure};
 
 const SEEDS_MAX: usize = 256;
 const SEEDS_EVERY: Millis = Millis(5_000);
@@ -37,17 +39,17 @@ const FULL_EVERY: Millis = Millis(10_000);
 /// Minimum interval between our own reports.
 const PACE: Millis = Millis(50);
 /// Extra full copies of a changed report, sent a second apart. Without one, later digests cannot be resolved.
-const SAID_AGAIN: u8 = 2;
+const RETRANSMISSIONS: u8 = 2;
 const LATE: Millis = Millis(150);
 
 /// foca's output, collected during one call.
 #[derive(Debug, Default)]
-pub(crate) struct Wants {
+pub(crate) struct FocaOutput {
     pub(crate) sends: Vec<(SocketAddr, Vec<u8>)>,
     timers: Vec<(Timer<Id>, Duration)>,
     notes: Vec<OwnedNotification<Id>>,
 }
-impl Runtime<Id> for Wants {
+impl Runtime<Id> for FocaOutput {
     fn notify(&mut self, notification: Notification<'_, Id>) {
         self.notes.push(notification.to_owned());
     }
@@ -60,16 +62,16 @@ impl Runtime<Id> for Wants {
 }
 
 #[derive(Debug)]
-enum Due {
+enum NodeTimer {
     Foca(Timer<Id>),
     /// The direct timeout of the probe with this serial has passed.
-    AskOthers(u64),
+    IndirectProbe(u64),
     /// The probe's period or deadline has passed.
     ProbeOver(u64),
     /// Check a suspect directly before its suspicion expires.
-    Ask(Accused),
+    Confirm(SuspectId),
     /// A suspicion has timed out.
-    SuspicionEnds(Accused),
+    SuspicionEnds(SuspectId),
     /// Announce to seeds that are not members.
     Seeds,
     /// Repeat the current report, in full or as a digest.
@@ -80,27 +82,27 @@ enum Due {
 
 /// The node's own report and how much of it has been sent.
 #[derive(Debug, Default)]
-struct Own {
+struct ReportState {
     current: Option<OwnReport>,
     confirmed: Mono,
     sequence: u64,
     /// Sequence, hash and time of the last full report.
     full: Option<(u64, u64, Mono)>,
     /// The causes in the last full report.
-    said_causes: Vec<(u32, Cause)>,
-    said_own: Option<tidegate_domain::VantageSelf>,
-    said: Option<Mono>,
-    flush_waits: bool,
+    sent_causes: Vec<(u32, ProbeFailure)>,
+    sent_own: Option<tidegate_domain::VantageHealth>,
+    sent_at: Option<Mono>,
+    flush_pending: bool,
     full_wanted: bool,
     /// Remaining full retransmissions of the last change.
-    again: u8,
+    retransmissions: u8,
 }
 
-impl Own {
+impl ReportState {
     /// Sends the next report in full, and `times` more after it.
-    fn say_again(&mut self, times: u8) {
+    fn resend_full(&mut self, times: u8) {
         self.full_wanted = true;
-        self.again = self.again.max(times);
+        self.retransmissions = self.retransmissions.max(times);
     }
 }
 
@@ -113,17 +115,17 @@ pub struct Node {
     advertise: SocketAddr,
     seeds: Vec<SocketAddr>,
     role: Role,
-    foca: Foca<Id, WireCodec, StdRng, ReportSpread>,
-    post: Post,
+    foca: Foca<Id, WireCodec, StdRng, ReportCache>,
+    transport: Transport,
     rng: StdRng,
-    heard: Receiver<Heard>,
-    timers: BTreeMap<(Mono, u64), Due>,
+    received: Receiver<ReportEvent>,
+    timers: BTreeMap<(Mono, u64), NodeTimer>,
     submitted: u64,
     /// foca's gossip timer and its due time, parked while there are no updates.
     quiet: Option<(Mono, Timer<Id>)>,
     left: bool,
-    own: Own,
-    flood: Flood,
+    own: ReportState,
+    flood: FloodLimiter,
     probing: Probing,
     /// Duration of the last probe.
     probe_took: Millis,
@@ -142,13 +144,13 @@ impl Node {
     #[must_use]
     pub fn new(config: Config, now: Mono) -> Self {
         let Config { name, incarnation, wall_ms, advertise, seeds, keyring, role, seed } = config;
-        let (tell, heard) = channel();
+        let (received_tx, received) = channel();
         let mut rng = StdRng::from_seed(seed);
         let choices = StdRng::from_rng(&mut rng);
         let (text, salt) = (Arc::from(name.as_str()), rng.random());
         let id = Id { name: text, addr: advertise, generation: incarnation, role, salt };
-        let spread = ReportSpread::new(name.clone(), role, tell);
-        let post = Post::new(keyring, id.clone());
+        let spread = ReportCache::new(name.clone(), role, received_tx);
+        let transport = Transport::new(keyring, id.clone());
         let mut node = Self {
             foca: Foca::with_custom_broadcast(id, foca_config(), choices, WireCodec, spread),
             name,
@@ -157,15 +159,15 @@ impl Node {
             advertise,
             seeds: Vec::new(),
             role,
-            post,
+            transport,
             rng,
-            heard,
+            received,
             timers: BTreeMap::new(),
             submitted: 0,
             quiet: None,
             left: false,
-            own: Own::default(),
-            flood: Flood::new(now),
+            own: ReportState::default(),
+            flood: FloodLimiter::new(now),
             probing: Probing::default(),
             probe_took: Millis(0),
             health: LocalHealth::default(),
@@ -173,7 +175,7 @@ impl Node {
             counters: Counters::default(),
         };
         node.set_seeds(seeds);
-        node.after(Millis(0), Due::Seeds, now);
+        node.after(Millis(0), NodeTimer::Seeds, now);
         node
     }
 
@@ -188,7 +190,7 @@ impl Node {
         if self.left {
             return effects;
         }
-        self.excuse_stall(now);
+        self.compensate_stall(now);
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let due = entry.remove();
             self.due(due, now, &mut effects);
@@ -210,8 +212,8 @@ impl Node {
             }
             Event::Clock(wall_ms) => self.wall = (now, wall_ms),
             Event::Keyring(keyring) => {
-                self.counters.keyrings_taken += 1;
-                self.post.set_keyring(keyring);
+                self.counters.keyrings_loaded += 1;
+                self.transport.set_keyring(keyring);
             }
             Event::Confirmed { number, reached } => self.suspicions.answered(number, reached),
             Event::Leave => self.leave(now, &mut effects),
@@ -243,8 +245,8 @@ impl Node {
     /// to different members, went unanswered. The node's own suspicions are extended meanwhile. This is also true for a
     /// few seconds after a large part of the fleet is lost.
     #[must_use]
-    pub fn doubts_itself(&self, now: Mono) -> bool {
-        self.health.doubts(now)
+    pub fn is_locally_degraded(&self, now: Mono) -> bool {
+        self.health.is_degraded(now)
     }
 
     #[must_use]
@@ -266,29 +268,29 @@ impl Node {
             return Err(PublishError::TooManyTargets { targets: report.states.len() });
         }
         let hash = hash_of(&report);
-        let changed = self.own.full.is_none_or(|(_, said, _)| said != hash) || self.own.said_own != Some(report.own);
+        let changed = self.own.full.is_none_or(|(_, sent, _)| sent != hash) || self.own.sent_own != Some(report.own);
         if self.own.current.replace(report).is_none() {
-            self.after(STEADY_EVERY, Due::Steady, now);
+            self.after(STEADY_EVERY, NodeTimer::Steady, now);
         }
         self.own.confirmed = now;
-        if changed && !self.own.flush_waits {
-            self.own.flush_waits = true;
-            let earliest = self.own.said.map_or(now, |said| said + PACE).max(now);
-            self.at(earliest, Due::Flush);
+        if changed && !self.own.flush_pending {
+            self.own.flush_pending = true;
+            let earliest = self.own.sent_at.map_or(now, |sent| sent + PACE).max(now);
+            self.at(earliest, NodeTimer::Flush);
         }
         Ok(())
     }
 
-    fn moment(&self, now: Mono) -> Moment {
+    fn moment(&self, now: Mono) -> ClockReading {
         let (at, wall_ms) = self.wall;
-        Moment { now, wall_ms: wall_ms.saturating_add(now.since(at).0) }
+        ClockReading { now, wall_ms: wall_ms.saturating_add(now.since(at).0) }
     }
 
-    fn at(&mut self, at: Mono, due: Due) {
+    fn at(&mut self, at: Mono, due: NodeTimer) {
         self.submitted += 1;
         self.timers.insert((at, self.submitted), due);
     }
-    fn after(&mut self, after: Millis, due: Due, now: Mono) {
+    fn after(&mut self, after: Millis, due: NodeTimer, now: Mono) {
         self.at(now + after, due);
     }
 
@@ -299,7 +301,7 @@ impl Node {
 
     /// Postpones every timer by the length of a stall. Otherwise a node that resumes would suspect a member whose reply
     /// is still unread in the socket.
-    fn excuse_stall(&mut self, now: Mono) {
+    fn compensate_stall(&mut self, now: Mono) {
         let Some((first, _)) = self.timers.keys().next().copied() else { return };
         if now.since(first) <= LATE {
             return;
@@ -307,70 +309,70 @@ impl Node {
         let pause = now.0 - first.0;
         self.counters.stalls += 1;
         self.health.late(now);
-        self.probing.stood_still(pause);
+        self.probing.compensate_stall(pause);
         let shifted = std::mem::take(&mut self.timers);
         self.timers = shifted.into_iter().map(|((at, n), due)| ((Mono(at.0 + pause), n), due)).collect();
     }
 
     /// Fires one timer.
-    fn due(&mut self, due: Due, now: Mono, effects: &mut Vec<Effect>) {
+    fn due(&mut self, due: NodeTimer, now: Mono, effects: &mut Vec<Effect>) {
         match due {
-            Due::Foca(timer) => self.fire(timer, now, effects),
-            Due::AskOthers(serial) => self.ask_others(serial, now, effects),
-            Due::ProbeOver(serial) => self.probe_over(serial, now, effects),
-            Due::Ask(accused) => self.ask(accused, now, effects),
-            Due::SuspicionEnds(accused) => self.suspicion_ends(accused, now, effects),
-            Due::Seeds => {
+            NodeTimer::Foca(timer) => self.fire(timer, now, effects),
+            NodeTimer::IndirectProbe(serial) => self.probe_indirectly(serial, now, effects),
+            NodeTimer::ProbeOver(serial) => self.probe_over(serial, now, effects),
+            NodeTimer::Confirm(suspect_id) => self.confirm_suspect(suspect_id, now, effects),
+            NodeTimer::SuspicionEnds(suspect_id) => self.suspicion_ends(suspect_id, now, effects),
+            NodeTimer::Seeds => {
                 self.renew_if_spent(now, effects);
                 self.announce(now, effects);
                 let alone = self.foca.num_members() == 0;
-                self.after(if alone { SEEDS_EVERY_ALONE } else { SEEDS_EVERY }, Due::Seeds, now);
+                self.after(if alone { SEEDS_EVERY_ALONE } else { SEEDS_EVERY }, NodeTimer::Seeds, now);
             }
-            Due::Steady => self.steady(now, effects),
-            Due::Flush => {
-                self.own.flush_waits = false;
-                self.say(now, effects);
+            NodeTimer::Steady => self.steady(now, effects),
+            NodeTimer::Flush => {
+                self.own.flush_pending = false;
+                self.send_report(now, effects);
             }
         }
     }
 
     fn fire(&mut self, timer: Timer<Id>, now: Mono, effects: &mut Vec<Effect>) {
-        let mut wants = Wants::default();
-        if let Err(error) = self.foca.handle_timer(timer, &mut wants) {
+        let mut output = FocaOutput::default();
+        if let Err(error) = self.foca.handle_timer(timer, &mut output) {
             tracing::debug!(%error, "gossip timer");
         }
-        self.settle(wants, now, effects);
+        self.process_output(output, now, effects);
     }
 
     /// Handles the direct probe timeout: foca starts indirect probes if there was no reply.
-    fn ask_others(&mut self, serial: u64, now: Mono, effects: &mut Vec<Effect>) {
-        let Some(timer) = self.probing.ask(serial) else { return };
-        let mut wants = Wants::default();
-        if let Err(error) = self.foca.handle_timer(timer, &mut wants) {
+    fn probe_indirectly(&mut self, serial: u64, now: Mono, effects: &mut Vec<Effect>) {
+        let Some(timer) = self.probing.take_indirect_timer(serial) else { return };
+        let mut output = FocaOutput::default();
+        if let Err(error) = self.foca.handle_timer(timer, &mut output) {
             tracing::debug!(%error, "gossip timer");
         }
-        let asked: Vec<SocketAddr> = wants.sends.iter().map(|(to, _)| *to).collect();
-        self.probing.asked(&asked, now);
-        self.settle(wants, now, effects);
+        let helpers: Vec<SocketAddr> = output.sends.iter().map(|(to, _)| *to).collect();
+        self.probing.extend_for_indirect(&helpers, now);
+        self.process_output(output, now, effects);
     }
 
     /// Handles the end of a probe period. An unanswered probe may get more time.
     fn probe_over(&mut self, serial: u64, now: Mono, effects: &mut Vec<Effect>) {
         match self.probing.over(serial, now) {
-            Over::Nothing => {}
-            Over::At(at) => self.at(at, Due::ProbeOver(serial)),
-            Over::Fire(took, timers) => {
+            ProbeEnd::Nothing => {}
+            ProbeEnd::At(at) => self.at(at, NodeTimer::ProbeOver(serial)),
+            ProbeEnd::Fire(took, timers) => {
                 self.probe_took = took;
                 timers.into_iter().for_each(|timer| self.fire(timer, now, effects));
             }
         }
     }
 
-    fn suspect(&self, accused: &Accused) -> Option<&foca::Member<Id>> {
+    fn suspect(&self, suspect_id: &SuspectId) -> Option<&foca::Member<Id>> {
         self.foca.iter_members().find(|member| {
             let id = member.id();
-            (id.addr, id.generation) == (accused.addr, accused.generation)
-                && member.incarnation() == accused.incarnation
+            (id.addr, id.generation) == (suspect_id.addr, suspect_id.generation)
+                && member.incarnation() == suspect_id.incarnation
                 && member.state() == State::Suspect
         })
     }
@@ -378,21 +380,21 @@ impl Node {
     /// Checks a suspect over TCP and tells it by datagram that it is suspected, since foca's own retransmissions may
     /// have gone to others. A live member refutes at once. The datagram is a ping because foca sends a refutation to
     /// three random members; only the ack is sure to reach us before we declare it Down, which is final.
-    fn ask(&mut self, accused: Accused, now: Mono, effects: &mut Vec<Effect>) {
-        let Some(suspect) = self.suspect(&accused) else { return };
+    fn confirm_suspect(&mut self, suspect_id: SuspectId, now: Mono, effects: &mut Vec<Effect>) {
+        let Some(suspect) = self.suspect(&suspect_id) else { return };
         let (src, dst) = (self.foca.identity().clone(), suspect.id().clone());
         // foca does not expose its incarnation. Zero has no effect on the receiver.
-        let header = Header { src, src_incarnation: 0, dst, message: Message::Ping(self.probing.beside()) };
+        let header = Header { src, src_incarnation: 0, dst, message: Message::Ping(self.probing.unused_number()) };
         let mut payload = Vec::with_capacity(256);
-        let mut told = WireCodec.encode_header(&header, &mut payload);
+        let mut encoded = WireCodec.encode_header(&header, &mut payload);
         payload.extend(1_u16.to_be_bytes());
-        told = told.and_then(|()| WireCodec.encode_member(suspect, &mut payload));
-        if let Some(number) = self.suspicions.ask(&accused) {
+        encoded = encoded.and_then(|()| WireCodec.encode_member(suspect, &mut payload));
+        if let Some(number) = self.suspicions.start_confirm(&suspect_id) {
             self.counters.confirms += 1;
-            effects.push(Effect::Confirm { to: accused.addr, number });
+            effects.push(Effect::Confirm { to: suspect_id.addr, number });
         }
-        let sends = if told.is_ok() { vec![(accused.addr, payload)] } else { Vec::new() };
-        self.settle(Wants { sends, ..Wants::default() }, now, effects);
+        let sends = if encoded.is_ok() { vec![(suspect_id.addr, payload)] } else { Vec::new() };
+        self.process_output(FocaOutput { sends, ..FocaOutput::default() }, now, effects);
     }
 
     /// Ends or extends a suspicion.
@@ -400,28 +402,28 @@ impl Node {
     /// foca 2.0.0 sends `TurnUndead` for a suspicion that was refuted in time, which makes a healthy member rejoin
     /// needlessly, so that timer is dropped. INVARIANT: every other timer reaches foca. Tested by `tests::defect`,
     /// which fails once foca no longer needs this.
-    fn suspicion_ends(&mut self, accused: Accused, now: Mono, effects: &mut Vec<Effect>) {
-        if self.suspect(&accused).is_none() {
-            self.suspicions.drop(&accused);
+    fn suspicion_ends(&mut self, suspect_id: SuspectId, now: Mono, effects: &mut Vec<Effect>) {
+        if self.suspect(&suspect_id).is_none() {
+            self.suspicions.drop(&suspect_id);
             self.counters.refuted += 1;
             return;
         }
-        match self.suspicions.end(&accused, self.health.doubts(now)) {
-            Ended::InDoubt(wait) => {
-                self.counters.held_in_doubt += 1;
-                self.ask(accused, now, effects);
-                self.after(wait, Due::SuspicionEnds(accused), now);
+        match self.suspicions.end(&suspect_id, self.health.is_degraded(now)) {
+            SuspicionOutcome::LocallyDegraded(wait) => {
+                self.counters.held_for_local_health += 1;
+                self.confirm_suspect(suspect_id, now, effects);
+                self.after(wait, NodeTimer::SuspicionEnds(suspect_id), now);
             }
-            Ended::Reached(wait) => {
+            SuspicionOutcome::Reached(wait) => {
                 self.counters.held_reached += 1;
-                self.ask(accused, now, effects);
-                self.after(wait, Due::SuspicionEnds(accused), now);
+                self.confirm_suspect(suspect_id, now, effects);
+                self.after(wait, NodeTimer::SuspicionEnds(suspect_id), now);
             }
-            Ended::Stands { timer, reached } => {
+            SuspicionOutcome::Expired { timer, reached } => {
                 self.counters.confirmed += u64::from(!reached);
                 self.fire(timer, now, effects);
             }
-            Ended::Unknown => {}
+            SuspicionOutcome::Unknown => {}
         }
     }
 
@@ -435,12 +437,12 @@ impl Node {
                 Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                     failed = Some(member_id.addr);
                     let (addr, generation) = (member_id.addr, member_id.generation);
-                    let accused = Accused { addr, generation, incarnation: *incarnation };
-                    if self.suspicions.raise(accused, timer) {
+                    let suspect_id = SuspectId { addr, generation, incarnation: *incarnation };
+                    if self.suspicions.raise(suspect_id, timer) {
                         self.counters.suspicions += 1;
                         let ask = at.0.saturating_sub(CONFIRM_WITHIN.0 * 1_000_000);
-                        self.at(Mono(ask.max(now.0)), Due::Ask(accused));
-                        self.at(at, Due::SuspicionEnds(accused));
+                        self.at(Mono(ask.max(now.0)), NodeTimer::Confirm(suspect_id));
+                        self.at(at, NodeTimer::SuspicionEnds(suspect_id));
                     }
                     continue;
                 }
@@ -458,47 +460,47 @@ impl Node {
                 }
                 Timer::ProbeRandomMember(_) => {
                     for void in self.probing.abandon() {
-                        self.at(now, Due::Foca(void));
+                        self.at(now, NodeTimer::Foca(void));
                     }
                     if let Some((ask, probed)) = ask.take() {
                         let begun = self.probing.begin((probed, ask, timer), PROBE_PERIOD, sends, now);
-                        self.at(begun.ask, Due::AskOthers(begun.serial));
-                        self.at(begun.over, Due::ProbeOver(begun.serial));
+                        self.at(begun.indirect, NodeTimer::IndirectProbe(begun.serial));
+                        self.at(begun.over, NodeTimer::ProbeOver(begun.serial));
                         continue;
                     }
                 }
                 _ => {}
             }
-            self.at(at, Due::Foca(timer));
+            self.at(at, NodeTimer::Foca(timer));
         }
     }
 
     /// Resumes foca's gossip timer, on its original schedule, once there are updates.
-    fn end_quiet(&mut self, now: Mono) {
+    fn resume_gossip(&mut self, now: Mono) {
         if self.foca.updates_backlog() == 0 {
             return;
         }
         if let Some((at, timer)) = self.quiet.take() {
             let every = u64::try_from(GOSSIP_EVERY.as_nanos()).unwrap_or(u64::MAX);
             let missed = now.0.saturating_sub(at.0).div_ceil(every);
-            self.at(Mono(at.0.saturating_add(missed.saturating_mul(every))), Due::Foca(timer));
+            self.at(Mono(at.0.saturating_add(missed.saturating_mul(every))), NodeTimer::Foca(timer));
         }
     }
 
     /// Turns foca's output and received reports into timers, sealed datagrams and effects.
-    pub(crate) fn settle(&mut self, wants: Wants, now: Mono, effects: &mut Vec<Effect>) {
-        self.schedule(wants.timers, &wants.sends, now);
-        self.end_quiet(now);
+    pub(crate) fn process_output(&mut self, output: FocaOutput, now: Mono, effects: &mut Vec<Effect>) {
+        self.schedule(output.timers, &output.sends, now);
+        self.resume_gossip(now);
         let at = self.moment(now);
-        self.post.set_own(self.foca.identity());
-        for (to, said) in wants.sends {
-            let Some(Sealed { bytes, payload }) = self.post.seal(&said, at) else { continue };
+        self.transport.set_own(self.foca.identity());
+        for (to, sent) in output.sends {
+            let Some(Sealed { bytes, payload }) = self.transport.seal(&sent, at) else { continue };
             self.counters.sent += 1;
             self.counters.sent_bytes += bytes.len() as u64;
             self.counters.payload_bytes += payload as u64;
             effects.push(Effect::Send { to, bytes });
         }
-        for note in wants.notes {
+        for note in output.notes {
             match note {
                 OwnedNotification::MemberUp(id) => {
                     self.arrived(&id, now);
@@ -512,39 +514,39 @@ impl Node {
                 OwnedNotification::Rejoin(_) => {
                     self.counters.rejoins += 1;
                     // Our reports were ignored while we were declared down.
-                    self.own.say_again(1);
+                    self.own.resend_full(1);
                 }
                 OwnedNotification::Rename(over, id) => {
-                    self.post.is_over(&over);
+                    self.transport.remove(&over);
                     self.arrived(&id, now);
                 }
                 OwnedNotification::Active | OwnedNotification::Idle | OwnedNotification::Defunct => {}
             }
         }
-        while let Ok(heard) = self.heard.try_recv() {
-            match heard {
-                Heard::Report(report) => {
+        while let Ok(received) = self.received.try_recv() {
+            match received {
+                ReportEvent::Report(report) => {
                     self.counters.reports += 1;
                     effects.push(Effect::Output(GossipOutput::Report(report)));
                 }
-                Heard::Pass(data) => {
-                    self.counters.passed += 1;
-                    self.pass_on(&data, now, effects);
+                ReportEvent::Relay(data) => {
+                    self.counters.relayed += 1;
+                    self.relay(&data, now, effects);
                 }
-                Heard::Unresolved => self.counters.digests_unresolved += 1,
-                Heard::Unread(Unread::Malformed) => self.counters.reports_malformed += 1,
-                Heard::Unread(Unread::OtherFormat) => self.counters.reports_other_format += 1,
+                ReportEvent::Unresolved => self.counters.digests_unresolved += 1,
+                ReportEvent::Undecodable(DecodeReportError::Malformed) => self.counters.reports_malformed += 1,
+                ReportEvent::Undecodable(DecodeReportError::OtherFormat) => self.counters.reports_other_format += 1,
             }
         }
     }
 
     /// Handles a member that joined or changed identity.
     fn arrived(&mut self, id: &Id, now: Mono) {
-        self.post.is_up(id, now);
+        self.transport.mark_up(id, now);
         self.flood.trust(id.addr.ip(), now);
         if id.role == Role::Observer {
             // A new server has no full report to resolve digests against.
-            self.own.say_again(1);
+            self.own.resend_full(1);
         }
     }
 
@@ -555,10 +557,10 @@ impl Node {
         let at = self.moment(now);
         let members = || self.foca.iter_membership_state().map(foca::Member::id);
         let find = |hash| members().find(|id| id.hash() == hash).cloned();
-        let Taken { payload, left_out } = match self.post.open(bytes, &find, at) {
+        let Inbound { payload, unknown_updates } = match self.transport.open(bytes, &find, at) {
             Ok(taken) => taken,
             Err(reason) => {
-                if reason.unproven() {
+                if reason.is_unauthenticated() {
                     self.flood.failed(from.ip(), now);
                 }
                 return self.counters.drop_one(reason);
@@ -566,21 +568,21 @@ impl Node {
         };
         self.flood.trust(from.ip(), now);
         self.counters.received += 1;
-        self.counters.updates_unknown += left_out;
-        if let Some(serial) = self.probing.heard(&payload, now) {
+        self.counters.updates_unknown += unknown_updates;
+        if let Some(serial) = self.probing.on_message(&payload, now) {
             // No indirect probe is needed. foca gets that timer when the probe ends, which saves a wakeup.
-            self.timers.retain(|_, due| !matches!(due, Due::AskOthers(of) if *of == serial));
+            self.timers.retain(|_, due| !matches!(due, NodeTimer::IndirectProbe(of) if *of == serial));
             // A probe past its period ends as soon as it is answered.
-            if self.probing.taken(now) > PROBE_PERIOD {
-                self.at(now, Due::ProbeOver(serial));
+            if self.probing.elapsed(now) > PROBE_PERIOD {
+                self.at(now, NodeTimer::ProbeOver(serial));
             }
         }
-        let mut wants = Wants::default();
-        if let Err(error) = self.foca.handle_data(&payload, &mut wants) {
+        let mut output = FocaOutput::default();
+        if let Err(error) = self.foca.handle_data(&payload, &mut output) {
             tracing::debug!(%error, "gossip datagram");
             self.counters.drop_one(DropReason::Malformed);
         }
-        self.settle(wants, now, effects);
+        self.process_output(output, now, effects);
     }
 
     /// Announces to seeds that are not members. With no members left, also announces to former ones, because foca stops
@@ -594,85 +596,85 @@ impl Node {
         to.remove(&self.advertise);
         for seed in to {
             self.flood.trust(seed.ip(), now);
-            let mut wants = Wants::default();
-            if let Err(error) = self.foca.announce(Id::at(seed), &mut wants) {
+            let mut output = FocaOutput::default();
+            if let Err(error) = self.foca.announce(Id::at(seed), &mut output) {
                 tracing::debug!(%error, "announce");
             }
-            self.settle(wants, now, effects);
+            self.process_output(output, now, effects);
         }
     }
 
     /// Takes a new identity before the send counter wraps, after about four billion datagrams.
     fn renew_if_spent(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        if let Some(renewed) = self.post.spent().then(|| self.foca.identity().renew()).flatten() {
-            let mut wants = Wants::default();
-            if let Err(error) = self.foca.change_identity(renewed, &mut wants) {
+        if let Some(renewed) = self.transport.is_exhausted().then(|| self.foca.identity().renew()).flatten() {
+            let mut output = FocaOutput::default();
+            if let Err(error) = self.foca.change_identity(renewed, &mut output) {
                 tracing::debug!(%error, "renewal");
             }
-            self.settle(wants, now, effects);
+            self.process_output(output, now, effects);
         }
     }
 
     fn steady(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        self.after(STEADY_EVERY, Due::Steady, now);
+        self.after(STEADY_EVERY, NodeTimer::Steady, now);
         let fresh = self.own.current.is_some() && now.since(self.own.confirmed) < CONFIRMED_WITHIN;
-        let said_lately = self.own.said.is_some_and(|said| now.since(said).0 < STEADY_EVERY.0 / 2);
-        if fresh && self.own.again > 0 {
-            self.own.again -= 1;
+        let sent_recently = self.own.sent_at.is_some_and(|sent| now.since(sent).0 < STEADY_EVERY.0 / 2);
+        if fresh && self.own.retransmissions > 0 {
+            self.own.retransmissions -= 1;
             self.own.full_wanted = true;
         }
-        if fresh && (self.own.full_wanted || !said_lately) {
-            self.say(now, effects);
+        if fresh && (self.own.full_wanted || !sent_recently) {
+            self.send_report(now, effects);
         }
     }
 
     /// Sends our report: in full if it changed, is due or was requested, otherwise as a digest.
-    fn say(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+    fn send_report(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let Some(report) = &self.own.current else { return };
         let hash = hash_of(report);
         let (vantage, sequence) = (self.name.as_str(), self.own.sequence + 1);
-        let same = |said: u64| said == hash && self.own.said_causes == report.causes;
-        let changed = self.own.said_own != Some(report.own) || self.own.full.is_none_or(|(_, said, _)| !same(said));
-        let base = self.own.full.filter(|(_, said, at)| same(*said) && now.since(*at) < FULL_EVERY);
+        let same = |sent: u64| sent == hash && self.own.sent_causes == report.causes;
+        let changed = self.own.sent_own != Some(report.own) || self.own.full.is_none_or(|(_, sent, _)| !same(sent));
+        let base = self.own.full.filter(|(_, sent, at)| same(*sent) && now.since(*at) < FULL_EVERY);
         let data = match base.filter(|_| !self.own.full_wanted) {
             Some((since, _, _)) => encode_digest(vantage, self.incarnation, sequence, report, since),
             None => {
                 let Some(full) = encode_full(vantage, self.incarnation, sequence, report) else { return };
                 self.own.full = Some((sequence, hash, now));
-                self.own.said_causes.clone_from(&report.causes);
+                self.own.sent_causes.clone_from(&report.causes);
                 self.own.full_wanted = false;
                 full
             }
         };
         self.own.sequence = sequence;
-        self.own.said = Some(now);
-        self.own.said_own = Some(report.own);
+        self.own.sent_at = Some(now);
+        self.own.sent_own = Some(report.own);
         if changed {
-            self.own.again = SAID_AGAIN;
+            self.own.retransmissions = RETRANSMISSIONS;
         }
-        self.hand_out(&data, now, effects);
+        self.distribute(&data, now, effects);
     }
 
-    pub(crate) fn foca(&self) -> &Foca<Id, WireCodec, StdRng, ReportSpread> {
+    pub(crate) fn foca(&self) -> &Foca<Id, WireCodec, StdRng, ReportCache> {
         &self.foca
     }
     #[cfg(test)]
-    pub(crate) fn post_mut(&mut self) -> &mut Post {
-        &mut self.post
+    pub(crate) fn transport_mut(&mut self) -> &mut Transport {
+        &mut self.transport
     }
     pub(crate) fn rng_mut(&mut self) -> &mut StdRng {
         &mut self.rng
     }
 
     fn leave(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        let mut wants = Wants::default();
-        let left = self.foca.leave_cluster(&mut wants);
+        let mut output = FocaOutput::default();
+        let left = self.foca.leave_cluster(&mut output);
         // Three rounds of three, so one lost datagram does not cost peers the full detection time.
-        let again = self.foca.gossip(&mut wants).and_then(|()| self.foca.gossip(&mut wants));
+        let again = self.foca.gossip(&mut output).and_then(|()| self.foca.gossip(&mut output));
         if let Err(error) = left.and(again) {
             tracing::debug!(%error, "leave");
         }
-        self.settle(wants, now, effects);
+        self.process_output(output, now, effects);
         self.left = true;
     }
 
@@ -685,6 +687,6 @@ impl Node {
 /// Detects changes that must be sent at once. Unlike the hash on the wire, it covers user paths.
 fn hash_of(report: &OwnReport) -> u64 {
     let count = u32::try_from(report.states.len()).unwrap_or(u32::MAX);
-    let said = [pack_states(&report.states), pack_user_paths(&report.states)].concat();
-    states_hash(report.revision_short, count, &said)
+    let sent = [pack_states(&report.states), pack_user_paths(&report.states)].concat();
+    states_hash(report.revision_short, count, &sent)
 }

@@ -5,33 +5,33 @@
 //! random each time, reaches the server.
 
 use crate::gossip::identity::{Id, Role, WireCodec};
-use crate::gossip::node::{Node, Wants};
+use crate::gossip::node::{FocaOutput, Node};
 use crate::gossip::words::Effect;
 use foca::{Codec, Header, Message};
 use rand::RngExt;
 use tidegate_domain::Mono;
 
 /// Number of probers that relay a report.
-const PASSERS: usize = 2;
+const RELAYS: usize = 2;
 /// Maximum servers to send to; far more than any cell has.
 const SERVERS_MAX: usize = 16;
 
 impl Node {
     /// Sends our report to every server and two probers.
-    pub(crate) fn hand_out(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
+    pub(crate) fn distribute(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
         let mut to = self.servers();
         let mut probers = self.others(Role::Prober);
-        for _ in 0..PASSERS.min(probers.len()) {
+        for _ in 0..RELAYS.min(probers.len()) {
             let one = self.rng_mut().random_range(0..probers.len());
             to.push(probers.swap_remove(one));
         }
-        self.tell(&to, data, now, effects);
+        self.send_broadcast(&to, data, now, effects);
     }
 
     /// Relays a report received directly from its vantage to every server.
-    pub(crate) fn pass_on(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
+    pub(crate) fn relay(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
         let to = self.servers();
-        self.tell(&to, data, now, effects);
+        self.send_broadcast(&to, data, now, effects);
     }
 
     fn servers(&self) -> Vec<Id> {
@@ -49,9 +49,9 @@ impl Node {
     }
 
     /// Sends a broadcast in foca's format: a header, then length-prefixed items.
-    fn tell(&mut self, to: &[Id], data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
+    fn send_broadcast(&mut self, to: &[Id], data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
         let Ok(length) = u16::try_from(data.len()) else { return };
-        let mut wants = Wants::default();
+        let mut output = FocaOutput::default();
         for dst in to {
             // foca does not expose its incarnation. Zero has no effect on the receiver.
             let src = self.foca().identity().clone();
@@ -60,9 +60,9 @@ impl Node {
             if WireCodec.encode_header(&header, &mut payload).is_ok() {
                 payload.extend(length.to_be_bytes());
                 payload.extend_from_slice(data);
-                wants.sends.push((dst.addr, payload));
+                output.sends.push((dst.addr, payload));
             }
         }
-        self.settle(wants, now, effects);
+        self.process_output(output, now, effects);
     }
 }

@@ -3,19 +3,19 @@
 //! The receiver is always a hash. The sender is a hash if the receiver knows it. Other members are hashes once everyone
 //! knows them, except in the feed for a new member. Datagrams addressed to another node never reach foca.
 
-use crate::gossip::acquaintance::{Acquaintance, Mark};
+use crate::gossip::acquaintance::{DatagramMeta, PeerTable};
 use crate::gossip::identity::{CodecError, Id, WireCodec, message_of, parts_of, tag_of};
 use crate::gossip::keyring::Keyring;
-use crate::gossip::names::Names;
-use crate::gossip::seal::{DropReason, NAMED, Sealer};
-use crate::gossip::wire::{Content, Named, Rest, Update, read, write};
+use crate::gossip::names::IdentityCache;
+use crate::gossip::seal::{ADDRESSING_BYTES, DropReason, Sealer};
+use crate::gossip::wire::{Content, ContentBody, MemberRef, Update, read, write};
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Member, Message};
 use tidegate_domain::Mono;
 
 /// A reading of the monotonic and wall clocks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment {
+pub(crate) struct ClockReading {
     pub(crate) now: Mono,
     /// Milliseconds since 1970.
     pub(crate) wall_ms: u64,
@@ -31,35 +31,35 @@ pub(crate) struct Sealed {
 
 /// An accepted datagram.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct Inbound {
     /// The message in foca's encoding.
     pub(crate) payload: Vec<u8>,
     /// Number of updates dropped because they refer to unknown members.
-    pub(crate) left_out: u64,
+    pub(crate) unknown_updates: u64,
 }
 
 /// Finds an identity by its hash among foca's members.
 pub(crate) type Find<'a> = &'a dyn Fn(u64) -> Option<Id>;
 
 #[derive(Debug)]
-pub(crate) struct Post {
+pub(crate) struct Transport {
     own: Id,
     /// The hashes that address us: our identity's, and our address's for peers that do not know our identity.
     ours: [u64; 2],
     sealer: Sealer,
-    acquaintance: Acquaintance,
-    names: Names,
+    peers: PeerTable,
+    names: IdentityCache,
 }
 
 fn hashes(own: &Id) -> [u64; 2] {
     [own.hash(), Id::at(own.addr).hash()]
 }
 
-impl Post {
+impl Transport {
     pub(crate) fn new(keyring: Keyring, own: Id) -> Self {
         let ours = hashes(&own);
-        let (sealer, acquaintance) = (Sealer::new(keyring, ours[0]), Acquaintance::default());
-        Self { sealer, own, ours, acquaintance, names: Names::default() }
+        let (sealer, peers) = (Sealer::new(keyring, ours[0]), PeerTable::default());
+        Self { sealer, own, ours, peers, names: IdentityCache::default() }
     }
 
     /// See [`Sealer::set_keyring`].
@@ -73,18 +73,18 @@ impl Post {
             self.own = own.clone();
             self.ours = hashes(own);
             self.sealer.become_sender(self.ours[0]);
-            self.acquaintance.begin_anew();
+            self.peers.identity_changed();
         }
     }
 
     /// Records a live member.
-    pub(crate) fn is_up(&mut self, id: &Id, now: Mono) {
-        self.names.is_up(id, now);
+    pub(crate) fn mark_up(&mut self, id: &Id, now: Mono) {
+        self.names.mark_up(id, now);
     }
 
     /// Removes an identity that has been superseded.
-    pub(crate) fn is_over(&mut self, id: &Id) {
-        self.names.is_over(id);
+    pub(crate) fn remove(&mut self, id: &Id) {
+        self.names.remove(id);
     }
     #[cfg(test)]
     pub(crate) fn names_known(&self) -> usize {
@@ -92,8 +92,8 @@ impl Post {
     }
 
     /// Whether the send counter is nearly exhausted, so a new identity is needed.
-    pub(crate) fn spent(&self) -> bool {
-        self.sealer.spent()
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.sealer.is_exhausted()
     }
     #[cfg(test)]
     pub(crate) fn sealer_mut(&mut self) -> &mut Sealer {
@@ -101,7 +101,7 @@ impl Post {
     }
 
     /// Seals a message from foca. Returns `None` if it uses an old identity of ours or does not fit.
-    pub(crate) fn seal(&mut self, mut payload: &[u8], at: Moment) -> Option<Sealed> {
+    pub(crate) fn seal(&mut self, mut payload: &[u8], at: ClockReading) -> Option<Sealed> {
         let header = WireCodec.decode_header(&mut payload).ok()?;
         if header.src != self.own {
             return None;
@@ -110,29 +110,29 @@ impl Post {
         let announces = message == Message::Announce;
         // The node at that address may have a different identity than the one we know.
         let to = if announces { Id::at(dst.addr).hash() } else { dst.hash() };
-        let known = !announces && self.acquaintance.knows_us(to, at.now);
+        let known = !announces && self.peers.knows_us(to, at.now);
         let (number, about) = parts_of(&message);
         let about = about.map(|id| match message {
             // Both ends of an indirect probe already know the member it is about.
-            Message::IndirectAck { .. } | Message::ForwardedAck { .. } => Named::Hash(id.hash()),
+            Message::IndirectAck { .. } | Message::ForwardedAck { .. } => MemberRef::Hash(id.hash()),
             // A new member that could not resolve the hash would be suspected or unable to help.
-            _ if !self.names.knows_all(to, at.now) => Named::Whole(id.clone()),
+            _ if !self.names.knows_all(to, at.now) => MemberRef::Full(id.clone()),
             _ => self.name(id, at.now),
         });
         let rest = if message == Message::Broadcast {
-            Rest::Broadcast(payload)
+            ContentBody::Broadcast(payload)
         } else {
-            Rest::Updates(self.updates(&message, payload, at.now).ok()?)
+            ContentBody::Updates(self.updates(&message, payload, at.now).ok()?)
         };
         let whole = (!known).then_some((src, at.wall_ms));
         let (tag, number) = (tag_of(&message), number.unwrap_or(0));
         let content = write(&Content { whole, incarnation, tag, number, about, rest });
         let bytes = self.sealer.seal(&content, to)?;
-        Some(Sealed { bytes, payload: content.len() + NAMED })
+        Some(Sealed { bytes, payload: content.len() + ADDRESSING_BYTES })
     }
 
-    fn name(&mut self, id: &Id, now: Mono) -> Named {
-        self.names.short(id, now).map_or_else(|| Named::Whole(id.clone()), Named::Hash)
+    fn name(&mut self, id: &Id, now: Mono) -> MemberRef {
+        self.names.short(id, now).map_or_else(|| MemberRef::Full(id.clone()), MemberRef::Hash)
     }
 
     /// Parses foca's count-prefixed list of updates.
@@ -142,7 +142,7 @@ impl Post {
         for _ in 0..count {
             let member = WireCodec.decode_member(&mut rest)?;
             let who = match message {
-                Message::Feed => Named::Whole(member.id().clone()),
+                Message::Feed => MemberRef::Full(member.id().clone()),
                 _ => self.name(member.id(), now),
             };
             updates.push(Update { who, incarnation: member.incarnation(), state: member.state() });
@@ -152,49 +152,49 @@ impl Post {
     }
 
     /// Decrypts a datagram, checks it for replay and converts it to foca's encoding.
-    pub(crate) fn open(&mut self, datagram: &[u8], find: Find<'_>, at: Moment) -> Result<Taken, DropReason> {
+    pub(crate) fn open(&mut self, datagram: &[u8], find: Find<'_>, at: ClockReading) -> Result<Inbound, DropReason> {
         let opened = self.sealer.open(datagram, &self.ours)?;
         if opened.from == self.sealer.sender() {
             return Err(DropReason::Malformed);
         }
         let Content { whole, incarnation, tag, number, about, rest } =
             read(&opened.content).map_err(|_| DropReason::Malformed)?;
-        let names_us = opened.to == self.ours[0];
-        if !names_us && tag != tag_of(&Message::Announce) {
+        let addressed_by_identity = opened.to == self.ours[0];
+        if !addressed_by_identity && tag != tag_of(&Message::Announce) {
             return Err(DropReason::Misaddressed);
         }
-        let mark = Mark { from: opened.from, counter: opened.counter, names_us };
+        let mark = DatagramMeta { from: opened.from, counter: opened.counter, addressed_by_identity };
         let src = match whole {
             Some((id, wall_ms)) => {
-                self.acquaintance.admit_whole(mark, &id, (wall_ms, at.wall_ms), at.now)?;
+                self.peers.admit_full_identity(mark, &id, (wall_ms, at.wall_ms), at.now)?;
                 id
             }
             None => {
                 let names = &mut self.names;
-                self.acquaintance.admit_known_or(mark, || names.find(mark.from, find, at.now), at.now)?
+                self.peers.admit_known_or(mark, || names.find(mark.from, find, at.now), at.now)?
             }
         };
         let about = match about {
-            Some(named) => Some(self.whom(named, find, at.now).ok_or(DropReason::UnknownMember)?),
+            Some(named) => Some(self.resolve(named, find, at.now).ok_or(DropReason::UnknownMember)?),
             None => None,
         };
         let message = message_of(tag, number, about).map_err(|_| DropReason::Malformed)?;
         // An indirect prober may know our identity only from the request, and an announcing node does not have us as a
         // member. Neither could resolve our hash.
         if matches!(message, Message::IndirectPing { .. } | Message::Announce) {
-            self.acquaintance.may_not_know_us(mark.from);
+            self.peers.may_not_know_us(mark.from);
         }
         let header = Header { src, src_incarnation: incarnation, dst: self.own.clone(), message };
         let mut payload = Vec::with_capacity(256);
         WireCodec.encode_header(&header, &mut payload).map_err(|_| DropReason::Malformed)?;
-        let left_out = match rest {
-            Rest::Broadcast(bytes) => {
+        let unknown_updates = match rest {
+            ContentBody::Broadcast(bytes) => {
                 payload.extend_from_slice(bytes);
                 0
             }
-            Rest::Updates(updates) => self.put_updates(&mut payload, updates, find, at.now)?,
+            ContentBody::Updates(updates) => self.put_updates(&mut payload, updates, find, at.now)?,
         };
-        Ok(Taken { payload, left_out })
+        Ok(Inbound { payload, unknown_updates })
     }
 
     /// Appends the updates and returns how many were dropped.
@@ -207,7 +207,7 @@ impl Post {
     ) -> Result<u64, DropReason> {
         let all = updates.len();
         let known = updates.into_iter().filter_map(|Update { who, incarnation, state }| {
-            Some(Member::new(self.whom(who, find, now)?, incarnation, state))
+            Some(Member::new(self.resolve(who, find, now)?, incarnation, state))
         });
         let known: Vec<Member<Id>> = known.collect();
         if !known.is_empty() {
@@ -219,13 +219,13 @@ impl Post {
         Ok((all - known.len()) as u64)
     }
 
-    fn whom(&mut self, named: Named, find: Find<'_>, now: Mono) -> Option<Id> {
+    fn resolve(&mut self, named: MemberRef, find: Find<'_>, now: Mono) -> Option<Id> {
         match named {
-            Named::Whole(id) => Some(id),
-            Named::Hash(hash) if hash == self.ours[0] => Some(self.own.clone()),
-            Named::Hash(hash) => {
-                let heard = self.acquaintance.get(hash).cloned();
-                heard.or_else(|| self.names.find(hash, find, now))
+            MemberRef::Full(id) => Some(id),
+            MemberRef::Hash(hash) if hash == self.ours[0] => Some(self.own.clone()),
+            MemberRef::Hash(hash) => {
+                let peer = self.peers.get(hash).cloned();
+                peer.or_else(|| self.names.find(hash, find, now))
             }
         }
     }

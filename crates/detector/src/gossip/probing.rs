@@ -11,18 +11,18 @@ use std::net::SocketAddr;
 use tidegate_domain::{Millis, Mono};
 
 /// Minimum delay before indirect probes, since a nearby member may just be busy.
-pub(crate) const ASK_FLOOR: Millis = Millis(150);
+pub(crate) const INDIRECT_DELAY_MIN: Millis = Millis(150);
 /// Margin added to 1.5 round trips before indirect probes start.
-const ASK_MARGIN: Millis = Millis(50);
+const INDIRECT_MARGIN: Millis = Millis(50);
 /// Maximum delay before indirect probes.
-const ASK_LATEST: Millis = Millis(1_000);
+const INDIRECT_DELAY_MAX: Millis = Millis(1_000);
 /// Assumed round trip to a member that has not answered yet; most paths on Earth are shorter. It never extends the
 /// probe period, so a new fleet detects failures as quickly.
-const UNKNOWN: Millis = Millis(200);
+const DEFAULT_RTT: Millis = Millis(200);
 /// Maximum duration of an unanswered probe.
 pub(crate) const LONGEST: Millis = Millis(2_000);
 /// Number of recent pings whose acks still yield a round-trip sample.
-const REMEMBERED: usize = 8;
+const RECENT_PINGS: usize = 8;
 
 const NANOS: u64 = 1_000_000;
 
@@ -39,7 +39,7 @@ impl RoundTrip {
     }
 
     /// RFC 6298, section 2.3: weight 1/8 for the sample and 1/4 for its deviation.
-    fn take(&mut self, sample: u64) {
+    fn update(&mut self, sample: u64) {
         let off = self.smoothed.abs_diff(sample);
         self.variation = self.variation - self.variation / 4 + off / 4;
         self.smoothed = self.smoothed - self.smoothed / 8 + sample / 8;
@@ -47,9 +47,9 @@ impl RoundTrip {
 
     /// Delay before indirect probes: the smoothed round trip plus half of it, or plus four variations if that is
     /// longer.
-    fn ask_after(self) -> u64 {
-        let more = (self.smoothed / 2 + ASK_MARGIN.0 * NANOS).max(self.variation.saturating_mul(4));
-        self.smoothed.saturating_add(more).clamp(ASK_FLOOR.0 * NANOS, ASK_LATEST.0 * NANOS)
+    fn indirect_delay(self) -> u64 {
+        let more = (self.smoothed / 2 + INDIRECT_MARGIN.0 * NANOS).max(self.variation.saturating_mul(4));
+        self.smoothed.saturating_add(more).clamp(INDIRECT_DELAY_MIN.0 * NANOS, INDIRECT_DELAY_MAX.0 * NANOS)
     }
 }
 
@@ -62,7 +62,7 @@ struct Probe {
     began: Mono,
     ends: Mono,
     answered: bool,
-    ask: Option<Timer<Id>>,
+    indirect: Option<Timer<Id>>,
     next: Option<Timer<Id>>,
 }
 
@@ -75,18 +75,18 @@ struct Ping {
 
 /// Deadlines of a newly started probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Begun {
+pub(crate) struct ProbeDeadlines {
     /// Identifies the probe.
     pub(crate) serial: u64,
     /// When indirect probes start.
-    pub(crate) ask: Mono,
+    pub(crate) indirect: Mono,
     /// When the probe ends if it was answered.
     pub(crate) over: Mono,
 }
 
 /// Action to take when a probe's deadline fires.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Over {
+pub(crate) enum ProbeEnd {
     /// The probe has already ended.
     Nothing,
     /// Still waiting for an answer; check again at this time.
@@ -110,72 +110,74 @@ impl Probing {
     /// Starts tracking a probe whose ping is among `sends`, and holds its indirect-probe and end timers.
     pub(crate) fn begin(
         &mut self,
-        (id, ask, next): (Id, Timer<Id>, Timer<Id>),
+        (id, indirect, next): (Id, Timer<Id>, Timer<Id>),
         period: Millis,
         sends: &[(SocketAddr, Vec<u8>)],
         now: Mono,
-    ) -> Begun {
-        let number = sends.iter().filter(|(to, _)| *to == id.addr).find_map(|(_, data)| match said(data) {
+    ) -> ProbeDeadlines {
+        let number = sends.iter().filter(|(to, _)| *to == id.addr).find_map(|(_, data)| match parse_header(data) {
             Some((_, Message::Ping(number))) => Some(number),
             _ => None,
         });
         self.serial += 1;
         if let Some(number) = number {
             self.newest = number;
-            self.pings.truncate(REMEMBERED - 1);
+            self.pings.truncate(RECENT_PINGS - 1);
             self.pings.push_front(Ping { addr: id.addr, number, at: now });
         }
-        let unknown = RoundTrip { smoothed: UNKNOWN.0 * NANOS, variation: 0 };
-        let wait = self.known.get(&id.addr).copied().unwrap_or(unknown).ask_after();
-        let asked = later(now, wait);
+        let unknown = RoundTrip { smoothed: DEFAULT_RTT.0 * NANOS, variation: 0 };
+        let wait = self.known.get(&id.addr).copied().unwrap_or(unknown).indirect_delay();
+        let indirect_at = later(now, wait);
         let serial = self.serial;
-        let ends = later(asked, ASK_MARGIN.0 * NANOS).max(now + period);
-        let (ask, next) = (Some(ask), Some(next));
-        self.current = Some(Probe { serial, id, number, began: now, ends, answered: false, ask, next });
-        Begun { serial, ask: asked, over: now + period }
+        let ends = later(indirect_at, INDIRECT_MARGIN.0 * NANOS).max(now + period);
+        let (indirect, next) = (Some(indirect), Some(next));
+        self.current = Some(Probe { serial, id, number, began: now, ends, answered: false, indirect, next });
+        ProbeDeadlines { serial, indirect: indirect_at, over: now + period }
     }
 
     /// Returns a number for a ping that is not a probe. It is half the number space away (a minute of probes), so
     /// neither we nor foca mistake its ack for a probe's.
-    pub(crate) fn beside(&self) -> ProbeNumber {
+    pub(crate) fn unused_number(&self) -> ProbeNumber {
         self.newest.wrapping_add(ProbeNumber::MAX / 2 + 1)
     }
 
     /// Abandons the current probe and returns the timers foca has not received yet.
     pub(crate) fn abandon(&mut self) -> Vec<Timer<Id>> {
-        self.current.take().map_or_else(Vec::new, |probe| probe.ask.into_iter().chain(probe.next).collect())
+        self.current.take().map_or_else(Vec::new, |probe| probe.indirect.into_iter().chain(probe.next).collect())
     }
 
     /// Takes foca's indirect-probe timer, at most once.
-    pub(crate) fn ask(&mut self, serial: u64) -> Option<Timer<Id>> {
-        self.current.as_mut().filter(|probe| probe.serial == serial)?.ask.take()
+    pub(crate) fn take_indirect_timer(&mut self, serial: u64) -> Option<Timer<Id>> {
+        self.current.as_mut().filter(|probe| probe.serial == serial)?.indirect.take()
     }
 
     /// Extends the deadline to cover indirect probes through `others`. The helper-to-member distance is estimated as
     /// the detour through us; unknown distances count as zero.
-    pub(crate) fn asked(&mut self, others: &[SocketAddr], now: Mono) {
+    pub(crate) fn extend_for_indirect(&mut self, others: &[SocketAddr], now: Mono) {
         let Some(probe) = &self.current else { return };
         let farthest = others.iter().map(|other| self.round_trip(*other)).max().unwrap_or_default();
         let detour = farthest.saturating_mul(2).saturating_add(self.round_trip(probe.id.addr));
-        let ends = later(now, detour.saturating_add(ASK_MARGIN.0 * NANOS)).min(probe.began + LONGEST);
+        let ends = later(now, detour.saturating_add(INDIRECT_MARGIN.0 * NANOS)).min(probe.began + LONGEST);
         if let Some(probe) = &mut self.current {
             probe.ends = probe.ends.max(ends);
         }
     }
 
     /// Handles the end of a probe's period or deadline.
-    pub(crate) fn over(&mut self, serial: u64, now: Mono) -> Over {
-        let Some(probe) = self.current.as_mut().filter(|probe| probe.serial == serial) else { return Over::Nothing };
+    pub(crate) fn over(&mut self, serial: u64, now: Mono) -> ProbeEnd {
+        let Some(probe) = self.current.as_mut().filter(|probe| probe.serial == serial) else {
+            return ProbeEnd::Nothing;
+        };
         if !probe.answered && now < probe.ends {
-            return Over::At(probe.ends);
+            return ProbeEnd::At(probe.ends);
         }
         let took = now.since(probe.began);
-        Over::Fire(took, self.abandon())
+        ProbeEnd::Fire(took, self.abandon())
     }
 
     /// Inspects a received message. Returns the probe's serial if this is its first answer.
-    pub(crate) fn heard(&mut self, payload: &[u8], now: Mono) -> Option<u64> {
-        let (from, message) = said(payload)?;
+    pub(crate) fn on_message(&mut self, payload: &[u8], now: Mono) -> Option<u64> {
+        let (from, message) = parse_header(payload)?;
         let (of, number) = match message {
             Message::Ack(number) => (from, number),
             Message::ForwardedAck { origin, probe_number } => {
@@ -188,7 +190,7 @@ impl Probing {
         if let Some(ping) = ping.and_then(|i| self.pings.remove(i)) {
             let sample = now.0.saturating_sub(ping.at.0);
             let known = self.known.entry(of.addr);
-            known.and_modify(|known| known.take(sample)).or_insert_with(|| RoundTrip::first(sample));
+            known.and_modify(|known| known.update(sample)).or_insert_with(|| RoundTrip::first(sample));
         }
         self.answer(&of, number)
     }
@@ -199,12 +201,12 @@ impl Probing {
     }
 
     /// Elapsed time of the current probe.
-    pub(crate) fn taken(&self, now: Mono) -> Millis {
+    pub(crate) fn elapsed(&self, now: Mono) -> Millis {
         self.current.as_ref().map_or(Millis(0), |probe| now.since(probe.began))
     }
 
     /// Excludes a local stall of `nanos` from round-trip samples and from the probe's time.
-    pub(crate) fn stood_still(&mut self, nanos: u64) {
+    pub(crate) fn compensate_stall(&mut self, nanos: u64) {
         self.pings.clear();
         if let Some(probe) = &mut self.current {
             probe.began = later(probe.began, nanos);
@@ -227,7 +229,7 @@ impl Probing {
     }
 }
 
-fn said(payload: &[u8]) -> Option<(Id, Message<Id>)> {
+fn parse_header(payload: &[u8]) -> Option<(Id, Message<Id>)> {
     let header = WireCodec.decode_header(payload).ok()?;
     Some((header.src, header.message))
 }

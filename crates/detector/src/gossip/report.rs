@@ -3,10 +3,10 @@
 //! Each target takes two bits of state, one user-path bit and four bits of round-trip class, all run-length encoded.
 //! Decoding rejects other format versions, invalid names and lists that do not match the target count.
 
-use crate::gossip::squeeze::{expand, squeeze};
+use crate::gossip::squeeze::{rle_decode, rle_encode};
 use prost::Message;
 use ring::digest::{Context, SHA256};
-use tidegate_domain::{Cause, Name, RttClass, TargetState, VantageSelf};
+use tidegate_domain::{Name, ProbeFailure, RttClass, TargetState, VantageHealth};
 use tidegate_proto::v1::VantageReport as Wire;
 
 /// The largest encoded report: leaves room in a datagram for the header and membership updates.
@@ -25,18 +25,18 @@ pub struct OwnReport {
     /// [`tidegate_domain::Revision::short`] of the list that gives the indexes their meaning.
     pub revision_short: u64,
     /// The vantage's assessment of its own health.
-    pub own: VantageSelf,
+    pub own: VantageHealth,
     /// Per target index.
     pub states: Vec<TargetState>,
     /// Per target index; empty or as long as `states`. Left out when a large fleet's would not fit.
     pub rtt: Vec<RttClass>,
     /// Known causes of slow or failing targets, by ascending index. Also omitted if they do not fit.
-    pub causes: Vec<(u32, Cause)>,
+    pub causes: Vec<(u32, ProbeFailure)>,
 }
 
 /// A vantage's latest received report, with digests resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReportIn {
+pub struct ReceivedReport {
     /// The reporting vantage.
     pub vantage: Name,
     /// Start of the vantage's process, milliseconds since 1970.
@@ -46,13 +46,13 @@ pub struct ReportIn {
     /// [`tidegate_domain::Revision::short`] of the vantage's list.
     pub revision_short: u64,
     /// The vantage's assessment of its own health.
-    pub own: VantageSelf,
+    pub own: VantageHealth,
     /// Per target index.
     pub states: Vec<TargetState>,
     /// Per target index; empty where the report had no room for it.
     pub rtt: Vec<RttClass>,
     /// As [`OwnReport::causes`].
-    pub causes: Vec<(u32, Cause)>,
+    pub causes: Vec<(u32, ProbeFailure)>,
 }
 
 /// Hash of the revision, target count and states.
@@ -121,15 +121,15 @@ pub(crate) fn unpack_rtt(packed: &[u8], count: usize) -> Vec<RttClass> {
     (0..count).map(|i| RttClass(packed[i / 2] >> (i % 2 * 4) & 15)).collect()
 }
 
-fn is_ill(state: &TargetState) -> bool {
+fn is_unhealthy(state: &TargetState) -> bool {
     matches!(state, TargetState::Slow | TargetState::UserPath | TargetState::Failing)
 }
 
 /// Run-length encodes the causes of all slow or failing targets. Empty if none is known.
-fn pack_causes(states: &[TargetState], causes: &[(u32, Cause)]) -> Vec<u32> {
+fn pack_causes(states: &[TargetState], causes: &[(u32, ProbeFailure)]) -> Vec<u32> {
     let mut known = causes.iter().peekable();
     let mut runs: Vec<u32> = Vec::new();
-    for (at, _) in states.iter().enumerate().filter(|(_, state)| is_ill(state)) {
+    for (at, _) in states.iter().enumerate().filter(|(_, state)| is_unhealthy(state)) {
         while known.next_if(|(of, _)| (*of as usize) < at).is_some() {}
         let code = known.next_if(|(of, _)| *of as usize == at).map_or(0, |(_, cause)| cause.code());
         match &mut runs[..] {
@@ -141,17 +141,17 @@ fn pack_causes(states: &[TargetState], causes: &[(u32, Cause)]) -> Vec<u32> {
 }
 
 /// Returns `None` unless the runs cover exactly the slow and failing targets.
-fn unpack_causes(states: &[TargetState], runs: &[u32]) -> Option<Vec<(u32, Cause)>> {
-    let mut ill = (0_u32..).zip(states).filter(|(_, state)| is_ill(state)).map(|(at, _)| at);
+fn unpack_causes(states: &[TargetState], runs: &[u32]) -> Option<Vec<(u32, ProbeFailure)>> {
+    let mut unhealthy = (0_u32..).zip(states).filter(|(_, state)| is_unhealthy(state)).map(|(at, _)| at);
     let mut causes = Vec::new();
     for run in runs.chunks(2) {
         let [code, times] = run else { return None };
         for _ in 0..*times {
-            let at = ill.next()?;
-            causes.extend(Cause::of_code(*code).map(|cause| (at, cause)));
+            let at = unhealthy.next()?;
+            causes.extend(ProbeFailure::from_code(*code).map(|cause| (at, cause)));
         }
     }
-    (runs.is_empty() || ill.next().is_none()).then_some(causes)
+    (runs.is_empty() || unhealthy.next().is_none()).then_some(causes)
 }
 
 /// Encodes a full report. To make it fit, drops round-trip times, then causes, then user paths. Returns `None` if it is
@@ -161,9 +161,9 @@ pub(crate) fn encode_full(vantage: &str, incarnation: u64, sequence: u64, own: &
     let mut wire = head(vantage, incarnation, sequence, own.revision_short, &own.own);
     let states = pack_states(&own.states);
     wire.states_hash = states_hash(own.revision_short, count, &states);
-    wire.states = squeeze(&states);
-    wire.rtt = if own.rtt.len() == own.states.len() { squeeze(&pack_rtt(&own.rtt)) } else { Vec::new() };
-    wire.user_paths = squeeze(&pack_user_paths(&own.states));
+    wire.states = rle_encode(&states);
+    wire.rtt = if own.rtt.len() == own.states.len() { rle_encode(&pack_rtt(&own.rtt)) } else { Vec::new() };
+    wire.user_paths = rle_encode(&pack_user_paths(&own.states));
     wire.causes = pack_causes(&own.states, &own.causes);
     wire.target_count = count;
     if wire.encoded_len() > REPORT_MAX {
@@ -188,7 +188,7 @@ pub(crate) fn encode_digest(vantage: &str, incarnation: u64, sequence: u64, own:
     wire.encode_to_vec()
 }
 
-fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &VantageSelf) -> Wire {
+fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &VantageHealth) -> Wire {
     Wire {
         format: FORMAT,
         vantage: vantage.to_owned(),
@@ -197,7 +197,7 @@ fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &Van
         revision,
         references_reached: u32::from(own.references_reached),
         reference_networks: u32::from(own.reference_networks),
-        self_doubt: own.self_doubt,
+        self_doubt: own.unreliable,
         states: Vec::new(),
         rtt: Vec::new(),
         target_count: 0,
@@ -209,16 +209,16 @@ fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &Van
 }
 
 /// States, round-trip times and causes.
-pub(crate) type Body = (Vec<TargetState>, Vec<RttClass>, Vec<(u32, Cause)>);
+pub(crate) type Body = (Vec<TargetState>, Vec<RttClass>, Vec<(u32, ProbeFailure)>);
 
 /// A decoded and validated report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Parsed {
+pub(crate) struct DecodedReport {
     pub(crate) vantage: Name,
     pub(crate) incarnation: u64,
     pub(crate) sequence: u64,
     pub(crate) revision: u64,
-    pub(crate) own: VantageSelf,
+    pub(crate) own: VantageHealth,
     pub(crate) hash: u64,
     /// None in a digest.
     pub(crate) body: Option<Body>,
@@ -226,7 +226,7 @@ pub(crate) struct Parsed {
 
 /// Failure to decode a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unread {
+pub(crate) enum DecodeReportError {
     /// Another version of the format, earlier or later.
     OtherFormat,
     /// A field is invalid.
@@ -234,50 +234,50 @@ pub(crate) enum Unread {
 }
 
 /// Decodes and validates a report.
-pub(crate) fn decode(data: &[u8]) -> Result<Parsed, Unread> {
+pub(crate) fn decode(data: &[u8]) -> Result<DecodedReport, DecodeReportError> {
     if data.len() > REPORT_MAX {
-        return Err(Unread::Malformed);
+        return Err(DecodeReportError::Malformed);
     }
-    let wire = Wire::decode(data).map_err(|_| Unread::Malformed)?;
+    let wire = Wire::decode(data).map_err(|_| DecodeReportError::Malformed)?;
     // Check the format first, since it determines the meaning of the rest.
     if wire.format != FORMAT {
-        return Err(Unread::OtherFormat);
+        return Err(DecodeReportError::OtherFormat);
     }
-    parse(&wire).ok_or(Unread::Malformed)
+    parse(&wire).ok_or(DecodeReportError::Malformed)
 }
 
-fn parse(wire: &Wire) -> Option<Parsed> {
+fn parse(wire: &Wire) -> Option<DecodedReport> {
     if wire.sequence == 0 {
         return None;
     }
-    let own = VantageSelf {
+    let own = VantageHealth {
         references_reached: u8::try_from(wire.references_reached).ok()?,
         reference_networks: u8::try_from(wire.reference_networks).ok()?,
-        self_doubt: wire.self_doubt,
+        unreliable: wire.self_doubt,
     };
     let count = usize::try_from(wire.target_count).ok()?;
     let body = if wire.unchanged_since == 0 {
         if count > TARGETS_MAX {
             return None;
         }
-        let states = expand(&wire.states, count.div_ceil(4))?;
+        let states = rle_decode(&wire.states, count.div_ceil(4))?;
         if states_hash(wire.revision, wire.target_count, &states) != wire.states_hash {
             return None;
         }
         let rtt = match wire.rtt.is_empty() {
             true => Vec::new(),
-            false => unpack_rtt(&expand(&wire.rtt, count.div_ceil(2))?, count),
+            false => unpack_rtt(&rle_decode(&wire.rtt, count.div_ceil(2))?, count),
         };
         let mut states = unpack_states(&states, count);
         if !wire.user_paths.is_empty() {
-            mark_user_paths(&mut states, &expand(&wire.user_paths, count.div_ceil(8))?);
+            mark_user_paths(&mut states, &rle_decode(&wire.user_paths, count.div_ceil(8))?);
         }
         let causes = unpack_causes(&states, &wire.causes)?;
         Some((states, rtt, causes))
     } else {
         None
     };
-    Some(Parsed {
+    Some(DecodedReport {
         vantage: Name::new(&wire.vantage).ok()?,
         incarnation: wire.incarnation,
         sequence: wire.sequence,

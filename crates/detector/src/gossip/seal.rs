@@ -3,7 +3,7 @@
 //! Format version 2: version (1 byte), key hint (2), receiver hint (2), sender hash (8) and counter (4), then the
 //! content under ChaCha20-Poly1305. The sender hash and counter form the nonce. The receiver's full hash is
 //! authenticated but not sent. Nonces never repeat: the sender hash covers 32 bits that are random per process, and the
-//! identity changes before the counter wraps. Replay is checked in [`crate::gossip::acquaintance`]. Version 1 is
+//! identity changes before the counter wraps. Replay is checked in [`crate::gossip::peers`]. Version 1 is
 //! recognised and rejected.
 
 use crate::gossip::keyring::Keyring;
@@ -24,9 +24,9 @@ const TAG: usize = 16;
 /// Bytes added by sealing.
 pub(crate) const OVERHEAD: usize = OUTER + TAG;
 /// The part of the overhead that identifies sender and receiver, which is needed even without encryption.
-pub(crate) const NAMED: usize = 8 + 2;
+pub(crate) const ADDRESSING_BYTES: usize = 8 + 2;
 /// Counter value at which a sender takes a new identity, well before wraparound.
-const SPENT: u32 = u32::MAX - (1 << 20);
+const COUNTER_LIMIT: u32 = u32::MAX - (1 << 20);
 
 /// Why a datagram was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,7 +60,7 @@ pub enum DropReason {
 }
 impl DropReason {
     /// Whether the datagram was not proven to come from a key holder.
-    pub(crate) fn unproven(self) -> bool {
+    pub(crate) fn is_unauthenticated(self) -> bool {
         match self {
             Self::Oversized | Self::Truncated | Self::OldFormat | Self::Version | Self::UnknownKey => true,
             Self::Misaddressed | Self::Forged => true,
@@ -146,8 +146,8 @@ impl Sealer {
     }
 
     /// Whether it is time for a new identity.
-    pub(crate) fn spent(&self) -> bool {
-        self.counter >= SPENT
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.counter >= COUNTER_LIMIT
     }
     #[cfg(test)]
     pub(crate) fn skip_to(&mut self, counter: u32) {
@@ -171,7 +171,7 @@ impl Sealer {
         out.extend_from_slice(content);
         let (head, body) = out.split_at_mut(OUTER);
         let nonce = Nonce::try_assume_unique_for_key(&head[HEAD..]).ok()?;
-        let tag = key.seal_in_place_separate_tag(nonce, beside(head, to), body).ok()?;
+        let tag = key.seal_in_place_separate_tag(nonce, associated_data(head, to), body).ok()?;
         out.extend_from_slice(tag.as_ref());
         Some(out)
     }
@@ -200,7 +200,7 @@ impl Sealer {
         for (key, to) in keys().flat_map(|key| ours.iter().filter(to).map(move |to| (key, *to))) {
             let mut content = datagram[OUTER..].to_vec();
             let nonce = Nonce::try_assume_unique_for_key(&datagram[HEAD..OUTER]).map_err(|_| DropReason::Truncated)?;
-            let opened = key.open_in_place(nonce, beside(datagram, to), &mut content).map(|plain| plain.len());
+            let opened = key.open_in_place(nonce, associated_data(datagram, to), &mut content).map(|plain| plain.len());
             if let Ok(length) = opened {
                 content.truncate(length);
                 return Ok(Opened { from, counter, to, content });
@@ -216,7 +216,7 @@ fn hint(key: u32) -> u16 {
 }
 
 /// The associated data: the header before the nonce, and the receiver's full hash.
-fn beside(datagram: &[u8], to: u64) -> Aad<[u8; HEAD + 8]> {
+fn associated_data(datagram: &[u8], to: u64) -> Aad<[u8; HEAD + 8]> {
     let mut all = [0; HEAD + 8];
     all[..HEAD].copy_from_slice(&datagram[..HEAD]);
     all[HEAD..].copy_from_slice(&to.to_be_bytes());

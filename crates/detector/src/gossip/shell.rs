@@ -8,7 +8,7 @@
 use crate::gossip::counters::Counters;
 use crate::gossip::identity::Role;
 use crate::gossip::keyring::{KeyFile, Keyring, KeyringError};
-use crate::gossip::lifeguard::{CONFIRM_WITHIN, QUESTION_TRIES};
+use crate::gossip::lifeguard::{CONFIRM_ATTEMPTS, CONFIRM_WITHIN};
 use crate::gossip::node::Node;
 use crate::gossip::report::OwnReport;
 use crate::gossip::seal::{DropReason, MAX_DATAGRAM};
@@ -33,15 +33,15 @@ const BATCH: usize = 64;
 /// TCP connections accepted per snapshot refresh. The rest wait in the listen backlog.
 const ACCEPTS: usize = 256;
 /// Maximum concurrent TCP checks. Further ones are skipped, and their suspicions simply expire.
-const QUESTIONS: usize = 64;
+const CONFIRMS_MAX: usize = 64;
 /// Attempts to find a port that is free for both UDP and TCP.
 const PORTS_TRIED: usize = 32;
 /// Snapshot refresh interval. The refresh happens on the next event.
-const RENEW: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Shorter refresh interval after a membership change, which the server's control loop waits for.
-const RENEW_MEMBERS: Duration = Duration::from_millis(250);
+const MEMBERS_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks of the keyring file.
-const LOOK: Duration = Duration::from_secs(2);
+const KEYRING_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A monotonic clock shared by a node and its I/O task.
 #[derive(Debug, Clone, Copy)]
@@ -71,8 +71,8 @@ pub struct Snapshot {
     pub counters: Counters,
     /// Outputs dropped because the program did not fetch them.
     pub outputs_dropped: u64,
-    /// [`Node::doubts_itself`].
-    pub doubts_itself: bool,
+    /// [`Node::is_locally_degraded`].
+    pub locally_degraded: bool,
 }
 
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl Handle {
 
 /// Options for starting gossip.
 #[derive(Debug)]
-pub struct Start {
+pub struct GossipOptions {
     /// Name of the vantage or server, unique in the fleet.
     pub name: Name,
     /// [`Config::incarnation`].
@@ -156,7 +156,7 @@ pub enum StartError {
 
 /// A running node.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningGossip {
     /// Sends commands to the node.
     pub handle: Handle,
     /// Reports and membership changes.
@@ -171,8 +171,8 @@ pub struct Running {
 ///
 /// # Errors
 /// If the address cannot be bound or advertised.
-pub async fn start(start: Start, clock: Clock) -> Result<Running, StartError> {
-    let Start { name, incarnation, bind, advertise, seeds, keys: (file, keyring), role } = start;
+pub async fn start(start: GossipOptions, clock: Clock) -> Result<RunningGossip, StartError> {
+    let GossipOptions { name, incarnation, bind, advertise, seeds, keys: (file, keyring), role } = start;
     let refused = |source| StartError::Bind { address: bind, source };
     let ports = Ports::bind(bind).await.map_err(refused)?;
     let advertise = advertise.map_or_else(|| ports.socket.local_addr(), Ok).map_err(refused)?;
@@ -184,7 +184,7 @@ pub async fn start(start: Start, clock: Clock) -> Result<Running, StartError> {
     let wall_ms = wall_ms();
     let node = Node::new(Config { name, incarnation, wall_ms, advertise, seeds, keyring, role, seed }, clock.now());
     let (handle, outputs, task) = spawn(node, ports, clock, Some(file));
-    Ok(Running { handle, outputs, task, advertise })
+    Ok(RunningGossip { handle, outputs, task, advertise })
 }
 
 /// The wall clock in milliseconds since 1970.
@@ -222,7 +222,7 @@ impl Ports {
 
 #[cfg(test)]
 impl Ports {
-    pub(crate) fn takes_connections(&self) -> bool {
+    pub(crate) fn accepts_connections(&self) -> bool {
         self.listener.is_some()
     }
 }
@@ -243,7 +243,7 @@ pub(crate) fn spawn(
     let (key_out, keyrings) = mpsc::channel(1);
     let mut watcher = JoinSet::new();
     if let Some(file) = keys {
-        watcher.spawn(follow(file, key_out));
+        watcher.spawn(watch_keyring(file, key_out));
     }
     let Ports { socket, listener } = ports;
     let task = Task {
@@ -256,7 +256,7 @@ pub(crate) fn spawn(
         members_changed: false,
         listener,
         accepts_left: ACCEPTS,
-        questions: JoinSet::new(),
+        confirms: JoinSet::new(),
         keyrings,
         _watcher: watcher,
     };
@@ -265,16 +265,16 @@ pub(crate) fn spawn(
 }
 
 /// Watches the keyring file while polled, and checks it at once on SIGHUP.
-async fn follow(file: KeyFile, to: mpsc::Sender<Result<Keyring, KeyringError>>) {
-    let (ask, asked) = std::sync::mpsc::channel();
+async fn watch_keyring(file: KeyFile, to: mpsc::Sender<Result<Keyring, KeyringError>>) {
+    let (wake, wakeups) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name("keyring".to_owned());
-    if let Err(error) = thread.spawn(move || look_after(file, &asked, &to)) {
+    if let Err(error) = thread.spawn(move || poll_keyring(file, &wakeups, &to)) {
         tracing::error!(%error, "cannot start the keyring watcher thread: keyring changes need a restart");
         return;
     }
     let mut hangup = signal(SignalKind::hangup()).ok();
     while let Some(()) = async { hangup.as_mut()?.recv().await }.await {
-        if ask.send(()).is_err() {
+        if wake.send(()).is_err() {
             return;
         }
     }
@@ -283,13 +283,13 @@ async fn follow(file: KeyFile, to: mpsc::Sender<Result<Keyring, KeyringError>>) 
 
 /// Sends each new version of the keyring file until the channel closes. Runs in its own thread, so the node's task
 /// neither blocks on disk nor wakes while nothing changes.
-fn look_after(
+fn poll_keyring(
     mut file: KeyFile,
-    asked: &std::sync::mpsc::Receiver<()>,
+    wakeups: &std::sync::mpsc::Receiver<()>,
     to: &mpsc::Sender<Result<Keyring, KeyringError>>,
 ) {
-    while asked.recv_timeout(LOOK) != Err(RecvTimeoutError::Disconnected) {
-        if let Some(read) = file.look()
+    while wakeups.recv_timeout(KEYRING_POLL_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
+        if let Some(read) = file.reload_if_changed()
             && to.blocking_send(read).is_err()
         {
             return;
@@ -313,16 +313,16 @@ async fn accept(listener: Option<&TcpListener>) {
 
 /// Whether the member accepts a TCP connection within the timeout. The first result decides, since a refusal means the
 /// process is gone.
-async fn takes_a_connection(to: SocketAddr) -> bool {
-    let mut tries: JoinSet<bool> = JoinSet::new();
-    for after in QUESTION_TRIES {
-        tries.spawn(async move {
+async fn accepts_connection(to: SocketAddr) -> bool {
+    let mut attempts: JoinSet<bool> = JoinSet::new();
+    for after in CONFIRM_ATTEMPTS {
+        attempts.spawn(async move {
             tokio::time::sleep(Duration::from_millis(after.0)).await;
             TcpStream::connect(to).await.is_ok()
         });
     }
     let within = Duration::from_millis(CONFIRM_WITHIN.0);
-    matches!(tokio::time::timeout(within, tries.join_next()).await, Ok(Some(Ok(true))))
+    matches!(tokio::time::timeout(within, attempts.join_next()).await, Ok(Some(Ok(true))))
 }
 
 struct Task {
@@ -336,7 +336,7 @@ struct Task {
     members_changed: bool,
     listener: Option<TcpListener>,
     accepts_left: usize,
-    questions: JoinSet<(u64, bool)>,
+    confirms: JoinSet<(u64, bool)>,
     keyrings: mpsc::Receiver<Result<Keyring, KeyringError>>,
     /// Ends with the task.
     _watcher: JoinSet<()>,
@@ -346,7 +346,7 @@ impl Task {
     async fn run(mut self, mut commands: mpsc::Receiver<Command>, mut report: watch::Receiver<Option<OwnReport>>) {
         // One extra byte, to detect oversized datagrams.
         let mut buffer = [0_u8; MAX_DATAGRAM + 1];
-        let mut renewed: Option<Instant> = None;
+        let mut refreshed: Option<Instant> = None;
         loop {
             let deadline = self.node.next_deadline().map_or_else(Instant::now, |at| self.clock.instant(at));
             tokio::select! {
@@ -373,16 +373,16 @@ impl Task {
                 }
                 () = accept(self.listener.as_ref()), if self.accepts_left > 0 => self.accepts_left -= 1,
                 Some(read) = self.keyrings.recv() => self.keyring(read),
-                Some(Ok((number, reached))) = self.questions.join_next() => {
+                Some(Ok((number, reached))) = self.confirms.join_next() => {
                     self.step(Event::Confirmed { number, reached });
                 }
                 () = tokio::time::sleep_until(deadline) => self.step(Event::Tick),
             }
-            let every = if self.members_changed { RENEW_MEMBERS } else { RENEW };
-            if renewed.is_none_or(|last| last.elapsed() >= every) {
-                renewed = Some(Instant::now());
+            let every = if self.members_changed { MEMBERS_REFRESH_INTERVAL } else { REFRESH_INTERVAL };
+            if refreshed.is_none_or(|last| last.elapsed() >= every) {
+                refreshed = Some(Instant::now());
                 self.step(Event::Clock(wall_ms()));
-                self.renew();
+                self.refresh_snapshot();
             }
         }
     }
@@ -400,11 +400,12 @@ impl Task {
         }
     }
 
-    fn renew(&mut self) {
+    fn refresh_snapshot(&mut self) {
         (self.accepts_left, self.members_changed) = (ACCEPTS, false);
         let (members, counters) = (self.node.members(), *self.node.counters());
-        let (outputs_dropped, doubts_itself) = (self.outputs_dropped, self.node.doubts_itself(self.clock.now()));
-        self.snapshot_out.send_replace(Snapshot { members, counters, outputs_dropped, doubts_itself });
+        let (outputs_dropped, locally_degraded) =
+            (self.outputs_dropped, self.node.is_locally_degraded(self.clock.now()));
+        self.snapshot_out.send_replace(Snapshot { members, counters, outputs_dropped, locally_degraded });
     }
 
     fn read(&mut self, buffer: &mut [u8]) {
@@ -426,8 +427,8 @@ impl Task {
                     }
                 }
                 Effect::Confirm { to, number } => {
-                    if self.questions.len() < QUESTIONS {
-                        self.questions.spawn(async move { (number, takes_a_connection(to).await) });
+                    if self.confirms.len() < CONFIRMS_MAX {
+                        self.confirms.spawn(async move { (number, accepts_connection(to).await) });
                     }
                 }
                 Effect::Output(output) => {

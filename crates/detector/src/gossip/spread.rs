@@ -4,7 +4,7 @@
 //! digest that cannot be resolved is relayed but not delivered.
 
 use crate::gossip::identity::{Id, Role};
-use crate::gossip::report::{Parsed, ReportIn, Unread, decode};
+use crate::gossip::report::{DecodeReportError, DecodedReport, ReceivedReport, decode};
 use foca::{BroadcastHandler, Invalidates};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,8 +16,8 @@ const VANTAGES_MAX: usize = 4096;
 
 /// foca never rebroadcasts reports. A prober that receives one first-hand relays it once ([`crate::gossip::pass`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Nothing {}
-impl Invalidates for Nothing {
+pub(crate) enum NoRebroadcast {}
+impl Invalidates for NoRebroadcast {
     fn invalidates(&self, _: &Self) -> bool {
         match *self {}
     }
@@ -25,15 +25,15 @@ impl Invalidates for Nothing {
 
 /// The result of receiving a broadcast.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum ReportEvent {
     /// A new report to deliver.
-    Report(ReportIn),
+    Report(ReceivedReport),
     /// The bytes of a new first-hand report, to relay.
-    Pass(Vec<u8>),
+    Relay(Vec<u8>),
     /// A digest whose full report is not held here.
     Unresolved,
     /// Bytes that could not be decoded.
-    Unread(Unread),
+    Undecodable(DecodeReportError),
 }
 
 /// After this many consecutive new reports with a lower incarnation, assume the vantage's host was replaced and the old
@@ -41,36 +41,36 @@ pub(crate) enum Heard {
 const REPLACED_AFTER: u8 = 30;
 
 #[derive(Debug, Clone)]
-struct Known {
+struct CachedReports {
     incarnation: u64,
     /// Sequence of the newest report with a lower incarnation, and how many arrived since the last one of the current
     /// incarnation.
     earlier: (u64, u8),
-    full: Option<Parsed>,
-    digest: Option<Parsed>,
+    full: Option<DecodedReport>,
+    digest: Option<DecodedReport>,
 }
 
 /// foca's handler of custom broadcasts.
 #[derive(Debug)]
-pub(crate) struct ReportSpread {
+pub(crate) struct ReportCache {
     own: Name,
     /// True for probers. Servers do not relay.
-    passes: bool,
-    known: BTreeMap<Name, Known>,
-    heard: Sender<Heard>,
+    relays: bool,
+    known: BTreeMap<Name, CachedReports>,
+    events: Sender<ReportEvent>,
 }
 
-impl ReportSpread {
-    pub(crate) fn new(own: Name, role: Role, heard: Sender<Heard>) -> Self {
-        Self { own, passes: role == Role::Prober, known: BTreeMap::new(), heard }
+impl ReportCache {
+    pub(crate) fn new(own: Name, role: Role, events: Sender<ReportEvent>) -> Self {
+        Self { own, relays: role == Role::Prober, known: BTreeMap::new(), events }
     }
 
     /// Stores `parsed` and returns whether it was new.
-    fn learn(&mut self, parsed: &Parsed) -> bool {
+    fn learn(&mut self, parsed: &DecodedReport) -> bool {
         if !self.known.contains_key(&parsed.vantage) && self.known.len() >= VANTAGES_MAX {
             return false;
         }
-        let fresh = Known { incarnation: parsed.incarnation, earlier: (0, 0), full: None, digest: None };
+        let fresh = CachedReports { incarnation: parsed.incarnation, earlier: (0, 0), full: None, digest: None };
         let known = self.known.entry(parsed.vantage.clone()).or_insert_with(|| fresh.clone());
         if parsed.incarnation < known.incarnation {
             let (newest, count) = known.earlier;
@@ -87,8 +87,8 @@ impl ReportSpread {
         } else {
             known.earlier = (0, 0);
         }
-        let place = if parsed.body.is_some() { &mut known.full } else { &mut known.digest };
-        if place.as_ref().is_some_and(|held| held.sequence >= parsed.sequence) {
+        let slot = if parsed.body.is_some() { &mut known.full } else { &mut known.digest };
+        if slot.as_ref().is_some_and(|held| held.sequence >= parsed.sequence) {
             return false;
         }
         let overtaken = known.full.as_ref().is_some_and(|full| full.sequence >= parsed.sequence);
@@ -106,31 +106,31 @@ impl ReportSpread {
         let outcome = match (&known.full, newest) {
             (Some(full), Some(newest)) if full.hash == newest.hash && full.revision == newest.revision => {
                 // A full report that arrives after its digest is new even though its sequence is lower.
-                let news = newest.sequence > last || before != Some(full.hash);
-                news.then(|| Heard::Report(report_of(full, newest)))
+                let is_new = newest.sequence > last || before != Some(full.hash);
+                is_new.then(|| ReportEvent::Report(report_of(full, newest)))
             }
-            _ => Some(Heard::Unresolved),
+            _ => Some(ReportEvent::Unresolved),
         };
         // The receiver is owned by the same node, so this cannot fail.
-        if let Some(heard) = outcome {
-            let _ = self.heard.send(heard);
+        if let Some(events) = outcome {
+            let _ = self.events.send(events);
         }
         true
     }
 }
 
 trait MaxBySequence<'a> {
-    fn max_by_sequence(self, other: Option<&'a Parsed>) -> Option<&'a Parsed>;
+    fn max_by_sequence(self, other: Option<&'a DecodedReport>) -> Option<&'a DecodedReport>;
 }
-impl<'a> MaxBySequence<'a> for Option<&'a Parsed> {
-    fn max_by_sequence(self, other: Option<&'a Parsed>) -> Option<&'a Parsed> {
+impl<'a> MaxBySequence<'a> for Option<&'a DecodedReport> {
+    fn max_by_sequence(self, other: Option<&'a DecodedReport>) -> Option<&'a DecodedReport> {
         self.into_iter().chain(other).max_by_key(|parsed| parsed.sequence)
     }
 }
 
-fn report_of(full: &Parsed, newest: &Parsed) -> ReportIn {
+fn report_of(full: &DecodedReport, newest: &DecodedReport) -> ReceivedReport {
     let (states, rtt, causes) = full.body.clone().unwrap_or_default();
-    ReportIn {
+    ReceivedReport {
         vantage: full.vantage.clone(),
         incarnation: full.incarnation,
         sequence: newest.sequence,
@@ -142,24 +142,24 @@ fn report_of(full: &Parsed, newest: &Parsed) -> ReportIn {
     }
 }
 
-impl BroadcastHandler<Id> for ReportSpread {
-    type Key = Nothing;
+impl BroadcastHandler<Id> for ReportCache {
+    type Key = NoRebroadcast;
     // A bad report is only counted, so the rest of the datagram is still processed.
     type Error = Infallible;
 
-    fn receive_item(&mut self, data: &[u8], sender: Option<&Id>) -> Result<Option<Nothing>, Infallible> {
+    fn receive_item(&mut self, data: &[u8], sender: Option<&Id>) -> Result<Option<NoRebroadcast>, Infallible> {
         let parsed = match decode(data) {
             Ok(parsed) => parsed,
-            Err(unread) => {
-                let _ = self.heard.send(Heard::Unread(unread));
+            Err(error) => {
+                let _ = self.events.send(ReportEvent::Undecodable(error));
                 return Ok(None);
             }
         };
         let Some(sender) = sender.filter(|_| parsed.vantage != self.own) else { return Ok(None) };
         let first_hand = *sender.name == *parsed.vantage.as_str();
-        if self.learn(&parsed) && first_hand && self.passes {
+        if self.learn(&parsed) && first_hand && self.relays {
             // The receiver is owned by the same node, so this cannot fail.
-            let _ = self.heard.send(Heard::Pass(data.to_vec()));
+            let _ = self.events.send(ReportEvent::Relay(data.to_vec()));
         }
         Ok(None)
     }

@@ -3,11 +3,11 @@
 //! A control byte `n` below 128 is followed by `n + 1` literal bytes. From 128 up, it is followed by one byte repeated
 //! `n - 126` times. Decoding rejects output longer than the caller expects.
 
-const PLAIN_MAX: usize = 128;
+const LITERAL_MAX: usize = 128;
 const RUN_MIN: usize = 2;
 const RUN_MAX: usize = 129;
 
-pub(crate) fn squeeze(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn rle_encode(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() / 4 + 8);
     let mut plain = 0..0;
     let mut at = 0;
@@ -15,7 +15,7 @@ pub(crate) fn squeeze(bytes: &[u8]) -> Vec<u8> {
         let run = bytes[at..].iter().take(RUN_MAX).take_while(|b| **b == bytes[at]).count();
         // A run of two between literals saves nothing.
         if run > RUN_MIN || (run == RUN_MIN && plain.is_empty()) {
-            put_plain(&mut out, &bytes[plain]);
+            put_literals(&mut out, &bytes[plain]);
             out.extend([(run + 126) as u8, bytes[at]]);
             plain = at + run..at + run;
         } else {
@@ -23,23 +23,23 @@ pub(crate) fn squeeze(bytes: &[u8]) -> Vec<u8> {
         }
         at += run;
     }
-    put_plain(&mut out, &bytes[plain]);
+    put_literals(&mut out, &bytes[plain]);
     out
 }
 
-fn put_plain(out: &mut Vec<u8>, bytes: &[u8]) {
-    for part in bytes.chunks(PLAIN_MAX) {
+fn put_literals(out: &mut Vec<u8>, bytes: &[u8]) {
+    for part in bytes.chunks(LITERAL_MAX) {
         out.push((part.len() - 1) as u8);
         out.extend_from_slice(part);
     }
 }
 
 /// Returns `None` unless `text` decodes to exactly `length` bytes.
-pub(crate) fn expand(mut text: &[u8], length: usize) -> Option<Vec<u8>> {
+pub(crate) fn rle_decode(mut text: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(length);
     while let Some((first, rest)) = text.split_first() {
         let first = usize::from(*first);
-        if first < PLAIN_MAX {
+        if first < LITERAL_MAX {
             let (part, rest) = rest.split_at_checked(first + 1)?;
             out.extend_from_slice(part);
             text = rest;

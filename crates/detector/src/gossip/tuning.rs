@@ -1,6 +1,6 @@
 //! foca's settings, which are the same for every member. Per-member timeouts are in `probing`.
 
-use crate::gossip::probing::ASK_FLOOR;
+use crate::gossip::probing::INDIRECT_DELAY_MIN;
 use crate::gossip::seal::{MAX_DATAGRAM, OVERHEAD};
 use foca::PeriodicParams;
 use std::num::{NonZeroU8, NonZeroUsize};
@@ -23,7 +23,7 @@ pub(crate) fn foca_config() -> foca::Config {
     foca::Config {
         probe_period: Duration::from_millis(PROBE_PERIOD.0),
         // foca has one timeout for all members; `probing` adjusts it per member.
-        probe_rtt: Duration::from_millis(ASK_FLOOR.0),
+        probe_rtt: Duration::from_millis(INDIRECT_DELAY_MIN.0),
         num_indirect_probes: some(FANOUT),
         max_transmissions: NonZeroU8::new(MAX_TRANSMISSIONS).unwrap_or(NonZeroU8::MIN),
         suspect_to_down_after: SUSPECT_TO_DOWN,

@@ -3,18 +3,18 @@
 //! The envelope identifies the receiver, and also the sender if the receiver knows it. Non-canonical encodings are
 //! rejected.
 //!
-//! The first byte holds the message tag and four flags: [`WHOLE`] (the sender's identity and wall clock follow),
+//! The first byte holds the message tag and four flags: [`FULL_IDENTITY`] (the sender's identity and wall clock follow),
 //! [`INCARNATION`] (foca's incarnation follows; omitted if 0), [`REST`] (updates or a broadcast follow), and one
 //! unused. Updates run to the end of the content, with no count.
 
 use crate::gossip::identity::{
-    BROADCAST, CodecError, FIRST_PLAIN, Id, LAST_TAG, get_id, get_number, put_id, put_number, state_of, state_tag,
+    BROADCAST, CodecError, FIRST_PLAIN, Id, LAST_TAG, get_id, get_varint, put_id, put_varint, state_of, state_tag,
 };
 use bytes::{Buf, BufMut};
 use foca::State;
 
 const TAG: u8 = 0x0f;
-const WHOLE: u8 = 0x10;
+const FULL_IDENTITY: u8 = 0x10;
 const INCARNATION: u8 = 0x20;
 const REST: u8 = 0x40;
 /// Marks a hash in place of an identity. It would encode a nameless IPv4 prober, which is invalid.
@@ -22,8 +22,8 @@ const BY_HASH: u8 = 0;
 
 /// A reference to a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Named {
-    Whole(Id),
+pub(crate) enum MemberRef {
+    Full(Id),
     /// [`Id::hash`], for receivers that know the member.
     Hash(u64),
 }
@@ -31,14 +31,14 @@ pub(crate) enum Named {
 /// A membership update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Update {
-    pub(crate) who: Named,
+    pub(crate) who: MemberRef,
     pub(crate) incarnation: u16,
     pub(crate) state: State,
 }
 
 /// The data after the message header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Rest<'a> {
+pub(crate) enum ContentBody<'a> {
     Updates(Vec<Update>),
     /// In foca's encoding.
     Broadcast(&'a [u8]),
@@ -56,30 +56,30 @@ pub(crate) struct Content<'a> {
     /// A probe's number; 0 in a message that has none.
     pub(crate) number: u8,
     /// The third member in an indirect probe.
-    pub(crate) about: Option<Named>,
-    pub(crate) rest: Rest<'a>,
+    pub(crate) about: Option<MemberRef>,
+    pub(crate) rest: ContentBody<'a>,
 }
 
-fn put_named(out: &mut Vec<u8>, named: &Named) {
+fn put_named(out: &mut Vec<u8>, named: &MemberRef) {
     match named {
-        Named::Whole(id) => put_id(out, id),
-        Named::Hash(hash) => {
+        MemberRef::Full(id) => put_id(out, id),
+        MemberRef::Hash(hash) => {
             out.push(BY_HASH);
             out.put_u64(*hash);
         }
     }
 }
 
-fn get_named(bytes: &mut &[u8]) -> Result<Named, CodecError> {
+fn get_named(bytes: &mut &[u8]) -> Result<MemberRef, CodecError> {
     if bytes.first() == Some(&BY_HASH) {
         bytes.advance(1);
-        return Ok(Named::Hash(bytes.try_get_u64()?));
+        return Ok(MemberRef::Hash(bytes.try_get_u64()?));
     }
-    get_id(bytes).map(Named::Whole)
+    get_id(bytes).map(MemberRef::Full)
 }
 
 /// Whether a message with this tag has a probe number, and whether it refers to a third member.
-fn has(tag: u8) -> (bool, bool) {
+fn optional_fields(tag: u8) -> (bool, bool) {
     (tag < FIRST_PLAIN, (2..FIRST_PLAIN).contains(&tag))
 }
 
@@ -88,15 +88,15 @@ pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     out.push(*tag);
     if let Some((id, wall_ms)) = whole {
-        out[0] |= WHOLE;
+        out[0] |= FULL_IDENTITY;
         put_id(&mut out, id);
-        put_number(&mut out, *wall_ms);
+        put_varint(&mut out, *wall_ms);
     }
     if *incarnation != 0 {
         out[0] |= INCARNATION;
-        put_number(&mut out, u64::from(*incarnation));
+        put_varint(&mut out, u64::from(*incarnation));
     }
-    if has(*tag).0 {
+    if optional_fields(*tag).0 {
         out.push(*number);
     }
     if let Some(about) = about {
@@ -104,11 +104,11 @@ pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
     }
     let begins = out.len();
     match rest {
-        Rest::Broadcast(bytes) => out.extend_from_slice(bytes),
-        Rest::Updates(updates) => {
+        ContentBody::Broadcast(bytes) => out.extend_from_slice(bytes),
+        ContentBody::Updates(updates) => {
             for Update { who, incarnation, state } in updates {
                 put_named(&mut out, who);
-                put_number(&mut out, u64::from(*incarnation) << 2 | state_tag(*state));
+                put_varint(&mut out, u64::from(*incarnation) << 2 | state_tag(*state));
             }
         }
     }
@@ -121,24 +121,24 @@ pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
 pub(crate) fn read(mut bytes: &[u8]) -> Result<Content<'_>, CodecError> {
     let first = bytes.try_get_u8()?;
     let tag = first & TAG;
-    if first & !(TAG | WHOLE | INCARNATION | REST) != 0 || tag > LAST_TAG {
+    if first & !(TAG | FULL_IDENTITY | INCARNATION | REST) != 0 || tag > LAST_TAG {
         return Err(CodecError::Tag);
     }
-    let whole = match first & WHOLE {
+    let whole = match first & FULL_IDENTITY {
         0 => None,
-        _ => Some((get_id(&mut bytes)?, get_number(&mut bytes)?)),
+        _ => Some((get_id(&mut bytes)?, get_varint(&mut bytes)?)),
     };
     let incarnation = match first & INCARNATION {
         0 => 0,
-        _ => u16::try_from(get_number(&mut bytes)?).ok().filter(|n| *n != 0).ok_or(CodecError::Tag)?,
+        _ => u16::try_from(get_varint(&mut bytes)?).ok().filter(|n| *n != 0).ok_or(CodecError::Tag)?,
     };
-    let (numbered, tells) = has(tag);
+    let (numbered, has_about) = optional_fields(tag);
     let number = if numbered { bytes.try_get_u8()? } else { 0 };
-    let about = if tells { Some(get_named(&mut bytes)?) } else { None };
+    let about = if has_about { Some(get_named(&mut bytes)?) } else { None };
     if (first & REST == 0) != bytes.is_empty() {
         return Err(CodecError::Tag);
     }
-    let rest = if tag == BROADCAST { Rest::Broadcast(bytes) } else { Rest::Updates(get_updates(bytes)?) };
+    let rest = if tag == BROADCAST { ContentBody::Broadcast(bytes) } else { ContentBody::Updates(get_updates(bytes)?) };
     Ok(Content { whole, incarnation, tag, number, about, rest })
 }
 
@@ -146,7 +146,7 @@ fn get_updates(mut bytes: &[u8]) -> Result<Vec<Update>, CodecError> {
     let mut updates = Vec::new();
     while !bytes.is_empty() {
         let who = get_named(&mut bytes)?;
-        let number = get_number(&mut bytes)?;
+        let number = get_varint(&mut bytes)?;
         let incarnation = u16::try_from(number >> 2).map_err(|_| CodecError::Tag)?;
         updates.push(Update { who, incarnation, state: state_of(number)? });
     }

@@ -2,7 +2,7 @@
 
 use crate::gossip::identity::Role;
 use crate::gossip::keyring::Keyring;
-use crate::gossip::report::{OwnReport, ReportIn};
+use crate::gossip::report::{OwnReport, ReceivedReport};
 use std::net::SocketAddr;
 use tidegate_domain::Name;
 
@@ -69,7 +69,7 @@ pub enum Effect {
         /// The sealed bytes, at most [`crate::gossip::MAX_DATAGRAM`].
         bytes: Vec<u8>,
     },
-    /// Open TCP connections to the member's gossip address at [`crate::gossip::QUESTION_TRIES`], and report the first
+    /// Open TCP connections to the member's gossip address at [`crate::gossip::CONFIRM_ATTEMPTS`], and report the first
     /// result within 500 ms with [`Event::Confirmed`]. Without a result the suspicion expires on time.
     Confirm {
         /// The member's gossip address.
@@ -85,7 +85,7 @@ pub enum Effect {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GossipOutput {
     /// A vantage's newest report, digests resolved. Stamp it with the time of arrival.
-    Report(ReportIn),
+    Report(ReceivedReport),
     /// This member is reachable. Describes the path only.
     MemberUp(Name),
     /// No member can reach this one. Describes the path only, not any target.

@@ -19,7 +19,7 @@ pub struct Assignment {
 /// Builds one vantage's list: the endpoints, then the provider APIs, named `api/PROVIDER` (which no endpoint can be).
 /// `servers` are gossip addresses in addition to the vantages'.
 #[must_use]
-pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String], discovered: &Discovered) -> TargetList {
+pub fn build_target_list(fleet: &Fleet, mine: &Assignment, servers: &[String], discovered: &Discovered) -> TargetList {
     let references = fleet.references.iter().map(|r| ReferenceHost {
         name: r.name.to_string(),
         address: r.address.clone(),
@@ -60,7 +60,7 @@ pub fn handout(fleet: &Fleet, mine: &Assignment, servers: &[String], discovered:
     }
 }
 
-fn target(name: String, (host, port): (&str, u16), check: &tidegate_domain::Check, assigned: bool) -> Target {
+fn target(name: String, (host, port): (&str, u16), check: &tidegate_domain::HealthCheck, assigned: bool) -> Target {
     let to_send = |stated: &Option<String>| stated.clone().unwrap_or_else(|| host.to_owned());
     let kind = match &check.kind {
         CheckKind::Tcp => check::Kind::Tcp(TcpCheck {}),

@@ -6,18 +6,18 @@
 /// Number of results that decide whether a target is intermittent.
 const WINDOW: u32 = 20;
 /// A longer window for the rate, since twenty results barely distinguish 45 % from 30 %.
-const LONG: u32 = 40;
+const LONG_WINDOW: u32 = 40;
 /// Minimum number of results for a rate.
 const KNOWN_MIN: u32 = 10;
 /// Errors per window at which a target becomes intermittent, and at which it stops being so.
-const ERRS_FROM: u32 = 3;
-const ERRS_UNTIL: u32 = 1;
+const INTERMITTENT_ENTER: u32 = 3;
+const INTERMITTENT_EXIT: u32 = 1;
 /// Above 13 failures in 20 a target is failing, not intermittent. At a 50 % rate, 94 of 100 windows have 13 or fewer.
-const ERRS_MOST: u32 = 13;
+const INTERMITTENT_MAX: u32 = 13;
 /// A streak counts as an outage if its probability is below one in this many.
 const CHANCE: u64 = 1_000;
 /// A streak this long always counts, as it would at a 50 % failure rate.
-const STREAK_MOST: u32 = 10;
+const STREAK_MAX: u32 = 10;
 
 /// One target's last results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -25,15 +25,15 @@ pub(crate) struct History {
     /// One bit per result, newest lowest. Set means failed.
     bits: u64,
     /// The subset of failures that were explicit errors rather than timeouts.
-    told: u64,
+    explicit: u64,
     /// Number of results recorded, at most 64.
     known: u32,
-    erring: bool,
+    intermittent: bool,
 }
 
 /// Counts over consecutive results.
 #[derive(Debug, Clone, Copy)]
-struct Stretch {
+struct WindowCounts {
     known: u32,
     failed: u32,
     /// Runs of failures: an outage is one, however long.
@@ -42,63 +42,63 @@ struct Stretch {
 
 impl History {
     /// Records whether a probe failed and, if so, whether with an explicit error.
-    pub(crate) fn take(&mut self, failed: bool, told: bool) {
+    pub(crate) fn record(&mut self, failed: bool, explicit: bool) {
         self.bits = self.bits << 1 | u64::from(failed);
-        self.told = self.told << 1 | u64::from(failed && told);
+        self.explicit = self.explicit << 1 | u64::from(failed && explicit);
         self.known = (self.known + 1).min(u64::BITS);
-        let told = self.stretch(self.told, 0, WINDOW);
-        if self.answers_mostly() && told.failed >= ERRS_FROM && told.runs > 1 {
-            self.erring = true;
-        } else if told.known == WINDOW && told.failed <= ERRS_UNTIL {
-            self.erring = false;
+        let explicit = self.window(self.explicit, 0, WINDOW);
+        if self.answers_mostly() && explicit.failed >= INTERMITTENT_ENTER && explicit.runs > 1 {
+            self.intermittent = true;
+        } else if explicit.known == WINDOW && explicit.failed <= INTERMITTENT_EXIT {
+            self.intermittent = false;
         }
     }
 
     /// Whether the target mostly answers but sometimes returns errors.
-    pub(crate) fn is_erring(&self) -> bool {
-        self.erring
+    pub(crate) fn is_intermittent(&self) -> bool {
+        self.intermittent
     }
 
     /// Whether the recent success rate is high enough for intermittent rather than failing.
     pub(crate) fn answers_mostly(&self) -> bool {
-        self.stretch(self.bits, 0, WINDOW).errs()
+        self.window(self.bits, 0, WINDOW).mostly_succeeds()
     }
 
     /// Clears the intermittent flag when the target is marked failing, so it is reassessed on recovery.
-    pub(crate) fn called_failing(&mut self) {
-        self.erring = false;
+    pub(crate) fn mark_failing(&mut self) {
+        self.intermittent = false;
     }
 
     /// The streak length that marks the target failing: `after`, or more if the earlier failure rate makes such a
     /// streak likely. One earlier outage, or too few results, does not raise it.
-    pub(crate) fn needed(&self, after: u8) -> u32 {
+    pub(crate) fn required_streak(&self, after: u8) -> u32 {
         let streak = self.bits.trailing_ones();
         let of = |length| {
-            let before = self.stretch(self.bits, streak, length);
+            let before = self.window(self.bits, streak, length);
             let outage = before.runs == 1 && before.failed >= u32::from(after);
-            if before.failed > 0 && before.errs() && !outage { before.unlikely_after() } else { 0 }
+            if before.failed > 0 && before.mostly_succeeds() && !outage { before.unlikely_after() } else { 0 }
         };
-        of(WINDOW).max(of(LONG)).max(u32::from(after))
+        of(WINDOW).max(of(LONG_WINDOW)).max(u32::from(after))
     }
 
     /// Counts over up to `length` results of `bits`, skipping the newest `skip`.
-    fn stretch(&self, bits: u64, skip: u32, length: u32) -> Stretch {
+    fn window(&self, bits: u64, skip: u32, length: u32) -> WindowCounts {
         let known = self.known.saturating_sub(skip).min(length);
         let bits = bits.checked_shr(skip).unwrap_or(0) & ((1 << known) - 1);
-        Stretch { known, failed: bits.count_ones(), runs: (bits & !(bits >> 1)).count_ones() }
+        WindowCounts { known, failed: bits.count_ones(), runs: (bits & !(bits >> 1)).count_ones() }
     }
 }
 
-impl Stretch {
+impl WindowCounts {
     /// Whether there are enough results and the failure rate is low enough.
-    fn errs(&self) -> bool {
-        self.known >= KNOWN_MIN && self.failed * WINDOW <= self.known * ERRS_MOST
+    fn mostly_succeeds(&self) -> bool {
+        self.known >= KNOWN_MIN && self.failed * WINDOW <= self.known * INTERMITTENT_MAX
     }
 
     /// The shortest streak with probability below one in [`CHANCE`], assuming independent failures at this rate. One
     /// extra failure is added because the sample is small.
     fn unlikely_after(&self) -> u32 {
         let (failed, known) = (u64::from(self.failed) + 1, u64::from(self.known) + 1);
-        (1..STREAK_MOST).find(|n| CHANCE * failed.pow(*n) < known.pow(*n)).unwrap_or(STREAK_MOST)
+        (1..STREAK_MAX).find(|n| CHANCE * failed.pow(*n) < known.pow(*n)).unwrap_or(STREAK_MAX)
     }
 }

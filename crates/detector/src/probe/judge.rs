@@ -4,7 +4,7 @@
 //! errors map to the same state.
 
 use crate::probe::history::History;
-use tidegate_domain::{Check, CheckKind, Millis, RttClass, TargetState};
+use tidegate_domain::{CheckKind, HealthCheck, Millis, RttClass, TargetState};
 
 /// The result of one probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,22 +44,22 @@ const BASELINE_AFTER: u32 = 8;
 
 /// Tracks one target's state and latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Judge {
+pub(crate) struct TargetTracker {
     state: TargetState,
     failed: u8,
     slow: u8,
-    well: u8,
+    healthy: u8,
     /// Consecutive probes that could not be sent.
-    unasked: u8,
+    skipped: u8,
     history: History,
     samples: u32,
     baseline_us: u64,
     smooth_us: u64,
     /// Network round trip, measured from connection setup. 0 before the first sample.
-    way_us: u64,
+    network_rtt_us: u64,
 }
 
-impl Judge {
+impl TargetTracker {
     /// The current state.
     pub(crate) fn state(&self) -> TargetState {
         self.state
@@ -67,34 +67,34 @@ impl Judge {
 
     /// Whether the target is failing or intermittent, as opposed to merely slow.
     pub(crate) fn fails(&self) -> bool {
-        self.state == TargetState::Failing || self.history.is_erring()
+        self.state == TargetState::Failing || self.history.is_intermittent()
     }
 
     /// Timeout for the next probe: three times the baseline plus the margin, capped at the check's timeout. It is
     /// raised above that cap if needed to cover the network round trips and the margin.
-    pub(crate) fn timeout(&self, check: &Check, tuning: &Tuning) -> Millis {
+    pub(crate) fn timeout(&self, check: &HealthCheck, tuning: &Tuning) -> Millis {
         let own = if self.samples < BASELINE_AFTER {
             check.timeout.0
         } else {
             check.timeout.0.min(3 * self.baseline_us / 1000 + tuning.margin.0)
         };
-        Millis(own.max(self.way_of(check) + tuning.margin.0.min(check.timeout.0)))
+        Millis(own.max(self.network_time(check) + tuning.margin.0.min(check.timeout.0)))
     }
 
     /// Network time of one probe's round trips, in milliseconds.
-    fn way_of(&self, check: &Check) -> u64 {
+    fn network_time(&self, check: &HealthCheck) -> u64 {
         let trips = match &check.kind {
             CheckKind::Tcp => 1,
             CheckKind::Http { tls, .. } | CheckKind::Grpc { tls, .. } => 2 + u64::from(*tls),
         };
-        trips * self.way_us / 1000
+        trips * self.network_rtt_us / 1000
     }
 
     /// Records how long a connection took to open. Returns true if the previous timeout was too short for this
     /// distance, so the probe says nothing about the target.
-    pub(crate) fn reached(&mut self, opened_us: u64, check: &Check, tuning: &Tuning) -> bool {
-        let (had, first) = (self.timeout(check, tuning), self.way_us == 0);
-        self.way_us = if first { opened_us.max(1) } else { towards(self.way_us, opened_us, 4, 32) };
+    pub(crate) fn reached(&mut self, opened_us: u64, check: &HealthCheck, tuning: &Tuning) -> bool {
+        let (had, first) = (self.timeout(check, tuning), self.network_rtt_us == 0);
+        self.network_rtt_us = if first { opened_us.max(1) } else { towards(self.network_rtt_us, opened_us, 4, 32) };
         first && self.timeout(check, tuning) > had
     }
 
@@ -110,7 +110,7 @@ impl Judge {
     /// Records a result and returns true if the state changed. One answer makes an unseen target Ok, but failing always
     /// takes a full streak, even at startup. For an intermittent target, a streak that its error rate explains does not
     /// mark it failing, and the first answer after a short streak clears that state.
-    pub(crate) fn take(&mut self, outcome: Outcome, check: &Check, tuning: &Tuning) -> bool {
+    pub(crate) fn record(&mut self, outcome: Outcome, check: &HealthCheck, tuning: &Tuning) -> bool {
         let slow = match outcome {
             Outcome::Answered { rtt_us } => self.measure(rtt_us, tuning),
             Outcome::Failed | Outcome::Silent => false,
@@ -118,22 +118,22 @@ impl Judge {
         let one = |streak: u8, holds: bool| if holds { streak.saturating_add(1) } else { 0 };
         self.failed = one(self.failed, !outcome.is_good());
         self.slow = one(self.slow, slow);
-        self.well = one(self.well, outcome.is_good() && !slow);
-        self.unasked = 0;
-        self.history.take(!outcome.is_good(), outcome == Outcome::Failed);
+        self.healthy = one(self.healthy, outcome.is_good() && !slow);
+        self.skipped = 0;
+        self.history.record(!outcome.is_good(), outcome == Outcome::Failed);
         let before = self.state;
         let first = before == TargetState::Unseen;
-        let (bad_after, well_after) = (check.unhealthy_after.max(1), check.healthy_after.max(1));
-        let errs = match before {
-            TargetState::Failing => outcome.is_good() && self.well < well_after && self.history.answers_mostly(),
-            _ => self.history.is_erring(),
+        let (unhealthy_after, healthy_after) = (check.unhealthy_after.max(1), check.healthy_after.max(1));
+        let intermittent = match before {
+            TargetState::Failing => outcome.is_good() && self.healthy < healthy_after && self.history.answers_mostly(),
+            _ => self.history.is_intermittent(),
         };
-        if u32::from(self.failed) >= self.history.needed(bad_after) {
+        if u32::from(self.failed) >= self.history.required_streak(unhealthy_after) {
             self.state = TargetState::Failing;
-            self.history.called_failing();
-        } else if self.slow >= bad_after || errs {
+            self.history.mark_failing();
+        } else if self.slow >= unhealthy_after || intermittent {
             self.state = TargetState::Slow;
-        } else if self.well >= well_after || (first && self.well > 0) {
+        } else if self.healthy >= healthy_after || (first && self.healthy > 0) {
             self.state = TargetState::Ok;
         }
         before != self.state
@@ -141,10 +141,10 @@ impl Judge {
 
     /// Records a probe that could not be sent. After `unhealthy_after` in a row the target becomes unseen, so a stale
     /// state does not persist.
-    pub(crate) fn not_asked(&mut self, check: &Check) {
-        self.unasked = self.unasked.saturating_add(1);
-        if self.unasked >= check.unhealthy_after.max(1) {
-            (self.failed, self.slow, self.well) = (0, 0, 0);
+    pub(crate) fn record_skipped(&mut self, check: &HealthCheck) {
+        self.skipped = self.skipped.saturating_add(1);
+        if self.skipped >= check.unhealthy_after.max(1) {
+            (self.failed, self.slow, self.healthy) = (0, 0, 0);
             self.history = History::default();
             self.state = TargetState::Unseen;
         }
@@ -153,13 +153,13 @@ impl Judge {
     /// Clears streaks and history but keeps latency estimates. A slow or failing target becomes unseen; returns true in
     /// that case.
     pub(crate) fn forget(&mut self) -> bool {
-        (self.failed, self.slow, self.well) = (0, 0, 0);
+        (self.failed, self.slow, self.healthy) = (0, 0, 0);
         self.history = History::default();
-        let accused = matches!(self.state, TargetState::Failing | TargetState::Slow);
-        if accused {
+        let was_unhealthy = matches!(self.state, TargetState::Failing | TargetState::Slow);
+        if was_unhealthy {
             self.state = TargetState::Unseen;
         }
-        accused
+        was_unhealthy
     }
 
     /// Updates the latency estimates and returns true if the answer was slow. The baseline falls quickly and rises

@@ -2,15 +2,15 @@
 //! rejected entirely.
 
 use std::net::SocketAddr;
-use tidegate_domain::{Check, CheckKind, Millis, Revision, UserPath};
+use tidegate_domain::{CheckKind, HealthCheck, Millis, Revision, UserPath};
 use tidegate_proto::v1;
 
 /// Maximum targets in one report.
-const TARGETS_MAX: usize = Check::TARGETS_MAX;
+const TARGETS_MAX: usize = HealthCheck::TARGETS_MAX;
 
 /// A validated target list. A target's position is its index in reports.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct List {
+pub struct ProbeList {
     /// Revision of the fleet configuration that the list was built from.
     pub revision: Revision,
     /// In index order, including targets assigned to other vantages.
@@ -21,7 +21,7 @@ pub struct List {
     pub peers: Vec<SocketAddr>,
 }
 
-impl List {
+impl ProbeList {
     /// Whether `other` differs at most in its sampled addresses.
     #[must_use]
     pub fn is_resampled(&self, other: &Self) -> bool {
@@ -45,8 +45,8 @@ pub struct Target {
     pub host: String,
     /// TCP port, not 0.
     pub port: u16,
-    /// The check, within the bounds of [`Check`].
-    pub check: Check,
+    /// The check, within the bounds of [`HealthCheck`].
+    pub check: HealthCheck,
     /// Whether this vantage probes it.
     pub assigned: bool,
     /// For discovered pods: the addresses over which probes rotate, instead of `host` and `port`.
@@ -84,9 +84,9 @@ pub enum ListError {
     Reference(String, String),
 }
 
-impl TryFrom<&v1::TargetList> for List {
+impl TryFrom<&v1::TargetList> for ProbeList {
     type Error = ListError;
-    /// Validates the whole list. Peers that are not `ip:port` are skipped; see [`peers_left_out`].
+    /// Validates the whole list. Peers that are not `ip:port` are skipped; see [`skipped_peers`].
     fn try_from(wire: &v1::TargetList) -> Result<Self, ListError> {
         if wire.format != 1 {
             return Err(ListError::Format(wire.format));
@@ -103,8 +103,8 @@ impl TryFrom<&v1::TargetList> for List {
     }
 }
 
-/// The peers in `wire` that [`List`] skips because they are not `ip:port`, for logging.
-pub fn peers_left_out(wire: &v1::TargetList) -> impl Iterator<Item = &str> {
+/// The peers in `wire` that [`ProbeList`] skips because they are not `ip:port`, for logging.
+pub fn skipped_peers(wire: &v1::TargetList) -> impl Iterator<Item = &str> {
     wire.peers.iter().map(String::as_str).filter(|peer| peer.parse::<SocketAddr>().is_err())
 }
 
@@ -113,12 +113,12 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
     let check = wire.check.as_ref().ok_or_else(|| bad("no check"))?;
     let kind = match check.kind.as_ref().ok_or_else(|| bad("unknown kind of check"))? {
         v1::check::Kind::Tcp(v1::TcpCheck {}) => CheckKind::Tcp,
-        v1::check::Kind::Http(asked) => {
-            let (path, tls, host) = http(asked).map_err(bad)?;
+        v1::check::Kind::Http(request) => {
+            let (path, tls, host) = http(request).map_err(bad)?;
             CheckKind::Http { path, tls, host }
         }
         v1::check::Kind::Grpc(v1::GrpcCheck { service, tls, host }) => {
-            if !Check::is_sendable(service) || !Check::is_sendable(host) {
+            if !HealthCheck::is_sendable(service) || !HealthCheck::is_sendable(host) {
                 return Err(bad("gRPC service and host must not contain spaces or control characters"));
             }
             let host = Some(host.clone()).filter(|host| !host.is_empty());
@@ -129,7 +129,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
     let user_path = check.user_path.as_ref().map(user_path).transpose().map_err(bad)?;
     let streak = |n: u32| u8::try_from(n.max(1)).map_err(|_| bad("streaks must lie between 1 and 255"));
     let port = u16::try_from(wire.port).ok().filter(|port| *port != 0).ok_or_else(|| bad("bad port"))?;
-    if wire.host.is_empty() || !Check::is_sendable(&wire.host) {
+    if wire.host.is_empty() || !HealthCheck::is_sendable(&wire.host) {
         return Err(bad("the host must not be empty or contain spaces or control characters"));
     }
     let sample: Result<Vec<SocketAddr>, _> = wire.sample.iter().map(|address| address.parse()).collect();
@@ -137,7 +137,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
         endpoint: wire.endpoint.clone(),
         host: wire.host.clone(),
         port,
-        check: Check {
+        check: HealthCheck {
             kind,
             interval,
             timeout,
@@ -152,7 +152,7 @@ fn target(wire: &v1::Target) -> Result<Target, ListError> {
 
 /// Path, TLS and the host to send.
 fn http(v1::HttpCheck { path, tls, host }: &v1::HttpCheck) -> Result<(String, bool, Option<String>), &'static str> {
-    if !path.starts_with('/') || !Check::is_sendable(path) || !Check::is_sendable(host) {
+    if !path.starts_with('/') || !HealthCheck::is_sendable(path) || !HealthCheck::is_sendable(host) {
         return Err("path must start with `/`; path and host must not contain spaces or control characters");
     }
     Ok((path.clone(), *tls, Some(host.clone()).filter(|host| !host.is_empty())))
@@ -160,10 +160,10 @@ fn http(v1::HttpCheck { path, tls, host }: &v1::HttpCheck) -> Result<(String, bo
 
 fn times(interval_ms: u32, timeout_ms: u32) -> Result<(Millis, Millis), &'static str> {
     let (interval, timeout) = (Millis(u64::from(interval_ms)), Millis(u64::from(timeout_ms)));
-    if !(Check::INTERVAL_MIN..=Check::INTERVAL_MAX).contains(&interval) {
+    if !(HealthCheck::INTERVAL_MIN..=HealthCheck::INTERVAL_MAX).contains(&interval) {
         return Err("interval must lie between 50 ms and 10 min");
     }
-    if !(Check::TIMEOUT_MIN..=Check::TIMEOUT_MAX).contains(&timeout) {
+    if !(HealthCheck::TIMEOUT_MIN..=HealthCheck::TIMEOUT_MAX).contains(&timeout) {
         return Err("time-out must lie between 10 ms and 60 s");
     }
     Ok((interval, timeout))

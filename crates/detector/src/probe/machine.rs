@@ -3,16 +3,16 @@
 //! A target has at most one probe of each kind in flight per list, and at most [`RUNNING_MAX`] operations run at once.
 
 use crate::gossip::OwnReport;
-use crate::probe::asked::{Asked, Line};
+use crate::probe::asked::{ProbeKind, ProbeSet};
 use crate::probe::judge::{Outcome, Tuning};
-use crate::probe::list::List;
-use crate::probe::names::Names;
+use crate::probe::list::ProbeList;
+use crate::probe::names::DnsCache;
 use crate::probe::schedule::Start;
-use crate::probe::selfcheck::{Reached, SelfCheck};
+use crate::probe::selfcheck::{ConnectivityChange, SelfCheck};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{Cause, Millis, Mono, TargetState};
+use tidegate_domain::{Millis, Mono, ProbeFailure, TargetState};
 
 /// Maximum concurrent probes, reference connections and DNS lookups. Excess probes are skipped and counted; references
 /// and lookups wait for the next round.
@@ -20,10 +20,10 @@ pub const RUNNING_MAX: usize = 2_048;
 /// Interval at which an unchanged report is confirmed.
 pub const CONFIRM_EVERY: Millis = Millis(250);
 /// Maximum interval between ticks, so that pauses of the caller are noticed.
-const TURN: Millis = Millis(100);
+const TICK_INTERVAL: Millis = Millis(100);
 /// The tick interval while there is no list. It stays below the pause threshold, so the first list does not start with
 /// a pause.
-const IDLE_TURN: Millis = Millis(250);
+const IDLE_TICK_INTERVAL: Millis = Millis(250);
 const REFERENCES_EVERY: Millis = Millis(1_000);
 const REFERENCE_TIMEOUT: Millis = Millis(800);
 /// The round length when the list assigns nothing to this vantage.
@@ -31,7 +31,7 @@ const IDLE_ROUND: Millis = Millis(1_000);
 
 /// How a probe ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum ProbeResult {
     /// A good answer.
     Ok,
     /// Connection refused.
@@ -49,7 +49,7 @@ pub enum Ended {
     /// An answer in another protocol, or none.
     Protocol,
 }
-impl Ended {
+impl ProbeResult {
     /// The label used in metrics and logs.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -64,28 +64,28 @@ impl Ended {
     }
     /// The cause of a failure. `opened` is whether a connection was established.
     #[must_use]
-    pub fn cause(self, opened: bool) -> Option<Cause> {
+    pub fn cause(self, opened: bool) -> Option<ProbeFailure> {
         Some(match self {
             Self::Ok => return None,
-            Self::Refused => Cause::Refused,
-            Self::Connect => Cause::Unreachable,
-            Self::Timeout if opened => Cause::NoAnswer,
-            Self::Timeout => Cause::NoConnection,
-            Self::Tls => Cause::Tls,
-            Self::Status(status) => Cause::Status(status),
-            Self::NotServing => Cause::NotServing,
-            Self::Protocol => Cause::Protocol,
+            Self::Refused => ProbeFailure::Refused,
+            Self::Connect => ProbeFailure::Unreachable,
+            Self::Timeout if opened => ProbeFailure::NoAnswer,
+            Self::Timeout => ProbeFailure::NoConnection,
+            Self::Tls => ProbeFailure::Tls,
+            Self::Status(status) => ProbeFailure::Status(status),
+            Self::NotServing => ProbeFailure::NotServing,
+            Self::Protocol => ProbeFailure::Protocol,
         })
     }
 }
 
 /// Reason a probe was not sent or its result was discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Skip {
+pub enum SkipReason {
     /// The target's name cannot be used in a request.
     BadName,
     /// The vantage lacks a local resource: an address of that family, a port or a file descriptor.
-    Own,
+    LocalError,
     /// The target's host name has no address yet.
     Unresolved,
     /// The target's last probe is still in flight.
@@ -97,13 +97,13 @@ pub enum Skip {
     /// The first probe's timeout was too short for the distance. The next one allows for it.
     TooFar,
 }
-impl Skip {
+impl SkipReason {
     /// The metric label.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::BadName => "bad_name",
-            Self::Own => "own_fault",
+            Self::LocalError => "own_fault",
             Self::Unresolved => "unresolved",
             Self::StillRunning => "still_running",
             Self::TooMany => "too_many",
@@ -121,7 +121,7 @@ pub enum Event {
     /// ready events and then one tick, so that many results produce one report.
     Tick,
     /// A new list, to be used from now on.
-    List(Arc<List>),
+    List(Arc<ProbeList>),
     /// A probe has ended.
     Probed {
         /// As in the effect.
@@ -129,26 +129,26 @@ pub enum Event {
         /// As in the effect.
         target: usize,
         /// As in the effect.
-        asked: Asked,
+        kind: ProbeKind,
         /// Actual start time, on the same clock as `now`.
         started: Mono,
         /// How it ended.
-        ended: Ended,
+        ended: ProbeResult,
         /// Time from the start to the answer.
         took: Duration,
         /// Time to establish the connection, if it opened. Measures the distance to the target.
         opened: Option<Duration>,
     },
     /// A probe could not be sent. This says nothing about the target.
-    NotAsked {
+    NotSent {
         /// As in the effect.
         list: u64,
         /// As in the effect.
         target: usize,
         /// As in the effect.
-        asked: Asked,
+        kind: ProbeKind,
         /// The reason.
-        why: Skip,
+        why: SkipReason,
     },
     /// A connection to a reference has ended.
     Reference {
@@ -180,7 +180,7 @@ pub enum Effect {
         /// Index in the list.
         target: usize,
         /// The kind of probe; goes back with the result.
-        asked: Asked,
+        kind: ProbeKind,
         /// The destination.
         to: SocketAddr,
         /// Total timeout.
@@ -211,14 +211,14 @@ pub enum Effect {
         /// Index in the list.
         target: usize,
         /// The kind of probe.
-        asked: Asked,
+        kind: ProbeKind,
         /// How it ended.
-        ended: Ended,
+        ended: ProbeResult,
         /// The target's new state, where the result changed it.
         changed: Option<TargetState>,
     },
     /// Notification: a probe was skipped or its result discarded.
-    Skipped(Asked, Skip),
+    Skipped(ProbeKind, SkipReason),
     /// Notification: no event arrived for longer than [`crate::probe::PAUSE`], so results in flight are discarded.
     Paused,
 }
@@ -227,15 +227,15 @@ pub enum Effect {
 #[derive(Debug)]
 pub struct Prober {
     tuning: Tuning,
-    list: Arc<List>,
+    list: Arc<ProbeList>,
     /// Incremented per list, so results for an earlier list are dropped. 0 before the first.
     list_number: u64,
     /// The shortest interval among assigned targets.
     round: Millis,
-    health: Line,
-    user_path: Line,
-    names: Names,
-    own: SelfCheck,
+    health: ProbeSet,
+    user_path: ProbeSet,
+    names: DnsCache,
+    self_check: SelfCheck,
     running: usize,
     references_at: Mono,
     confirm_at: Mono,
@@ -251,10 +251,10 @@ impl Prober {
             list: Arc::default(),
             list_number: 0,
             round: IDLE_ROUND,
-            health: Line::default(),
-            user_path: Line::default(),
-            names: Names::default(),
-            own: SelfCheck::default(),
+            health: ProbeSet::default(),
+            user_path: ProbeSet::default(),
+            names: DnsCache::default(),
+            self_check: SelfCheck::default(),
             running: 0,
             references_at: Mono(0),
             confirm_at: Mono(0),
@@ -264,39 +264,39 @@ impl Prober {
 
     /// The current list, which the indexes in the last call's effects refer to.
     #[must_use]
-    pub fn list(&self) -> &Arc<List> {
+    pub fn list(&self) -> &Arc<ProbeList> {
         &self.list
     }
 
     /// Handles an event. Run the returned effects in order, before the next event.
     pub fn handle(&mut self, event: Event, now: Mono) -> Vec<Effect> {
         let mut effects = Vec::new();
-        self.turn(now, &mut effects);
+        self.detect_pause(now, &mut effects);
         match event {
             Event::Tick => self.tick(now, &mut effects),
             // Pods come and go all the time: that must not drop the probes in flight, or restart the schedule.
             Event::List(list) if self.list.is_resampled(&list) => self.list = list,
             Event::List(list) => self.switch(list, now),
-            Event::Probed { list, target, asked, started, ended, took, opened } => {
-                if self.ends(list, target, asked) {
-                    effects.push(self.judge((target, asked), started, ended, (took, opened)));
+            Event::Probed { list, target, kind, started, ended, took, opened } => {
+                if self.release_slot(list, target, kind) {
+                    effects.push(self.record_result((target, kind), started, ended, (took, opened)));
                 }
             }
-            Event::NotAsked { list, target, asked, why } => {
-                if self.ends(list, target, asked) {
+            Event::NotSent { list, target, kind, why } => {
+                if self.release_slot(list, target, kind) {
                     let before = self.state(target);
-                    self.line(asked).slots[target].not_asked();
+                    self.probe_set(kind).slots[target].record_skipped();
                     self.changed |= before != self.state(target);
-                    effects.push(Effect::Skipped(asked, why));
+                    effects.push(Effect::Skipped(kind, why));
                 }
             }
             Event::Reference { list, index, started, reached } => {
                 self.running = self.running.saturating_sub(1);
-                if list == self.list_number && self.own.counts(started) {
-                    let before = self.own.own();
-                    let told = self.own.reference(index, reached);
-                    self.come_back(told, now);
-                    self.changed |= before != self.own.own();
+                if list == self.list_number && self.self_check.counts(started) {
+                    let before = self.self_check.own();
+                    let change = self.self_check.reference(index, reached);
+                    self.on_connectivity_change(change, now);
+                    self.changed |= before != self.self_check.own();
                 }
             }
             Event::Resolved { host, addresses } => {
@@ -310,28 +310,28 @@ impl Prober {
     /// When the next [`Event::Tick`] is due; a past time means now. `None` before the first event.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        let turned = self.own.turned()?;
+        let last_event = self.self_check.last_event()?;
         if self.list_number == 0 {
-            return Some(turned + IDLE_TURN);
+            return Some(last_event + IDLE_TICK_INTERVAL);
         }
-        let turn = turned + TURN;
+        let turn = last_event + TICK_INTERVAL;
         if self.changed {
-            return Some(turned);
+            return Some(last_event);
         }
         let next = turn.min(self.references_at).min(self.confirm_at);
-        Some([&self.health, &self.user_path].into_iter().filter_map(|line| line.schedule.next()).fold(next, Mono::min))
+        Some([&self.health, &self.user_path].into_iter().filter_map(|set| set.schedule.next()).fold(next, Mono::min))
     }
 
-    fn line(&mut self, asked: Asked) -> &mut Line {
-        match asked {
-            Asked::Health => &mut self.health,
-            Asked::UserPath => &mut self.user_path,
+    fn probe_set(&mut self, kind: ProbeKind) -> &mut ProbeSet {
+        match kind {
+            ProbeKind::Health => &mut self.health,
+            ProbeKind::UserPath => &mut self.user_path,
         }
     }
 
     /// The reported state of a target. Only the health check can make it failing; a bad user path alone makes it gray.
     fn state(&self, target: usize) -> TargetState {
-        let of = |line: &Line| line.slots[target].judge.state();
+        let of = |set: &ProbeSet| set.slots[target].tracker.state();
         match (of(&self.health), of(&self.user_path)) {
             (TargetState::Ok, TargetState::Slow | TargetState::Failing) => TargetState::UserPath,
             (health, _) => health,
@@ -339,8 +339,8 @@ impl Prober {
     }
 
     /// The cause of a target's failures. A target that is only slow has none.
-    fn cause(&self, target: usize) -> Option<Cause> {
-        let of = |line: &Line| line.slots[target].cause.filter(|_| line.slots[target].judge.fails());
+    fn cause(&self, target: usize) -> Option<ProbeFailure> {
+        let of = |set: &ProbeSet| set.slots[target].cause.filter(|_| set.slots[target].tracker.fails());
         match self.state(target) {
             TargetState::Unseen | TargetState::Ok => None,
             TargetState::UserPath => of(&self.user_path),
@@ -348,51 +348,51 @@ impl Prober {
         }
     }
 
-    fn turn(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        let before = self.own.own();
-        if self.own.turn(now, self.round) {
+    fn detect_pause(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        let before = self.self_check.own();
+        if self.self_check.on_event(now, self.round) {
             effects.push(Effect::Paused);
         }
-        self.changed |= before != self.own.own();
+        self.changed |= before != self.self_check.own();
     }
 
     fn tick(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        for asked in [Asked::Health, Asked::UserPath] {
-            for start in self.line(asked).schedule.due(now) {
-                let effect = self.start(start, asked);
+        for kind in [ProbeKind::Health, ProbeKind::UserPath] {
+            for start in self.probe_set(kind).schedule.due(now) {
+                let effect = self.start(start, kind);
                 effects.push(effect);
             }
         }
         if self.list_number > 0 && self.references_at <= now {
             self.references_at = now + REFERENCES_EVERY;
-            self.look_around(now, effects);
+            self.check_references(now, effects);
         }
-        self.tell(now, effects);
+        self.emit_report(now, effects);
     }
 
     /// Clears slow and failing states once enough references are reachable, because they may reflect the vantage's own
     /// lost connectivity. Otherwise it would vote against healthy targets until each recovered. The vantage reports
     /// self-doubt until all are probed again.
-    fn come_back(&mut self, told: Reached, now: Mono) {
-        if told == Reached::AsBefore {
+    fn on_connectivity_change(&mut self, change: ConnectivityChange, now: Mono) {
+        if change == ConnectivityChange::Unchanged {
             return;
         }
         // Non-short-circuiting `|`: both sets must be cleared.
         if self.health.forget() | self.user_path.forget() {
-            self.own.doubt(now, self.round);
+            self.self_check.distrust(now, self.round);
             self.changed = true;
-        } else if told == Reached::Again {
-            self.own.void(now);
+        } else if change == ConnectivityChange::Restored {
+            self.self_check.void(now);
         }
     }
 
     /// Switches to a new list. A target that is in both with the same check keeps its state.
-    fn switch(&mut self, list: Arc<List>, now: Mono) {
-        self.health = self.health.switch(Asked::Health, &self.list, &list, now);
-        self.user_path = self.user_path.switch(Asked::UserPath, &self.list, &list, now);
+    fn switch(&mut self, list: Arc<ProbeList>, now: Mono) {
+        self.health = self.health.switch(ProbeKind::Health, &self.list, &list, now);
+        self.user_path = self.user_path.switch(ProbeKind::UserPath, &self.list, &list, now);
         self.round = self.health.shortest_interval().unwrap_or(IDLE_ROUND);
         if self.list.references != list.references {
-            self.own.set_references(list.references.iter().map(|r| r.network.clone()).collect());
+            self.self_check.set_references(list.references.iter().map(|r| r.network.clone()).collect());
         }
         self.names.follow(&list, now);
         self.list = list;
@@ -401,32 +401,32 @@ impl Prober {
         self.changed = true;
     }
 
-    fn start(&mut self, start: Start, asked: Asked) -> Effect {
+    fn start(&mut self, start: Start, kind: ProbeKind) -> Effect {
         let (list, tuning, running) = (Arc::clone(&self.list), self.tuning, self.running);
         let target = &list.targets[start.target];
-        let probes = self.line(asked).slots[start.target].probes;
+        let probes = self.probe_set(kind).slots[start.target].probes;
         let sampled = target.sample.get(probes % target.sample.len().max(1)).copied();
         let Some(to) =
             sampled.or_else(|| Some(SocketAddr::new(self.names.address(&target.host, probes)?, target.port)))
         else {
-            return Effect::Skipped(asked, Skip::Unresolved);
+            return Effect::Skipped(kind, SkipReason::Unresolved);
         };
-        let slot = &mut self.line(asked).slots[start.target];
+        let slot = &mut self.probe_set(kind).slots[start.target];
         if slot.running {
-            return Effect::Skipped(asked, Skip::StillRunning);
+            return Effect::Skipped(kind, SkipReason::StillRunning);
         }
         if running >= RUNNING_MAX {
-            return Effect::Skipped(asked, Skip::TooMany);
+            return Effect::Skipped(kind, SkipReason::TooMany);
         }
         slot.running = true;
         slot.probes += 1;
         let timeout = slot.timeout(&tuning);
         self.running += 1;
-        Effect::Probe { list: self.list_number, target: start.target, asked, to, timeout, planned: start.planned }
+        Effect::Probe { list: self.list_number, target: start.target, kind, to, timeout, planned: start.planned }
     }
 
     /// Starts reference checks and DNS lookups, up to the concurrency limit.
-    fn look_around(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+    fn check_references(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let (list, timeout) = (self.list_number, REFERENCE_TIMEOUT);
         let known = self.list.references.iter().enumerate().filter_map(|(index, reference)| {
             let ip = self.names.address(&reference.host, 0)?;
@@ -441,55 +441,58 @@ impl Prober {
     }
 
     /// Releases a finished probe's slot. Returns whether it was in flight for the current list.
-    fn ends(&mut self, list: u64, target: usize, asked: Asked) -> bool {
+    fn release_slot(&mut self, list: u64, target: usize, kind: ProbeKind) -> bool {
         if list != self.list_number {
             self.running = self.running.saturating_sub(1);
             return false;
         }
-        let Some(slot) = self.line(asked).slots.get_mut(target).filter(|slot| slot.running) else { return false };
+        let Some(slot) = self.probe_set(kind).slots.get_mut(target).filter(|slot| slot.running) else { return false };
         slot.running = false;
         self.running = self.running.saturating_sub(1);
         true
     }
 
-    fn judge(
+    fn record_result(
         &mut self,
-        (target, asked): (usize, Asked),
+        (target, kind): (usize, ProbeKind),
         started: Mono,
-        ended: Ended,
+        ended: ProbeResult,
         (took, opened): (Duration, Option<Duration>),
     ) -> Effect {
-        if !self.own.counts(started) {
-            return Effect::Skipped(asked, Skip::Voided);
+        if !self.self_check.counts(started) {
+            return Effect::Skipped(kind, SkipReason::Voided);
         }
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let rtt_us = micros(took);
         let outcome = match ended {
-            Ended::Ok => Outcome::Answered { rtt_us },
-            Ended::Timeout => Outcome::Silent,
-            Ended::Refused | Ended::Connect | Ended::Tls | Ended::Status(_) | Ended::NotServing | Ended::Protocol => {
-                Outcome::Failed
-            }
+            ProbeResult::Ok => Outcome::Answered { rtt_us },
+            ProbeResult::Timeout => Outcome::Silent,
+            ProbeResult::Refused
+            | ProbeResult::Connect
+            | ProbeResult::Tls
+            | ProbeResult::Status(_)
+            | ProbeResult::NotServing
+            | ProbeResult::Protocol => Outcome::Failed,
         };
         let (before, tuning) = (self.state(target), self.tuning);
-        let slot = &mut self.line(asked).slots[target];
+        let slot = &mut self.probe_set(kind).slots[target];
         let too_far = opened.is_some_and(|opened| slot.reached(micros(opened), &tuning));
-        if too_far && ended == Ended::Timeout {
-            return Effect::Skipped(asked, Skip::TooFar);
+        if too_far && ended == ProbeResult::Timeout {
+            return Effect::Skipped(kind, SkipReason::TooFar);
         }
         slot.cause = ended.cause(opened.is_some()).or(slot.cause);
-        let recovered = slot.take(outcome, &tuning) && asked == Asked::Health;
+        let recovered = slot.record(outcome, &tuning) && kind == ProbeKind::Health;
         if recovered {
             // The user path failed along with the whole endpoint, so reset it and evaluate it again.
-            self.user_path.slots[target].judge.forget();
+            self.user_path.slots[target].tracker.forget();
         }
         let changed = Some(self.state(target)).filter(|now| *now != before);
         self.changed |= changed.is_some();
-        Effect::Counted { target, asked, ended, changed }
+        Effect::Counted { target, kind, ended, changed }
     }
 
     /// Reports changes at once, and confirms an unchanged report four times a second.
-    fn tell(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+    fn emit_report(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if self.list_number == 0 || (!self.changed && now < self.confirm_at) {
             return;
         }
@@ -497,9 +500,9 @@ impl Prober {
         self.confirm_at = now + CONFIRM_EVERY;
         effects.push(Effect::Report(OwnReport {
             revision_short: self.list.revision.short(),
-            own: self.own.own(),
+            own: self.self_check.own(),
             states: (0..self.list.targets.len()).map(|target| self.state(target)).collect(),
-            rtt: self.health.slots.iter().map(|slot| slot.judge.rtt_class()).collect(),
+            rtt: self.health.slots.iter().map(|slot| slot.tracker.rtt_class()).collect(),
             causes: (0..).zip(0..self.list.targets.len()).filter_map(|(at, t)| Some((at, self.cause(t)?))).collect(),
         }));
     }

@@ -16,9 +16,9 @@ mod selfcheck;
 #[cfg(test)]
 mod tests;
 
-pub use asked::Asked;
-pub use handout::{Assignment, handout};
+pub use asked::ProbeKind;
+pub use handout::{Assignment, build_target_list};
 pub use judge::Tuning;
-pub use list::{List, ListError, Reference, Target, peers_left_out};
-pub use machine::{CONFIRM_EVERY, Effect, Ended, Event, Prober, RUNNING_MAX, Skip};
+pub use list::{ListError, ProbeList, Reference, Target, skipped_peers};
+pub use machine::{CONFIRM_EVERY, Effect, Event, ProbeResult, Prober, RUNNING_MAX, SkipReason};
 pub use selfcheck::PAUSE;

@@ -1,7 +1,7 @@
 //! Cache of resolved host names. A failed or empty answer keeps the previous addresses, and each name has at most one
 //! lookup in flight.
 
-use crate::probe::list::{DISCOVERED_HOST, List};
+use crate::probe::list::{DISCOVERED_HOST, ProbeList};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{Millis, Mono};
@@ -9,21 +9,21 @@ use tidegate_domain::{Millis, Mono};
 /// Matches the servers' refresh interval for edges, so the probed addresses are the ones in use.
 const RESOLVE_EVERY: Millis = Millis(5_000);
 /// Retry interval after a failed lookup.
-const RESOLVE_AGAIN: Millis = Millis(2_000);
+const RESOLVE_RETRY: Millis = Millis(2_000);
 
 #[derive(Debug)]
-struct Known {
+struct DnsEntry {
     addresses: Vec<IpAddr>,
-    ask_at: Mono,
-    asked: bool,
+    refresh_at: Mono,
+    in_flight: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Names {
-    known: BTreeMap<String, Known>,
+pub(crate) struct DnsCache {
+    known: BTreeMap<String, DnsEntry>,
 }
 
-impl Names {
+impl DnsCache {
     /// The address to use for `host`, round-robin if it has several. `None` until it is resolved.
     pub(crate) fn address(&self, host: &str, turn: usize) -> Option<IpAddr> {
         if let Ok(ip) = host.parse() {
@@ -34,23 +34,23 @@ impl Names {
     }
 
     /// Tracks exactly the host names in `list`.
-    pub(crate) fn follow(&mut self, list: &List, now: Mono) {
+    pub(crate) fn follow(&mut self, list: &ProbeList, now: Mono) {
         let hosts = list.targets.iter().map(|t| &t.host).chain(list.references.iter().map(|r| &r.host));
         let wanted: BTreeSet<&String> =
             hosts.filter(|host| host.parse::<IpAddr>().is_err() && *host != DISCOVERED_HOST).collect();
         self.known.retain(|host, _| wanted.contains(host));
         for host in wanted {
-            let new = || Known { addresses: Vec::new(), ask_at: now, asked: false };
+            let new = || DnsEntry { addresses: Vec::new(), refresh_at: now, in_flight: false };
             self.known.entry(host.clone()).or_insert_with(new);
         }
     }
 
     /// Returns up to `room` names that are due for lookup, and marks them in flight.
     pub(crate) fn due(&mut self, now: Mono, room: usize) -> Vec<String> {
-        let due = self.known.iter_mut().filter(|(_, known)| !known.asked && known.ask_at <= now);
-        let ask = |(host, known): (&String, &mut Known)| {
-            known.asked = true;
-            known.ask_at = now + RESOLVE_AGAIN;
+        let due = self.known.iter_mut().filter(|(_, known)| !known.in_flight && known.refresh_at <= now);
+        let ask = |(host, known): (&String, &mut DnsEntry)| {
+            known.in_flight = true;
+            known.refresh_at = now + RESOLVE_RETRY;
             host.clone()
         };
         due.take(room).map(ask).collect()
@@ -59,10 +59,10 @@ impl Names {
     /// Records an answer. An empty one keeps the previous addresses.
     pub(crate) fn learn(&mut self, host: &str, addresses: Vec<IpAddr>, now: Mono) {
         let Some(known) = self.known.get_mut(host) else { return };
-        known.asked = false;
+        known.in_flight = false;
         if !addresses.is_empty() {
             known.addresses = addresses;
-            known.ask_at = now + RESOLVE_EVERY;
+            known.refresh_at = now + RESOLVE_EVERY;
         }
     }
 }

@@ -48,9 +48,9 @@ impl Schedule {
         while let Some((planned, target)) = self.queue.first().copied().filter(|(at, _)| *at <= now) {
             self.queue.remove(&(planned, target));
             starts.push(Start { target, planned });
-            let beat = self.intervals[target].0 * 1_000_000;
-            let missed = (now.0 - planned.0) / beat;
-            self.queue.insert((Mono(planned.0 + (missed + 1) * beat), target));
+            let period = self.intervals[target].0 * 1_000_000;
+            let missed = (now.0 - planned.0) / period;
+            self.queue.insert((Mono(planned.0 + (missed + 1) * period), target));
         }
         starts
     }

@@ -2,13 +2,13 @@
 //! pause invalidates every probe that spans it.
 
 use std::collections::BTreeSet;
-use tidegate_domain::{Millis, Mono, VantageSelf};
+use tidegate_domain::{Millis, Mono, VantageHealth};
 
 /// A gap between events longer than this is a pause. A tick is requested at least every 250 ms.
 pub const PAUSE: Millis = Millis(500);
 
 /// Maximum duration of self-doubt after a pause. A rarely probed target always has an old result anyway.
-const DOUBT_MAX: Millis = Millis(3_000);
+const DISTRUST_MAX: Millis = Millis(3_000);
 
 /// Consecutive failures after which a reference is unreachable. One lost packet is not enough.
 const REFERENCE_FAILS: u8 = 2;
@@ -31,18 +31,18 @@ impl Reference {
 
 /// The change in the vantage's connectivity after a reference check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reached {
+pub(crate) enum ConnectivityChange {
     /// No change.
-    AsBefore,
+    Unchanged,
     /// Enough of these references are reachable for the first time, with no earlier evidence of connectivity.
-    First,
+    Established,
     /// Enough are reachable again.
-    Again,
+    Restored,
 }
 
 /// Counts of reachable references and their networks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Count {
+struct ReferenceCounts {
     reached: usize,
     networks: usize,
     /// The rule for voters: two references in two networks, or as many as are configured.
@@ -51,7 +51,7 @@ struct Count {
     unknown: bool,
 }
 
-impl Count {
+impl ReferenceCounts {
     fn of(references: &[Reference]) -> Self {
         let reached = || references.iter().filter(|r| r.is_reached());
         let all: BTreeSet<&str> = references.iter().map(|r| r.network.as_str()).collect();
@@ -65,37 +65,37 @@ impl Count {
 /// Tracks pauses and reference reachability.
 #[derive(Debug, Default)]
 pub(crate) struct SelfCheck {
-    turned: Option<Mono>,
+    last_event: Option<Mono>,
     void_before: Mono,
-    doubt_until: Option<Mono>,
+    distrust_until: Option<Mono>,
     references: Vec<Reference>,
     /// Cached counts, since they are read on every event.
-    count: Count,
+    count: ReferenceCounts,
     /// Connectivity was lost and has not returned yet.
     lost: bool,
     /// The previous references were reachable just before, and none of the new ones has failed yet.
-    vouched: bool,
+    was_connected: bool,
 }
 
 impl SelfCheck {
     /// Records an event at `now` and returns true if a pause preceded it. `round` is the shortest probe interval.
-    /// Self-doubt lasts two rounds, at most `DOUBT_MAX`.
-    pub(crate) fn turn(&mut self, now: Mono, round: Millis) -> bool {
-        let paused = self.turned.is_some_and(|last| now.since(last) > PAUSE);
-        self.turned = Some(now);
+    /// Self-doubt lasts two rounds, at most `DISTRUST_MAX`.
+    pub(crate) fn on_event(&mut self, now: Mono, round: Millis) -> bool {
+        let paused = self.last_event.is_some_and(|last| now.since(last) > PAUSE);
+        self.last_event = Some(now);
         if paused {
-            self.doubt(now, round);
+            self.distrust(now, round);
         }
-        if self.doubt_until.is_some_and(|until| now >= until) {
-            self.doubt_until = None;
+        if self.distrust_until.is_some_and(|until| now >= until) {
+            self.distrust_until = None;
         }
         paused
     }
 
     /// Invalidates probes started before `now` and reports self-doubt for two rounds.
-    pub(crate) fn doubt(&mut self, now: Mono, round: Millis) {
+    pub(crate) fn distrust(&mut self, now: Mono, round: Millis) {
         self.void(now);
-        self.doubt_until = Some(now + Millis(round.0.saturating_mul(2)).min(DOUBT_MAX));
+        self.distrust_until = Some(now + Millis(round.0.saturating_mul(2)).min(DISTRUST_MAX));
     }
 
     /// Invalidates probes started before `now`.
@@ -104,8 +104,8 @@ impl SelfCheck {
     }
 
     /// Time of the last event.
-    pub(crate) fn turned(&self) -> Option<Mono> {
-        self.turned
+    pub(crate) fn last_event(&self) -> Option<Mono> {
+        self.last_event
     }
 
     /// Whether the result of a probe started at `started` counts.
@@ -115,29 +115,29 @@ impl SelfCheck {
 
     /// Replaces the references, given by network. The vantage reports self-doubt until they have results.
     pub(crate) fn set_references(&mut self, networks: Vec<String>) {
-        self.vouched = !self.references.is_empty() && self.reaches_enough();
+        self.was_connected = !self.references.is_empty() && self.reaches_enough();
         self.references = networks.into_iter().map(|network| Reference { network, fails: 0, known: false }).collect();
-        self.count = Count::of(&self.references);
+        self.count = ReferenceCounts::of(&self.references);
         self.lost = false;
     }
 
     /// Records the result of a connection to a reference.
-    pub(crate) fn reference(&mut self, index: usize, reached: bool) -> Reached {
+    pub(crate) fn reference(&mut self, index: usize, reached: bool) -> ConnectivityChange {
         let before = self.reaches_enough();
-        self.vouched &= reached;
+        self.was_connected &= reached;
         if let Some(reference) = self.references.get_mut(index) {
             reference.fails = if reached { 0 } else { reference.fails.saturating_add(1) };
             reference.known |= reached || reference.fails >= REFERENCE_FAILS;
         }
-        self.count = Count::of(&self.references);
+        self.count = ReferenceCounts::of(&self.references);
         match (before, self.reaches_enough()) {
-            (false, true) if std::mem::take(&mut self.lost) => Reached::Again,
-            (false, true) if !std::mem::take(&mut self.vouched) => Reached::First,
+            (false, true) if std::mem::take(&mut self.lost) => ConnectivityChange::Restored,
+            (false, true) if !std::mem::take(&mut self.was_connected) => ConnectivityChange::Established,
             (true, false) => {
                 self.lost = true;
-                Reached::AsBefore
+                ConnectivityChange::Unchanged
             }
-            _ => Reached::AsBefore,
+            _ => ConnectivityChange::Unchanged,
         }
     }
 
@@ -148,13 +148,13 @@ impl SelfCheck {
 
     /// The vantage's self-assessment. A reference without a result only causes self-doubt while the others are not
     /// enough, since its name may be unresolvable during a DNS outage.
-    pub(crate) fn own(&self) -> VantageSelf {
-        let Count { reached, networks, unknown, .. } = self.count;
+    pub(crate) fn own(&self) -> VantageHealth {
+        let ReferenceCounts { reached, networks, unknown, .. } = self.count;
         let unknown = unknown && !self.reaches_enough();
-        VantageSelf {
+        VantageHealth {
             references_reached: u8::try_from(reached).unwrap_or(u8::MAX),
             reference_networks: u8::try_from(networks).unwrap_or(u8::MAX),
-            self_doubt: self.doubt_until.is_some() || unknown,
+            unreliable: self.distrust_until.is_some() || unknown,
         }
     }
 }

@@ -1,41 +1,42 @@
 //! The inputs to one step of the failover coordinator. The executor collects them; nothing is evaluated here.
 
-use super::table::Stage;
+use super::table::FailoverStage;
 use tidegate_domain::{
-    Health, Incarnation, Jurisdiction, LossBound, Lsn, MemberId, MilliRps, Millis, Mono, Position, Record, Stamp, Wall,
+    DatabaseRecord, EpochStamp, Health, Incarnation, Jurisdiction, LossBound, Lsn, MemberId, MilliRps, Millis, Mono,
+    WalPosition, Wall,
 };
 
 /// The time since which one coordinator has observed one stage of one epoch, by its own clock. It is kept only in
 /// memory, so a coordinator that takes over starts waiting again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Watch {
+pub struct StageTimer {
     store: Incarnation,
-    stamp: Stamp,
-    stage: Stage,
+    stamp: EpochStamp,
+    stage: FailoverStage,
     /// When the store responded, either to the write that began the stage or to the read that found it.
     pub since: Mono,
 }
-impl Watch {
+impl StageTimer {
     /// Starts timing `record`, whose write or read the store has just completed.
     #[must_use]
-    pub fn begin(record: &Record, store: Incarnation, now: Mono) -> Self {
-        Self { store, stamp: record.stamp, stage: Stage::of(&record.phase).watched(), since: now }
+    pub fn begin(record: &DatabaseRecord, store: Incarnation, now: Mono) -> Self {
+        Self { store, stamp: record.stamp, stage: FailoverStage::of(&record.phase).for_timer(), since: now }
     }
     /// Keeps this timer if `record` is still in the same stage, and otherwise starts a new one.
     #[must_use]
-    pub fn go_on(self, record: &Record, store: Incarnation, now: Mono) -> Self {
+    pub fn continued(self, record: &DatabaseRecord, store: Incarnation, now: Mono) -> Self {
         if self.is_of(record, store) { self } else { Self::begin(record, store, now) }
     }
-    pub(crate) fn is_of(self, record: &Record, store: Incarnation) -> bool {
+    pub(crate) fn is_of(self, record: &DatabaseRecord, store: Incarnation) -> bool {
         self == Self::begin(record, store, self.since)
     }
 }
 
 /// The replication status of a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Replica {
+pub struct ReplicaStatus {
     /// Its system identifier.
-    pub system: u64,
+    pub system_id: u64,
     /// The timeline that it follows.
     pub timeline: u32,
     /// `pg_last_wal_receive_lsn()`. It resets to the start of a segment when the standby restarts.
@@ -45,48 +46,48 @@ pub struct Replica {
     /// The timestamp of its latest heartbeat row, by the primary's clock.
     pub heartbeat: Option<Wall>,
 }
-impl Replica {
+impl ReplicaStatus {
     /// The end of its WAL. Promotion replays everything that was received.
     #[must_use]
-    pub fn position(&self) -> Option<Position> {
+    pub fn position(&self) -> Option<WalPosition> {
         let lsn = self.received.max(self.replayed)?;
-        Some(Position { timeline: self.timeline, lsn })
+        Some(WalPosition { timeline: self.timeline, lsn })
     }
 }
 
 /// The state of the PostgreSQL server that an agent manages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Runs {
+pub enum PostgresState {
     /// PostgreSQL is not running.
-    Nothing,
+    Stopped,
     /// A standby. Its position is read after the agent has committed to its response, and reread until two readings
     /// match.
-    Standby(Replica),
+    Standby(ReplicaStatus),
     /// PostgreSQL accepts writes, or is about to.
     Primary,
 }
 
 /// An agent's status response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Answer {
+pub struct AgentStatus {
     /// The time just before the request was sent, by the coordinator's clock.
-    pub asked: Mono,
+    pub sent_at: Mono,
     /// The time the response arrived, by the coordinator's clock.
-    pub heard: Mono,
+    pub received_at: Mono,
     /// The latest stamp that it has seen, persisted on its disk. It confirms nothing older.
-    pub seen: Stamp,
+    pub seen: EpochStamp,
     /// It has promised a primary to wait, or acts as if it had because it has just started.
     pub promised: bool,
     /// It holds a lease.
     pub leased: bool,
     /// The state of its PostgreSQL.
-    pub runs: Runs,
+    pub postgres: PostgresState,
 }
-impl Answer {
+impl AgentStatus {
     /// Whether it holds no lease and its PostgreSQL accepts no writes.
     #[must_use]
-    pub fn tells_of_a_stop(&self) -> bool {
-        !self.leased && self.runs != Runs::Primary
+    pub fn reports_stop(&self) -> bool {
+        !self.leased && self.postgres != PostgresState::Primary
     }
 }
 
@@ -95,7 +96,7 @@ impl Answer {
 pub struct MemberFacts {
     pub id: MemberId,
     /// Its jurisdiction.
-    pub place: Jurisdiction,
+    pub jurisdiction: Jurisdiction,
     /// Whether this data is permitted there. False if unknown.
     pub permitted: bool,
     /// The probers' verdict on it.
@@ -107,7 +108,7 @@ pub struct MemberFacts {
     /// An operator has attested that it is destroyed and will never return with its old state.
     pub destroyed: bool,
     /// Its agent's latest response.
-    pub answer: Option<Answer>,
+    pub status: Option<AgentStatus>,
     /// The arrival time of the first response in the current unbroken run that has the latest stamp and reports a stop.
     /// Later responses must not advance this, or no position could ever be read after the proof.
     pub stopped: Option<Mono>,
@@ -115,21 +116,21 @@ pub struct MemberFacts {
 
 /// The number of configured proxies, and their confirmations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Proxies {
+pub struct ProxyConfirmations {
     /// Number of configured proxies.
     pub all: u32,
     /// The stamp under which the confirmations were given.
-    pub stamp: Stamp,
+    pub stamp: EpochStamp,
     /// Number that have confirmed closing their sessions to the old primary.
     pub cut: u32,
     /// When the last of those confirmations arrived, by the coordinator's clock.
     pub cut_at: Mono,
     /// Number that route writers to the new primary.
-    pub led: u32,
+    pub switched: u32,
 }
-impl Proxies {
-    pub(crate) fn routed(&self, stamp: Stamp) -> bool {
-        self.stamp == stamp && self.led >= self.all
+impl ProxyConfirmations {
+    pub(crate) fn routed(&self, stamp: EpochStamp) -> bool {
+        self.stamp == stamp && self.switched >= self.all
     }
 }
 
@@ -138,14 +139,14 @@ impl Proxies {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BreakGlass {
     /// The blocked epoch.
-    pub stamp: Stamp,
+    pub stamp: EpochStamp,
     /// The loss that the operator accepted.
     pub bound: LossBound,
 }
 
 /// Everything that the coordinator knows about one database.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct FailoverFacts<'a> {
     /// The store's current incarnation.
     pub store: Incarnation,
     /// The configured members, most preferred first.
@@ -155,14 +156,14 @@ pub struct Facts<'a> {
     /// The latest time at which any member saw the primary alive, by the primary's clock. Agents learn it from the
     /// primary's requests.
     pub alive: Option<Wall>,
-    pub proxies: Proxies,
+    pub proxies: ProxyConfirmations,
     /// The loss that an operator has accepted, if any.
-    pub glass: Option<BreakGlass>,
+    pub break_glass: Option<BreakGlass>,
     /// An operator has paused safety moves, so no failover starts automatically. One that has already started
     /// continues.
     pub paused: bool,
 }
-impl Facts<'_> {
+impl FailoverFacts<'_> {
     /// What is known of `id`.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&MemberFacts> {

@@ -17,38 +17,40 @@ mod verdict;
 mod wish;
 
 pub use elect::behind_by;
-pub use facts::{Answer, BreakGlass, Facts, MemberFacts, Proxies, Replica, Runs, Watch};
-pub use renew::{Claim, Denied, Standing, renew};
-pub use table::{Cue, Row, Stage, TABLE};
-pub use times::{Limits, Times};
-pub use verdict::{Signs, verdict};
-pub use wish::{Declined, Wish};
+pub use facts::{
+    AgentStatus, BreakGlass, FailoverFacts, MemberFacts, PostgresState, ProxyConfirmations, ReplicaStatus, StageTimer,
+};
+pub use renew::{LeaseClaim, LeaseDeniedError, RecordSummary, renew};
+pub use table::{FailoverStage, FailoverTransition, FailoverTrigger, TRANSITIONS};
+pub use times::{FailoverLimits, LeaseTimes};
+pub use verdict::{Liveness, verdict};
+pub use wish::{OperatorRequest, RequestDeclinedError};
 
 use elect::Election;
 use tidegate_domain::{
-    Choice, Epoch, Health, LossBound, MemberId, Members, Mono, Obstacle, Phase, Record, Refusal, Roster, Stamp,
-    SyncMode,
+    CandidateRejection, DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverBlocker, FailoverPhase, Health,
+    LossBound, MemberId, MemberSet, Mono, PromotionDecision, SyncMode,
 };
 
 /// An action to run once the record is stored. Effects are idempotent, because a coordinator that takes over runs them
 /// again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Effect {
+pub struct FailoverEffect {
     /// The incarnation and epoch. An agent that has seen a newer stamp ignores the effect.
-    pub stamp: Stamp,
-    pub act: Act,
+    pub stamp: EpochStamp,
+    pub action: FailoverAction,
 }
 
-/// The action of an [`Effect`].
+/// The action of an [`FailoverEffect`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Act {
+pub enum FailoverAction {
     /// Query which epochs these agents have seen, without committing them to anything.
-    Hear(Members),
+    QueryEpochs(MemberSet),
     /// Seal these agents with the stamp, and query their WAL positions. A primary of an older epoch stops.
-    Seal(Members),
+    Seal(MemberSet),
     /// Like `Seal`, for a switchover: the old primary cuts its writers immediately, and sends all of its WAL to its
     /// standbys before it stops.
-    HandOver(Members),
+    HandOver(MemberSet),
     /// Have every proxy close all writer sessions, whatever their destination, and then confirm.
     CutRoutes,
     /// Instruct this member to become primary.
@@ -56,86 +58,93 @@ pub enum Act {
     /// Route writers to this member.
     Route(MemberId),
     /// Make these members replicate from the primary.
-    Rebuild(Members),
+    Rebuild(MemberSet),
 }
 
 /// The result of one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct FailoverStep {
     /// The transition that applies, or `None` if the record is unchanged.
-    pub row: Option<&'static Row>,
+    pub transition: Option<&'static FailoverTransition>,
     /// The record to store by compare-and-set before any effect runs, or `None` if it is unchanged.
-    pub record: Option<Record>,
+    pub record: Option<DatabaseRecord>,
     /// The effects to run once the record is stored, or immediately if it is unchanged.
-    pub effects: Vec<Effect>,
+    pub effects: Vec<FailoverEffect>,
     /// The next time at which the result could change without new facts.
     pub wake: Option<Mono>,
     /// Set if the primary is down but is left alone, because no member could succeed it.
-    pub held: Option<Obstacle>,
+    pub held: Option<FailoverBlocker>,
 }
 
 /// All inputs of one step.
 #[derive(Debug, Clone, Copy)]
-pub struct Question<'a> {
-    pub(crate) record: &'a Record,
-    pub(crate) facts: &'a Facts<'a>,
-    pub(crate) times: &'a Times,
-    pub(crate) limits: &'a Limits,
+pub struct FailoverQuery<'a> {
+    pub(crate) record: &'a DatabaseRecord,
+    pub(crate) facts: &'a FailoverFacts<'a>,
+    pub(crate) times: &'a LeaseTimes,
+    pub(crate) limits: &'a FailoverLimits,
     /// When this coordinator began to observe this stage of this epoch, by its own clock.
     pub(crate) since: Mono,
     pub(crate) now: Mono,
 }
 
 /// An event, with the data that it adds to the record.
-enum Event {
-    Mustered(Roster),
-    Lost,
+enum FailoverEvent {
+    MembershipChanged(DatabaseMembership),
+    PrimaryLost,
     Overdue,
-    Asked(Option<MemberId>),
-    Chosen(Choice),
-    Refused(Obstacle),
-    Unheard(Members),
+    Requested(Option<MemberId>),
+    Chosen(PromotionDecision),
+    Blocked(FailoverBlocker),
+    MembersUnreachable(MemberSet),
     Restored(Epoch),
     Routed,
-    Whole,
-    Returned,
+    Rebuilt,
+    MemberReturned,
 }
 
 /// The result of a step in which no event occurred.
 #[derive(Default)]
-struct Calm {
+struct NoEvent {
     wake: Option<Mono>,
-    held: Option<Obstacle>,
+    held: Option<FailoverBlocker>,
 }
 
-/// Computes the next step of a failover. See [`Question::step`].
+/// Computes the next step of a failover. See [`FailoverQuery::step`].
 #[must_use]
-pub fn step(record: &Record, watch: Watch, facts: &Facts, times: &Times, limits: &Limits, now: Mono) -> Step {
-    Question::new(record, watch, facts, times, limits, now).step()
+pub fn step(
+    record: &DatabaseRecord,
+    timer: StageTimer,
+    facts: &FailoverFacts,
+    times: &LeaseTimes,
+    limits: &FailoverLimits,
+    now: Mono,
+) -> FailoverStep {
+    FailoverQuery::new(record, timer, facts, times, limits, now).step()
 }
 
-impl<'a> Question<'a> {
+impl<'a> FailoverQuery<'a> {
     /// `watch` is this coordinator's own timer. If it belongs to another epoch, stage or store incarnation, it is
     /// ignored and all waits start now.
     #[must_use]
     pub fn new(
-        record: &'a Record,
-        watch: Watch,
-        facts: &'a Facts<'a>,
-        times: &'a Times,
-        limits: &'a Limits,
+        record: &'a DatabaseRecord,
+        timer: StageTimer,
+        facts: &'a FailoverFacts<'a>,
+        times: &'a LeaseTimes,
+        limits: &'a FailoverLimits,
         now: Mono,
     ) -> Self {
-        let since = if watch.is_of(record, facts.store) { watch.since } else { now };
+        let since = if timer.is_of(record, facts.store) { timer.since } else { now };
         Self { record, facts, times, limits, since, now }
     }
 
     /// The step that follows from the facts alone, without an operator request.
     #[must_use]
-    pub fn step(&self) -> Step {
-        observe(self).and_then(|event| self.take(event).ok_or_else(Calm::default)).unwrap_or_else(
-            |Calm { wake, held }| Step {
-                row: None,
+    pub fn step(&self) -> FailoverStep {
+        observe(self).and_then(|event| self.take(event).ok_or_else(NoEvent::default)).unwrap_or_else(
+            |NoEvent { wake, held }| FailoverStep {
+                transition: None,
                 record: None,
                 effects: effects(self.record, self.facts),
                 wake,
@@ -146,190 +155,218 @@ impl<'a> Question<'a> {
 
     /// Every standby, with the rejections that it would get if the primary stopped now.
     #[must_use]
-    pub fn outlook(&self) -> Vec<(MemberId, Vec<Refusal>)> {
+    pub fn outlook(&self) -> Vec<(MemberId, Vec<CandidateRejection>)> {
         elect::outlook(self)
     }
 
     /// Applies `event`. Returns `None` if the table has no such transition.
-    fn take(&self, event: Event) -> Option<Step> {
-        let row = table::find(Stage::of(&self.record.phase), event.cue())?;
+    fn take(&self, event: FailoverEvent) -> Option<FailoverStep> {
+        let row = table::find(FailoverStage::of(&self.record.phase), event.trigger())?;
         let next = apply(self, event);
-        Some(Step { row: Some(row), effects: effects(&next, self.facts), record: Some(next), wake: None, held: None })
+        Some(FailoverStep {
+            transition: Some(row),
+            effects: effects(&next, self.facts),
+            record: Some(next),
+            wake: None,
+            held: None,
+        })
     }
 }
 
 /// Determines the event that has occurred, if any.
-fn observe(q: &Question) -> Result<Event, Calm> {
+fn observe(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
     if q.record.stamp.incarnation != q.facts.store {
         return recovered(q);
     }
     match &q.record.phase {
-        Phase::Steady | Phase::Routing | Phase::Rebuilding => serving(q),
-        Phase::Fencing | Phase::Blocked(_) => match elect::elect(q, None) {
-            Election::Chosen(choice) => Ok(Event::Chosen(choice)),
-            Election::Wait(until) => Err(Calm { wake: Some(until), held: None }),
-            Election::Blocked(why) if q.record.phase == Phase::Blocked(why.clone()) => Err(Calm::default()),
-            Election::Blocked(why) => Ok(Event::Refused(why)),
+        FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => serving(q),
+        FailoverPhase::Fencing | FailoverPhase::Blocked(_) => match elect::elect(q, None) {
+            Election::Chosen(choice) => Ok(FailoverEvent::Chosen(choice)),
+            Election::Wait(until) => Err(NoEvent { wake: Some(until), held: None }),
+            Election::Blocked(blocker) if q.record.phase == FailoverPhase::Blocked(blocker.clone()) => {
+                Err(NoEvent::default())
+            }
+            Election::Blocked(blocker) => Ok(FailoverEvent::Blocked(blocker)),
         },
-        Phase::Promoting(candidate) => {
+        FailoverPhase::Promoting(candidate) => {
             let until = q.since + q.limits.promotion;
             let dead = q.facts.member(*candidate).is_none_or(|m| m.health == Health::Down || is_spent(q, m));
-            if dead || until <= q.now { Ok(Event::Overdue) } else { Err(Calm { wake: Some(until), held: None }) }
+            if dead || until <= q.now {
+                Ok(FailoverEvent::Overdue)
+            } else {
+                Err(NoEvent { wake: Some(until), held: None })
+            }
         }
     }
 }
 
 /// Whether the candidate started this epoch's timeline, stopped before its first lease, and is a standby again.
 /// Promoting it then requires a new epoch.
-fn is_spent(q: &Question, m: &MemberFacts) -> bool {
-    m.answer.is_some_and(|a| matches!(a.runs, Runs::Standby(r) if Epoch(r.timeline.into()) == q.record.stamp.epoch))
+fn is_spent(q: &FailoverQuery, m: &MemberFacts) -> bool {
+    m.status.is_some_and(
+        |a| matches!(a.postgres, PostgresState::Standby(r) if Epoch(r.timeline.into()) == q.record.stamp.epoch),
+    )
 }
 
 /// After a restore, collects the epochs that every member has seen. The next epoch is higher than all of them.
-fn recovered(q: &Question) -> Result<Event, Calm> {
-    let heard = |m: &MemberFacts| m.answer.filter(|a| a.asked >= q.since);
+fn recovered(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
+    let fresh_status = |m: &MemberFacts| m.status.filter(|a| a.sent_at >= q.since);
     let living = || q.facts.members.iter().filter(|m| !m.destroyed);
-    let known: Members = living().filter(|m| heard(m).is_some()).map(|m| m.id).collect();
-    let asked: Members = living().map(|m| m.id).collect();
-    let destroyed: Members = q.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
-    let silent = asked.and(q.record.roster.members).but(destroyed).but(known);
+    let known: MemberSet = living().filter(|m| fresh_status(m).is_some()).map(|m| m.id).collect();
+    let queried: MemberSet = living().map(|m| m.id).collect();
+    let destroyed: MemberSet = q.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
+    let silent = queried.union(q.record.membership.members).difference(destroyed).difference(known);
     if !silent.is_empty() {
-        let stands = q.record.phase == Phase::Blocked(Obstacle::Unheard(silent));
-        return if stands { Err(Calm::default()) } else { Ok(Event::Unheard(silent)) };
+        let unchanged = q.record.phase == FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(silent));
+        return if unchanged { Err(NoEvent::default()) } else { Ok(FailoverEvent::MembersUnreachable(silent)) };
     }
-    let seen = living().filter_map(heard).map(|a| a.seen.epoch).max();
-    Ok(Event::Restored(seen.max(Some(q.record.stamp.epoch)).unwrap_or_default().next()))
+    let seen = living().filter_map(fresh_status).map(|a| a.seen.epoch).max();
+    Ok(FailoverEvent::Restored(seen.max(Some(q.record.stamp.epoch)).unwrap_or_default().next()))
 }
 
 /// Fences a primary that is down, if some member could succeed it. Otherwise handles routes and membership.
-fn serving(q: &Question) -> Result<Event, Calm> {
+fn serving(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
     let primary = q.record.primary.and_then(|p| q.facts.member(p));
     if primary.is_some_and(|p| p.health == Health::Down) {
         // Without a successor, fencing would only stop a primary that may still be serving.
-        let held = elect::hopeless(q).or_else(|| elect::outruns(q));
-        return if held.is_some() || q.facts.paused { Err(Calm { wake: None, held }) } else { Ok(Event::Lost) };
+        let held = elect::no_successor(q).or_else(|| elect::primary_outruns_standbys(q));
+        return if held.is_some() || q.facts.paused {
+            Err(NoEvent { wake: None, held })
+        } else {
+            Ok(FailoverEvent::PrimaryLost)
+        };
     }
-    let roster = muster(q);
-    let here: Members = q.facts.members.iter().filter(|m| is_here(q, m)).map(|m| m.id).collect();
-    let astray = !here.within(q.record.roster.acknowledged);
+    let members_now = membership(q);
+    let here: MemberSet = q.facts.members.iter().filter(|m| is_present(q, m)).map(|m| m.id).collect();
+    let needs_rebuild = !here.is_subset(q.record.membership.acknowledged);
     match q.record.phase {
-        _ if roster != q.record.roster => Ok(Event::Mustered(roster)),
-        Phase::Steady if astray => Ok(Event::Returned),
-        Phase::Routing if q.facts.proxies.routed(q.record.stamp) => Ok(Event::Routed),
-        Phase::Rebuilding if !astray => Ok(Event::Whole),
-        Phase::Steady
-        | Phase::Routing
-        | Phase::Rebuilding
-        | Phase::Fencing
-        | Phase::Promoting(_)
-        | Phase::Blocked(_) => Err(Calm::default()),
+        _ if members_now != q.record.membership => Ok(FailoverEvent::MembershipChanged(members_now)),
+        FailoverPhase::Steady if needs_rebuild => Ok(FailoverEvent::MemberReturned),
+        FailoverPhase::Routing if q.facts.proxies.routed(q.record.stamp) => Ok(FailoverEvent::Routed),
+        FailoverPhase::Rebuilding if !needs_rebuild => Ok(FailoverEvent::Rebuilt),
+        FailoverPhase::Steady
+        | FailoverPhase::Routing
+        | FailoverPhase::Rebuilding
+        | FailoverPhase::Fencing
+        | FailoverPhase::Promoting(_)
+        | FailoverPhase::Blocked(_) => Err(NoEvent::default()),
     }
 }
 
 /// Computes the current membership. Only the primary decides which members it acknowledges; others are merely marked as
 /// leaving, so that a silent standby does not take the primary down while the store is unreachable.
-fn muster(q: &Question) -> Roster {
-    let old = q.record.roster;
-    let named: Members = q.facts.members.iter().map(|m| m.id).collect();
-    let staying: Members = q.facts.members.iter().filter(|m| is_here(q, m)).map(|m| m.id).collect();
-    let primary = q.record.primary.map_or(Members::NONE, Members::only);
+fn membership(q: &FailoverQuery) -> DatabaseMembership {
+    let old = q.record.membership;
+    let named: MemberSet = q.facts.members.iter().map(|m| m.id).collect();
+    let staying: MemberSet = q.facts.members.iter().filter(|m| is_present(q, m)).map(|m| m.id).collect();
+    let primary = q.record.primary.map_or(MemberSet::NONE, MemberSet::only);
     // A member that has left stays barred while its agent is silent, because its PostgreSQL may keep streaming and
     // would be acknowledged again.
-    let members = named.and(old.acknowledged);
-    Roster { members, leaving: members.but(staying).but(primary), ..old }
+    let members = named.union(old.acknowledged);
+    DatabaseMembership { members, leaving: members.difference(staying).difference(primary), ..old }
 }
 
 /// Whether its agent responds and its PostgreSQL is running. A coordinator that has just taken over has observed no
 /// silence yet, and trusts the record until it learns otherwise.
-fn is_here(q: &Question, m: &MemberFacts) -> bool {
-    let runs = m.answer.is_some_and(|answer| answer.runs != Runs::Nothing);
-    m.silent < q.limits.silence && !m.destroyed && (runs || !q.record.roster.leaving.has(m.id))
+fn is_present(q: &FailoverQuery, m: &MemberFacts) -> bool {
+    let runs = m.status.is_some_and(|answer| answer.postgres != PostgresState::Stopped);
+    m.silent < q.limits.silence && !m.destroyed && (runs || !q.record.membership.leaving.contains(m.id))
 }
 
 /// The record after `event`.
-fn apply(q: &Question, event: Event) -> Record {
+fn apply(q: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
     let old = q.record;
     let mut next = old.clone();
     match event {
-        Event::Mustered(roster) => next.roster = roster,
-        Event::Routed | Event::Returned => next.phase = Phase::Rebuilding,
-        Event::Whole => next.phase = Phase::Steady,
-        Event::Refused(why) => next.phase = Phase::Blocked(why),
-        Event::Unheard(silent) => next.phase = Phase::Blocked(Obstacle::Unheard(silent)),
-        Event::Asked(heir) => next = Record { heir, ..apply(q, Event::Lost) },
-        Event::Chosen(choice) => {
-            next.phase = Phase::Promoting(choice.to);
-            next.choice = Some(choice);
-            next.glass = q.facts.loss_accepted(old.stamp);
+        FailoverEvent::MembershipChanged(members_now) => next.membership = members_now,
+        FailoverEvent::Routed | FailoverEvent::MemberReturned => next.phase = FailoverPhase::Rebuilding,
+        FailoverEvent::Rebuilt => next.phase = FailoverPhase::Steady,
+        FailoverEvent::Blocked(blocker) => next.phase = FailoverPhase::Blocked(blocker),
+        FailoverEvent::MembersUnreachable(silent) => {
+            next.phase = FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(silent))
         }
-        Event::Lost | Event::Overdue => {
-            if let Phase::Promoting(candidate) = old.phase {
-                next.tried = old.tried.and(Members::only(candidate));
+        FailoverEvent::Requested(target) => {
+            next = DatabaseRecord { switchover_target: target, ..apply(q, FailoverEvent::PrimaryLost) }
+        }
+        FailoverEvent::Chosen(choice) => {
+            next.phase = FailoverPhase::Promoting(choice.to);
+            next.last_promotion = Some(choice);
+            next.accepted_loss = q.facts.loss_accepted(old.stamp);
+        }
+        FailoverEvent::PrimaryLost | FailoverEvent::Overdue => {
+            if let FailoverPhase::Promoting(candidate) = old.phase {
+                next.tried = old.tried.union(MemberSet::only(candidate));
             }
             next.stamp.epoch = old.stamp.epoch.next();
-            next.phase = Phase::Fencing;
-            next.glass = None;
+            next.phase = FailoverPhase::Fencing;
+            next.accepted_loss = None;
         }
-        Event::Restored(epoch) => {
-            next.stamp = Stamp { incarnation: q.facts.store, epoch };
-            next.phase = Phase::Fencing;
-            next.glass = None;
-            next.heir = None;
-            next.tried = Members::NONE;
+        FailoverEvent::Restored(epoch) => {
+            next.stamp = EpochStamp { incarnation: q.facts.store, epoch };
+            next.phase = FailoverPhase::Fencing;
+            next.accepted_loss = None;
+            next.switchover_target = None;
+            next.tried = MemberSet::NONE;
             // The restored record may name the wrong primary and members, so query all of them and trust none. An
             // acknowledged write is on the real primary as well as on the quorum of standbys, so the quorum grows by
             // one.
             next.primary = None;
             let quorum = old.sync.quorum + u8::from(old.primary.is_some());
-            let known: Members = q.facts.members.iter().map(|m| m.id).collect();
-            let all = known.and(old.roster.members);
-            next.sync = SyncMode { quorum, of: all };
-            let destroyed: Members = q.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
-            let left = all.but(destroyed);
-            next.roster = Roster { members: left, acknowledged: left, leaving: Members::NONE };
+            let known: MemberSet = q.facts.members.iter().map(|m| m.id).collect();
+            let all = known.union(old.membership.members);
+            next.sync = SyncMode { quorum, standbys: all };
+            let destroyed: MemberSet = q.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
+            let left = all.difference(destroyed);
+            next.membership = DatabaseMembership { members: left, acknowledged: left, leaving: MemberSet::NONE };
         }
     }
     next
 }
 
 /// The effects that the record currently calls for. A coordinator that takes over runs them again.
-fn effects(record: &Record, facts: &Facts) -> Vec<Effect> {
-    let all = record.roster.members;
-    let acts = match &record.phase {
-        Phase::Blocked(Obstacle::Unheard(silent)) => vec![Act::Hear(all.and(*silent))],
+fn effects(record: &DatabaseRecord, facts: &FailoverFacts) -> Vec<FailoverEffect> {
+    let all = record.membership.members;
+    let actions = match &record.phase {
+        FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(silent)) => {
+            vec![FailoverAction::QueryEpochs(all.union(*silent))]
+        }
         // A record from another store incarnation is not binding on any member.
-        _ if record.stamp.incarnation != facts.store => vec![Act::Hear(all)],
-        Phase::Fencing if record.heir.is_some() => vec![Act::HandOver(all), Act::CutRoutes],
-        Phase::Fencing | Phase::Blocked(_) => vec![Act::Seal(all), Act::CutRoutes],
-        Phase::Promoting(candidate) => vec![Act::Promote(*candidate)],
-        Phase::Routing => record.primary.map(Act::Route).into_iter().collect(),
-        Phase::Rebuilding => vec![Act::Rebuild(all.but(record.roster.acknowledged))],
-        Phase::Steady => Vec::new(),
+        _ if record.stamp.incarnation != facts.store => vec![FailoverAction::QueryEpochs(all)],
+        FailoverPhase::Fencing if record.switchover_target.is_some() => {
+            vec![FailoverAction::HandOver(all), FailoverAction::CutRoutes]
+        }
+        FailoverPhase::Fencing | FailoverPhase::Blocked(_) => {
+            vec![FailoverAction::Seal(all), FailoverAction::CutRoutes]
+        }
+        FailoverPhase::Promoting(candidate) => vec![FailoverAction::Promote(*candidate)],
+        FailoverPhase::Routing => record.primary.map(FailoverAction::Route).into_iter().collect(),
+        FailoverPhase::Rebuilding => vec![FailoverAction::Rebuild(all.difference(record.membership.acknowledged))],
+        FailoverPhase::Steady => Vec::new(),
     };
-    acts.into_iter().map(|act| Effect { stamp: record.stamp, act }).collect()
+    actions.into_iter().map(|action| FailoverEffect { stamp: record.stamp, action }).collect()
 }
 
-impl Event {
-    fn cue(&self) -> Cue {
+impl FailoverEvent {
+    fn trigger(&self) -> FailoverTrigger {
         match self {
-            Self::Mustered(_) => Cue::Mustered,
-            Self::Lost => Cue::Lost,
-            Self::Asked(_) => Cue::Asked,
-            Self::Overdue => Cue::Overdue,
-            Self::Chosen(_) => Cue::Chosen,
-            Self::Refused(_) => Cue::Refused,
-            Self::Unheard(_) => Cue::Unheard,
-            Self::Restored(_) => Cue::Restored,
-            Self::Routed => Cue::Routed,
-            Self::Whole => Cue::Whole,
-            Self::Returned => Cue::Returned,
+            Self::MembershipChanged(_) => FailoverTrigger::MembershipChanged,
+            Self::PrimaryLost => FailoverTrigger::PrimaryLost,
+            Self::Requested(_) => FailoverTrigger::Requested,
+            Self::Overdue => FailoverTrigger::Overdue,
+            Self::Chosen(_) => FailoverTrigger::Chosen,
+            Self::Blocked(_) => FailoverTrigger::Blocked,
+            Self::MembersUnreachable(_) => FailoverTrigger::MembersUnreachable,
+            Self::Restored(_) => FailoverTrigger::Restored,
+            Self::Routed => FailoverTrigger::Routed,
+            Self::Rebuilt => FailoverTrigger::Rebuilt,
+            Self::MemberReturned => FailoverTrigger::MemberReturned,
         }
     }
 }
 
-impl Facts<'_> {
+impl FailoverFacts<'_> {
     /// The loss that an operator has accepted for exactly this epoch's promotion.
-    pub(crate) fn loss_accepted(&self, stamp: Stamp) -> Option<LossBound> {
-        self.glass.filter(|g| g.stamp == stamp).map(|g| g.bound)
+    pub(crate) fn loss_accepted(&self, stamp: EpochStamp) -> Option<LossBound> {
+        self.break_glass.filter(|g| g.stamp == stamp).map(|g| g.bound)
     }
 }

@@ -5,25 +5,25 @@ use tidegate_domain::Millis;
 /// The durations that a database's coordinator and all of its agents must share. Waits are derived from the lease, so
 /// the two cannot be configured inconsistently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Times {
+pub struct LeaseTimes {
     /// How long a primary may serve on one renewal, or on confirmations from all of its members, counted from before
     /// the request. Both use the same duration, so the wait for the lease also covers a member that joined meanwhile
     /// and made no promise.
     pub lease: Millis,
     /// How long the watchdog may take to stop PostgreSQL after a lease expires.
-    pub guard: Millis,
+    pub watchdog: Millis,
     /// Maximum clock drift, in parts per million.
     pub drift_ppm: u64,
 }
-impl Times {
+impl LeaseTimes {
     /// A 4 s lease, 0.5 s for the watchdog, and clocks that drift by about one second in 15 minutes.
-    pub const DEFAULT: Self = Self { lease: Millis(4000), guard: Millis(500), drift_ppm: 1000 };
+    pub const DEFAULT: Self = Self { lease: Millis(4000), watchdog: Millis(500), drift_ppm: 1000 };
 
     /// How long a coordinator waits after the fence is recorded. By then the lease has expired on the slowest clock,
     /// and the watchdog has acted.
     #[must_use]
     pub fn wait(&self) -> Millis {
-        self.outlasts(self.lease, self.guard)
+        self.outlasts(self.lease, self.watchdog)
     }
     /// How long an agent keeps a promise, counted from the request. This is longer than the requesting primary may rely
     /// on it.
@@ -41,24 +41,24 @@ impl Times {
 
 /// The coordinator's limits and timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Limits {
+pub struct FailoverLimits {
     /// Maximum lag of a candidate: the age of its latest heartbeat when the primary was last seen alive.
     pub lag: Millis,
     /// How long the primary may have stayed alive after it last recorded its WAL position.
-    pub recorded: Millis,
+    pub record_age: Millis,
     /// How long candidates have to respond after the fence, before the election uses the responses that it has.
-    pub answer: Millis,
+    pub response: Millis,
     /// How long a candidate may take from the promote command to its first lease.
     pub promotion: Millis,
     /// A member is marked as leaving when its agent is silent, or its PostgreSQL is stopped, for this long.
     pub silence: Millis,
 }
-impl Limits {
+impl FailoverLimits {
     /// 10 s of lag and of silence, 1 s for responses, and one minute for a promotion, which replays all received WAL.
     pub const DEFAULT: Self = Self {
         lag: Millis(10_000),
-        recorded: Millis(10_000),
-        answer: Millis(1000),
+        record_age: Millis(10_000),
+        response: Millis(1000),
         promotion: Millis(60_000),
         silence: Millis(10_000),
     };
@@ -66,6 +66,6 @@ impl Limits {
     /// The defaults with a different lag limit. The limit on unrecorded time is raised to match.
     #[must_use]
     pub fn with_lag(lag: Millis) -> Self {
-        Self { lag, recorded: lag.max(Self::DEFAULT.recorded), ..Self::DEFAULT }
+        Self { lag, record_age: lag.max(Self::DEFAULT.record_age), ..Self::DEFAULT }
     }
 }

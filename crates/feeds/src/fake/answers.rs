@@ -1,9 +1,9 @@
 //! Each provider's responses.
 
-use super::{Failure, Scene, http_date};
+use super::{Failure, RequestSnapshot, http_date};
 use crate::clock::iso;
 use crate::decimal::{MILLI, show};
-use crate::kind::Kind;
+use crate::kind::FeedKind;
 use crate::sigv4::{Credentials, Signed};
 use crate::trace::Measure;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -17,8 +17,8 @@ use tidegate_domain::{CarbonMethod, Millis, Wall};
 /// Status and body.
 type Reply = (u16, String);
 
-pub(super) struct Asked {
-    pub(super) kind: Kind,
+pub(super) struct FakeRequest {
+    pub(super) kind: FeedKind,
     pub(super) head: Parts,
     body: Bytes,
     /// The endpoint whose metadata service is queried.
@@ -29,14 +29,14 @@ pub(super) struct Asked {
     pairs: BTreeMap<String, String>,
 }
 
-impl Asked {
+impl FakeRequest {
     pub(super) fn new(head: Parts, body: Bytes) -> Option<Self> {
         let whole = head.uri.path().trim_start_matches('/');
         let (kind, rest) = whole.split_once('/').unwrap_or((whole, ""));
         let (endpoint, path) = rest.split_once("/~/").unwrap_or(("", rest));
         let query = head.uri.query().or(std::str::from_utf8(&body).ok()).unwrap_or("");
         let pairs = Url::parse(&format!("http://fake/?{query}")).ok()?.query_pairs().into_owned().collect();
-        Some(Self { kind: Kind::named(kind)?, endpoint: endpoint.into(), path: path.into(), pairs, head, body })
+        Some(Self { kind: FeedKind::named(kind)?, endpoint: endpoint.into(), path: path.into(), pairs, head, body })
     }
 
     fn header(&self, name: &str) -> &str {
@@ -48,15 +48,16 @@ impl Asked {
     }
 
     /// The region the request is signed for, if the signature is valid and dated within five minutes.
-    fn signed(&self, scene: &Scene, service: &str) -> Option<&str> {
+    fn signed(&self, snapshot: &RequestSnapshot, service: &str) -> Option<&str> {
         let given = self.header("authorization");
         let region = given.split('/').nth(2)?;
         let headers = &between(given, "SignedHeaders=", ",").split(';').map(|name| (name, self.header(name))).collect();
         let signed = Signed { method: "POST", path: self.head.uri.path(), query: "", headers, body: &self.body };
-        let who = Credentials { id: "FAKE", secret: &scene.key, session: None };
-        let [early, late] = [-300_000, 300_000].map(|ms| iso(Wall(scene.clock.0 + ms)).replace(['-', ':'], ""));
+        let who = Credentials { id: "FAKE", secret: &snapshot.key, session: None };
+        let [early, late] = [-300_000, 300_000].map(|ms| iso(Wall(snapshot.clock.0 + ms)).replace(['-', ':'], ""));
         let timely = (early.as_str()..late.as_str()).contains(headers.get("x-amz-date")?);
-        let whole = headers.contains_key("host") && *headers.get("x-amz-security-token")? == format!("{}=", scene.key);
+        let whole =
+            headers.contains_key("host") && *headers.get("x-amz-security-token")? == format!("{}=", snapshot.key);
         (timely && whole && given == signed.authorization(&who, region, service)).then_some(region)
     }
 }
@@ -74,7 +75,7 @@ fn number(value: i128) -> String {
     format!("#{}#", show(value))
 }
 
-impl Scene {
+impl RequestSnapshot {
     fn figure(&self, measure: Measure, name: &str) -> Option<i128> {
         self.figures.get(&(measure, name.to_owned())).copied()
     }
@@ -95,57 +96,64 @@ impl Scene {
     }
 }
 
-pub(super) fn answer(asked: &Asked, scene: &Scene) -> Reply {
-    let key = scene.key.as_str();
-    let (token, notice) = (format!("session-{key}"), scene.notices.get(&asked.endpoint).copied());
-    let with =
-        |header, value: &str, reply| if asked.header(header) == value { reply } else { (401, "Unauthorized".into()) };
+pub(super) fn answer(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let key = snapshot.key.as_str();
+    let (token, notice) = (format!("session-{key}"), snapshot.notices.get(&fake_request.endpoint).copied());
+    let with = |header, value: &str, reply| {
+        if fake_request.header(header) == value { reply } else { (401, "Unauthorized".into()) }
+    };
     let absent = || (404, "Not Found".into());
-    match (asked.kind, asked.head.method.as_str(), asked.path.as_str()) {
-        (Kind::AwsSpot, "POST", "") if asked.pair("Action") == "DescribeSpotPriceHistory" => aws_spot(asked, scene),
-        (Kind::AwsOnDemand, "POST", "") if asked.header("x-amz-target") == "AWSPriceListService.GetProducts" => {
-            aws_products(asked, scene)
+    match (fake_request.kind, fake_request.head.method.as_str(), fake_request.path.as_str()) {
+        (FeedKind::AwsSpot, "POST", "") if fake_request.pair("Action") == "DescribeSpotPriceHistory" => {
+            aws_spot(fake_request, snapshot)
         }
-        (Kind::AzurePrices, "GET", "api/retail/prices") => azure_prices(asked, scene),
-        (Kind::GcpPrices, "GET", "v1/services/6F81-5844-456A/skus") => {
-            with("x-goog-api-key", key, gcp_skus(asked, scene))
+        (FeedKind::AwsOnDemand, "POST", "")
+            if fake_request.header("x-amz-target") == "AWSPriceListService.GetProducts" =>
+        {
+            aws_products(fake_request, snapshot)
         }
-        (Kind::ElectricityMaps, "GET", "v3/carbon-intensity/latest") => {
-            with("auth-token", key, electricity_maps(asked, scene))
+        (FeedKind::AzurePrices, "GET", "api/retail/prices") => azure_prices(fake_request, snapshot),
+        (FeedKind::GcpPrices, "GET", "v1/services/6F81-5844-456A/skus") => {
+            with("x-goog-api-key", key, gcp_skus(fake_request, snapshot))
         }
-        (Kind::WattTime, "GET", "login") => {
+        (FeedKind::ElectricityMaps, "GET", "v3/carbon-intensity/latest") => {
+            with("auth-token", key, electricity_maps(fake_request, snapshot))
+        }
+        (FeedKind::WattTime, "GET", "login") => {
             let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("fake:{key}")));
             with("authorization", &basic, ok(&json!({"token": token})))
         }
-        (Kind::WattTime, "GET", "v3/forecast") => {
-            with("authorization", &format!("Bearer {token}"), watttime(asked, scene))
+        (FeedKind::WattTime, "GET", "v3/forecast") => {
+            with("authorization", &format!("Bearer {token}"), watttime(fake_request, snapshot))
         }
-        (Kind::AwsNotices, "PUT", "latest/api/token")
-            if !asked.header("x-aws-ec2-metadata-token-ttl-seconds").is_empty() =>
+        (FeedKind::AwsNotices, "PUT", "latest/api/token")
+            if !fake_request.header("x-aws-ec2-metadata-token-ttl-seconds").is_empty() =>
         {
             (200, token)
         }
-        (Kind::AwsNotices, "GET", "latest/meta-data/spot/instance-action") => {
+        (FeedKind::AwsNotices, "GET", "latest/meta-data/spot/instance-action") => {
             let action = notice.map_or_else(absent, |end| ok(&json!({"action": "terminate", "time": iso(end)})));
             with("x-aws-ec2-metadata-token", &token, action)
         }
-        (Kind::AzureNotices, "GET", "metadata/instance/compute/name") => {
-            with("metadata", "true", (200, format!("vm_{}", asked.endpoint)))
+        (FeedKind::AzureNotices, "GET", "metadata/instance/compute/name") => {
+            with("metadata", "true", (200, format!("vm_{}", fake_request.endpoint)))
         }
-        (Kind::AzureNotices, "GET", "metadata/scheduledevents") => with("metadata", "true", azure_events(asked, scene)),
-        (Kind::GcpNotices, "GET", "computeMetadata/v1/instance/preempted") => {
+        (FeedKind::AzureNotices, "GET", "metadata/scheduledevents") => {
+            with("metadata", "true", azure_events(fake_request, snapshot))
+        }
+        (FeedKind::GcpNotices, "GET", "computeMetadata/v1/instance/preempted") => {
             with("metadata-flavor", "Google", (200, notice.map_or("FALSE", |_| "TRUE").into()))
         }
         (kind, "GET", "api/v1/query") if kind.is_prometheus() => {
-            with("authorization", &format!("Bearer {key}"), prometheus(asked, scene))
+            with("authorization", &format!("Bearer {key}"), prometheus(fake_request, snapshot))
         }
         _ => absent(),
     }
 }
 
 /// Three zones with prices around the set value, last changed days ago, plus older prices for two of them.
-fn aws_spot(asked: &Asked, scene: &Scene) -> Reply {
-    let Some(region) = asked.signed(scene, "ec2") else {
+fn aws_spot(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let Some(region) = fake_request.signed(snapshot, "ec2") else {
         return (401, "<Response><Errors><Error><Code>AuthFailure</Code></Error></Errors></Response>".into());
     };
     let points =
@@ -154,13 +162,13 @@ fn aws_spot(asked: &Asked, scene: &Scene) -> Reply {
         format!(
             "<item><instanceType>{}</instanceType><productDescription>Linux/UNIX</productDescription>\
              <spotPrice>{}</spotPrice><timestamp>{}</timestamp><availabilityZone>{region}{zone}</availabilityZone></item>",
-            asked.pair("InstanceType.1"),
+            fake_request.pair("InstanceType.1"),
             show(price),
-            scene.days_on(days)
+            snapshot.days_on(days)
         )
     };
-    let items: Vec<_> = scene.figure(Measure::Spot, region).into_iter().flat_map(points).map(item).collect();
-    let (items, next) = scene.page(&items, asked.pair("NextToken"));
+    let items: Vec<_> = snapshot.figure(Measure::Spot, region).into_iter().flat_map(points).map(item).collect();
+    let (items, next) = snapshot.page(&items, fake_request.pair("NextToken"));
     let body = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
          <DescribeSpotPriceHistoryResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>fake</requestId>\
@@ -171,11 +179,11 @@ fn aws_spot(asked: &Asked, scene: &Scene) -> Reply {
     (200, body)
 }
 
-fn aws_products(asked: &Asked, scene: &Scene) -> Reply {
-    if asked.signed(scene, "pricing") != Some("us-east-1") {
+fn aws_products(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    if fake_request.signed(snapshot, "pricing") != Some("us-east-1") {
         return (400, json!({"__type": "InvalidSignatureException"}).to_string());
     }
-    let request: Value = serde_json::from_slice(&asked.body).unwrap_or_default();
+    let request: Value = serde_json::from_slice(&fake_request.body).unwrap_or_default();
     let filter = request["Filters"].as_array().into_iter().flatten().find(|filter| filter["Field"] == "regionCode");
     let region = filter.and_then(|filter| filter["Value"].as_str()).unwrap_or("");
     let term = |unit, price| json!({"SKU.TERM": {"priceDimensions": {"SKU.TERM.RATE": {"unit": unit, "pricePerUnit": {"USD": show(price)}}}}});
@@ -183,19 +191,19 @@ fn aws_products(asked: &Asked, scene: &Scene) -> Reply {
         let terms = json!({"OnDemand": term("Hrs", price), "Reserved": term("Quantity", price * 5000)});
         json!({"product": {"attributes": {"regionCode": region, "marketoption": market}}, "terms": terms}).to_string()
     };
-    let price = scene.figure(Measure::OnDemand, region);
+    let price = snapshot.figure(Measure::OnDemand, region);
     let all: Vec<_> =
         price.into_iter().flat_map(|price| [("CapacityBlock", 0), ("OnDemand", price)]).map(product).collect();
-    let (products, next) = scene.page(&all, request["NextToken"].as_str().unwrap_or(""));
+    let (products, next) = snapshot.page(&all, request["NextToken"].as_str().unwrap_or(""));
     ok(&json!({"FormatVersion": "aws_v1", "PriceList": products, "NextToken": next}))
 }
 
-fn azure_prices(asked: &Asked, scene: &Scene) -> Reply {
-    let filter = asked.pair("$filter");
+fn azure_prices(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let filter = fake_request.pair("$filter");
     let [region, machine] = ["armRegionName eq '", "armSkuName eq '"].map(|field| between(filter, field, "'"));
     let mut all = Vec::new();
     for (measure, sold) in [(Measure::OnDemand, ""), (Measure::Spot, " Spot")] {
-        let Some(price) = scene.figure(measure, region) else { continue };
+        let Some(price) = snapshot.figure(measure, region) else { continue };
         for (system, sold, price, days) in [
             (" Windows", sold, price * 2, -10),
             ("", " Low Priority", price / 5, -10),
@@ -207,20 +215,20 @@ fn azure_prices(asked: &Asked, scene: &Scene) -> Reply {
                 "currencyCode": "USD", "retailPrice": number(price), "unitPrice": number(price), "unitOfMeasure": "1 Hour",
                 "armRegionName": region, "armSkuName": machine, "skuName": format!("{machine}{sold}"),
                 "productName": format!("Virtual Machines Dsv5 Series{system}"), "serviceName": "Virtual Machines",
-                "effectiveStartDate": scene.days_on(days), "type": "Consumption", "isPrimaryMeterRegion": true,
+                "effectiveStartDate": snapshot.days_on(days), "type": "Consumption", "isPrimaryMeterRegion": true,
             }));
         }
     }
-    let (items, next) = scene.page(&all, asked.pair("$skip"));
-    let here = format!("http://{}{}", asked.header("host"), asked.head.uri.path());
+    let (items, next) = snapshot.page(&all, fake_request.pair("$skip"));
+    let here = format!("http://{}{}", fake_request.header("host"), fake_request.head.uri.path());
     let link = next.and_then(|next| Url::parse_with_params(&here, [("$filter", filter), ("$skip", next)]).ok());
     ok(&json!({"BillingCurrency": "USD", "Items": items, "NextPageLink": link.map(String::from), "Count": items.len()}))
 }
 
 /// The set value is the price of 2 cores and 8 GiB of N2.
-fn gcp_skus(asked: &Asked, scene: &Scene) -> Reply {
+fn gcp_skus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let mut all = Vec::new();
-    for ((measure, region), price) in &scene.figures {
+    for ((measure, region), price) in &snapshot.figures {
         let (usage, sold) = match measure {
             Measure::OnDemand => ("OnDemand", ""),
             Measure::Spot => ("Preemptible", "Spot Preemptible "),
@@ -243,49 +251,53 @@ fn gcp_skus(asked: &Asked, scene: &Scene) -> Reply {
             }));
         }
     }
-    let (skus, next) = scene.page(&all, asked.pair("pageToken"));
+    let (skus, next) = snapshot.page(&all, fake_request.pair("pageToken"));
     ok(&json!({"skus": skus, "nextPageToken": next.unwrap_or("")}))
 }
 
-fn electricity_maps(asked: &Asked, scene: &Scene) -> Reply {
-    let (factor, method) = match asked.pair("emissionFactorType") {
+fn electricity_maps(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let (factor, method) = match fake_request.pair("emissionFactorType") {
         "direct" => ("direct", CarbonMethod::AverageDirect),
         _ => ("lifecycle", CarbonMethod::AverageLifecycle),
     };
-    let zone = asked.pair("zone");
+    let zone = fake_request.pair("zone");
     ok(&json!({
-        "zone": zone, "carbonIntensity": scene.figure(Measure::Carbon(method), zone).map(number),
-        "datetime": scene.datetime(), "updatedAt": iso(scene.date), "emissionFactorType": factor,
-        "isEstimated": scene.failure != Some(Failure::Revised),
+        "zone": zone, "carbonIntensity": snapshot.figure(Measure::Carbon(method), zone).map(number),
+        "datetime": snapshot.datetime(), "updatedAt": iso(snapshot.date), "emissionFactorType": factor,
+        "isEstimated": snapshot.failure != Some(Failure::Revised),
     }))
 }
 
-fn watttime(asked: &Asked, scene: &Scene) -> Reply {
-    let (region, at) = (asked.pair("region"), scene.datetime().replace('Z', "+00:00"));
+fn watttime(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let (region, at) = (fake_request.pair("region"), snapshot.datetime().replace('Z', "+00:00"));
     // Pounds per kilogram. Deliberately not the poller's constant, so that each checks the other.
     let point = |grams: i128| json!({"point_time": at, "value": number(grams * 2_204_622_621_849 / 1_000_000_000_000)});
-    let data = scene.figure(Measure::Carbon(CarbonMethod::Marginal), region).map(point);
-    let meta = json!({"region": region, "signal_type": asked.pair("signal_type"), "units": "lbs_co2_per_mwh"});
+    let data = snapshot.figure(Measure::Carbon(CarbonMethod::Marginal), region).map(point);
+    let meta = json!({"region": region, "signal_type": fake_request.pair("signal_type"), "units": "lbs_co2_per_mwh"});
     ok(&json!({"data": data.as_slice(), "meta": meta}))
 }
 
 /// Every instance's eviction notices, plus two events for this instance that are not evictions.
-fn azure_events(asked: &Asked, scene: &Scene) -> Reply {
-    let own = [("Freeze", &asked.endpoint, scene.date), ("Redeploy", &asked.endpoint, scene.date + Millis(86_400_000))];
-    let all = own.into_iter().chain(scene.notices.iter().map(|(endpoint, end)| ("Preempt", endpoint, *end)));
+fn azure_events(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let own = [
+        ("Freeze", &fake_request.endpoint, snapshot.date),
+        ("Redeploy", &fake_request.endpoint, snapshot.date + Millis(86_400_000)),
+    ];
+    let all = own.into_iter().chain(snapshot.notices.iter().map(|(endpoint, end)| ("Preempt", endpoint, *end)));
     let event = |(sort, endpoint, end): (&str, &String, Wall)| {
-        let (status, from) = if end > scene.date { ("Scheduled", http_date(end)) } else { ("Started", String::new()) };
+        let (status, from) =
+            if end > snapshot.date { ("Scheduled", http_date(end)) } else { ("Started", String::new()) };
         json!({
             "EventId": format!("{sort}-{endpoint}"), "EventType": sort, "ResourceType": "VirtualMachine",
             "Resources": [format!("vm_{endpoint}")], "EventStatus": status, "NotBefore": from,
         })
     };
-    ok(&json!({"DocumentIncarnation": scene.notices.len(), "Events": all.map(event).collect::<Vec<_>>()}))
+    ok(&json!({"DocumentIncarnation": snapshot.notices.len(), "Events": all.map(event).collect::<Vec<_>>()}))
 }
 
-fn prometheus(asked: &Asked, scene: &Scene) -> Reply {
-    let measure = if asked.kind == Kind::PrometheusDemand { Measure::Demand } else { Measure::Available };
-    let series = |value| json!({"metric": {}, "value": [number(i128::from(scene.dated.0) * MILLI), show(value)]});
-    let result = scene.figure(measure, between(asked.pair("query"), "of=\"", "\"")).map(series);
+fn prometheus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let measure = if fake_request.kind == FeedKind::PrometheusDemand { Measure::Demand } else { Measure::Available };
+    let series = |value| json!({"metric": {}, "value": [number(i128::from(snapshot.dated.0) * MILLI), show(value)]});
+    let result = snapshot.figure(measure, between(fake_request.pair("query"), "of=\"", "\"")).map(series);
     ok(&json!({"status": "success", "data": {"resultType": "vector", "result": result.as_slice()}}))
 }

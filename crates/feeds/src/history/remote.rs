@@ -5,17 +5,17 @@
 
 use super::Entry;
 use crate::focus::CostRecord;
-use crate::http::{Http, below};
-use crate::settings::RemotePlace;
-use crate::shapes::prometheus::{self, WHOLE};
-use crate::trouble::{Cause, Trouble, malformed};
+use crate::http::{RateLimitedClient, join_url};
+use crate::settings::PrometheusSettings;
+use crate::shapes::prometheus::{self, NO_PARTIAL_RESPONSE};
+use crate::trouble::{FeedError, FeedErrorKind, malformed};
 use crate::{clock, decimal, trace};
 use prost::Message;
 use reqwest::Method;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_domain::{Reading, Wall};
+use tidegate_domain::{FeedReading, Wall};
 
 const READING: [&str; 3] =
     ["tidegate_history_reading", "tidegate_history_reading_at_ms", "tidegate_history_reading_fresh_until_ms"];
@@ -63,18 +63,18 @@ struct Range {
 }
 
 #[derive(Debug)]
-pub(super) struct Remote {
-    place: RemotePlace,
+pub(super) struct PrometheusHistory {
+    settings: PrometheusSettings,
     server: String,
-    writer: Http,
-    reader: Http,
+    writer: RateLimitedClient,
+    reader: RateLimitedClient,
 }
 
-impl Remote {
-    pub(super) fn new(place: &RemotePlace, server: &str) -> Result<Self, Trouble> {
-        let http = |url| Http::new(url, &place.access, 128 << 20, Duration::from_secs(60));
+impl PrometheusHistory {
+    pub(super) fn new(place: &PrometheusSettings, server: &str) -> Result<Self, FeedError> {
+        let http = |url| RateLimitedClient::new(url, &place.access, 128 << 20, Duration::from_secs(60));
         Ok(Self {
-            place: place.clone(),
+            settings: place.clone(),
             server: server.into(),
             writer: http(&place.write)?,
             reader: http(&place.query)?,
@@ -86,7 +86,7 @@ impl Remote {
         let mut series = BTreeMap::<Labels, BTreeMap<i64, f64>>::new();
         let mut put = |names: &[&str], own: &[(&str, &str)], at: Wall, values: &[f64]| {
             for (name, value) in names.iter().zip(values) {
-                let common = [("__name__", *name), ("history", &self.place.name), ("server", &self.server)];
+                let common = [("__name__", *name), ("history", &self.settings.name), ("server", &self.server)];
                 let labels = common.iter().chain(own).filter(|(_, value)| !value.is_empty());
                 let labels = labels.map(|(name, value)| (name.to_string(), value.to_string())).collect();
                 series.entry(labels).or_default().insert(at.0, *value);
@@ -103,7 +103,7 @@ impl Remote {
                 }
                 Entry::Cost(CostRecord { start, end, service, class, region, term, cost }) => {
                     let region = region.to_string();
-                    let own = [("term", term.word()), ("service", service), ("class", class), ("region", &region)];
+                    let own = [("term", term.as_str()), ("service", service), ("class", class), ("region", &region)];
                     put(&COST, &own, *end, &[float(cost.0), start.0 as f64]);
                 }
             }
@@ -115,16 +115,16 @@ impl Remote {
         WriteRequest { timeseries: timeseries.collect() }.encode_to_vec()
     }
 
-    pub(super) async fn append(&self, entries: &[Entry]) -> Result<(), Trouble> {
+    pub(super) async fn append(&self, entries: &[Entry]) -> Result<(), FeedError> {
         let body = snap::raw::Encoder::new().compress_vec(&self.encode(entries));
-        let request = (self.writer.prometheus(Method::POST, self.place.write.clone()).await?)
+        let request = (self.writer.prometheus(Method::POST, self.settings.write.clone()).await?)
             .header("content-type", "application/x-protobuf")
             .header("content-encoding", "snappy")
             .header("x-prometheus-remote-write-version", "0.1.0")
-            .body(body.map_err(|e| Cause::Refused.says(e.to_string(), "shorten the names"))?);
+            .body(body.map_err(|e| FeedErrorKind::Refused.error(e.to_string(), "shorten the names"))?);
         let fix = "check `writeUrl`, --web.enable-remote-write-receiver, and the clocks: old samples are refused";
-        match self.writer.send(request).await?.good() {
-            Err(trouble) if trouble.cause == Cause::Refused => Err(Cause::Refused.says(trouble.what, fix)),
+        match self.writer.send(request).await?.ensure_success() {
+            Err(error) if error.cause == FeedErrorKind::Refused => Err(FeedErrorKind::Refused.error(error.what, fix)),
             other => other.map(drop),
         }
     }
@@ -136,21 +136,25 @@ impl Remote {
         names: [&str; N],
         (from, to): (i64, i64),
         read: fn(i64, &Labels, [String; N]) -> Option<T>,
-    ) -> Result<Vec<T>, Trouble> {
+    ) -> Result<Vec<T>, FeedError> {
         let to = to.min(clock::now().0 + DAY);
         if to.saturating_sub(from) > 400 * DAY {
-            return Err(Cause::Refused.says("more than 400 days of history are asked", "name a later start"));
+            return Err(FeedErrorKind::Refused.error("more than 400 days of history are asked", "name a later start"));
         }
         let mut all = Vec::new();
         for start in (from..to).step_by(WINDOW as usize) {
             let end = to.min(start + WINDOW);
             // Add a second at each end, because whether a range includes its start depends on the Prometheus version.
             let span = (end - start) / 1000 + 3;
-            let (wanted, history, server) = (names.join("|"), &self.place.name, &self.server);
+            let (wanted, history, server) = (names.join("|"), &self.settings.name, &self.server);
             let query = format!("{{__name__=~\"{wanted}\",history=\"{history}\",server={server:?}}}[{span}s]");
             let time = (end / 1000 + 1).to_string();
-            let url = below(&self.place.query, "api/v1/query", &[("query", &query), ("time", &time), WHOLE]);
-            let answer = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.good()?;
+            let url = join_url(
+                &self.settings.query,
+                "api/v1/query",
+                &[("query", &query), ("time", &time), NO_PARTIAL_RESPONSE],
+            );
+            let answer = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.ensure_success()?;
             let mut ranges: Vec<Range> = prometheus::result(&answer)?;
             let mut joined = BTreeMap::<(i64, &Labels), [String; N]>::new();
             for Range { metric, values } in &mut ranges {
@@ -173,7 +177,7 @@ impl Remote {
         Ok(all)
     }
 
-    pub(super) async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
+    pub(super) async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
         self.records(READING, (from.0, to.0), |came, labels, [value, at, until]| {
             trace::from_row(&format!(
                 "{at},{came},{until},{},{},{value}",
@@ -184,7 +188,7 @@ impl Remote {
         .await
     }
 
-    pub(super) async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, Trouble> {
+    pub(super) async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, FeedError> {
         let all =
             self.records(COST, (from.0.saturating_add(1), to.0.saturating_add(1)), |end, labels, [cost, start]| {
                 let names =

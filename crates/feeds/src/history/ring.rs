@@ -6,13 +6,13 @@
 use super::Entry;
 use crate::focus::CostRecord;
 use crate::trace;
-use crate::trouble::{Cause, Trouble};
+use crate::trouble::{FeedError, FeedErrorKind};
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use tidegate_domain::{Reading, Wall};
+use tidegate_domain::{FeedReading, Wall};
 
 const READINGS: &str = "readings";
 const COSTS: &str = "costs";
@@ -34,18 +34,18 @@ fn checked(line: &[u8]) -> Option<&str> {
     (u32::from_str_radix(sum, 16).ok()? == crc32fast::hash(row.as_bytes())).then_some(row)
 }
 
-fn failed(path: &Path) -> impl Fn(io::Error) -> Trouble {
+fn failed(path: &Path) -> impl Fn(io::Error) -> FeedError {
     move |error| {
         let fix = match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free space on that disk, or lower `maxSize`",
             _ => "check the history directory's path and ownership",
         };
-        Cause::Disk.says(format!("{}: {error}", path.display()), fix)
+        FeedErrorKind::Disk.error(format!("{}: {error}", path.display()), fix)
     }
 }
 
 /// Bytes by hour.
-fn sizes(directory: &Path) -> Result<BTreeMap<i64, u64>, Trouble> {
+fn sizes(directory: &Path) -> Result<BTreeMap<i64, u64>, FeedError> {
     let mut sizes = BTreeMap::new();
     for entry in fs::read_dir(directory).map_err(failed(directory))? {
         let entry = entry.map_err(failed(directory))?;
@@ -66,29 +66,28 @@ pub(super) struct Ring {
 #[derive(Debug)]
 struct Half {
     directory: PathBuf,
-    room: u64,
+    max_bytes: u64,
     sizes: BTreeMap<i64, u64>,
 }
 
 impl Ring {
-    pub(super) fn open(directory: &Path, bytes: u64) -> Result<Self, Trouble> {
+    pub(super) fn open(directory: &Path, bytes: u64) -> Result<Self, FeedError> {
         fs::create_dir_all(directory).map_err(failed(directory))?;
         let lock = File::create(directory.join("lock")).map_err(failed(directory))?;
         lock.try_lock().map_err(|error| match error {
             fs::TryLockError::Error(error) => failed(directory)(error),
-            fs::TryLockError::WouldBlock => {
-                Cause::Disk.says(format!("{} has a writer already", directory.display()), "give each server its own")
-            }
+            fs::TryLockError::WouldBlock => FeedErrorKind::Disk
+                .error(format!("{} has a writer already", directory.display()), "give each server its own"),
         })?;
         let half = |name| {
             let directory = directory.join(name);
             fs::create_dir_all(&directory).map_err(failed(&directory))?;
-            Ok::<_, Trouble>(Half { sizes: sizes(&directory)?, directory, room: bytes / 2 })
+            Ok::<_, FeedError>(Half { sizes: sizes(&directory)?, directory, max_bytes: bytes / 2 })
         };
         Ok(Self { halves: [half(READINGS)?, half(COSTS)?], _lock: lock })
     }
 
-    pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), Trouble> {
+    pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), FeedError> {
         let mut texts = BTreeMap::<(usize, i64), String>::new();
         for entry in entries {
             let (half, at, row) = match entry {
@@ -104,14 +103,15 @@ impl Ring {
 }
 
 impl Half {
-    fn append(&mut self, hour: i64, text: &str) -> Result<(), Trouble> {
+    fn append(&mut self, hour: i64, text: &str) -> Result<(), FeedError> {
         let path = file_of(&self.directory, hour);
         // One extra byte for the newline that may be needed after a torn line.
         let needed = text.len() as u64 + 1;
-        if self.sizes.get(&hour).unwrap_or(&0) + needed > self.room {
-            return Err(Cause::Refused.says(format!("{} alone would fill the ring", path.display()), "raise `maxSize`"));
+        if self.sizes.get(&hour).unwrap_or(&0) + needed > self.max_bytes {
+            return Err(FeedErrorKind::Refused
+                .error(format!("{} alone would fill the ring", path.display()), "raise `maxSize`"));
         }
-        while self.sizes.values().sum::<u64>() + needed > self.room
+        while self.sizes.values().sum::<u64>() + needed > self.max_bytes
             && let Some(oldest) = self.sizes.keys().copied().find(|other| *other != hour)
         {
             match fs::remove_file(file_of(&self.directory, oldest)) {
@@ -154,7 +154,7 @@ impl RingReader {
     ///
     /// # Errors
     /// The directory is not a ring, or cannot be read.
-    pub fn readings(&self, from: Wall, to: Wall) -> Result<Vec<Reading>, Trouble> {
+    pub fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
         let mut all = self.rows(READINGS, from, to, trace::from_row)?;
         all.retain(|reading| (from..to).contains(&reading.available_at));
         all.sort_by_key(|reading| reading.available_at);
@@ -165,14 +165,14 @@ impl RingReader {
     ///
     /// # Errors
     /// The directory is not a ring, or cannot be read.
-    pub fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, Trouble> {
+    pub fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, FeedError> {
         let mut all = self.rows(COSTS, from, to, CostRecord::from_row)?;
         all.retain(|record| from < record.end && record.end <= to);
         all.sort();
         Ok(all)
     }
 
-    fn rows<T>(&self, half: &str, from: Wall, to: Wall, read: fn(&str) -> Option<T>) -> Result<Vec<T>, Trouble> {
+    fn rows<T>(&self, half: &str, from: Wall, to: Wall, read: fn(&str) -> Option<T>) -> Result<Vec<T>, FeedError> {
         let (directory, mut all) = (self.0.join(half), Vec::new());
         for at in sizes(&directory)?.into_keys().filter(|at| (hour(from)..=hour(to)).contains(at)) {
             let path = file_of(&directory, at);

@@ -1,10 +1,10 @@
 //! EC2 `DescribeSpotPriceHistory` (Query API 2016-11-15) and Price List `GetProducts` (JSON 1.1), for Linux.
 
-use super::{Caller, Found, PAGES_MAX, endless, expect, listed, moment, number};
-use crate::http::{Answer, below};
-use crate::settings::Subject;
+use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, moment, number, too_many_pages};
+use crate::http::{ProviderResponse, join_url};
+use crate::settings::FeedSubject;
 use crate::sigv4::{Credentials, Signed};
-use crate::trouble::{Trouble, malformed};
+use crate::trouble::{FeedError, malformed};
 use crate::{clock, secret};
 use reqwest::{Method, Url};
 use roxmltree::{Document, Node};
@@ -13,19 +13,19 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_domain::Wall;
 
-fn their_now(caller: &Caller) -> String {
+fn provider_now(caller: &ProviderClient) -> String {
     clock::iso(Wall(clock::now().0 + caller.refused_ahead))
 }
 
 async fn post(
-    caller: &mut Caller,
+    caller: &mut ProviderClient,
     url: &Url,
     (region, service): (&str, &str),
     headers: &[(&str, &str)],
     body: String,
-) -> Result<Answer, Trouble> {
+) -> Result<ProviderResponse, FeedError> {
     let mut request = caller.http().request(Method::POST, url.clone()).await;
-    let (key, stamp) = (caller.http().key()?, their_now(caller).replace(['-', ':'], ""));
+    let (key, stamp) = (caller.http().key()?, provider_now(caller).replace(['-', ':'], ""));
     let who = Credentials::parse(&key)?;
     let mut headers: BTreeMap<&str, &str> = headers.iter().copied().collect();
     headers.insert("x-amz-date", &stamp);
@@ -36,13 +36,13 @@ async fn post(
     headers.insert("host", url.authority());
     let signed = Signed { method: "POST", path: url.path(), query: "", headers: &headers, body: body.as_bytes() };
     let authorization = secret::header(&signed.authorization(&who, region, service))?;
-    caller.send(request.header("authorization", authorization).body(body)).await?.good()
+    caller.send(request.header("authorization", authorization).body(body)).await?.ensure_success()
 }
 
 /// The mean of each zone's newest price: a pool is spread over its zones.
-pub(super) async fn spot(caller: &mut Caller, subject: &Subject) -> Found {
+pub(super) async fn spot(caller: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     // Starting from now returns the current price in each zone, however long ago it was set.
-    let (start, mut token, mut zones) = (their_now(caller), String::new(), BTreeMap::new());
+    let (start, mut token, mut zones) = (provider_now(caller), String::new(), BTreeMap::new());
     for _ in 0..PAGES_MAX {
         let form = [
             ("Action", "DescribeSpotPriceHistory"),
@@ -52,9 +52,9 @@ pub(super) async fn spot(caller: &mut Caller, subject: &Subject) -> Found {
             ("StartTime", &start),
             ("NextToken", &token),
         ];
-        let body = below(&subject.url, "", &form).query().unwrap_or_default().to_owned();
+        let body = join_url(&subject.url, "", &form).query().unwrap_or_default().to_owned();
         let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8")];
-        let answer = post(caller, &subject.url, (&subject.theirs, "ec2"), &headers, body).await?;
+        let answer = post(caller, &subject.url, (&subject.provider_key, "ec2"), &headers, body).await?;
         token = spot_page(answer.text(), subject, &mut zones)?;
         if token.is_empty() {
             let prices = || zones.values().map(|(_, price)| *price);
@@ -63,7 +63,7 @@ pub(super) async fn spot(caller: &mut Caller, subject: &Subject) -> Found {
             return listed(subject, None, prices().find(|price| *price <= 0).or(mean));
         }
     }
-    Err(endless())
+    Err(too_many_pages())
 }
 
 fn child<'a>(node: Node<'a, '_>, name: &str) -> &'a str {
@@ -71,7 +71,11 @@ fn child<'a>(node: Node<'a, '_>, name: &str) -> &'a str {
 }
 
 /// Returns the next page's token.
-fn spot_page(xml: &str, subject: &Subject, zones: &mut BTreeMap<String, (Wall, i128)>) -> Result<String, Trouble> {
+fn spot_page(
+    xml: &str,
+    subject: &FeedSubject,
+    zones: &mut BTreeMap<String, (Wall, i128)>,
+) -> Result<String, FeedError> {
     let document = Document::parse(xml).map_err(|e| malformed(format!("the answer is no XML at {}", e.pos())))?;
     let root = document.root_element();
     let set = root.children().find(|node| node.tag_name().name() == "spotPriceHistorySet");
@@ -99,10 +103,10 @@ struct Products {
     next_token: Option<String>,
 }
 
-pub(super) async fn on_demand(caller: &mut Caller, subject: &Subject) -> Found {
+pub(super) async fn on_demand(caller: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     let filters = [
         ("instanceType", subject.machine.as_str()),
-        ("regionCode", &subject.theirs),
+        ("regionCode", &subject.provider_key),
         ("operatingSystem", "Linux"),
         ("tenancy", "Shared"),
         ("preInstalledSw", "NA"),
@@ -126,10 +130,10 @@ pub(super) async fn on_demand(caller: &mut Caller, subject: &Subject) -> Found {
             None => return listed(subject, price, None),
         }
     }
-    Err(endless())
+    Err(too_many_pages())
 }
 
-fn hourly(product: &str) -> Result<Option<i128>, Trouble> {
+fn hourly(product: &str) -> Result<Option<i128>, FeedError> {
     fn each(map: &Value) -> impl Iterator<Item = &Value> {
         map.as_object().into_iter().flat_map(|map| map.values())
     }

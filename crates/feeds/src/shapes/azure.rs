@@ -1,8 +1,8 @@
 //! Azure Retail Prices (2023-01-01-preview), for Linux.
 
-use super::{Caller, Found, PAGES_MAX, endless, expect, listed, moment, number};
-use crate::http::below;
-use crate::settings::Subject;
+use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, moment, number, too_many_pages};
+use crate::http::join_url;
+use crate::settings::FeedSubject;
 use crate::trouble::malformed;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -30,8 +30,8 @@ struct Item {
 
 impl Item {
     /// The same machine is listed with Windows, as a Cloud Service and for Batch too.
-    fn is_of(&self, subject: &Subject) -> bool {
-        self.arm_region_name == subject.theirs
+    fn is_of(&self, subject: &FeedSubject) -> bool {
+        self.arm_region_name == subject.provider_key
             && self.arm_sku_name == subject.machine
             && self.r#type == "Consumption"
             && !["Windows", "Cloud Services", "CloudServices"].iter().any(|other| self.product_name.contains(other))
@@ -39,23 +39,23 @@ impl Item {
     }
 }
 
-pub(super) async fn prices(caller: &mut Caller, subject: &Subject) -> Found {
+pub(super) async fn prices(caller: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     let filter = format!(
         "serviceName eq 'Virtual Machines' and priceType eq 'Consumption' and armRegionName eq '{}' and armSkuName eq '{}'",
-        subject.theirs, subject.machine
+        subject.provider_key, subject.machine
     );
     let mut url =
-        below(&subject.url, "api/retail/prices", &[("api-version", "2023-01-01-preview"), ("$filter", &filter)]);
+        join_url(&subject.url, "api/retail/prices", &[("api-version", "2023-01-01-preview"), ("$filter", &filter)]);
     let (mut on_demand, mut spot) = (None, None);
     for _ in 0..PAGES_MAX {
         let request = caller.get(url.clone()).await;
-        let answer = caller.send(request).await?.good()?;
+        let answer = caller.send(request).await?.ensure_success()?;
         let page: Page = answer.json()?;
         for item in page.items.iter().filter(|item| item.is_of(subject)) {
             expect("currencyCode", &item.currency_code, "USD")?;
             expect("unitOfMeasure", &item.unit_of_measure, "1 Hour")?;
             let from = moment(&item.effective_start_date, "effectiveStartDate")?;
-            if from <= answer.date.unwrap_or(answer.came) {
+            if from <= answer.date.unwrap_or(answer.received_at) {
                 let newest = if item.sku_name.ends_with(" Spot") { &mut spot } else { &mut on_demand };
                 *newest = Some((from, number(item.retail_price.get(), "retailPrice")?)).max(*newest);
             }
@@ -67,5 +67,5 @@ pub(super) async fn prices(caller: &mut Caller, subject: &Subject) -> Found {
         let next = url.join(&link).map_err(|_| malformed("the answer's NextPageLink is no URL"))?;
         url.set_query(next.query());
     }
-    Err(endless())
+    Err(too_many_pages())
 }

@@ -1,10 +1,10 @@
 //! Cloud Billing Catalog v1, `services.skus.list`. An instance's price is the sum of its per-core and per-GiB prices.
 
-use super::{Caller, Found, PAGES_MAX, endless, expect, listed, number};
-use crate::http::below;
+use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, number, too_many_pages};
+use crate::http::join_url;
 use crate::secret;
-use crate::settings::Subject;
-use crate::trouble::{Cause, Trouble, malformed};
+use crate::settings::FeedSubject;
+use crate::trouble::{FeedError, FeedErrorKind, malformed};
 use serde::Deserialize;
 
 /// Path of the Compute Engine SKUs.
@@ -62,13 +62,13 @@ struct Money {
 
 impl Sku {
     /// What follows the family in its description, if it is of this subject.
-    fn part(&self, subject: &Subject) -> Option<&str> {
+    fn part(&self, subject: &FeedSubject) -> Option<&str> {
         let plain = self.description.trim_start_matches("Spot ").trim_start_matches("Preemptible ");
-        plain.strip_prefix(&subject.machine).filter(|_| self.service_regions.contains(&subject.theirs))
+        plain.strip_prefix(&subject.machine).filter(|_| self.service_regions.contains(&subject.provider_key))
     }
 
     /// Price of the last tier, since the first may be free.
-    fn price(&self, unit: &str) -> Result<i128, Trouble> {
+    fn price(&self, unit: &str) -> Result<i128, FeedError> {
         let none = || malformed("a SKU has no rate");
         let expression = &self.pricing_info.last().ok_or_else(none)?.pricing_expression;
         let money = &expression.tiered_rates.last().ok_or_else(none)?.unit_price;
@@ -78,13 +78,16 @@ impl Sku {
     }
 }
 
-pub(super) async fn prices(caller: &mut Caller, subjects: &[Subject]) -> Result<Vec<Found>, Trouble> {
+pub(super) async fn prices(
+    caller: &mut ProviderClient,
+    subjects: &[FeedSubject],
+) -> Result<Vec<PollResult>, FeedError> {
     let (mut token, mut skus) = (String::new(), Vec::new());
     for _ in 0..PAGES_MAX {
         let url =
-            below(&subjects[0].url, SKUS, &[("currencyCode", "USD"), ("pageSize", "5000"), ("pageToken", &token)]);
+            join_url(&subjects[0].url, SKUS, &[("currencyCode", "USD"), ("pageSize", "5000"), ("pageToken", &token)]);
         let request = caller.get(url).await.header("x-goog-api-key", secret::header(&caller.http().key()?)?);
-        let answer = caller.send(request).await?.good()?;
+        let answer = caller.send(request).await?.ensure_success()?;
         // Parse off the async threads, which also serve edges: a page is megabytes.
         let page = tokio::task::spawn_blocking(move || answer.json::<Page>());
         let page = page.await.map_err(|_| malformed("the answer was not read to its end"))??;
@@ -95,10 +98,10 @@ pub(super) async fn prices(caller: &mut Caller, subjects: &[Subject]) -> Result<
             return Ok(subjects.iter().map(both).collect());
         }
     }
-    Err(endless())
+    Err(too_many_pages())
 }
 
-fn machine(skus: &[Sku], subject: &Subject, usage: &str) -> Result<Option<i128>, Trouble> {
+fn machine(skus: &[Sku], subject: &FeedSubject, usage: &str) -> Result<Option<i128>, FeedError> {
     let rate = |part: &str, unit| {
         skus.iter()
             .filter(|sku| sku.category.usage_type == usage && sku.part(subject).is_some_and(|p| p.starts_with(part)))
@@ -112,6 +115,6 @@ fn machine(skus: &[Sku], subject: &Subject, usage: &str) -> Result<Option<i128>,
         // One part at $0 must not hide in a sum that looks like a bargain.
         (Some(core), Some(ram)) if core <= 0 || ram <= 0 => Ok(Some(0)),
         (Some(core), Some(ram)) => Ok(Some(core.saturating_mul(cores).saturating_add(ram.saturating_mul(gib)) / 1000)),
-        _ => Err(Cause::Missing.says(format!("of Core and Ram only one is listed as {usage}"), "check `sku`")),
+        _ => Err(FeedErrorKind::Missing.error(format!("of Core and Ram only one is listed as {usage}"), "check `sku`")),
     }
 }

@@ -1,12 +1,12 @@
 //! Prometheus's HTTP API v1, `query`.
 
-use super::{Caller, Found};
+use super::{PollResult, ProviderClient};
 use crate::decimal;
-use crate::http::{Answer, below};
-use crate::judge::{Said, When};
-use crate::settings::Subject;
+use crate::http::{ProviderResponse, join_url};
+use crate::judge::{ProviderValue, ValueTime};
+use crate::settings::FeedSubject;
 use crate::trace::Measure;
-use crate::trouble::{Cause, Trouble, malformed};
+use crate::trouble::{FeedError, FeedErrorKind, malformed};
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use tidegate_domain::Wall;
 
 /// Stops Thanos from returning partial results when some stores are unreachable. Other servers ignore it.
-pub(crate) const WHOLE: (&str, &str) = ("partial_response", "false");
+pub(crate) const NO_PARTIAL_RESPONSE: (&str, &str) = ("partial_response", "false");
 
 #[derive(Deserialize)]
 struct Envelope<T> {
@@ -33,7 +33,7 @@ struct Data<T> {
 pub(crate) struct Sample(Box<RawValue>, pub(crate) String);
 
 impl Sample {
-    pub(crate) fn at(&self) -> Result<Wall, Trouble> {
+    pub(crate) fn at(&self) -> Result<Wall, FeedError> {
         let ms = decimal::parse(self.0.get()).and_then(|seconds| i64::try_from(seconds / decimal::MILLI).ok());
         ms.map(Wall).ok_or_else(|| malformed("a sample of the answer has no time"))
     }
@@ -44,29 +44,29 @@ struct Series {
     value: Sample,
 }
 
-pub(crate) fn result<'a, T: Deserialize<'a>>(answer: &'a Answer) -> Result<T, Trouble> {
+pub(crate) fn result<'a, T: Deserialize<'a>>(answer: &'a ProviderResponse) -> Result<T, FeedError> {
     Ok(answer.json::<Envelope<T>>()?.data.result)
 }
 
-pub(super) async fn instant(caller: &mut Caller, subject: &Subject, measure: Measure) -> Found {
-    let url = below(&subject.url, "api/v1/query", &[("query", &subject.theirs), WHOLE]);
+pub(super) async fn instant(caller: &mut ProviderClient, subject: &FeedSubject, measure: Measure) -> PollResult {
+    let url = join_url(&subject.url, "api/v1/query", &[("query", &subject.provider_key), NO_PARTIAL_RESPONSE]);
     let request = caller.http().prometheus(Method::GET, url).await?;
-    let answer = caller.send(request).await?.good()?;
+    let answer = caller.send(request).await?.ensure_success()?;
     let samples = match answer.json::<Envelope<IgnoredAny>>()?.data.result_type.as_str() {
         "scalar" => vec![result::<Sample>(&answer)?],
         "vector" => result::<Vec<Series>>(&answer)?.into_iter().map(|series| series.value).collect(),
         _ => {
-            return Err(
-                Cause::Missing.says("the query gives a range or a text", "make it a number, as by sum(rate(…))")
-            );
+            return Err(FeedErrorKind::Missing
+                .error("the query gives a range or a text", "make it a number, as by sum(rate(…))"));
         }
     };
     // An empty result is not zero: a failed scrape must not remove demand.
     let [sample] = &samples[..] else {
         let what = format!("the query gives {} series, not one", samples.len());
-        return Err(Cause::Missing.says(what, "check its labels, and put it into sum(…)"));
+        return Err(FeedErrorKind::Missing.error(what, "check its labels, and put it into sum(…)"));
     };
-    let value = decimal::parse(&sample.1)
-        .ok_or_else(|| Cause::Implausible.says("the query gives NaN or infinity", "look for a division by zero"))?;
-    Ok(vec![Said { measure, value, when: When::Of(sample.at()?) }])
+    let value = decimal::parse(&sample.1).ok_or_else(|| {
+        FeedErrorKind::Implausible.error("the query gives NaN or infinity", "look for a division by zero")
+    })?;
+    Ok(vec![ProviderValue { measure, value, when: ValueTime::MeasuredAt(sample.at()?) }])
 }

@@ -1,27 +1,28 @@
 //! Every feed against every failure.
 
-use crate::rig::{FRESH, Rig, each, facts, now, scaled, truth, until};
+use crate::rig::{FRESH, FeedFixture, each, expected_facts, facts, now, scaled, until};
 use std::time::{Duration, Instant};
 use tidegate_domain::Millis;
 use tidegate_feeds::fake::{Failure, FakeFeeds};
-use tidegate_feeds::{Cause, Kind};
+use tidegate_feeds::{FeedErrorKind, FeedKind};
 
-const PRICES: [Kind; 4] = [Kind::AwsSpot, Kind::AwsOnDemand, Kind::AzurePrices, Kind::GcpPrices];
-const DATED: [Kind; 4] = [Kind::ElectricityMaps, Kind::WattTime, Kind::PrometheusDemand, Kind::PrometheusAvailability];
+const PRICES: [FeedKind; 4] = [FeedKind::AwsSpot, FeedKind::AwsOnDemand, FeedKind::AzurePrices, FeedKind::GcpPrices];
+const DATED: [FeedKind; 4] =
+    [FeedKind::ElectricityMaps, FeedKind::WattTime, FeedKind::PrometheusDemand, FeedKind::PrometheusAvailability];
 const THREE_HOURS: Millis = Millis(3 * 3_600_000);
 
 /// Checks that the failure is reported, no reading is delivered and the feed recovers, both at startup and after login.
-async fn refused(kind: Kind, failure: Failure, cause: Cause) {
+async fn refused(kind: FeedKind, failure: Failure, cause: FeedErrorKind) {
     let timeout = if failure == Failure::Slow { "timeout: 1s" } else { "timeout: 30s" };
-    let mut rig = Rig::new(kind, &[("timeout: 5s", timeout)]).await;
+    let mut rig = FeedFixture::new(kind, &[("timeout: 5s", timeout)]).await;
     for round in 0..2 {
         rig.fake.fail(kind, failure.clone());
         rig.fails(cause).await;
         while let Ok(earlier) = rig.batches.try_recv() {
-            assert_eq!((round, facts(&earlier.readings)), (1, truth(kind)), "{kind:?} {failure:?}");
+            assert_eq!((round, facts(&earlier.readings)), (1, expected_facts(kind)), "{kind:?} {failure:?}");
         }
-        rig.fake.mend(kind);
-        assert_eq!(facts(&rig.next().await), truth(kind));
+        rig.fake.clear_failure(kind);
+        assert_eq!(facts(&rig.next().await), expected_facts(kind));
         let status = rig.status();
         assert!(status.failing.is_empty() && status.failures[&cause] > round, "{status:?}");
         assert!(status.last_success.unwrap() >= status.last_error.unwrap().0);
@@ -29,25 +30,25 @@ async fn refused(kind: Kind, failure: Failure, cause: Cause) {
 }
 
 #[tokio::test]
-async fn a_broken_answer_is_named_yields_nothing_and_is_got_over() {
+async fn broken_response_is_reported_and_feed_recovers() {
     let failures = [
-        (Failure::Throttled(0), Cause::Throttled),
-        (Failure::ServerError, Cause::Server),
-        (Failure::Slow, Cause::Slow),
-        (Failure::Truncated, Cause::Malformed),
-        (Failure::Html, Cause::Malformed),
+        (Failure::Throttled(0), FeedErrorKind::Throttled),
+        (Failure::ServerError, FeedErrorKind::Server),
+        (Failure::Slow, FeedErrorKind::Slow),
+        (Failure::Truncated, FeedErrorKind::Malformed),
+        (Failure::Html, FeedErrorKind::Malformed),
     ];
-    let all = Kind::ALL.into_iter().flat_map(|kind| failures.clone().map(|failure| (kind, failure)));
+    let all = FeedKind::ALL.into_iter().flat_map(|kind| failures.clone().map(|failure| (kind, failure)));
     each(all, |(kind, (failure, cause))| refused(kind, failure, cause)).await;
 }
 
 #[tokio::test]
 async fn retry_after_is_waited_for() {
-    each(Kind::ALL, async |kind| {
-        let (mut rig, start) = (Rig::new(kind, &[]).await, Instant::now());
+    each(FeedKind::ALL, async |kind| {
+        let (mut rig, start) = (FeedFixture::new(kind, &[]).await, Instant::now());
         rig.fake.fail(kind, Failure::Throttled(2));
-        rig.fails(Cause::Throttled).await;
-        rig.fake.mend(kind);
+        rig.fails(FeedErrorKind::Throttled).await;
+        rig.fake.clear_failure(kind);
         rig.next().await;
         assert!(start.elapsed() >= Duration::from_secs(2), "{kind:?}");
     })
@@ -56,11 +57,11 @@ async fn retry_after_is_waited_for() {
 
 #[tokio::test]
 async fn zero_is_refused_where_it_cannot_be_true() {
-    each(Kind::ALL, async |kind| {
-        if PRICES.contains(&kind) || kind == Kind::ElectricityMaps {
-            return refused(kind, Failure::Zero, Cause::Implausible).await;
+    each(FeedKind::ALL, async |kind| {
+        if PRICES.contains(&kind) || kind == FeedKind::ElectricityMaps {
+            return refused(kind, Failure::Zero, FeedErrorKind::Implausible).await;
         }
-        let mut rig = Rig::new(kind, &[]).await;
+        let mut rig = FeedFixture::new(kind, &[]).await;
         rig.fake.fail(kind, Failure::Zero);
         assert_eq!(facts(&rig.next().await), scaled(kind, 0));
     })
@@ -68,12 +69,12 @@ async fn zero_is_refused_where_it_cannot_be_true() {
 }
 
 #[tokio::test]
-async fn a_clock_that_is_hours_off_is_measured_and_taken_out() {
-    each(Kind::ALL.into_iter().flat_map(|kind| [(kind, 7_200_000), (kind, -7_200_000)]), async |(kind, skew)| {
-        let mut rig = Rig::new(kind, &[]).await;
+async fn clock_skew_is_measured_and_corrected() {
+    each(FeedKind::ALL.into_iter().flat_map(|kind| [(kind, 7_200_000), (kind, -7_200_000)]), async |(kind, skew)| {
+        let mut rig = FeedFixture::new(kind, &[]).await;
         rig.fake.fail(kind, Failure::Skew(skew));
         let readings = rig.next().await;
-        assert_eq!(facts(&readings), truth(kind));
+        assert_eq!(facts(&readings), expected_facts(kind));
         let first = &readings[0];
         assert!(first.at <= first.available_at && now() - first.at < Millis(30_000), "{kind:?} {first:?}");
         assert!((FRESH.0..FRESH.0 + 122_000).contains(&(first.fresh_until - first.at).0), "{kind:?} {first:?}");
@@ -83,17 +84,17 @@ async fn a_clock_that_is_hours_off_is_measured_and_taken_out() {
 }
 
 #[tokio::test]
-async fn a_revised_figure_is_handed_on_for_the_same_moment() {
-    each(Kind::ALL, async |kind| {
-        let mut rig = Rig::new(kind, &[]).await;
+async fn revised_value_keeps_its_timestamp() {
+    each(FeedKind::ALL, async |kind| {
+        let mut rig = FeedFixture::new(kind, &[]).await;
         let mut moments = vec![rig.next().await[0].at];
         rig.fake.fail(kind, Failure::Revised);
         if !DATED.contains(&kind) {
-            return assert_eq!(facts(&rig.anew().await), scaled(kind, 11));
+            return assert_eq!(facts(&rig.next_fresh().await), scaled(kind, 11));
         }
         until("a revision", async || (rig.status().revised == 1).then_some(())).await;
         while let Ok(batch) = rig.batches.try_recv() {
-            moments.extend(batch.readings.iter().filter(|r| truth(kind).contains(&r.fact)).map(|r| r.at));
+            moments.extend(batch.readings.iter().filter(|r| expected_facts(kind).contains(&r.fact)).map(|r| r.at));
         }
         let revised = rig.next().await;
         assert_eq!((facts(&revised), Some(&revised[0].at)), (scaled(kind, 11), moments.last()));
@@ -104,13 +105,13 @@ async fn a_revised_figure_is_handed_on_for_the_same_moment() {
 
 #[tokio::test]
 async fn a_cache_frozen_for_three_hours_yields_no_figure_and_hides_no_notice() {
-    each(Kind::ALL, async |kind| {
+    each(FeedKind::ALL, async |kind| {
         if !kind.is_notices() {
-            return refused(kind, Failure::Frozen(THREE_HOURS), Cause::Frozen).await;
+            return refused(kind, Failure::Frozen(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
-        let mut rig = Rig::new(kind, &[]).await;
+        let mut rig = FeedFixture::new(kind, &[]).await;
         rig.fake.fail(kind, Failure::Frozen(THREE_HOURS));
-        rig.fails(Cause::Frozen).await;
+        rig.fails(FeedErrorKind::Frozen).await;
         assert!(rig.next().await[0].fresh_until > now());
     })
     .await;
@@ -118,24 +119,24 @@ async fn a_cache_frozen_for_three_hours_yields_no_figure_and_hides_no_notice() {
 
 #[tokio::test]
 async fn an_old_measurement_is_frozen_and_an_old_price_is_confirmed() {
-    each(Kind::ALL, async |kind| {
+    each(FeedKind::ALL, async |kind| {
         if DATED.contains(&kind) {
-            return refused(kind, Failure::Stuck(THREE_HOURS), Cause::Frozen).await;
+            return refused(kind, Failure::Stuck(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
-        let mut rig = Rig::new(kind, &[]).await;
+        let mut rig = FeedFixture::new(kind, &[]).await;
         rig.fake.fail(kind, Failure::Stuck(THREE_HOURS));
-        assert!(rig.next().await[0].at < rig.anew().await[0].at);
+        assert!(rig.next().await[0].at < rig.next_fresh().await[0].at);
     })
     .await;
 }
 
 #[tokio::test]
-async fn what_freezes_while_it_is_watched_goes_stale() {
-    each(Kind::ALL, async |kind| {
-        let mut rig = Rig::new(kind, &[("600000ms", "500ms")]).await;
+async fn feed_that_freezes_goes_stale() {
+    each(FeedKind::ALL, async |kind| {
+        let mut rig = FeedFixture::new(kind, &[("600000ms", "500ms")]).await;
         rig.next().await;
         rig.fake.fail(kind, Failure::Frozen(Millis(0)));
-        rig.fails(Cause::Frozen).await;
+        rig.fails(FeedErrorKind::Frozen).await;
     })
     .await;
 }
@@ -143,11 +144,11 @@ async fn what_freezes_while_it_is_watched_goes_stale() {
 #[tokio::test]
 async fn pages_and_bodies_are_bounded() {
     let endless = PRICES.map(|kind| (kind, Failure::Endless, "50 pages"));
-    let huge = [(Kind::GcpPrices, Failure::Huge, "32 MiB"), (Kind::GcpNotices, Failure::Huge, "4 MiB")];
-    each(endless.into_iter().chain(huge), async |(kind, failure, words)| {
-        let rig = Rig::new(kind, &[]).await;
+    let huge = [(FeedKind::GcpPrices, Failure::Huge, "32 MiB"), (FeedKind::GcpNotices, Failure::Huge, "4 MiB")];
+    each(endless.into_iter().chain(huge), async |(kind, failure, fragment)| {
+        let rig = FeedFixture::new(kind, &[]).await;
         rig.fake.fail(kind, failure);
-        assert!(rig.fails(Cause::Malformed).await.what.contains(words));
+        assert!(rig.fails(FeedErrorKind::Malformed).await.what.contains(fragment));
         assert!(rig.batches.is_empty());
     })
     .await;
@@ -155,13 +156,13 @@ async fn pages_and_bodies_are_bounded() {
 
 #[tokio::test]
 async fn no_redirect_and_no_link_leads_to_another_host() {
-    each(Kind::ALL, async |kind| {
+    each(FeedKind::ALL, async |kind| {
         let other = FakeFeeds::start().await.unwrap();
-        refused(kind, Failure::Redirect(other.url(kind)), Cause::Refused).await;
-        if kind == Kind::AzurePrices {
-            let mut rig = Rig::new(kind, &[]).await;
+        refused(kind, Failure::Redirect(other.url(kind)), FeedErrorKind::Refused).await;
+        if kind == FeedKind::AzurePrices {
+            let mut rig = FeedFixture::new(kind, &[]).await;
             rig.fake.fail(kind, Failure::Edited(rig.fake.url(kind), other.url(kind)));
-            assert_eq!(facts(&rig.next().await), truth(kind));
+            assert_eq!(facts(&rig.next().await), expected_facts(kind));
         }
         assert_eq!(other.requests(kind), 0);
     })
@@ -169,29 +170,30 @@ async fn no_redirect_and_no_link_leads_to_another_host() {
 }
 
 #[tokio::test]
-async fn another_unit_method_or_place_and_what_is_absurd_are_refused() {
+async fn wrong_unit_method_region_or_range_is_rejected() {
     let edits = [
-        (Kind::AwsSpot, ">0.0416<", ">0.0<"),
-        (Kind::AwsSpot, ">0.0416<", ">41600<"),
-        (Kind::AwsOnDemand, "USD", "CNY"),
-        (Kind::AzurePrices, "USD", "EUR"),
-        (Kind::AzurePrices, "1 Hour", "1/Month"),
-        (Kind::GcpPrices, "USD", "EUR"),
-        (Kind::GcpPrices, "GiBy.h", "GiBy.mo"),
-        (Kind::ElectricityMaps, "lifecycle", "direct"),
-        (Kind::ElectricityMaps, "north-1", "FR"),
-        (Kind::ElectricityMaps, ":302.5", ":302500"),
-        (Kind::ElectricityMaps, "datetime\":\"20", "datetime\":\"24"),
-        (Kind::WattTime, "co2_moer", "co2_aoer"),
-        (Kind::WattTime, "lbs_co2_per_mwh", "percentile"),
-        (Kind::PrometheusDemand, "\"120.25", "\"NaN"),
-        (Kind::PrometheusDemand, "\"120.25", "\"-1"),
+        (FeedKind::AwsSpot, ">0.0416<", ">0.0<"),
+        (FeedKind::AwsSpot, ">0.0416<", ">41600<"),
+        (FeedKind::AwsOnDemand, "USD", "CNY"),
+        (FeedKind::AzurePrices, "USD", "EUR"),
+        (FeedKind::AzurePrices, "1 Hour", "1/Month"),
+        (FeedKind::GcpPrices, "USD", "EUR"),
+        (FeedKind::GcpPrices, "GiBy.h", "GiBy.mo"),
+        (FeedKind::ElectricityMaps, "lifecycle", "direct"),
+        (FeedKind::ElectricityMaps, "north-1", "FR"),
+        (FeedKind::ElectricityMaps, ":302.5", ":302500"),
+        (FeedKind::ElectricityMaps, "datetime\":\"20", "datetime\":\"24"),
+        (FeedKind::WattTime, "co2_moer", "co2_aoer"),
+        (FeedKind::WattTime, "lbs_co2_per_mwh", "percentile"),
+        (FeedKind::PrometheusDemand, "\"120.25", "\"NaN"),
+        (FeedKind::PrometheusDemand, "\"120.25", "\"-1"),
     ];
-    each(edits, |(kind, old, new)| refused(kind, Failure::Edited(old.into(), new.into()), Cause::Implausible)).await;
+    each(edits, |(kind, old, new)| refused(kind, Failure::Edited(old.into(), new.into()), FeedErrorKind::Implausible))
+        .await;
 }
 
 #[tokio::test]
-async fn a_key_that_an_answer_repeats_is_not_quoted() {
+async fn key_echoed_in_a_response_is_not_quoted() {
     let echo = Failure::Edited("\"skus\":".into(), "\"skus\":\"fake-secret-0\",\"rest\":".into());
-    refused(Kind::GcpPrices, echo, Cause::Malformed).await;
+    refused(FeedKind::GcpPrices, echo, FeedErrorKind::Malformed).await;
 }

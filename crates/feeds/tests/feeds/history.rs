@@ -1,13 +1,15 @@
 //! The on-disk ring, and the files exported from a history.
 
-use crate::rig::{BOUND, load, truth, until};
+use crate::rig::{BOUND, expected_facts, load, until};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use tidegate_domain::{Millis, PicoDollars, Reading, RegionName, Term, Wall};
+use tidegate_domain::{CostTerm, FeedReading, Millis, PicoDollars, RegionName, Wall};
 use tidegate_feeds::fake::{Failure, FakeFeeds};
-use tidegate_feeds::{Cause, CostRecord, History, HistorySettings, Kind, RingReader, write_focus, write_trace};
+use tidegate_feeds::{
+    CostRecord, FeedErrorKind, FeedKind, History, HistorySettings, RingReader, write_focus, write_trace,
+};
 
 const HOUR: i64 = 3_600_000;
 /// 2025-12-31T23:00:00Z.
@@ -24,10 +26,10 @@ impl Drop for Process {
 }
 
 /// Readings that cycle through every kind of fact.
-pub(crate) fn readings(from: i64, step: i64, count: i64) -> Vec<Reading> {
-    let facts: Vec<_> = Kind::ALL.into_iter().flat_map(truth).collect();
+pub(crate) fn readings(from: i64, step: i64, count: i64) -> Vec<FeedReading> {
+    let facts: Vec<_> = FeedKind::ALL.into_iter().flat_map(expected_facts).collect();
     let reading =
-        |(at, fact)| Reading { fact, at: Wall(at - 1500), available_at: Wall(at), fresh_until: Wall(at + HOUR) };
+        |(at, fact)| FeedReading { fact, at: Wall(at - 1500), available_at: Wall(at), fresh_until: Wall(at + HOUR) };
     (0..count).map(|n| from + n * step).zip(facts.into_iter().cycle()).map(reading).collect()
 }
 
@@ -41,11 +43,11 @@ pub(crate) fn costs(end: i64) -> Vec<CostRecord> {
         term,
         cost: PicoDollars(123_456_789_012_345 >> (term as u32 * 5)),
     };
-    Term::ALL.map(record).into()
+    CostTerm::ALL.map(record).into()
 }
 
 /// Checks the behaviour that all history backends share.
-pub(crate) async fn keeps_what_it_is_given(history: &History, t0: i64) {
+pub(crate) async fn assert_round_trip(history: &History, t0: i64) {
     let all = readings(t0, 1001, 40);
     history.record_readings(&all);
     history.record_costs(&costs(t0));
@@ -66,7 +68,7 @@ fn open(directory: &Path) -> History {
     History::open(&HistorySettings::default(), directory, "one").unwrap()
 }
 
-fn kept(directory: &Path) -> Vec<Reading> {
+fn stored_readings(directory: &Path) -> Vec<FeedReading> {
     RingReader::new(directory).readings(Wall(i64::MIN), Wall(i64::MAX)).unwrap()
 }
 
@@ -75,17 +77,17 @@ fn bytes(directory: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn the_ring_keeps_what_it_is_given_and_has_one_writer() {
+async fn ring_round_trips_and_allows_one_writer() {
     let directory = tempfile::tempdir().unwrap();
     let history = open(directory.path());
-    keeps_what_it_is_given(&history, T0 - 5000).await;
+    assert_round_trip(&history, T0 - 5000).await;
     assert!(
         History::open(&HistorySettings::default(), directory.path(), "two").unwrap_err().what.contains("has a writer")
     );
 }
 
 #[tokio::test]
-async fn ring_trace_and_focus_are_written_as_ever() {
+async fn ring_trace_and_focus_match_golden_files() {
     let (directory, golden) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("golden"));
     let (history, all, records) = (open(directory.path()), readings(T0, 1000, 13), costs(T0 + HOUR));
     history.record_readings(&all);
@@ -99,11 +101,11 @@ async fn ring_trace_and_focus_are_written_as_ever() {
             fs::read_to_string(golden.join(name)).unwrap()
         );
     }
-    assert_eq!(kept(&golden), all);
+    assert_eq!(stored_readings(&golden), all);
 }
 
 #[tokio::test]
-async fn a_tail_torn_at_any_byte_or_a_flipped_bit_costs_its_own_line() {
+async fn torn_tail_or_flipped_bit_loses_only_that_line() {
     let directory = tempfile::tempdir().unwrap();
     let (history, all, file) = (open(directory.path()), readings(T0, 1, 3), directory.path().join(FILE));
     history.record_readings(&all[..2]);
@@ -115,17 +117,17 @@ async fn a_tail_torn_at_any_byte_or_a_flipped_bit_costs_its_own_line() {
         flipped[at] ^= 1;
         for damaged in [&flipped[..], &whole[..at]] {
             fs::write(&file, damaged).unwrap();
-            assert_eq!(kept(directory.path()), all[..1]);
+            assert_eq!(stored_readings(directory.path()), all[..1]);
         }
         history.record_readings(&all[2..]);
         history.flush().await.unwrap();
-        assert_eq!(kept(directory.path()), [all[0].clone(), all[2].clone()]);
+        assert_eq!(stored_readings(directory.path()), [all[0].clone(), all[2].clone()]);
     }
 }
 
 #[tokio::test]
 #[cfg(target_os = "linux")]
-async fn what_a_full_disk_refuses_waits_and_is_kept_once() {
+async fn write_to_a_full_disk_is_retried_without_duplicates() {
     let directory = tempfile::tempdir().unwrap();
     let (history, all) = (open(directory.path()), readings(T0 - 5, 1, 10));
     std::os::unix::fs::symlink("/dev/full", directory.path().join(FILE)).unwrap();
@@ -134,11 +136,11 @@ async fn what_a_full_disk_refuses_waits_and_is_kept_once() {
     assert_eq!(history.readings(Wall(0), Wall(T0 - 1)).await.unwrap(), all[..4]);
     fs::remove_file(directory.path().join(FILE)).unwrap();
     until("it is written", async || history.flush().await.ok()).await;
-    assert_eq!(kept(directory.path()), all);
+    assert_eq!(stored_readings(directory.path()), all);
 }
 
 #[tokio::test]
-async fn the_oldest_hours_make_room_and_readings_push_out_no_costs() {
+async fn oldest_hours_are_evicted_and_readings_never_evict_costs() {
     let directory = tempfile::tempdir().unwrap();
     let settings = load(directory.path(), "history: { directory: ring, maxSize: 1MiB }").unwrap();
     let (history, ring) =
@@ -148,7 +150,7 @@ async fn the_oldest_hours_make_room_and_readings_push_out_no_costs() {
     history.record_readings(&all);
     history.flush().await.unwrap();
     assert!((450 << 10..=512 << 10).contains(&bytes(&ring.join("readings"))));
-    assert!(all.ends_with(&kept(&ring)));
+    assert!(all.ends_with(&stored_readings(&ring)));
     history.record_readings(&readings(T0 + 30 * HOUR, 1, 8000));
     assert_eq!(history.flush().await.unwrap_err().fix, "raise `maxSize`");
     assert!(history.status().dropped > 0 && bytes(&ring.join("readings")) <= 512 << 10);
@@ -160,7 +162,7 @@ async fn the_oldest_hours_make_room_and_readings_push_out_no_costs() {
 async fn a_writer_is_read_while_it_writes_and_a_kill_loses_nothing_that_was_flushed() {
     if let Some(directory) = std::env::var_os("TIDEGATE_TEST_RING") {
         let (history, start) = (open(directory.as_ref()), std::time::Instant::now());
-        let mut count = kept(directory.as_ref()).len() as i64;
+        let mut count = stored_readings(directory.as_ref()).len() as i64;
         while start.elapsed() < BOUND {
             history.record_readings(&readings(T0 + count * 10_000, 10_000, 50));
             history.flush().await.unwrap();
@@ -180,7 +182,7 @@ async fn a_writer_is_read_while_it_writes_and_a_kill_loses_nothing_that_was_flus
         let live = RingReader::new(directory.path()).readings(Wall(T0 + (first as i64 - 50) * 10_000), Wall(i64::MAX));
         assert!(live.unwrap().len() >= 50);
         drop(writer);
-        let all = kept(directory.path());
+        let all = stored_readings(directory.path());
         assert!(all.len() >= flushed.last().unwrap_or(first));
         assert!(all.iter().zip(0..).all(|(reading, n)| reading.available_at == Wall(T0) + Millis(n * 10_000)));
     }
@@ -189,15 +191,15 @@ async fn a_writer_is_read_while_it_writes_and_a_kill_loses_nothing_that_was_flus
 #[tokio::test]
 async fn a_remote_write_is_tried_again_unless_it_is_refused() {
     let (fake, directory, kind) =
-        (FakeFeeds::start().await.unwrap(), tempfile::tempdir().unwrap(), Kind::PrometheusDemand);
+        (FakeFeeds::start().await.unwrap(), tempfile::tempdir().unwrap(), FeedKind::PrometheusDemand);
     let spec = format!("history: {{ prometheus: {{ writeUrl: '{0}/none', queryUrl: '{0}' }} }}", fake.url(kind));
     let history = History::open(&load(directory.path(), &spec).unwrap().history, directory.path(), "one").unwrap();
     fake.fail(kind, Failure::ServerError);
     history.record_readings(&readings(T0, 1, 3));
-    assert_eq!(history.flush().await.unwrap_err().cause, Cause::Server);
-    assert_eq!(history.readings(Wall(T0), Wall(T0 + 9)).await.unwrap_err().cause, Cause::Server);
+    assert_eq!(history.flush().await.unwrap_err().cause, FeedErrorKind::Server);
+    assert_eq!(history.readings(Wall(T0), Wall(T0 + 9)).await.unwrap_err().cause, FeedErrorKind::Server);
     assert_eq!((history.status().waiting, history.status().dropped), (3, 0));
-    fake.mend(kind);
+    fake.clear_failure(kind);
     until("the write is dropped", async || (history.status().dropped == 3).then_some(())).await;
     assert!(history.flush().await.unwrap_err().fix.contains("writeUrl"));
 }

@@ -1,11 +1,11 @@
 //! History and queries with the real Prometheus.
 
-use crate::history::{Process, keeps_what_it_is_given, readings};
-use crate::rig::{load, now, truth, until};
+use crate::history::{Process, assert_round_trip, readings};
+use crate::rig::{expected_facts, load, now, until};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use tidegate_feeds::{Cause, Feeds, History, Kind};
+use tidegate_feeds::{FeedErrorKind, FeedKind, Feeds, History};
 
 /// Starts Prometheus and returns the process and its URL.
 fn prometheus(directory: &Path) -> Option<(Process, String)> {
@@ -44,19 +44,22 @@ async fn a_real_prometheus_keeps_history_and_answers_feeds() {
     let settings = load(directory.path(), &spec).unwrap();
     let (history, start) = (History::open(&settings.history, directory.path(), "one").unwrap(), now());
     until("it is ready", async || history.readings(start, start + tidegate_domain::Millis(1)).await.ok()).await;
-    keeps_what_it_is_given(&history, start.0 - 60_000).await;
+    assert_round_trip(&history, start.0 - 60_000).await;
 
     let (feeds, mut batches) = Feeds::start(&settings.feeds).unwrap();
-    until("all subjects are polled", async || (feeds.status()[0].failing.len() == 3 && batches.len() == 2).then_some(())).await;
+    until("all subjects are polled", async || {
+        (feeds.status()[0].failing.len() == 3 && batches.len() == 2).then_some(())
+    })
+    .await;
     while let Ok(batch) = batches.try_recv() {
-        assert_eq!(batch.readings[0].fact, truth(Kind::named(&batch.feed).unwrap())[0]);
+        assert_eq!(batch.readings[0].fact, expected_facts(FeedKind::named(&batch.feed).unwrap())[0]);
     }
-    let causes: Vec<_> = feeds.status()[0].failing.values().map(|trouble| trouble.cause).collect();
-    assert_eq!(causes, [Cause::Refused, Cause::Missing, Cause::Implausible]);
+    let causes: Vec<_> = feeds.status()[0].failing.values().map(|error| error.cause).collect();
+    assert_eq!(causes, [FeedErrorKind::Refused, FeedErrorKind::Missing, FeedErrorKind::Implausible]);
 
     // Samples that are too old for Prometheus are dropped and block nothing.
     history.record_readings(&readings(start.0 - 86_400_000, 1, 1));
-    assert_eq!(history.flush().await.unwrap_err().cause, Cause::Refused);
+    assert_eq!(history.flush().await.unwrap_err().cause, FeedErrorKind::Refused);
     history.record_readings(&readings(start.0, 1, 1));
     until("writing resumes", async || history.flush().await.ok()).await;
     assert_eq!((history.status().written, history.status().dropped), (62, 1));

@@ -3,18 +3,20 @@
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tempfile::TempDir;
-use tidegate_domain::{CarbonMethod, Fact, MilliRps, Millis, Name, PicoDollars, Reading, RegionName, Signal, Wall};
+use tidegate_domain::{
+    CarbonMethod, FeedFact, FeedReading, FeedValue, MilliRps, Millis, Name, PicoDollars, RegionName, Wall,
+};
 use tidegate_feeds::fake::FakeFeeds;
-use tidegate_feeds::{Batch, Cause, FeedStatus, Feeds, Kind, Settings, SettingsError, Trouble};
+use tidegate_feeds::{FeedError, FeedErrorKind, FeedKind, FeedStatus, Feeds, ReadingBatch, Settings, SettingsError};
 use tokio::sync::mpsc::Receiver;
 
 pub(crate) const REGION: &str = "cloud/north-1";
 pub(crate) const FRESH: Millis = Millis(600_000);
 pub(crate) const BOUND: Duration = Duration::from_secs(40);
-const ON_DEMAND: Signal = Signal::OnDemand(PicoDollars(115_200_000_000));
-const SPOT: Signal = Signal::Spot(PicoDollars(41_600_000_000));
-const AVERAGE: Signal = Signal::Carbon(302_500, CarbonMethod::AverageLifecycle);
-const MARGINAL: Signal = Signal::Carbon(453_590, CarbonMethod::Marginal);
+const ON_DEMAND: FeedValue = FeedValue::OnDemand(PicoDollars(115_200_000_000));
+const SPOT: FeedValue = FeedValue::Spot(PicoDollars(41_600_000_000));
+const AVERAGE: FeedValue = FeedValue::Carbon(302_500, CarbonMethod::AverageLifecycle);
+const MARGINAL: FeedValue = FeedValue::Carbon(453_590, CarbonMethod::Marginal);
 
 pub(crate) fn now() -> Wall {
     Wall(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64)
@@ -37,41 +39,51 @@ pub(crate) fn load(directory: &Path, spec: &str) -> Result<Settings, SettingsErr
     Settings::load(&file)
 }
 
-pub(crate) fn of_region(signal: Signal) -> Fact {
-    Fact::Region(RegionName::new(REGION).unwrap(), signal)
+pub(crate) fn of_region(signal: FeedValue) -> FeedFact {
+    FeedFact::Region(RegionName::new(REGION).unwrap(), signal)
 }
 
 /// The facts that a fixture of this kind should report.
-pub(crate) fn truth(kind: Kind) -> Vec<Fact> {
+pub(crate) fn expected_facts(kind: FeedKind) -> Vec<FeedFact> {
     match kind {
-        Kind::AwsSpot => vec![of_region(SPOT)],
-        Kind::AwsOnDemand => vec![of_region(ON_DEMAND)],
-        Kind::AzurePrices | Kind::GcpPrices => vec![of_region(ON_DEMAND), of_region(SPOT)],
-        Kind::ElectricityMaps => vec![of_region(AVERAGE)],
-        Kind::WattTime => vec![of_region(MARGINAL)],
-        Kind::AwsNotices | Kind::AzureNotices | Kind::GcpNotices => vec![Fact::Eviction { endpoint: "web-1".into() }],
-        Kind::PrometheusAvailability => vec![of_region(Signal::Available(true))],
-        Kind::PrometheusDemand => {
-            vec![Fact::Demand { class: "payroll/eu".into(), group: Name::new("de").unwrap(), load: MilliRps(120_250) }]
+        FeedKind::AwsSpot => vec![of_region(SPOT)],
+        FeedKind::AwsOnDemand => vec![of_region(ON_DEMAND)],
+        FeedKind::AzurePrices | FeedKind::GcpPrices => vec![of_region(ON_DEMAND), of_region(SPOT)],
+        FeedKind::ElectricityMaps => vec![of_region(AVERAGE)],
+        FeedKind::WattTime => vec![of_region(MARGINAL)],
+        FeedKind::AwsNotices | FeedKind::AzureNotices | FeedKind::GcpNotices => {
+            vec![FeedFact::Eviction { endpoint: "web-1".into() }]
+        }
+        FeedKind::PrometheusAvailability => vec![of_region(FeedValue::Available(true))],
+        FeedKind::PrometheusDemand => {
+            vec![FeedFact::Demand {
+                class: "payroll/eu".into(),
+                group: Name::new("de").unwrap(),
+                load: MilliRps(120_250),
+            }]
         }
     }
 }
 
 /// The expected facts, with every value scaled by `tenths` / 10.
-pub(crate) fn scaled(kind: Kind, tenths: u64) -> Vec<Fact> {
-    let mut all = truth(kind);
+pub(crate) fn scaled(kind: FeedKind, tenths: u64) -> Vec<FeedFact> {
+    let mut all = expected_facts(kind);
     for fact in &mut all {
         match fact {
-            Fact::Region(_, Signal::OnDemand(price) | Signal::Spot(price)) => *price = price.part(tenths, 10),
-            Fact::Region(_, Signal::Carbon(n, _)) | Fact::Demand { load: MilliRps(n), .. } => *n = *n * tenths / 10,
-            Fact::Region(_, Signal::Available(is)) => *is = tenths > 0,
-            Fact::Eviction { .. } => {}
+            FeedFact::Region(_, FeedValue::OnDemand(price) | FeedValue::Spot(price)) => {
+                *price = price.mul_div(tenths, 10)
+            }
+            FeedFact::Region(_, FeedValue::Carbon(n, _)) | FeedFact::Demand { load: MilliRps(n), .. } => {
+                *n = *n * tenths / 10
+            }
+            FeedFact::Region(_, FeedValue::Available(is)) => *is = tenths > 0,
+            FeedFact::Eviction { .. } => {}
         }
     }
     all
 }
 
-pub(crate) fn facts(readings: &[Reading]) -> Vec<Fact> {
+pub(crate) fn facts(readings: &[FeedReading]) -> Vec<FeedFact> {
     readings.iter().map(|reading| reading.fact.clone()).collect()
 }
 
@@ -84,31 +96,31 @@ pub(crate) async fn each<T, F: Future<Output = ()> + 'static>(all: impl IntoIter
     }
 }
 
-pub(crate) struct Rig {
+pub(crate) struct FeedFixture {
     pub(crate) fake: FakeFeeds,
     pub(crate) directory: TempDir,
-    pub(crate) batches: Receiver<Batch>,
+    pub(crate) batches: Receiver<ReadingBatch>,
     feeds: Feeds,
 }
 
-impl Rig {
+impl FeedFixture {
     /// `edits` are applied to the settings file. Tests are single-threaded, so nothing is polled until the caller next
     /// awaits.
-    pub(crate) async fn new(kind: Kind, edits: &[(&str, &str)]) -> Self {
+    pub(crate) async fn new(kind: FeedKind, edits: &[(&str, &str)]) -> Self {
         let subject = match kind {
-            Kind::PrometheusDemand => "payroll/eu@de",
+            FeedKind::PrometheusDemand => "payroll/eu@de",
             _ if kind.is_notices() => "web-1",
             _ => REGION,
         };
         Self::of(kind, &[subject], edits).await
     }
 
-    pub(crate) async fn of(kind: Kind, subjects: &[&str], edits: &[(&str, &str)]) -> Self {
+    pub(crate) async fn of(kind: FeedKind, subjects: &[&str], edits: &[(&str, &str)]) -> Self {
         let (fake, directory) = (FakeFeeds::start().await.unwrap(), tempfile::tempdir().unwrap());
-        for signal in [ON_DEMAND, SPOT, AVERAGE, MARGINAL, Signal::Available(true)] {
+        for signal in [ON_DEMAND, SPOT, AVERAGE, MARGINAL, FeedValue::Available(true)] {
             fake.set(REGION, signal);
         }
-        fake.set("cloud/south-1", Signal::Spot(PicoDollars::DOLLAR));
+        fake.set("cloud/south-1", FeedValue::Spot(PicoDollars::DOLLAR));
         fake.set_demand("payroll/eu@de", MilliRps(120_250));
         fake.evict("web-1", Millis(120_000));
         let file = fake.write_settings(directory.path(), &[(kind, subjects)], Millis(200), FRESH).unwrap();
@@ -128,20 +140,20 @@ impl Rig {
         self.feeds.status().remove(0)
     }
 
-    pub(crate) async fn next(&mut self) -> Vec<Reading> {
+    pub(crate) async fn next(&mut self) -> Vec<FeedReading> {
         let batch = tokio::time::timeout(BOUND, self.batches.recv()).await;
         batch.unwrap_or_else(|_| panic!("nothing came: {:?}", self.status())).unwrap().readings
     }
 
     /// Readings from a poll that began after this call.
-    pub(crate) async fn anew(&mut self) -> Vec<Reading> {
+    pub(crate) async fn next_fresh(&mut self) -> Vec<FeedReading> {
         while self.batches.try_recv().is_ok() {}
         self.next().await;
         self.next().await
     }
 
-    pub(crate) async fn fails(&self, cause: Cause) -> Trouble {
+    pub(crate) async fn fails(&self, cause: FeedErrorKind) -> FeedError {
         let what = format!("{} fails as {cause:?}", self.status().name);
-        until(&what, async || self.status().failing.into_values().find(|trouble| trouble.cause == cause)).await
+        until(&what, async || self.status().failing.into_values().find(|error| error.cause == cause)).await
     }
 }

@@ -17,7 +17,7 @@ async fn the_example_loads_once_its_keys_are_there() {
 }
 
 #[tokio::test]
-async fn every_fault_is_told_with_file_line_field_and_fix() {
+async fn every_error_has_file_line_field_and_fix() {
     let directory = tempfile::tempdir().unwrap();
     FakeFeeds::start().await.unwrap().write_keys(directory.path()).unwrap();
     let spec = "feeds:
@@ -35,7 +35,7 @@ async fn every_fault_is_told_with_file_line_field_and_fix() {
         - { region: aws/a }
     - { kind: gcp-notices, subjects: [{ endpoint: a }, { endpoint: b }] }
   history: { maxSize: much }";
-    let faults = load(directory.path(), spec).unwrap_err().0;
+    let errors = load(directory.path(), spec).unwrap_err().0;
     let wanted = [
         ("6: spec.feeds[0].kind", "use one of aws-spot"),
         ("7: spec.feeds[1].keyFile", "add it"),
@@ -50,19 +50,20 @@ async fn every_fault_is_told_with_file_line_field_and_fix() {
         ("18: spec.feeds[3].subjects[1].url", "give each its own"),
         ("19: spec.history.maxSize", "512MiB"),
     ];
-    assert_eq!(faults.len(), wanted.len(), "{faults:#?}");
-    for (fault, (place, fix)) in faults.iter().zip(wanted) {
-        assert!(fault.contains(&format!("signals.yaml:{place}: ")) && fault.contains(fix), "{fault}");
-        assert!(!fault.contains("hunter2"));
+    assert_eq!(errors.len(), wanted.len(), "{errors:#?}");
+    for (error, (place, fix)) in errors.iter().zip(wanted) {
+        assert!(error.contains(&format!("signals.yaml:{place}: ")) && error.contains(fix), "{error}");
+        assert!(!error.contains("hunter2"));
     }
 }
 
 #[test]
-fn a_key_that_is_written_in_is_refused_and_not_repeated() {
+fn inline_key_is_rejected_and_not_echoed() {
     let directory = tempfile::tempdir().unwrap();
-    let said = load(directory.path(), "feeds:\n    - kind: watttime\n      password: hunter2").unwrap_err().to_string();
-    assert!(["signals.yaml:7", "password", "keyFile"].iter().all(|part| said.contains(part)), "{said}");
-    assert!(!said.contains("hunter2"));
+    let message =
+        load(directory.path(), "feeds:\n    - kind: watttime\n      password: hunter2").unwrap_err().to_string();
+    assert!(["signals.yaml:7", "password", "keyFile"].iter().all(|part| message.contains(part)), "{message}");
+    assert!(!message.contains("hunter2"));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Estimates for a hypothetical outage: which pods would have to start, and when the last one would serve traffic.
 
 use tidegate_domain::{
-    ClusterObservation, CycleOutput, Fleet, Millis, Plan, PodPool, PodStart, PodView, PoolIx, PoolObservation, Scaler,
-    View,
+    ClusterObservation, CycleOutput, Fleet, Millis, Observations, Plan, PodPool, PodStart, PodView, PoolIx,
+    PoolObservation, Scaler,
 };
 
 /// Time for probe reports to form a quorum, and for proxies to apply new weights.
@@ -10,7 +10,7 @@ const PROPAGATION: Millis = Millis(2_000);
 
 /// Observations in which every cluster is reachable and every pool has the replicas of `plan` ready. Pools that
 /// Tidegate does not scale are assumed to have enough.
-pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> View {
+pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> Observations {
     let observe = |(pool, of): (PoolIx, &PodPool)| {
         let unlimited = fleet.cluster_of(pool).pods_max;
         let replicas = plan.and_then(|plan| plan.replicas_of(pool)).unwrap_or(0);
@@ -19,19 +19,19 @@ pub(crate) fn assumed_view(fleet: &Fleet, plan: Option<&Plan>) -> View {
         PoolObservation { fresh: true, replicas, ready, running: replicas, has_address: true, ..Default::default() }
     };
     let clusters = vec![ClusterObservation::default(); fleet.kubernetes.clusters.len()];
-    View {
+    Observations {
         pods: PodView { clusters, pools: fleet.pools().map(observe).collect(), ..Default::default() },
         ..Default::default()
     }
 }
 
 /// The pods that `output` needs for displaced load and that `view` does not have. Standby does not count.
-pub(crate) fn pod_starts(fleet: &Fleet, view: &View, output: &CycleOutput) -> Vec<PodStart> {
+pub(crate) fn pod_starts(fleet: &Fleet, view: &Observations, output: &CycleOutput) -> Vec<PodStart> {
     let missing = |(pool, _): (PoolIx, &PodPool)| {
         let (report, ready) = (output.report.pools.get(pool.at())?, view.pods.pools.get(pool.at())?.ready);
         let wanted = output.state.plan.as_ref()?.replicas_of(pool)?;
         let pods = (report.serving + report.incoming).min(wanted).saturating_sub(ready);
-        (pods > 0).then_some(PodStart { pool, ready, pods, takes: Millis(0) })
+        (pods > 0).then_some(PodStart { pool, ready, pods, duration: Millis(0) })
     };
     let starts: Vec<PodStart> = fleet.pools().filter_map(missing).collect();
     let timed = |start: &PodStart| {
@@ -41,7 +41,7 @@ pub(crate) fn pod_starts(fleet: &Fleet, view: &View, output: &CycleOutput) -> Ve
         let check = &fleet.services[fleet.classes[placement.classes[0].at()].service.at()].check;
         let detection = check.interval.0 * (u64::from(check.unhealthy_after) + 1) + check.timeout.0;
         let starting = (queue * 1_000).div_ceil(u64::from(cluster.start_rate.max(1))) + placement.start_time.0;
-        PodStart { takes: Millis(detection + starting + PROPAGATION.0), ..*start }
+        PodStart { duration: Millis(detection + starting + PROPAGATION.0), ..*start }
     };
     starts.iter().map(timed).collect()
 }
@@ -50,13 +50,13 @@ pub(crate) fn pod_starts(fleet: &Fleet, view: &View, output: &CycleOutput) -> Ve
 pub(crate) fn late(fleet: &Fleet, starts: &[PodStart]) -> Vec<String> {
     let message = |start: &PodStart| {
         let placement = fleet.placement_of(start.pool);
-        let limit = placement.move_within.filter(|limit| start.takes > *limit)?;
+        let limit = placement.move_within.filter(|limit| start.duration > *limit)?;
         Some(format!(
             "{}: starting {} pods in {} takes about {}, longer than moveWithin ({limit}); raise `standby` or the cluster's start rate",
             placement.name,
             start.pods,
             fleet.cluster_of(start.pool).name,
-            start.takes
+            start.duration
         ))
     };
     starts.iter().filter_map(message).collect()

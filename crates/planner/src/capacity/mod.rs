@@ -15,41 +15,41 @@ mod workers;
 pub(crate) use estimate::{assumed_view, late, pod_starts};
 pub use supply::is_forbidden;
 
-use crate::place::{Ground, Question};
+use crate::place::{PlanQuery, PlanningContext};
 use crate::pods::Assume;
 use need::Needs;
 use scale::Sizer;
-use tidegate_domain::{CycleOutput, Plan, Reason, Report, State};
+use tidegate_domain::{CycleOutput, CycleReport, Plan, PlannerState, Reason};
 
 /// Adds the wanted replicas, their explanation and their alarms to `output`, which holds this cycle's weights.
-pub(crate) fn size(q: Question, output: &mut CycleOutput, plan_weights: fn(Question) -> CycleOutput) {
+pub(crate) fn size(q: PlanQuery, output: &mut CycleOutput, plan_weights: fn(PlanQuery) -> CycleOutput) {
     let Some(mut plan) = output.state.plan.take() else { return };
     plan.replicas = q.state.plan.as_ref().map(|p| p.replicas.clone()).unwrap_or_default();
-    let state = State { plan: Some(plan.clone()), pools: q.state.pools.clone(), ..output.state.clone() };
-    let finished = Question { state: &state, assume: Assume::MovesFinished, ..q };
+    let state = PlannerState { plan: Some(plan.clone()), pools: q.state.pools.clone(), ..output.state.clone() };
+    let finished = PlanQuery { state: &state, assume: Assume::MovesFinished, ..q };
     let goal = plan_weights(finished).state.plan.unwrap_or_default();
-    let g = Ground::lay(finished);
+    let cx = PlanningContext::build(finished);
 
-    let needs = Needs::of(&g, &plan, &goal);
-    let mut sizer = Sizer::new(&g, &needs);
+    let needs = Needs::of(&cx, &plan, &goal);
+    let mut sizer = Sizer::new(&cx, &needs);
     sizer.run();
-    output.report.alarms.extend(problems::alarms(&g, &needs, &sizer));
+    output.report.alarms.extend(problems::alarms(&cx, &needs, &sizer));
     output.report.alarms.sort();
-    explain_waits(&g, &plan, &goal, &mut output.report);
+    explain_waits(&cx, &plan, &goal, &mut output.report);
     (plan.replicas, output.state.pools, output.report.pools) = sizer.finish();
     output.state.plan = Some(plan);
 }
 
 /// If a move is waiting for pods, reports that instead of a capacity limit in other regions.
-fn explain_waits(g: &Ground, plan: &Plan, goal: &Plan, report: &mut Report) {
-    let loads = g.pod_loads(goal);
+fn explain_waits(cx: &PlanningContext, plan: &Plan, goal: &Plan, report: &mut CycleReport) {
+    let loads = cx.pod_loads(goal);
     for ((now, later), explained) in plan.splits.iter().zip(&goal.splits).zip(&mut report.splits) {
-        let Some(placement) = g.backends.placement(g.backends.of_class(now.class)).filter(|_| now != later) else {
+        let Some(placement) = cx.backends.placement(cx.backends.of_class(now.class)).filter(|_| now != later) else {
             continue;
         };
         let lacking = later.receivers().find_map(|region| {
-            let ready = g.pods.ready_in(g.q.fleet, placement, region)?;
-            let needed = supply::pods_for(g, placement, region, loads[g.pod_cell(placement, region)]);
+            let ready = cx.pods.ready_in(cx.q.fleet, placement, region)?;
+            let needed = supply::pods_for(cx, placement, region, loads[cx.pod_cell(placement, region)]);
             (ready < needed).then_some(Reason::ReadyPods { region, ready })
         });
         if let Some(reason) = lacking {

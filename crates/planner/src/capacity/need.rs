@@ -2,8 +2,8 @@
 
 use super::supply::pods_for;
 use super::{standby, workers};
-use crate::place::Ground;
-use crate::pods::{Need, Situation, Supply};
+use crate::place::PlanningContext;
+use crate::pods::{Need, Supply, WorkloadStatus};
 use tidegate_domain::{PlacementIx, Plan, PoolIx, RegionIx, WorkloadRole};
 
 #[derive(Debug)]
@@ -11,38 +11,39 @@ pub(super) struct Needs {
     /// Indexed by pool.
     pub(super) pools: Vec<Need>,
     /// Indexed by placement.
-    pub(super) workloads: Vec<Situation>,
+    pub(super) workloads: Vec<WorkloadStatus>,
     /// Indexed by cell: losing a provider or region would displace more load than fits here and in the other regions.
     pub(super) standby_short: Vec<bool>,
 }
 
 impl Needs {
-    pub(super) fn of(g: &Ground, plan: &Plan, goal: &Plan) -> Self {
-        let kubernetes = &g.q.fleet.kubernetes;
-        let (now, later, (standby, standby_short)) = (g.pod_loads(plan), g.pod_loads(goal), standby::loads(g, goal));
+    pub(super) fn of(cx: &PlanningContext, plan: &Plan, goal: &Plan) -> Self {
+        let kubernetes = &cx.q.fleet.kubernetes;
+        let (now, later, (standby, standby_short)) = (cx.pod_loads(plan), cx.pod_loads(goal), standby::loads(cx, goal));
         let pools = vec![Need::default(); kubernetes.pools.len()];
         let mut needs = Self { pools, workloads: Vec::new(), standby_short };
         for (i, placement) in kubernetes.placements.iter().enumerate() {
             let index = PlacementIx::from(i);
             if let WorkloadRole::Worker { replicas, safe_to_run_twice } = placement.role {
-                needs.workloads.push(workers::place(g, index, replicas, safe_to_run_twice, &mut needs.pools));
+                needs.workloads.push(workers::place(cx, index, replicas, safe_to_run_twice, &mut needs.pools));
                 continue;
             }
-            for region in (0..g.regions).map(RegionIx::from) {
-                let cell = g.pod_cell(index, region);
+            for region in (0..cx.regions).map(RegionIx::from) {
+                let cell = cx.pod_cell(index, region);
                 let loads = [now[cell], now[cell].max(later[cell]), now[cell].max(later[cell] + standby[cell])];
-                needs.divide(g, index, region, loads.map(|load| pods_for(g, index, region, load)));
+                needs.divide(cx, index, region, loads.map(|load| pods_for(cx, index, region, load)));
             }
-            let splits = || placement.classes.iter().flat_map(|c| c.at() * g.groups..(c.at() + 1) * g.groups);
+            let splits = || placement.classes.iter().flat_map(|c| c.at() * cx.groups..(c.at() + 1) * cx.groups);
             let stuck = |plan: &Plan, drains: bool| {
-                g.sheds(plan, index)
+                cx.sheds(plan, index)
                     || splits().any(|split| {
-                        let left = |r| g.place(split, r).living == 0 || (drains && g.place(split, r).drain.is_some());
+                        let left =
+                            |r| cx.location(split, r).living == 0 || (drains && cx.location(split, r).drain.is_some());
                         plan.splits[split].receivers().any(left)
                     })
             };
-            let moving = g.q.fleet.pools_of(index).any(|p| needs.pools[p.at()].planned > needs.pools[p.at()].serving);
-            needs.workloads.push(Situation {
+            let moving = cx.q.fleet.pools_of(index).any(|p| needs.pools[p.at()].planned > needs.pools[p.at()].serving);
+            needs.workloads.push(WorkloadStatus {
                 unserved: stuck(plan, false),
                 moving,
                 out_of_capacity: stuck(goal, true),
@@ -52,10 +53,10 @@ impl Needs {
     }
 
     /// Divides the pods that a region needs among its clusters.
-    fn divide(&mut self, g: &Ground, placement: PlacementIx, region: RegionIx, totals: [u32; 3]) {
-        let fleet = g.q.fleet;
+    fn divide(&mut self, cx: &PlanningContext, placement: PlacementIx, region: RegionIx, totals: [u32; 3]) {
+        let fleet = cx.q.fleet;
         let pools: Vec<PoolIx> = fleet.pools_of(placement).filter(|p| fleet.cluster_of(*p).region == region).collect();
-        let supplies: Vec<&Supply> = pools.iter().map(|p| &g.pods.supply[p.at()]).collect();
+        let supplies: Vec<&Supply> = pools.iter().map(|p| &cx.pods.supply[p.at()]).collect();
         let [mut serving, planned, with_standby] = totals.map(|total| spread(total, &supplies));
         // Existing load requests its pods even if a scale-up has stalled.
         let mut missing = totals[0] - serving.iter().sum::<u32>();

@@ -2,28 +2,28 @@
 
 use super::need::Needs;
 use super::scale::Sizer;
-use crate::place::Ground;
+use crate::place::PlanningContext;
 use crate::pods::Ceiling;
 use tidegate_domain::{Alarm, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind, WorkloadRole};
 
 /// A cluster raises an alarm once it has been unreachable for this long; a restart of its agent takes less.
 const UNREACHABLE_ALARM: Millis = Millis(15_000);
 
-pub(super) fn alarms(g: &Ground, needs: &Needs, sizer: &Sizer) -> Vec<Alarm> {
-    let clusters = g.q.view.pods.clusters.iter().enumerate().filter(|(_, c)| c.age >= UNREACHABLE_ALARM);
+pub(super) fn alarms(cx: &PlanningContext, needs: &Needs, sizer: &Sizer) -> Vec<Alarm> {
+    let clusters = cx.q.view.pods.clusters.iter().enumerate().filter(|(_, c)| c.age >= UNREACHABLE_ALARM);
     let clusters =
         clusters.map(|(i, c)| Alarm::ClusterUnreachable { cluster: i.into(), api_error: c.api_error.clone() });
-    let pools = g.q.fleet.pools().flat_map(|(pool, _)| {
-        problems(g, needs, sizer, pool)
+    let pools = cx.q.fleet.pools().flat_map(|(pool, _)| {
+        problems(cx, needs, sizer, pool)
             .into_iter()
-            .chain(unplaced(g, needs, pool))
+            .chain(unplaced(cx, needs, pool))
             .map(move |problem| Alarm::Workload { pool, problem })
     });
     clusters.chain(pools).collect()
 }
 
-fn problems(g: &Ground, needs: &Needs, sizer: &Sizer, pool: PoolIx) -> Vec<PoolProblem> {
-    let (fleet, supply) = (g.q.fleet, &g.pods.supply[pool.at()]);
+fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) -> Vec<PoolProblem> {
+    let (fleet, supply) = (cx.q.fleet, &cx.pods.supply[pool.at()]);
     let (placement, cluster) = (fleet.placement_of(pool), fleet.cluster_of(pool));
     let (deployment, observed) = (&placement.deployment, &supply.observed);
     let (namespace, name) = (&deployment.namespace, &deployment.name);
@@ -61,7 +61,7 @@ fn problems(g: &Ground, needs: &Needs, sizer: &Sizer, pool: PoolIx) -> Vec<PoolP
     }
     let index = fleet.kubernetes.pools[pool.at()].placement;
     let idle = sizer.memory[pool.at()].idle;
-    if g.pods.carrying[g.pod_cell(index, cluster.region)]
+    if cx.pods.carrying[cx.pod_cell(index, cluster.region)]
         && observed.ready == 0
         && !idle
         && supply.fixed != Some(PoolStatus::Down)
@@ -102,13 +102,13 @@ fn ceiling_fix(ceiling: Ceiling, cluster: &Cluster, namespace: &str) -> (Problem
 }
 
 /// Replicas that should run and do not: those of a worker, and standby.
-fn unplaced(g: &Ground, needs: &Needs, pool: PoolIx) -> Option<PoolProblem> {
+fn unplaced(cx: &PlanningContext, needs: &Needs, pool: PoolIx) -> Option<PoolProblem> {
     let (fleet, supply, index) =
-        (g.q.fleet, &g.pods.supply[pool.at()], g.q.fleet.kubernetes.pools[pool.at()].placement);
+        (cx.q.fleet, &cx.pods.supply[pool.at()], cx.q.fleet.kubernetes.pools[pool.at()].placement);
     let (placement, situation) = (fleet.placement_of(pool), needs.workloads[index.at()]);
-    let changed = g.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
+    let changed = cx.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
     let (deployment, overdue) =
-        (&placement.deployment, changed.is_some_and(|at| g.q.now >= at + placement.ready_timeout));
+        (&placement.deployment, changed.is_some_and(|at| cx.q.now >= at + placement.ready_timeout));
     let message = match (&placement.role, supply.fixed) {
         (WorkloadRole::Worker { .. }, None) if situation.out_of_capacity => {
             format!(
@@ -128,7 +128,7 @@ fn unplaced(g: &Ground, needs: &Needs, pool: PoolIx) -> Option<PoolProblem> {
             )
         }
         (WorkloadRole::Server { .. }, None)
-            if needs.standby_short[g.pod_cell(index, fleet.cluster_of(pool).region)] && !situation.out_of_capacity =>
+            if needs.standby_short[cx.pod_cell(index, fleet.cluster_of(pool).region)] && !situation.out_of_capacity =>
         {
             format!(
                 "Deployment {deployment} cannot grow enough to take over in an outage, so its standby falls short. Add nodes, or raise `podsMax`, the quota or the region's `capacity`"

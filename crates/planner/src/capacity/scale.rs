@@ -3,7 +3,7 @@
 use super::need::Needs;
 use super::supply::current;
 use crate::pace::steps_paused;
-use crate::place::Ground;
+use crate::place::PlanningContext;
 use crate::pods::Supply;
 use tidegate_domain::{
     Bps, ClassIx, GroupIx, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas,
@@ -20,7 +20,7 @@ const FORBIDDEN_GRACE: Millis = Millis(30_000);
 /// Computes the replicas for one cycle. Tables are indexed by pool unless noted.
 #[derive(Debug)]
 pub(super) struct Sizer<'a> {
-    g: &'a Ground<'a>,
+    g: &'a PlanningContext<'a>,
     needs: &'a Needs,
     pub(super) wanted: Vec<Option<u32>>,
     pub(super) memory: Vec<PoolState>,
@@ -32,12 +32,12 @@ pub(super) struct Sizer<'a> {
 }
 
 impl<'a> Sizer<'a> {
-    pub(super) fn new(g: &'a Ground<'a>, needs: &'a Needs) -> Self {
+    pub(super) fn new(g: &'a PlanningContext<'a>, needs: &'a Needs) -> Self {
         let (fleet, supplies) = (g.q.fleet, &g.pods.supply);
         let mut memory = g.q.state.pools.clone();
         memory.resize(supplies.len(), PoolState::default());
         for (i, (memory, supply)) in memory.iter_mut().zip(supplies).enumerate() {
-            memory.idle = g.q.judged.idle.get(i).copied().unwrap_or(false);
+            memory.idle = g.q.health.idle.get(i).copied().unwrap_or(false);
             // Without a history, every running pod may have been ready.
             let running = if memory.changed.is_none() { supply.observed.running } else { 0 };
             memory.established = memory.established.max(supply.observed.ready).max(running);
@@ -169,7 +169,7 @@ impl<'a> Sizer<'a> {
         let (fleet, now, supply) = (self.g.q.fleet, self.g.q.now, self.supply(pool));
         let (placement, need) = (fleet.placement_of(pool), self.needs.pools[pool.at()]);
         let situation = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()];
-        let floor = need.with_standby.max(placement.min_replicas).max(self.stand_in(pool));
+        let floor = need.with_standby.max(placement.min_replicas).max(self.cover_for_siblings(pool));
         let wanted = self.wanted[pool.at()].unwrap_or(0);
         let since = self.memory[pool.at()].surplus_since.take().unwrap_or(now);
         if supply.stalled && wanted > supply.observed.ready {
@@ -216,7 +216,7 @@ impl<'a> Sizer<'a> {
     }
 
     /// The pods that the pool's region needs, and that its other clusters do not have ready.
-    fn stand_in(&self, pool: PoolIx) -> u32 {
+    fn cover_for_siblings(&self, pool: PoolIx) -> u32 {
         let fleet = self.g.q.fleet;
         let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
         let pools = fleet.pools_of(fleet.kubernetes.pools[pool.at()].placement);
@@ -240,7 +240,7 @@ impl<'a> Sizer<'a> {
         }
         let WorkloadRole::Server { standby, .. } = placement.role else { return None };
         let region = self.g.q.fleet.cluster_of(pool).region;
-        let drained = self.g.place(placement.classes[0].at() * self.g.groups, region).drain.is_some();
+        let drained = self.g.location(placement.classes[0].at() * self.g.groups, region).drain.is_some();
         if (self.carries(pool) || (standby > Bps::ZERO && !drained)) && !self.demand_is_known(&placement.classes) {
             return Some(PoolStatus::AwaitingDemand);
         }

@@ -1,48 +1,48 @@
 //! Warm standby: the load that each region would receive in the worst loss of one provider.
 
-use crate::ledger::{self, Pass, Receivers, quantum, receives};
-use crate::place::Ground;
+use crate::ledger::{self, FillPass, Receivers, quantum, receives};
+use crate::place::PlanningContext;
 use crate::pods::Load;
 use tidegate_domain::{Bps, MoveKind, PlacementIx, Plan, RegionIx, WorkloadRole};
 
-const OUTAGE: Pass = Pass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };
+const OUTAGE: FillPass = FillPass { kind: MoveKind::Safety, capped: false, to: Receivers::Fit };
 
 /// A loss that leaves at most this many basis points unplaced counts as covered: the rest is rounding.
 const ROUNDING: u16 = 100;
 
 /// Returns, per cell, the load on top of `goal` for which standby pods are kept, and whether an outage would need more
 /// than fits there.
-pub(super) fn loads(g: &Ground, goal: &Plan) -> (Vec<Load>, Vec<bool>) {
-    let fleet = g.q.fleet;
-    let mut most = vec![0; fleet.kubernetes.placements.len() * g.regions];
+pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> (Vec<Load>, Vec<bool>) {
+    let fleet = cx.q.fleet;
+    let mut most = vec![0; fleet.kubernetes.placements.len() * cx.regions];
     let mut full = vec![false; most.len()];
-    let splits: Vec<(usize, PlacementIx, Bps)> = g.sequence.iter().filter_map(|s| covered(g, *s)).collect();
+    let splits: Vec<(usize, PlacementIx, Bps)> = cx.sequence.iter().filter_map(|s| covered(cx, *s)).collect();
     if splits.is_empty() {
         return (most, full);
     }
-    let base = ledger::of_plan(g, Some(goal)).0;
-    let regions = || (0..g.regions).map(RegionIx::from);
+    let base = ledger::of_plan(cx, Some(goal)).0;
+    let regions = || (0..cx.regions).map(RegionIx::from);
     let providers = (0..fleet.providers.len()).map(|p| (p.into(), None));
     for (provider, only) in providers.chain(regions().map(|r| (fleet.provider_of(r), Some(r)))) {
         let lost = |r: RegionIx| only.map_or(fleet.provider_of(r) == provider, |only| only == r);
         let (mut after, mut received) = (base.clone(), vec![0; most.len()]);
         for (split, placement, standby) in splits.iter().copied() {
             let mut left: u16 = regions().filter(|r| lost(*r)).map(|r| base.get(split, r)).sum();
-            let order = g.filling(split, MoveKind::Safety).iter().copied();
-            let survivors = order.filter(|r| !lost(*r) && receives(g, split, *r, OUTAGE));
+            let order = cx.fill_order(split, MoveKind::Safety).iter().copied();
+            let survivors = order.filter(|r| !lost(*r) && receives(cx, split, *r, OUTAGE));
             // Standby at another provider covers the loss of a single region too.
-            let elsewhere = |r: RegionIx| fleet.provider_of(r) != provider && base.room(g, split, r, 1) > 0;
+            let elsewhere = |r: RegionIx| fleet.provider_of(r) != provider && base.headroom(cx, split, r, 1) > 0;
             if left == 0 || (only.is_some() && survivors.clone().any(elsewhere)) {
                 continue;
             }
             for region in survivors.clone() {
-                let fits = after.room(g, split, region, left);
-                after.put(g, split, region, fits);
+                let fits = after.headroom(cx, split, region, left);
+                after.put(cx, split, region, fits);
                 left -= fits;
-                let load = quantum(g, split) * Load::from(fits) * Load::from(standby.get()) / 10_000;
-                received[g.pod_cell(placement, region)] += load;
+                let load = quantum(cx, split) * Load::from(fits) * Load::from(standby.get()) / 10_000;
+                received[cx.pod_cell(placement, region)] += load;
             }
-            survivors.for_each(|region| full[g.pod_cell(placement, region)] |= left > ROUNDING);
+            survivors.for_each(|region| full[cx.pod_cell(placement, region)] |= left > ROUNDING);
         }
         most.iter_mut().zip(received).for_each(|(most, received)| *most = received.max(*most));
     }
@@ -50,9 +50,9 @@ pub(super) fn loads(g: &Ground, goal: &Plan) -> (Vec<Load>, Vec<bool>) {
 }
 
 /// The split with its placement and standby share, if it has one.
-fn covered(g: &Ground, split: usize) -> Option<(usize, PlacementIx, Bps)> {
-    let placement = g.backends.placement(g.backend_of(split))?;
-    match g.q.fleet.kubernetes.placements[placement.at()].role {
+fn covered(cx: &PlanningContext, split: usize) -> Option<(usize, PlacementIx, Bps)> {
+    let placement = cx.backends.placement(cx.backend_of(split))?;
+    match cx.q.fleet.kubernetes.placements[placement.at()].role {
         WorkloadRole::Server { standby, .. } if standby > Bps::ZERO => Some((split, placement, standby)),
         WorkloadRole::Server { .. } | WorkloadRole::Worker { .. } => None,
     }

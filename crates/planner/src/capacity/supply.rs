@@ -1,10 +1,10 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
-use crate::place::Ground;
+use crate::place::PlanningContext;
 use crate::pods::{Assume, Ceiling, Load, Supply};
 use tidegate_domain::{
-    Bps, Fleet, Health, Mask, Millis, MoveKind, PlacementIx, Plan, PoolIx, PoolObservation, PoolStatus, ProblemKind,
-    RegionIx, Scaler, Serving,
+    Bps, Fleet, Health, Millis, MoveKind, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation, PoolStatus,
+    ProblemKind, RegionIx, Scaler, Serving,
 };
 
 /// [`Load`] units in a milli-request per second.
@@ -13,7 +13,7 @@ pub(super) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
 const WRITE_REPORTED: Millis = Millis(2_000);
 
 /// The pods that `load` needs in a region, in addition to its listed endpoints.
-pub(super) fn pods_for(g: &Ground, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
+pub(super) fn pods_for(g: &PlanningContext, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
     let per_pod = g.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
     let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
     pods.saturating_sub(g.pods.listed[g.pod_cell(placement, region)])
@@ -32,14 +32,14 @@ pub(super) fn current(scaled_by: Scaler, supply: &Supply) -> Option<u32> {
 
 /// Whether residency keeps the pool's workload out of its cluster, by the configuration or by policy.
 #[must_use]
-pub fn is_forbidden(fleet: &Fleet, mask: &Mask, pool: PoolIx) -> bool {
+pub fn is_forbidden(fleet: &Fleet, mask: &PolicyMask, pool: PoolIx) -> bool {
     let region = fleet.cluster_of(pool).region;
     let country = fleet.regions[region.at()].jurisdiction;
     let allowed = |class| fleet.permits(class, region) && MoveKind::ALL.iter().any(|k| mask.allows(class, country, *k));
     !fleet.placement_of(pool).classes.iter().all(|class| allowed(*class))
 }
 
-impl Ground<'_> {
+impl PlanningContext<'_> {
     pub(super) fn pod_cell(&self, placement: PlacementIx, region: RegionIx) -> usize {
         placement.at() * self.regions + region.at()
     }
@@ -95,7 +95,7 @@ impl Ground<'_> {
     }
 
     /// Fills the pod tables. Must run before the location table is built, which reads them.
-    pub(crate) fn lay_pods(&mut self) {
+    pub(crate) fn build_pod_tables(&mut self) {
         let fleet = self.q.fleet;
         if fleet.kubernetes.placements.is_empty() {
             return;
@@ -168,10 +168,10 @@ impl Ground<'_> {
         // A refused scale-down does not predict the next scale-up, whose result takes a moment to be reported.
         let lowering = wanted.is_some_and(|wanted| wanted < observed.autoscaler_min.unwrap_or(observed.replicas));
         let changed = self.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
-        let answered = changed.is_none_or(|at| self.q.now >= at + WRITE_REPORTED);
+        let reported = changed.is_none_or(|at| self.q.now >= at + WRITE_REPORTED);
         let blockers = [ProblemKind::Missing, ProblemKind::Permission, ProblemKind::Conflict];
         blockers.iter().any(|kind| observed.has(*kind))
-            || (observed.has(ProblemKind::WriteRefused) && answered && !lowering)
+            || (observed.has(ProblemKind::WriteRefused) && reported && !lowering)
     }
 
     /// Gives each pool the cluster capacity that is not assigned to other pools.

@@ -4,74 +4,80 @@
 //!
 //! This is about liveness only: a reporting vantage need not probe the subject.
 
-use super::electorate::{Count, Finding, Member, PROBE_FROM_ALL};
+use super::electorate::{EndpointVotes, PROBE_FROM_ALL, VoteOutcome, Voter};
 use std::cmp::Reverse;
-use tidegate_domain::{Fleet, Millis, Mono, ProviderIx, RegionIx, State, Unheard};
+use tidegate_domain::{Fleet, LowVisibility, Millis, Mono, PlannerState, ProviderIx, RegionIx};
 
 /// A vantage reports every second. If half of them have missed two reports, findings from that period do not represent
 /// the fleet.
-const QUIET: Millis = Millis(2_000);
+const SILENCE_MAX: Millis = Millis(2_000);
 
 /// How recently half of the configured vantages outside each location sent an eligible report.
 #[derive(Debug, Default)]
-pub(super) struct Crowd {
+pub(super) struct FleetVisibility {
     /// `None` if every vantage probes everything, or all targets are healthy. The quorum rule is then sufficient.
-    spoke: Option<Spoke>,
+    reported: Option<MajorityReportTimes>,
     /// Providers for which too few outside vantages reported recently.
-    pub(super) unheard: Vec<Unheard>,
+    pub(super) low_visibility: Vec<LowVisibility>,
 }
 
 /// By location: the latest time by which half of the outside vantages have reported. `None` if fewer than half are
 /// reporting.
 #[derive(Debug)]
-struct Spoke {
+struct MajorityReportTimes {
     regions: Vec<Option<Mono>>,
     providers: Vec<Option<Mono>>,
 }
 
-impl Crowd {
-    pub(super) fn of(fleet: &Fleet, roll: &[Member<'_>], counts: &[Count], before: &State, now: Mono) -> Self {
+impl FleetVisibility {
+    pub(super) fn of(
+        fleet: &Fleet,
+        voters: &[Voter<'_>],
+        counts: &[EndpointVotes],
+        before: &PlannerState,
+        now: Mono,
+    ) -> Self {
         if fleet.vantages.len() <= PROBE_FROM_ALL {
             return Self::default();
         }
-        let spoke = (!counts.iter().all(|c| c.all_well)).then(|| Spoke::of(fleet, roll));
-        let unheard = (0..fleet.providers.len()).map(ProviderIx::from).filter_map(|provider| {
-            let was = before.unheard.iter().find(|u| u.provider == provider);
-            let quiet = |s: &Spoke| s.providers[provider.at()].is_none_or(|at| at + QUIET < now);
+        let reported = (!counts.iter().all(|c| c.all_healthy)).then(|| MajorityReportTimes::of(fleet, voters));
+        let low_visibility = (0..fleet.providers.len()).map(ProviderIx::from).filter_map(|provider| {
+            let was = before.low_visibility.iter().find(|u| u.provider == provider);
+            let quiet = |s: &MajorityReportTimes| s.providers[provider.at()].is_none_or(|at| at + SILENCE_MAX < now);
             let until = match was.map(|u| u.until) {
-                _ if spoke.as_ref().is_some_and(quiet) => None,
+                _ if reported.as_ref().is_some_and(quiet) => None,
                 // Vantages that were cut off keep reporting their old observations for this long.
                 Some(None) => Some(now + fleet.rules.up_after),
                 Some(Some(until)) if until > now => Some(until),
                 _ => return None,
             };
-            Some(Unheard { provider, until })
+            Some(LowVisibility { provider, until })
         });
-        let unheard = unheard.collect();
-        Self { spoke, unheard }
+        let low_visibility = low_visibility.collect();
+        Self { reported, low_visibility }
     }
 
     /// Whether any verdict must wait for reports from the wider fleet.
-    pub(super) fn is_asked(&self) -> bool {
-        self.spoke.is_some()
+    pub(super) fn is_required(&self) -> bool {
+        self.reported.is_some()
     }
 
     /// Whether too few vantages outside the provider are, or recently were, reporting. Votes on it may date from that
     /// period.
-    pub(super) fn is_unheard(&self, provider: ProviderIx) -> bool {
-        self.unheard.iter().any(|u| u.provider == provider)
+    pub(super) fn is_low(&self, provider: ProviderIx) -> bool {
+        self.low_visibility.iter().any(|u| u.provider == provider)
     }
 
     /// INVARIANT: in a large fleet, a quorum makes nothing newly Down or Degraded while fewer than half of all outside
-    /// vantages are reporting (`tests/visibility.rs`, `the_smaller_side_of_a_split_accuses_nobody`).
-    pub(super) fn gate(&self, fleet: &Fleet, counts: &mut [Count]) {
-        let Some(spoke) = &self.spoke else { return };
-        for (e, count) in fleet.endpoints.iter().zip(counts).filter(|(_, c)| !c.all_well) {
-            if spoke.regions[e.region.at()].is_none() {
-                count.outside_region = unheard(count.outside_region);
+    /// vantages are reporting (`tests/visibility.rs`, `minority_side_of_a_partition_marks_nothing_unhealthy`).
+    pub(super) fn gate(&self, fleet: &Fleet, counts: &mut [EndpointVotes]) {
+        let Some(reported) = &self.reported else { return };
+        for (e, count) in fleet.endpoints.iter().zip(counts).filter(|(_, c)| !c.all_healthy) {
+            if reported.regions[e.region.at()].is_none() {
+                count.outside_region = downgrade(count.outside_region);
             }
-            if spoke.providers[fleet.provider_of(e.region).at()].is_none() {
-                count.outside_provider = unheard(count.outside_provider);
+            if reported.providers[fleet.provider_of(e.region).at()].is_none() {
+                count.outside_provider = downgrade(count.outside_provider);
             }
         }
     }
@@ -81,7 +87,7 @@ impl Crowd {
     /// With up to nine vantages, the smaller side never has enough votes.
     ///
     /// INVARIANT: in a large fleet, no path failure starts on reports from probers that may not have noticed yet
-    /// (`tests/visibility.rs`, `the_smaller_side_of_a_split_finds_no_path`).
+    /// (`tests/visibility.rs`, `minority_side_of_a_partition_finds_no_path_failure`).
     pub(super) fn noticed_by(fleet: &Fleet, region: RegionIx, since: Mono) -> Mono {
         if fleet.vantages.len() <= PROBE_FROM_ALL {
             return since;
@@ -93,23 +99,23 @@ impl Crowd {
 
     /// Whether half of the vantages outside the region, and half of those outside its provider, have reported at or
     /// after `since`. Both are false shortly after a period of low visibility.
-    pub(super) fn spoke_on(&self, fleet: &Fleet, region: RegionIx, since: Mono) -> (bool, bool) {
-        let Some(spoke) = &self.spoke else { return (true, true) };
+    pub(super) fn reported_since(&self, fleet: &Fleet, region: RegionIx, since: Mono) -> (bool, bool) {
+        let Some(reported) = &self.reported else { return (true, true) };
         let provider = fleet.provider_of(region);
-        if self.is_unheard(provider) {
+        if self.is_low(provider) {
             return (false, false);
         }
-        (spoke.regions[region.at()] >= Some(since), spoke.providers[provider.at()] >= Some(since))
+        (reported.regions[region.at()] >= Some(since), reported.providers[provider.at()] >= Some(since))
     }
 }
 
-impl Spoke {
-    fn of(fleet: &Fleet, roll: &[Member<'_>]) -> Self {
-        let mut heard: Vec<&Member<'_>> = roll.iter().filter(|m| m.targets.is_some()).collect();
-        heard.sort_by_key(|m| Reverse(m.arrived));
-        let half = |outside: &dyn Fn(&Member<'_>) -> bool| -> Option<Mono> {
-            let needed = roll.iter().filter(|m| outside(m)).count().div_ceil(2);
-            heard.iter().filter(|m| outside(m)).nth(needed.checked_sub(1)?)?.arrived
+impl MajorityReportTimes {
+    fn of(fleet: &Fleet, voters: &[Voter<'_>]) -> Self {
+        let mut reporting: Vec<&Voter<'_>> = voters.iter().filter(|m| m.targets.is_some()).collect();
+        reporting.sort_by_key(|m| Reverse(m.arrived));
+        let half = |outside: &dyn Fn(&Voter<'_>) -> bool| -> Option<Mono> {
+            let needed = voters.iter().filter(|m| outside(m)).count().div_ceil(2);
+            reporting.iter().filter(|m| outside(m)).nth(needed.checked_sub(1)?)?.arrived
         };
         Self {
             regions: (0..fleet.regions.len()).map(|r| half(&|m| m.region != RegionIx::from(r))).collect(),
@@ -120,10 +126,10 @@ impl Spoke {
 
 /// Downgrades a quorum's finding while most of the fleet is silent, so that it marks nothing as unhealthy. A slow
 /// response still proves liveness.
-fn unheard(finding: Finding) -> Finding {
+fn downgrade(finding: VoteOutcome) -> VoteOutcome {
     match finding {
-        Finding::Down { .. } => Finding::Open,
-        Finding::Slow => Finding::Thin,
-        Finding::Open | Finding::Thin | Finding::Well => finding,
+        VoteOutcome::Down { .. } => VoteOutcome::NoQuorum,
+        VoteOutcome::Slow => VoteOutcome::WeaklyHealthy,
+        VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy | VoteOutcome::Healthy => finding,
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! The only effect is that such a prober becomes ineligible; no verdict on a location follows.
 
-use super::electorate::Member;
+use super::electorate::Voter;
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    CutOff, CutOffCause, EndpointIx, Fleet, Mono, ProviderIx, TargetState, VantageReport, View, VoteKind,
+    CutOffCause, CutOffProber, EndpointIx, Fleet, Mono, Observations, ProviderIx, TargetState, VantageReport, VoteKind,
 };
 
 /// Percentage of a prober's targets that it must report as failing while other probers see them healthy.
@@ -15,48 +15,53 @@ const PROVIDERS_MIN: usize = 2;
 
 /// Marks cut-off probers as ineligible. All are evaluated against the same voter list, so the order does not matter.
 /// The result also includes probers whose report is fresh but who cannot reach the references, and the next time at
-/// which an entry could expire. An entry starts immediately and ends only after `Rules::up_after` without evidence;
+/// which an entry could expire. An entry starts immediately and ends only after `SafetyRules::up_after` without evidence;
 /// otherwise a network with 20% loss would flap.
 ///
 /// INVARIANT: a prober is excluded only for targets that two thirds of the others, from two providers, see responding.
 /// None of those targets could be declared Down with its vote (`tests/cut_off.rs`,
 /// `prober_is_excluded_only_by_a_quorum`).
-pub(super) fn strike(
+pub(super) fn exclude(
     fleet: &Fleet,
-    view: &View,
-    roll: &mut [Member<'_>],
-    before: &[CutOff],
+    view: &Observations,
+    voters: &mut [Voter<'_>],
+    before: &[CutOffProber],
     now: Mono,
-) -> (Vec<CutOff>, Option<Mono>) {
-    let since = |m: &Member<'_>| before.iter().find(|c| c.vantage == m.vantage).map_or(now, |c| c.since);
+) -> (Vec<CutOffProber>, Option<Mono>) {
+    let since = |m: &Voter<'_>| before.iter().find(|c| c.vantage == m.vantage).map_or(now, |c| c.since);
     let sizes = std::cell::LazyCell::new(|| sizes(fleet));
     let mut found = Vec::new();
-    for m in roll.iter() {
+    for m in voters.iter() {
         let report = view.reports.get(m.vantage.at()).and_then(Option::as_ref);
         let cause = match m.targets {
-            None if m.unfit == VoteKind::CutOff => report.map(references),
+            None if m.ineligible == VoteKind::CutOff => report.map(references),
             None => None,
             // The common case. Unlike `any`, a fold can be vectorised.
             Some(targets) if !targets.iter().fold(false, |any, t| any | (*t == TargetState::Failing)) => None,
-            Some(targets) => contradicted(fleet, roll, m, targets, sizes[m.region.at()]),
+            Some(targets) => contradicted(fleet, voters, m, targets, sizes[m.region.at()]),
         };
-        found.extend(cause.map(|cause| CutOff { vantage: m.vantage, since: since(m), cause, well_since: None }));
+        found.extend(cause.map(|cause| CutOffProber {
+            vantage: m.vantage,
+            since: since(m),
+            cause,
+            healthy_since: None,
+        }));
     }
     let mut wake = None;
     for old in before {
-        let fit = roll.get(old.vantage.at()).is_some_and(|m| m.targets.is_some());
-        let well_since = old.well_since.unwrap_or(now);
-        let over = well_since + fleet.rules.up_after;
+        let fit = voters.get(old.vantage.at()).is_some_and(|m| m.targets.is_some());
+        let healthy_since = old.healthy_since.unwrap_or(now);
+        let over = healthy_since + fleet.rules.up_after;
         // A prober that was merely the first to see an outage was never cut off.
-        if fit && now < over && !was_first(fleet, roll, old) && !found.iter().any(|c| c.vantage == old.vantage) {
-            found.push(CutOff { well_since: Some(well_since), ..*old });
+        if fit && now < over && !was_first(fleet, voters, old) && !found.iter().any(|c| c.vantage == old.vantage) {
+            found.push(CutOffProber { healthy_since: Some(healthy_since), ..*old });
             wake = wake.into_iter().chain([over]).min();
         }
     }
     found.sort_unstable();
     for cut in &found {
-        let member = &mut roll[cut.vantage.at()];
-        (member.targets, member.unfit) = (None, VoteKind::CutOff);
+        let member = &mut voters[cut.vantage.at()];
+        (member.targets, member.ineligible) = (None, VoteKind::CutOff);
     }
     (found, wake)
 }
@@ -64,23 +69,23 @@ pub(super) fn strike(
 /// Whether a contradicted prober still reports the same failures, and the others now see fewer than half of those
 /// targets healthy. In a large outage, one prober always notices before the rest.
 ///
-/// INVARIANT: no prober loses its vote for noticing first (`tests/cut_off.rs`, `who_was_first_votes_with_the_rest`).
-fn was_first(fleet: &Fleet, roll: &[Member<'_>], old: &CutOff) -> bool {
-    let (CutOffCause::Contradicted { failing, .. }, Some(m)) = (old.cause, roll.get(old.vantage.at())) else {
+/// INVARIANT: no prober loses its vote for noticing first (`tests/cut_off.rs`, `first_prober_to_notice_an_outage_keeps_its_vote`).
+fn was_first(fleet: &Fleet, voters: &[Voter<'_>], old: &CutOffProber) -> bool {
+    let (CutOffCause::Contradicted { failing, .. }, Some(m)) = (old.cause, voters.get(old.vantage.at())) else {
         return false;
     };
-    let (mut same, mut against) = (0_u32, 0_u32);
+    let (mut same, mut contradicting) = (0_u32, 0_u32);
     for e in (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region != m.region).map(EndpointIx::from) {
         if m.sees(e) == TargetState::Failing {
             same += 1;
-            against += u32::from(seen_well(fleet, roll, m, e).is_some());
+            contradicting += u32::from(healthy_votes(fleet, voters, m, e).is_some());
         }
     }
-    same >= failing && against * 2 < same
+    same >= failing && contradicting * 2 < same
 }
 
 fn references(report: &VantageReport) -> CutOffCause {
-    CutOffCause::References { reached: report.own.references_reached }
+    CutOffCause::References { reached: report.local_health.references_reached }
 }
 
 /// Checks whether other probers outside each target's region see nearly all of `m`'s failing targets as healthy.
@@ -88,8 +93,8 @@ fn references(report: &VantageReport) -> CutOffCause {
 /// border.
 fn contradicted(
     fleet: &Fleet,
-    roll: &[Member<'_>],
-    m: &Member<'_>,
+    voters: &[Voter<'_>],
+    m: &Voter<'_>,
     targets: &[TargetState],
     in_own: usize,
 ) -> Option<CutOffCause> {
@@ -102,20 +107,21 @@ fn contradicted(
         return None;
     }
     let mut all = 0_u32;
-    let (mut against, mut others) = (0_u32, u16::MAX);
+    let (mut contradicting, mut others) = (0_u32, u16::MAX);
     let mut providers: BTreeSet<ProviderIx> = BTreeSet::new();
     for (i, state) in targets.iter().enumerate().filter(|t| !own(t)) {
         all += u32::from(*state != TargetState::Unseen);
-        let well = (*state == TargetState::Failing).then(|| seen_well(fleet, roll, m, EndpointIx::from(i))).flatten();
-        if let Some(well) = well {
-            against += 1;
-            others = others.min(well);
+        let healthy =
+            (*state == TargetState::Failing).then(|| healthy_votes(fleet, voters, m, EndpointIx::from(i))).flatten();
+        if let Some(healthy) = healthy {
+            contradicting += 1;
+            others = others.min(healthy);
             providers.insert(fleet.provider_of(fleet.endpoints[i].region));
         }
     }
-    let enough = against > 0 && u64::from(against) * 100 >= u64::from(all) * CONTRADICTED_PERCENT;
+    let enough = contradicting > 0 && u64::from(contradicting) * 100 >= u64::from(all) * CONTRADICTED_PERCENT;
     (enough && providers.len() >= PROVIDERS_MIN).then(|| CutOffCause::Contradicted {
-        failing: against,
+        failing: contradicting,
         targets: all,
         providers: u16::try_from(providers.len()).unwrap_or(u16::MAX),
         others,
@@ -131,21 +137,21 @@ fn sizes(fleet: &Fleet) -> Vec<usize> {
 
 /// The number of other probers that see `target` respond, if they are two thirds of those that probed it and span two
 /// providers.
-fn seen_well(fleet: &Fleet, roll: &[Member<'_>], m: &Member<'_>, target: EndpointIx) -> Option<u16> {
+fn healthy_votes(fleet: &Fleet, voters: &[Voter<'_>], m: &Voter<'_>, target: EndpointIx) -> Option<u16> {
     let region = fleet.endpoints[target.at()].region;
-    let (mut seen, mut well) = (0_u16, 0_u16);
+    let (mut seen, mut healthy) = (0_u16, 0_u16);
     let mut first: Option<ProviderIx> = None;
     let mut two = false;
-    for other in roll.iter().filter(|o| o.vantage != m.vantage && o.region != region) {
+    for other in voters.iter().filter(|o| o.vantage != m.vantage && o.region != region) {
         match other.sees(target) {
             TargetState::Unseen => continue,
             TargetState::Failing => {}
             TargetState::Ok | TargetState::Slow | TargetState::UserPath => {
-                well += 1;
+                healthy += 1;
                 two |= *first.get_or_insert(other.provider) != other.provider;
             }
         }
         seen += 1;
     }
-    (two && u32::from(well) * 3 >= u32::from(seen) * 2).then_some(well)
+    (two && u32::from(healthy) * 3 >= u32::from(seen) * 2).then_some(healthy)
 }

@@ -6,14 +6,14 @@
 //! vantages. Endpoints that only the edges report as Down are not held; they are treated as Degraded and drained in
 //! steps.
 
-use super::traffic::EdgeWord;
-use super::{Places, Session};
+use super::traffic::PassiveSignal;
+use super::{HealthPass, LocationHealth};
 use std::collections::BTreeMap;
 use tidegate_domain::{Endpoint, EndpointHealth, EndpointIx, Health, Jurisdiction, Mono, Scope, ServiceIx};
 
 /// The scope of a possible mass failure, or of verdicts that await reports from a large fleet.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Doubt {
+pub(super) struct MassFailure {
     pub(super) any: bool,
     /// By service: it would lose more than half of its capacity.
     mass: Vec<bool>,
@@ -24,11 +24,11 @@ pub(super) struct Doubt {
 }
 
 /// Measures how much capacity the proposed Down verdicts would remove from each service.
-pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
+pub(super) fn measure(session: &HealthPass<'_>, proposed: &LocationHealth) -> MassFailure {
     let fleet = session.fleet;
-    let mut newly = session.stirred().filter(|i| !session.was_down(*i) && session.asked_down(*i, asked)).peekable();
+    let mut newly = session.dirty().filter(|i| !session.was_down(*i) && session.proposed_down(*i, proposed)).peekable();
     if newly.peek().is_none() {
-        return Doubt::default();
+        return MassFailure::default();
     }
     let mut losing = vec![false; fleet.services.len()];
     newly.for_each(|i| losing[fleet.endpoints[i].service.at()] = true);
@@ -38,11 +38,11 @@ pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
     let mut lost = all.clone();
     for (i, part) in serving_capacity(session, &losing) {
         let service = fleet.endpoints[i].service.at();
-        let (was_down, asked) = (session.was_down(i), session.asked_down(i, asked));
+        let (was_down, proposed) = (session.was_down(i), session.proposed_down(i, proposed));
         let recent = was_down && in_window(session, i);
         for (measure, weight) in part.into_iter().map(u128::from).enumerate() {
             all[service][measure] += if !was_down || recent { weight } else { 0 };
-            lost[service][measure] += if asked && (!was_down || recent) { weight } else { 0 };
+            lost[service][measure] += if proposed && (!was_down || recent) { weight } else { 0 };
         }
     }
     let over = |s: usize| (0..2).any(|measure| lost[s][measure] * 2 > all[s][measure]);
@@ -53,14 +53,14 @@ pub(super) fn weigh(session: &Session<'_>, asked: &Places) -> Doubt {
         regions[e.region.at()] = true;
         providers[fleet.provider_of(e.region).at()] = true;
     }
-    let any = mass.contains(&true) || session.crowd.is_asked();
-    Doubt { any, mass, regions, providers }
+    let any = mass.contains(&true) || session.visibility.is_required();
+    MassFailure { any, mass, regions, providers }
 }
 
 /// The endpoints of `services`, each with its share of its region's capacity: once regardless of drains, and once as
 /// zero if it is drained. The share is zero where configuration or policy allows no class of the service. If the
 /// regions declare no capacity, all endpoints count equally.
-fn serving_capacity(session: &Session<'_>, services: &[bool]) -> Vec<(usize, [u64; 2])> {
+fn serving_capacity(session: &HealthPass<'_>, services: &[bool]) -> Vec<(usize, [u64; 2])> {
     let (fleet, view) = (session.fleet, session.view);
     let width = fleet.regions.len();
     let mut siblings = vec![0_u64; fleet.services.len() * width];
@@ -74,10 +74,11 @@ fn serving_capacity(session: &Session<'_>, services: &[bool]) -> Vec<(usize, [u6
     for (r, region) in fleet.regions.iter().enumerate() {
         under.entry(region.jurisdiction).or_default().push(r);
     }
-    for ((class, law, _), _) in session.mask.answers.iter().filter(|(_, answer)| answer.allow) {
-        let class = fleet.classes.get(class.at()).filter(|c| services[c.service.at()] && c.permitted.holds(*law));
+    for ((class, jurisdiction, _), _) in session.mask.answers.iter().filter(|(_, answer)| answer.allow) {
+        let class =
+            fleet.classes.get(class.at()).filter(|c| services[c.service.at()] && c.permitted.contains(*jurisdiction));
         let Some(class) = class else { continue };
-        for r in under.get(law).into_iter().flatten() {
+        for r in under.get(jurisdiction).into_iter().flatten() {
             serves[class.service.at() * width + r] = true;
         }
     }
@@ -99,78 +100,78 @@ fn serving_capacity(session: &Session<'_>, services: &[bool]) -> Vec<(usize, [u6
 }
 
 /// The recorded time of endpoint `i`'s Down, whether it is within the window or still pending.
-fn remembered(session: &Session<'_>, i: usize) -> Option<Mono> {
+fn recorded_at(session: &HealthPass<'_>, i: usize) -> Option<Mono> {
     let list = &session.before.recent_downs;
     list.binary_search_by_key(&i, |d| d.0.at()).ok().map(|at| list[at].1)
 }
 /// When a Down of endpoint `i` was first proposed, or now if it is new.
-pub(super) fn asked_since(session: &Session<'_>, i: usize) -> Mono {
-    remembered(session, i).unwrap_or(session.now)
+pub(super) fn proposed_at(session: &HealthPass<'_>, i: usize) -> Mono {
+    recorded_at(session, i).unwrap_or(session.now)
 }
 /// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported
 /// since it was first proposed. Otherwise, until they go stale, reports from before a partition would count as the
-/// fleet's current view (`tests/visibility.rs`, `a_large_fleet_speaks_before_a_down_stands`). Passive health checks
+/// fleet's current view (`tests/visibility.rs`, `down_waits_for_newer_reports_from_half_the_fleet`). Passive health checks
 /// need no such confirmation.
-fn awaits_the_fleet(session: &Session<'_>, i: usize) -> bool {
-    let (spoke, _) = session.crowd.spoke_on(session.fleet, session.region_of(i), asked_since(session, i));
-    !spoke && !session.was_down(i) && session.edges[i].blamed != Some(Health::Down)
+fn awaits_fleet_reports(session: &HealthPass<'_>, i: usize) -> bool {
+    let (reported, _) = session.visibility.reported_since(session.fleet, session.region_of(i), proposed_at(session, i));
+    !reported && !session.was_down(i) && session.edges[i].status != Some(Health::Down)
 }
-fn in_window(session: &Session<'_>, i: usize) -> bool {
-    remembered(session, i).is_some_and(|at| session.now <= at + session.fleet.rules.doubt_window)
+fn in_window(session: &HealthPass<'_>, i: usize) -> bool {
+    recorded_at(session, i).is_some_and(|at| session.now <= at + session.fleet.rules.mass_failure_window)
 }
 
-impl Doubt {
+impl MassFailure {
     /// Returns the edge signals with Down lowered to Degraded wherever edges alone would cause a mass failure. Returns
     /// `None` if nothing changes.
     ///
     /// INVARIANT: passive health checks alone never make an endpoint Down if more than half of its service would be
-    /// (`tests/traffic.rs`, `most_of_a_service_is_never_taken_at_once_by_the_edges_word`).
-    pub(super) fn eased(&self, session: &Session<'_>) -> Option<Vec<EdgeWord>> {
+    /// (`tests/traffic.rs`, `passive_checks_never_remove_most_of_a_service_at_once`).
+    pub(super) fn soften_edge_signals(&self, session: &HealthPass<'_>) -> Option<Vec<PassiveSignal>> {
         if !self.mass.contains(&true) {
             return None;
         }
-        let mut words: Option<Vec<EdgeWord>> = None;
-        for i in session.stirred() {
+        let mut softened_signals: Option<Vec<PassiveSignal>> = None;
+        for i in session.dirty() {
             let new = self.is_mass(session.fleet.endpoints[i].service) && !session.was_down(i);
-            if let Some(eased) =
-                session.edges[i].eased().filter(|_| new && !session.counts[i].outside_region.is_strong())
+            if let Some(softened) =
+                session.edges[i].softened().filter(|_| new && !session.counts[i].outside_region.is_strong())
             {
-                words.get_or_insert_with(|| session.edges.to_vec())[i] = eased;
+                softened_signals.get_or_insert_with(|| session.edges.to_vec())[i] = softened;
             }
         }
-        words
+        softened_signals
     }
     fn is_mass(&self, service: ServiceIx) -> bool {
         self.mass.get(service.at()).copied().unwrap_or(false)
     }
     /// When the proposed Down of endpoint `i` will have waited one probe period. `None` if it is already Down.
-    fn ripens(session: &Session<'_>, i: usize) -> Option<Mono> {
+    fn wait_ends(session: &HealthPass<'_>, i: usize) -> Option<Mono> {
         if session.was_down(i) {
             return None;
         }
         let interval = session.fleet.services[session.fleet.endpoints[i].service.at()].check.interval;
-        Some(asked_since(session, i) + interval)
+        Some(proposed_at(session, i) + interval)
     }
-    pub(super) fn is_ripe(&self, session: &Session<'_>, i: usize) -> bool {
-        Self::ripens(session, i).is_none_or(|at| session.now >= at)
+    pub(super) fn has_waited(&self, session: &HealthPass<'_>, i: usize) -> bool {
+        Self::wait_ends(session, i).is_none_or(|at| session.now >= at)
     }
     /// Whether the Down proposed by endpoint `i`'s own votes must wait.
-    pub(super) fn withholds(&self, session: &Session<'_>, i: usize) -> bool {
-        let in_doubt = self.is_mass(session.fleet.endpoints[i].service)
+    pub(super) fn withholds(&self, session: &HealthPass<'_>, i: usize) -> bool {
+        let on_hold = self.is_mass(session.fleet.endpoints[i].service)
             && !session.was_down(i)
             && !(session.counts[i].outside_region.is_strong()
                 && session.edges[i].admits_down
-                && self.is_ripe(session, i));
-        in_doubt || awaits_the_fleet(session, i)
+                && self.has_waited(session, i));
+        on_hold || awaits_fleet_reports(session, i)
     }
 
     /// Returns the Downs to record, the services under a mass-failure hold, and the next time at which either could
     /// change without new input.
-    pub(super) fn remember(
+    pub(super) fn record(
         &self,
-        session: &Session<'_>,
-        asked: &Places,
-        stands: &[EndpointHealth],
+        session: &HealthPass<'_>,
+        proposed: &LocationHealth,
+        current: &[EndpointHealth],
     ) -> (Vec<(EndpointIx, Mono)>, Vec<ServiceIx>, Option<Mono>) {
         let now = session.now;
         let mut downs = Vec::new();
@@ -178,22 +179,22 @@ impl Doubt {
         let mut earlier = |at: Mono| wake = Some(wake.map_or(at, |w| w.min(at)));
         let mut waiting = vec![false; session.fleet.services.len()];
         let mut overdue = waiting.clone();
-        for i in session.stirred() {
-            let is_down = stands[i].health == Health::Down;
+        for i in session.dirty() {
+            let is_down = current[i].health == Health::Down;
             let service = session.fleet.endpoints[i].service.at();
             if is_down && session.was_down(i) {
                 if in_window(session, i) {
-                    downs.extend(remembered(session, i).map(|at| (EndpointIx::from(i), at)));
+                    downs.extend(recorded_at(session, i).map(|at| (EndpointIx::from(i), at)));
                 }
             } else if is_down {
                 downs.push((EndpointIx::from(i), now));
-            } else if session.asked_down(i, asked) {
-                downs.push((EndpointIx::from(i), asked_since(session, i)));
-                if awaits_the_fleet(session, i) && !self.is_mass(ServiceIx::from(service)) {
+            } else if session.proposed_down(i, proposed) {
+                downs.push((EndpointIx::from(i), proposed_at(session, i)));
+                if awaits_fleet_reports(session, i) && !self.is_mass(ServiceIx::from(service)) {
                     // This is not a mass-failure hold, and the awaited reports trigger a cycle themselves.
                     continue;
                 }
-                match Self::ripens(session, i) {
+                match Self::wait_ends(session, i) {
                     Some(at) if at > now => {
                         waiting[service] = true;
                         earlier(at);
@@ -203,13 +204,13 @@ impl Doubt {
             }
         }
         let held = |s: &usize| overdue[*s] && !waiting[*s];
-        let doubted: Vec<ServiceIx> = (0..overdue.len()).filter(held).map(ServiceIx::from).collect();
-        if overdue.contains(&true) || session.eased {
+        let held_services: Vec<ServiceIx> = (0..overdue.len()).filter(held).map(ServiceIx::from).collect();
+        if overdue.contains(&true) || session.softened {
             // When an earlier Down leaves the window, the held capacity may drop to half or less.
-            for (_, at) in downs.iter().filter(|d| stands[d.0.at()].health == Health::Down) {
-                earlier(Mono((*at + session.fleet.rules.doubt_window).0.saturating_add(1)));
+            for (_, at) in downs.iter().filter(|d| current[d.0.at()].health == Health::Down) {
+                earlier(Mono((*at + session.fleet.rules.mass_failure_window).0.saturating_add(1)));
             }
         }
-        (downs, doubted, wake)
+        (downs, held_services, wake)
     }
 }

@@ -3,8 +3,8 @@
 //! This module is stateless; transitions between verdicts are in `transition`.
 
 use tidegate_domain::{
-    EndpointIx, Fleet, Health, Millis, Mono, ProviderIx, RegionIx, TargetState, VantageIx, VantageReport, View, Vote,
-    VoteKind,
+    EndpointIx, Fleet, Health, Millis, Mono, Observations, ProviderIx, RegionIx, TargetState, VantageIx, VantageReport,
+    Vote, VoteKind,
 };
 
 /// With up to this many vantages, every vantage probes every endpoint.
@@ -43,8 +43,8 @@ pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
         return all.collect();
     }
     let own = fleet.provider_of(region);
-    let place = fleet.regions[region.at()].name.to_string();
-    let ranked = ranked(fleet, &place, |r| r != region);
+    let location = fleet.regions[region.at()].name.to_string();
+    let ranked = ranked(fleet, &location, |r| r != region);
     let mut chosen: Vec<(VantageIx, ProviderIx)> = Vec::with_capacity(PROBE_FROM);
     for (v, p) in &ranked {
         if chosen.len() < 3 && *p != own && chosen.iter().all(|c| c.1 != *p) {
@@ -63,18 +63,22 @@ pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
 }
 
 /// The vantages in regions that are `outside`, with their providers, by rendezvous rank for `place`.
-pub(super) fn ranked(fleet: &Fleet, place: &str, outside: impl Fn(RegionIx) -> bool) -> Vec<(VantageIx, ProviderIx)> {
+pub(super) fn ranked(
+    fleet: &Fleet,
+    location: &str,
+    outside: impl Fn(RegionIx) -> bool,
+) -> Vec<(VantageIx, ProviderIx)> {
     let of = |v: VantageIx| (v, fleet.provider_of(fleet.vantages[v.at()].region));
     let all = (0..fleet.vantages.len()).map(VantageIx::from).filter(|v| outside(fleet.vantages[v.at()].region));
     let mut ranked: Vec<(u64, VantageIx)> =
-        all.map(|v| (rank(place, fleet.vantages[v.at()].name.as_str()), v)).collect();
+        all.map(|v| (rank(location, fleet.vantages[v.at()].name.as_str()), v)).collect();
     ranked.sort_unstable_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
     ranked.into_iter().map(|(_, v)| of(v)).collect()
 }
 
 /// Rendezvous rank: FNV-1a over both names, then a finaliser that spreads the last bytes over the high bits.
-fn rank(place: &str, vantage: &str) -> u64 {
-    let bytes = place.bytes().chain([0xff]).chain(vantage.bytes());
+fn rank(location: &str, vantage: &str) -> u64 {
+    let bytes = location.bytes().chain([0xff]).chain(vantage.bytes());
     let mut h = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
     h = (h ^ (h >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     h = (h ^ (h >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -83,22 +87,22 @@ fn rank(place: &str, vantage: &str) -> u64 {
 
 /// One configured vantage and its current eligibility.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Member<'a> {
+pub(super) struct Voter<'a> {
     pub(super) vantage: VantageIx,
     pub(super) provider: ProviderIx,
     pub(super) region: RegionIx,
     /// Its observations, or `None` if it is not eligible.
     pub(super) targets: Option<&'a [TargetState]>,
     /// The reason it is not eligible. Only meaningful if `targets` is `None`.
-    pub(super) unfit: VoteKind,
+    pub(super) ineligible: VoteKind,
     pub(super) age: Option<Millis>,
     /// When its newest report arrived.
     pub(super) arrived: Option<Mono>,
 }
-impl Member<'_> {
+impl Voter<'_> {
     /// Its vote: `seen` if it is eligible, otherwise the reason it is not.
     pub(super) fn vote(&self, seen: VoteKind) -> Vote {
-        let kind = if self.targets.is_some() { seen } else { self.unfit };
+        let kind = if self.targets.is_some() { seen } else { self.ineligible };
         Vote { vantage: self.vantage, kind, age: self.age }
     }
     /// Its view of `endpoint`. `Unseen` if its list is too short or it is not eligible.
@@ -110,34 +114,34 @@ impl Member<'_> {
 /// The reason a vantage is not eligible to vote, if any.
 #[must_use]
 pub fn not_eligible(fleet: &Fleet, report: Option<&VantageReport>, now: Mono) -> Option<VoteKind> {
-    unfit(fleet, report, needed(fleet), now)
+    ineligibility(fleet, report, required_references(fleet), now)
 }
 
 /// References that a vantage must reach, and in how many networks: two, or as many as the fleet has.
-fn needed(fleet: &Fleet) -> (usize, usize) {
+fn required_references(fleet: &Fleet) -> (usize, usize) {
     let networks: std::collections::BTreeSet<_> = fleet.references.iter().map(|r| &r.network).collect();
     (fleet.references.len().min(2), networks.len().min(2))
 }
 
 /// All voters by vantage index, and the time at which the first eligible report goes stale.
-pub(super) fn roll_call<'a>(fleet: &Fleet, view: &'a View, now: Mono) -> (Vec<Member<'a>>, Option<Mono>) {
-    let needed = needed(fleet);
+pub(super) fn all_voters<'a>(fleet: &Fleet, view: &'a Observations, now: Mono) -> (Vec<Voter<'a>>, Option<Mono>) {
+    let needed = required_references(fleet);
     let mut stale_at: Option<Mono> = None;
     let members = (0..fleet.vantages.len())
         .map(|i| {
             let report = view.reports.get(i).and_then(Option::as_ref);
-            let unfit = unfit(fleet, report, needed, now);
-            if let (None, Some(r)) = (unfit, report) {
-                let ends = Mono((r.arrived + fleet.rules.report_fresh).0.saturating_add(1));
+            let ineligible = ineligibility(fleet, report, needed, now);
+            if let (None, Some(r)) = (ineligible, report) {
+                let ends = Mono((r.arrived + fleet.rules.report_max_age).0.saturating_add(1));
                 stale_at = Some(stale_at.map_or(ends, |s| s.min(ends)));
             }
             let region = fleet.vantages[i].region;
-            Member {
+            Voter {
                 vantage: VantageIx::from(i),
                 provider: fleet.provider_of(region),
                 region,
-                targets: if unfit.is_none() { report.map(|r| r.targets.as_slice()) } else { None },
-                unfit: unfit.unwrap_or(VoteKind::Stale),
+                targets: if ineligible.is_none() { report.map(|r| r.targets.as_slice()) } else { None },
+                ineligible: ineligible.unwrap_or(VoteKind::Stale),
                 age: report.map(|r| now.since(r.arrived)),
                 arrived: report.map(|r| r.arrived),
             }
@@ -148,16 +152,18 @@ pub(super) fn roll_call<'a>(fleet: &Fleet, view: &'a View, now: Mono) -> (Vec<Me
 
 /// The reason a vantage may not vote, if any. A vantage that cannot reach the reference hosts is cut off itself, so its
 /// observations are ignored. Times are compared in nanoseconds, so that the wake-up time is exact.
-fn unfit(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, usize), now: Mono) -> Option<VoteKind> {
+fn ineligibility(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, usize), now: Mono) -> Option<VoteKind> {
     let Some(r) = report else { return Some(VoteKind::Stale) };
-    if now > r.arrived + fleet.rules.report_fresh {
+    if now > r.arrived + fleet.rules.report_max_age {
         Some(VoteKind::Stale)
     } else if r.revision != fleet.revision {
         Some(VoteKind::OtherRevision)
-    } else if r.own.self_doubt {
+    } else if r.local_health.unreliable {
         // Checked before the references: a prober that has just started has not reached any, but is not cut off.
-        Some(VoteKind::SelfDoubt)
-    } else if usize::from(r.own.references_reached) < needed.0 || usize::from(r.own.reference_networks) < needed.1 {
+        Some(VoteKind::Unreliable)
+    } else if usize::from(r.local_health.references_reached) < needed.0
+        || usize::from(r.local_health.reference_networks) < needed.1
+    {
         Some(VoteKind::CutOff)
     } else {
         None
@@ -166,47 +172,50 @@ fn unfit(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, usize), 
 
 /// The voters for one region: its assigned vantages outside the region. Those outside its provider come first.
 #[derive(Debug, Clone)]
-pub(super) struct Bench<'a> {
-    pub(super) members: Vec<Member<'a>>,
+pub(super) struct RegionVoters<'a> {
+    pub(super) members: Vec<Voter<'a>>,
     /// Number of `members` that are also outside the provider. These are the voters on the provider.
     pub(super) foreign: usize,
     /// The observations of the eligible voters.
     eligible: Vec<&'a [TargetState]>,
     /// Precomputed counts for when all eligible voters see a target healthy (the common case) or failing.
-    all_well: Count,
-    all_failing: Count,
+    all_healthy: EndpointVotes,
+    all_failing: EndpointVotes,
     /// Positions in `members`, sorted by vantage.
     by_vantage: Vec<usize>,
 }
-impl<'a> Bench<'a> {
-    pub(super) fn of(fleet: &Fleet, region: RegionIx, all: &[Member<'a>], rule: &Quorum) -> Self {
+impl<'a> RegionVoters<'a> {
+    pub(super) fn of(fleet: &Fleet, region: RegionIx, all: &[Voter<'a>], rule: &Quorum) -> Self {
         let own = fleet.provider_of(region);
-        let mut members: Vec<Member<'a>> =
+        let mut members: Vec<Voter<'a>> =
             assigned(fleet, region).iter().map(|v| all[v.at()]).filter(|m| m.region != region).collect();
         // Sorted by provider, so that counting different providers needs no set.
         members.sort_by_key(|m| (m.provider == own, m.provider, m.vantage));
         let foreign = members.iter().filter(|m| m.provider != own).count();
         let eligible = members.iter().filter_map(|m| m.targets).collect();
-        let all_well = Count::of(&members, foreign, rule, |_| TargetState::Ok);
-        let all_failing = Count::of(&members, foreign, rule, |_| TargetState::Failing);
+        let all_healthy = EndpointVotes::of(&members, foreign, rule, |_| TargetState::Ok);
+        let all_failing = EndpointVotes::of(&members, foreign, rule, |_| TargetState::Failing);
         let mut by_vantage: Vec<usize> = (0..members.len()).collect();
         by_vantage.sort_by_key(|m| members[*m].vantage);
-        Self { members, foreign, eligible, all_well, all_failing, by_vantage }
+        Self { members, foreign, eligible, all_healthy, all_failing, by_vantage }
     }
     /// Counts the votes on `endpoint`.
-    pub(super) fn count(&self, endpoint: EndpointIx, rule: &Quorum) -> Count {
+    pub(super) fn count(&self, endpoint: EndpointIx, rule: &Quorum) -> EndpointVotes {
         let all = |state| self.eligible.iter().all(|targets| targets.get(endpoint.at()) == Some(&state));
         if all(TargetState::Ok) {
-            self.all_well
+            self.all_healthy
         } else if all(TargetState::Failing) {
-            Count { all_well: false, ..self.all_failing }
+            EndpointVotes { all_healthy: false, ..self.all_failing }
         } else {
-            Count { all_well: false, ..Count::of(&self.members, self.foreign, rule, |m| m.sees(endpoint)) }
+            EndpointVotes {
+                all_healthy: false,
+                ..EndpointVotes::of(&self.members, self.foreign, rule, |m| m.sees(endpoint))
+            }
         }
     }
     /// The votes on `endpoint`, by vantage.
     pub(super) fn votes(&self, endpoint: EndpointIx) -> Vec<Vote> {
-        let cast = |m: &usize| {
+        let to_vote = |m: &usize| {
             let member = &self.members[*m];
             member.vote(match member.sees(endpoint) {
                 TargetState::Unseen => VoteKind::Unseen,
@@ -216,41 +225,36 @@ impl<'a> Bench<'a> {
                 TargetState::Failing => VoteKind::Down,
             })
         };
-        self.by_vantage.iter().map(cast).collect()
+        self.by_vantage.iter().map(to_vote).collect()
     }
 }
 
 /// The votes on one endpoint, and their outcome.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Count {
+pub(super) struct EndpointVotes {
     /// Every eligible voter sees it healthy.
-    pub(super) all_well: bool,
+    pub(super) all_healthy: bool,
     /// It represents an idle pool, and counts in no verdict.
     pub(super) idle: bool,
     /// Votes from outside the region.
-    pub(super) tally: Tally,
-    pub(super) outside_region: Finding,
-    pub(super) outside_provider: Finding,
+    pub(super) tally: VoteTally,
+    pub(super) outside_region: VoteOutcome,
+    pub(super) outside_provider: VoteOutcome,
 }
-impl Count {
-    fn of<'a>(
-        members: &[Member<'a>],
-        foreign: usize,
-        rule: &Quorum,
-        sees: impl Fn(&Member<'a>) -> TargetState,
-    ) -> Self {
-        let mut tally = Tally::default();
+impl EndpointVotes {
+    fn of<'a>(members: &[Voter<'a>], foreign: usize, rule: &Quorum, sees: impl Fn(&Voter<'a>) -> TargetState) -> Self {
+        let mut tally = VoteTally::default();
         tally.add(&members[..foreign], &sees);
-        let outside_provider = tally.finding(rule);
+        let outside_provider = tally.outcome(rule);
         tally.add(&members[foreign..], &sees);
-        Self { all_well: true, idle: false, tally, outside_region: tally.finding(rule), outside_provider }
+        Self { all_healthy: true, idle: false, tally, outside_region: tally.outcome(rule), outside_provider }
     }
 }
 
 /// Vote counts, and the number of providers that they come from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Tally {
-    pub(super) electorate: u16,
+pub(super) struct VoteTally {
+    pub(super) voters: u16,
     pub(super) eligible: u16,
     eligible_providers: u16,
     up: u16,
@@ -266,10 +270,10 @@ const SLOW: u8 = 2;
 const DOWN: u8 = 4;
 const ANSWERS: u8 = 8;
 
-impl Tally {
+impl VoteTally {
     /// `members` must be sorted by provider, and no provider may appear in two calls.
-    pub(super) fn add<'a>(&mut self, members: &[Member<'a>], sees: &impl Fn(&Member<'a>) -> TargetState) {
-        self.electorate += u16::try_from(members.len()).unwrap_or(u16::MAX);
+    pub(super) fn add<'a>(&mut self, members: &[Voter<'a>], sees: &impl Fn(&Voter<'a>) -> TargetState) {
+        self.voters += u16::try_from(members.len()).unwrap_or(u16::MAX);
         let (mut provider, mut counted) = (None, 0_u8);
         for m in members.iter().filter(|m| m.targets.is_some()) {
             if provider != Some(m.provider) {
@@ -301,7 +305,7 @@ impl Tally {
     }
 
     /// The outcome of the votes under `rule`. An eligible voter that has not seen the target agrees with no outcome.
-    pub(super) fn finding(&self, rule: &Quorum) -> Finding {
+    pub(super) fn outcome(&self, rule: &Quorum) -> VoteOutcome {
         let part = |n: u16, of: u16, (num, den): (u32, u32)| u32::from(n) * den >= u32::from(of) * num;
         let agree =
             |n: u16, providers: u16| n > 0 && part(n, self.eligible, rule.agreeing) && providers >= rule.providers;
@@ -309,22 +313,22 @@ impl Tally {
         // probers would make a region Unknown.
         let (answers, seen) = (self.up + self.slow, self.up + self.slow + self.down);
         let thin = answers > 0 && part(answers, seen, rule.agreeing) && self.answering_providers >= rule.providers;
-        let open = if thin { Finding::Thin } else { Finding::Open };
-        if self.eligible == 0 || !part(self.eligible, self.electorate, rule.eligible) {
+        let open = if thin { VoteOutcome::WeaklyHealthy } else { VoteOutcome::NoQuorum };
+        if self.eligible == 0 || !part(self.eligible, self.voters, rule.eligible) {
             return open;
         }
         if agree(self.down, self.down_providers) {
             // INVARIANT: a strong Down needs all eligible voters but at most one, including one from every provider
             // with an eligible voter, and at least two providers (tests/quorum.rs,
-            // `mass_action_needs_agreement_beyond_doubt`).
+            // `mass_failure_needs_a_strong_vote`).
             let strong = self.down + 1 >= self.eligible
                 && self.down_providers == self.eligible_providers
                 && self.down_providers >= 2;
-            Finding::Down { strong }
+            VoteOutcome::Down { strong }
         } else if agree(self.slow, self.slow_providers) {
-            Finding::Slow
+            VoteOutcome::Slow
         } else if agree(answers, self.answering_providers) {
-            Finding::Well
+            VoteOutcome::Healthy
         } else {
             open
         }
@@ -343,15 +347,15 @@ impl Tally {
 
 /// The outcome of the current votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum VoteOutcome {
     /// No quorum either way.
-    Open,
+    NoQuorum,
     /// Too few voters remain, or have seen the target, for a verdict, but those that have span two providers and see it
     /// respond. A Healthy target stays Healthy. With two clouds down, this keeps the third one's regions from becoming
     /// Unknown when they are needed most.
-    Thin,
+    WeaklyHealthy,
     /// The target responds.
-    Well,
+    Healthy,
     /// The target responds slowly.
     Slow,
     /// The target is failing.
@@ -360,7 +364,7 @@ pub(super) enum Finding {
         strong: bool,
     },
 }
-impl Finding {
+impl VoteOutcome {
     pub(super) fn is_down(self) -> bool {
         matches!(self, Self::Down { .. })
     }

@@ -1,17 +1,17 @@
 //! Collects the evidence behind each verdict for `explain`: how every voter was counted. It runs after the verdicts are
 //! decided and does not affect them.
 
-use super::electorate::{Bench, Count, Member};
-use super::{Judgement, memory};
+use super::electorate::{EndpointVotes, RegionVoters, Voter};
+use super::{HealthAssessment, memory};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Accused, EndpointHealth, EndpointIx, Fleet, Health, Mono, ProviderIx, RegionIx, TargetState, VantageIx, Verdict,
+    EndpointHealth, EndpointIx, Fleet, Health, Mono, ProviderIx, RegionIx, Subject, TargetState, VantageIx, Verdict,
     Vote, VoteKind,
 };
 
 /// One voter's view of one region.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sight {
+struct RegionView {
     all: u32,
     failing: u32,
     slow: u32,
@@ -19,7 +19,7 @@ struct Sight {
     user_path: u32,
     unseen: u32,
 }
-impl Sight {
+impl RegionView {
     fn add(&mut self, state: TargetState) {
         self.all += 1;
         match state {
@@ -32,13 +32,13 @@ impl Sight {
     }
     /// Its vote on the region, using the same endpoint threshold as the region's verdict.
     fn vote(&self) -> VoteKind {
-        if memory::enough(self.failing, self.all) {
+        if memory::reaches_threshold(self.failing, self.all) {
             VoteKind::Down
-        } else if memory::enough(self.unseen, self.all) {
+        } else if memory::reaches_threshold(self.unseen, self.all) {
             VoteKind::Unseen
-        } else if memory::enough(self.user_path, self.all) {
+        } else if memory::reaches_threshold(self.user_path, self.all) {
             VoteKind::UserPath
-        } else if memory::enough(self.slow, self.all) {
+        } else if memory::reaches_threshold(self.slow, self.all) {
             VoteKind::Slow
         } else {
             VoteKind::Up
@@ -48,85 +48,86 @@ impl Sight {
 
 /// Every voter's view of every region that it votes on.
 #[derive(Debug)]
-pub(super) struct Sights {
+pub(super) struct RegionViews {
     /// Indexed by region, then by position among the region's voters.
-    of: Vec<Vec<Sight>>,
+    views: Vec<Vec<RegionView>>,
     /// By region: it has at least one endpoint.
-    bears: Vec<bool>,
+    has_endpoints: Vec<bool>,
     /// By region: an eligible voter sees at least one of its endpoints as not healthy.
-    pub(super) doubtful: Vec<bool>,
+    pub(super) suspect: Vec<bool>,
 }
-impl Sights {
-    pub(super) fn of(fleet: &Fleet, benches: &[Bench<'_>], counts: &[Count]) -> Self {
-        let mut sights: Vec<Vec<Sight>> = benches.iter().map(|b| vec![Sight::default(); b.members.len()]).collect();
-        let mut bears = vec![false; benches.len()];
-        let mut doubtful = bears.clone();
-        let mut well = vec![0_u32; benches.len()];
+impl RegionViews {
+    pub(super) fn views(fleet: &Fleet, panels: &[RegionVoters<'_>], counts: &[EndpointVotes]) -> Self {
+        let mut views: Vec<Vec<RegionView>> =
+            panels.iter().map(|b| vec![RegionView::default(); b.members.len()]).collect();
+        let mut has_endpoints = vec![false; panels.len()];
+        let mut suspect = has_endpoints.clone();
+        let mut healthy = vec![0_u32; panels.len()];
         for (i, e) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !counts[*i].idle) {
             let r = e.region.at();
-            bears[r] = true;
-            if counts[i].all_well {
-                well[r] += 1;
+            has_endpoints[r] = true;
+            if counts[i].all_healthy {
+                healthy[r] += 1;
                 continue;
             }
-            doubtful[r] = true;
-            for (member, sight) in benches[r].members.iter().zip(&mut sights[r]) {
-                sight.add(member.sees(EndpointIx::from(i)));
+            suspect[r] = true;
+            for (member, view) in panels[r].members.iter().zip(&mut views[r]) {
+                view.add(member.sees(EndpointIx::from(i)));
             }
         }
-        for (sights, well) in sights.iter_mut().zip(&well) {
-            sights.iter_mut().for_each(|s| s.all += well);
+        for (views, healthy) in views.iter_mut().zip(&healthy) {
+            views.iter_mut().for_each(|s| s.all += healthy);
         }
-        Self { of: sights, bears, doubtful }
+        Self { views, has_endpoints, suspect }
     }
     /// The vote on the region by the voter at `position`.
     pub(super) fn vote(&self, region: usize, position: usize) -> VoteKind {
-        self.of[region][position].vote()
+        self.views[region][position].vote()
     }
 }
 
 /// Verdicts on providers, regions and endpoints, each in index order.
 pub(super) fn verdicts(
     fleet: &Fleet,
-    benches: &[Bench<'_>],
-    counts: &[Count],
-    sights: &Sights,
-    judged: &Judgement,
+    panels: &[RegionVoters<'_>],
+    counts: &[EndpointVotes],
+    views: &RegionViews,
+    assessment: &HealthAssessment,
 ) -> Vec<Verdict> {
-    let Judgement { endpoints, regions, providers, .. } = judged;
-    let Sights { of: sights, bears, .. } = sights;
+    let HealthAssessment { endpoints, regions, providers, .. } = assessment;
+    let RegionViews { views, has_endpoints, .. } = views;
     let mut all = Vec::with_capacity(providers.len() + regions.len() + endpoints.len());
-    for (p, standing) in providers.iter().enumerate() {
+    for (p, current) in providers.iter().enumerate() {
         let own: Vec<usize> =
-            (0..benches.len()).filter(|r| bears[*r] && fleet.regions[*r].provider.at() == p).collect();
+            (0..panels.len()).filter(|r| has_endpoints[*r] && fleet.regions[*r].provider.at() == p).collect();
         if !own.is_empty() {
-            let votes = provider_votes(&own, benches, sights);
-            all.push(of_place(fleet, Accused::Provider(ProviderIx::from(p)), *standing, votes));
+            let votes = provider_votes(&own, panels, views);
+            all.push(location_verdict(fleet, Subject::Provider(ProviderIx::from(p)), *current, votes));
         }
     }
-    for (r, standing) in regions.iter().enumerate().filter(|(r, _)| bears[*r]) {
-        let members = benches[r].members.iter().zip(&sights[r]);
-        let votes = members.map(|(m, sight)| m.vote(sight.vote())).collect();
-        all.push(of_place(fleet, Accused::Region(RegionIx::from(r)), *standing, votes));
+    for (r, current) in regions.iter().enumerate().filter(|(r, _)| has_endpoints[*r]) {
+        let members = panels[r].members.iter().zip(&views[r]);
+        let votes = members.map(|(m, view)| m.vote(view.vote())).collect();
+        all.push(location_verdict(fleet, Subject::Region(RegionIx::from(r)), *current, votes));
     }
-    all.extend(endpoints.iter().enumerate().map(|(i, standing)| {
-        let bench = &benches[fleet.endpoints[i].region.at()];
-        of_endpoint(EndpointIx::from(i), bench, &counts[i], *standing)
+    all.extend(endpoints.iter().enumerate().map(|(i, current)| {
+        let panel = &panels[fleet.endpoints[i].region.at()];
+        endpoint_verdict(EndpointIx::from(i), panel, &counts[i], *current)
     }));
     all
 }
 
 /// The vote of each outside vantage on the provider's regions `own`. It applies the provider rule to the regions that
 /// the vantage probes, which in a large fleet is often just one.
-fn provider_votes(own: &[usize], benches: &[Bench<'_>], sights: &[Vec<Sight>]) -> Vec<Vote> {
-    let mut by_vantage: BTreeMap<VantageIx, (Member<'_>, Vec<VoteKind>)> = BTreeMap::new();
+fn provider_votes(own: &[usize], panels: &[RegionVoters<'_>], views: &[Vec<RegionView>]) -> Vec<Vote> {
+    let mut by_vantage: BTreeMap<VantageIx, (Voter<'_>, Vec<VoteKind>)> = BTreeMap::new();
     for r in own {
-        let bench = &benches[*r];
-        for (member, sight) in bench.members[..bench.foreign].iter().zip(&sights[*r]) {
-            by_vantage.entry(member.vantage).or_insert((*member, Vec::new())).1.push(sight.vote());
+        let panel = &panels[*r];
+        for (member, view) in panel.members[..panel.foreign].iter().zip(&views[*r]) {
+            by_vantage.entry(member.vantage).or_insert((*member, Vec::new())).1.push(view.vote());
         }
     }
-    let one = |(member, votes): &(Member<'_>, Vec<VoteKind>)| {
+    let one = |(member, votes): &(Voter<'_>, Vec<VoteKind>)| {
         let of = |kind| votes.iter().filter(|v| **v == kind).count();
         member.vote(if of(VoteKind::Down) >= votes.len().min(2) {
             VoteKind::Down
@@ -144,9 +145,9 @@ fn provider_votes(own: &[usize], benches: &[Bench<'_>], sights: &[Vec<Sight>]) -
 }
 
 /// Builds the verdict on a region or provider from its votes.
-fn of_place(fleet: &Fleet, accused: Accused, standing: (Health, Mono), mut votes: Vec<Vote>) -> Verdict {
+fn location_verdict(fleet: &Fleet, subject: Subject, current: (Health, Mono), mut votes: Vec<Vote>) -> Verdict {
     votes.sort_by_key(|v| v.vantage);
-    let (health, since) = standing;
+    let (health, since) = current;
     let eligible = |v: &&Vote| v.kind.is_gray() || matches!(v.kind, VoteKind::Up | VoteKind::Down | VoteKind::Unseen);
     let agrees = |v: &&Vote| match health {
         Health::Healthy => v.kind == VoteKind::Up || v.kind.is_gray(),
@@ -156,32 +157,37 @@ fn of_place(fleet: &Fleet, accused: Accused, standing: (Health, Mono), mut votes
     };
     let mut providers: Vec<ProviderIx> =
         votes.iter().filter(agrees).map(|v| fleet.provider_of(fleet.vantages[v.vantage.at()].region)).collect();
-    let agreeing = short(providers.len());
+    let agreeing = saturating_u16(providers.len());
     providers.sort_unstable();
     providers.dedup();
     Verdict {
-        accused,
+        subject,
         health,
         since,
-        electorate: short(votes.len()),
-        eligible: short(votes.iter().filter(eligible).count()),
+        voters: saturating_u16(votes.len()),
+        eligible: saturating_u16(votes.iter().filter(eligible).count()),
         agreeing,
-        agreeing_providers: short(providers.len()),
+        agreeing_providers: saturating_u16(providers.len()),
         votes,
     }
 }
 
 /// The verdict on one endpoint. Votes are included only if it is not Healthy, since a large fleet has sixty thousand
 /// healthy ones.
-fn of_endpoint(endpoint: EndpointIx, bench: &Bench<'_>, count: &Count, standing: EndpointHealth) -> Verdict {
+fn endpoint_verdict(
+    endpoint: EndpointIx,
+    panel: &RegionVoters<'_>,
+    count: &EndpointVotes,
+    current: EndpointHealth,
+) -> Verdict {
     let tally = &count.tally;
-    let (agreeing, agreeing_providers) = tally.agreeing(standing.health);
-    let votes = if standing.health == Health::Healthy { Vec::new() } else { bench.votes(endpoint) };
+    let (agreeing, agreeing_providers) = tally.agreeing(current.health);
+    let votes = if current.health == Health::Healthy { Vec::new() } else { panel.votes(endpoint) };
     Verdict {
-        accused: Accused::Endpoint(endpoint),
-        health: standing.health,
-        since: standing.since,
-        electorate: tally.electorate,
+        subject: Subject::Endpoint(endpoint),
+        health: current.health,
+        since: current.since,
+        voters: tally.voters,
         eligible: tally.eligible,
         agreeing,
         agreeing_providers,
@@ -189,6 +195,6 @@ fn of_endpoint(endpoint: EndpointIx, bench: &Bench<'_>, count: &Count, standing:
     }
 }
 
-fn short(n: usize) -> u16 {
+fn saturating_u16(n: usize) -> u16 {
     u16::try_from(n).unwrap_or(u16::MAX)
 }

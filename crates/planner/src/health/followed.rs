@@ -3,83 +3,87 @@
 //!
 //! This module moves nothing itself; `pace` moves the traffic back.
 
-use super::traffic::{ERRORS_MIN, Sum, Sums, hold};
-use tidegate_domain::{Blame, Followed, Health, Millis, Mono, Received, RegionIx, ServiceIx, State, Traffic};
+use super::traffic::{ERRORS_MIN, EdgeStats, RegionStats, hold};
+use tidegate_domain::{
+    Diversion, FollowedFailure, Health, Millis, Mono, PassiveFailure, PlannerState, RegionIx, ServiceIx, TrafficStats,
+};
 
 /// A receiver's statistics count once the window holds nothing from before the move, and one more report has arrived.
-const SHOWN: Millis = Millis(Traffic::WINDOW.0 + 1_000);
+const OBSERVATION_TIME: Millis = Millis(TrafficStats::WINDOW.0 + 1_000);
 /// After a failure was last seen to follow the traffic, no new passive failure is recorded for the service for this
 /// long.
-const QUIET: Millis = Millis(60_000);
+const SUPPRESSION_TIME: Millis = Millis(60_000);
 /// A receiver is healthy if its excess error rate is less than the origin's divided by this.
-const WELL_PART: u64 = 8;
+const HEALTHY_DIVISOR: u64 = 8;
 
 /// The result of comparing one receiver with the origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Shown {
+enum ReceiverStatus {
     /// It shows at least half of the origin's excess error rate.
-    Came,
+    Affected,
     /// It shows almost none of it.
-    Well,
+    Healthy,
     /// Too early to tell, or in between.
-    Open,
+    Undecided,
 }
 
 /// Returns the current followed failures, and the next time at which they could change without new input.
-pub(super) fn judge(sums: &Sums, before: &State, now: Mono) -> (Vec<Followed>, Option<Mono>) {
-    let mut found: Vec<Followed> = Vec::new();
+pub(super) fn evaluate(sums: &RegionStats, before: &PlannerState, now: Mono) -> (Vec<FollowedFailure>, Option<Mono>) {
+    let mut found: Vec<FollowedFailure> = Vec::new();
     // If the origin carries traffic again and is healthy, failures at the receivers are their own.
-    let is_well = |service, from, slow| sums.get(&(service, from)).is_some_and(|s| s.is_well(slow));
-    for f in before.followed.iter().filter(|f| f.until > now) {
-        if is_well(f.service, f.from, f.slow) {
+    let is_healthy = |service, from, slow| sums.get(&(service, from)).is_some_and(|s| s.is_healthy(slow));
+    for f in before.followed_failures.iter().filter(|f| f.until > now) {
+        if is_healthy(f.service, f.from, f.slow) {
             continue;
         }
-        let (service, region, rate) = (f.service, f.from, u64::from(f.origin.get()));
+        let (service, region, rate) = (f.service, f.from, u64::from(f.origin_rate.get()));
         let origin = Origin { service, region, since: None, rate, slow: f.slow };
-        match origin.worst(sums, &before.received, now) {
-            Some((to, sum)) => found.push(Followed { to, rate: sum.rate(), until: f.until.max(now + QUIET), ..*f }),
+        match origin.worst(sums, &before.diversions, now) {
+            Some((to, sum)) => {
+                found.push(FollowedFailure { to, rate: sum.rate(), until: f.until.max(now + SUPPRESSION_TIME), ..*f })
+            }
             None => found.push(*f),
         }
     }
-    for b in before.blamed.iter().filter(|b| matches!(b.health, Health::Degraded | Health::Down)) {
+    for b in before.passive_failures.iter().filter(|b| matches!(b.health, Health::Degraded | Health::Down)) {
         let known = found.iter().any(|f| (f.service, f.from) == (b.service, b.region));
         let origin = Origin::of(b, sums);
-        if known || is_well(b.service, b.region, origin.slow) {
+        if known || is_healthy(b.service, b.region, origin.slow) {
             continue;
         }
-        let Some((to, sum)) = origin.worst(sums, &before.received, now) else { continue };
+        let Some((to, sum)) = origin.worst(sums, &before.diversions, now) else { continue };
         let (service, from, slow) = (b.service, b.region, origin.slow);
-        found.push(Followed {
+        found.push(FollowedFailure {
             service,
             from,
             to,
             since: now,
             until: now + hold(b),
-            origin: b.rate,
+            origin_rate: b.rate,
             rate: sum.rate(),
             slow,
         });
     }
     found.sort_unstable();
-    let shown = before.received.iter().flat_map(|r| [r.since + SHOWN, r.at + SHOWN]);
-    let wake = found.iter().map(|f| f.until).chain(shown).filter(|at| *at > now).min();
+    let observed_at = before.diversions.iter().flat_map(|r| [r.since + OBSERVATION_TIME, r.at + OBSERVATION_TIME]);
+    let wake = found.iter().map(|f| f.until).chain(observed_at).filter(|at| *at > now).min();
     (found, wake)
 }
 
 /// Whether to suppress a new passive failure for the region: either it took over traffic too recently to be evaluated,
 /// or the service's failure is known to follow its traffic.
-pub(super) fn excuses(
-    followed: &[Followed],
-    received: &[Received],
+pub(super) fn suppresses_failure(
+    followed: &[FollowedFailure],
+    received: &[Diversion],
     (service, region): (ServiceIx, RegionIx),
     health: Health,
     now: Mono,
 ) -> bool {
-    let mut took = received.iter().filter(|r| (r.service, r.to) == (service, region)).peekable();
+    let mut diversions = received.iter().filter(|r| (r.service, r.to) == (service, region)).peekable();
     let follows = followed.iter().any(|f| f.service == service);
     // A region that took over no traffic and fails outright has a problem of its own.
-    let own = health == Health::Down && took.peek().is_none();
-    (follows && !own) || took.any(|r| r.at + SHOWN > now)
+    let own = health == Health::Down && diversions.peek().is_none();
+    (follows && !own) || diversions.any(|r| r.at + OBSERVATION_TIME > now)
 }
 
 /// The region that the traffic left.
@@ -95,44 +99,48 @@ struct Origin {
 
 impl Origin {
     /// Uses the current error rate if one is measured, because this same evaluation will update the failure with it.
-    fn of(b: &Blame, sums: &Sums) -> Self {
-        let now = sums.get(&(b.service, b.region)).map(Sum::rate).filter(|rate| *rate >= Traffic::ERRING);
+    fn of(b: &PassiveFailure, sums: &RegionStats) -> Self {
+        let now =
+            sums.get(&(b.service, b.region)).map(EdgeStats::rate).filter(|rate| *rate >= TrafficStats::DEGRADED_RATE);
         let (service, region, rate) = (b.service, b.region, u64::from(now.unwrap_or(b.rate).get()));
         Self { service, region, since: Some(b.since), rate, slow: b.slowness.is_some() }
     }
 
     /// The receiver where the failure is most visible. Returns `None` if any receiver is healthy, since failures at the
     /// others are then their own.
-    fn worst<'a>(&self, sums: &'a Sums, received: &[Received], now: Mono) -> Option<(RegionIx, &'a Sum)> {
-        let mut worst: Option<(RegionIx, &Sum)> = None;
+    fn worst<'a>(&self, sums: &'a RegionStats, received: &[Diversion], now: Mono) -> Option<(RegionIx, &'a EdgeStats)> {
+        let mut worst: Option<(RegionIx, &EdgeStats)> = None;
         for r in received.iter().filter(|r| {
             (r.service, r.from) == (self.service, self.region) && self.since.is_none_or(|since| r.at >= since)
         }) {
             let Some(sum) = sums.get(&(r.service, r.to)) else { continue };
-            match self.shows(r, sum, now) {
-                Shown::Came if worst.is_none_or(|(_, w)| w.rate() < sum.rate()) => worst = Some((r.to, sum)),
-                Shown::Came | Shown::Open => {}
-                Shown::Well => return None,
+            match self.receiver_status(r, sum, now) {
+                ReceiverStatus::Affected if worst.is_none_or(|(_, w)| w.rate() < sum.rate()) => {
+                    worst = Some((r.to, sum))
+                }
+                ReceiverStatus::Affected | ReceiverStatus::Undecided => {}
+                ReceiverStatus::Healthy => return None,
             }
         }
         worst
     }
 
-    fn shows(&self, r: &Received, sum: &Sum, now: Mono) -> Shown {
-        if sum.edges == 0 || self.since.map_or(r.since, |s| s.max(r.since)) + SHOWN > now {
-            return Shown::Open;
+    fn receiver_status(&self, r: &Diversion, sum: &EdgeStats, now: Mono) -> ReceiverStatus {
+        if sum.edges == 0 || self.since.map_or(r.since, |s| s.max(r.since)) + OBSERVATION_TIME > now {
+            return ReceiverStatus::Undecided;
         }
         if self.slow {
-            return if sum.is_slow() { Shown::Came } else { Shown::Well };
+            return if sum.is_slow() { ReceiverStatus::Affected } else { ReceiverStatus::Healthy };
         }
-        let usual = u64::from(r.usual.get());
-        let (excess, origin) = (u64::from(sum.rate().get()).saturating_sub(usual), self.rate.saturating_sub(usual));
+        let baseline = u64::from(r.baseline.get());
+        let (excess, origin) =
+            (u64::from(sum.rate().get()).saturating_sub(baseline), self.rate.saturating_sub(baseline));
         if origin > 0 && sum.errors >= ERRORS_MIN && excess * 2 >= origin {
-            Shown::Came
-        } else if excess * WELL_PART < origin {
-            Shown::Well
+            ReceiverStatus::Affected
+        } else if excess * HEALTHY_DIVISOR < origin {
+            ReceiverStatus::Healthy
         } else {
-            Shown::Open
+            ReceiverStatus::Undecided
         }
     }
 }

@@ -1,21 +1,22 @@
 //! Finds pools that intentionally have no pods. Their endpoints do not respond, which says nothing about their region.
 
-use super::electorate::{Count, Finding};
-use tidegate_domain::{Fleet, Health, PodPool, PoolIx, PoolObservation, State, View};
+use super::electorate::{EndpointVotes, VoteOutcome};
+use tidegate_domain::{Fleet, Health, Observations, PlannerState, PodPool, PoolIx, PoolObservation};
 
 /// By pool index: whether it is idle.
 ///
 /// Readiness alone never makes a pool idle that has traffic: Kubernetes reports no ready pod when it loses contact with
 /// its nodes, and the probes must decide whether the pods still serve.
-pub(super) fn pools(fleet: &Fleet, view: &View, before: &State, counts: &[Count]) -> Vec<bool> {
+pub(super) fn pools(fleet: &Fleet, view: &Observations, before: &PlannerState, counts: &[EndpointVotes]) -> Vec<bool> {
     let unobserved = PoolObservation::default();
     let is_idle = |(index, pool): (PoolIx, &PodPool)| {
         let observed = view.pods.pools.get(index.at()).unwrap_or(&unobserved);
         let Some(endpoint) = pool.endpoint else { return false };
         if observed.reachable() > 0 {
             // Its first pods must not make their region unknown: it stays idle until the probers agree on it.
-            let unjudged = matches!(counts[endpoint.at()].outside_region, Finding::Open | Finding::Thin);
-            return unjudged && before.pools.get(index.at()).is_some_and(|state| state.idle);
+            let undecided =
+                matches!(counts[endpoint.at()].outside_region, VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy);
+            return undecided && before.pools.get(index.at()).is_some_and(|state| state.idle);
         }
         let own = &fleet.endpoints[endpoint.at()];
         let splits = fleet.placement_of(index).classes.iter().flat_map(|class| {

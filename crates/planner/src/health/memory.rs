@@ -3,67 +3,67 @@
 //!
 //! Also aggregates endpoint health into region and provider health.
 
-use super::electorate::Finding;
+use super::electorate::VoteOutcome;
 use tidegate_domain::{EndpointHealth, Health, Millis, Mono, ServiceIx};
 
-/// Sentinel for `EndpointHealth::well_since`: the endpoint is not Healthy only because there was no quorum, or because
+/// Sentinel for `EndpointHealth::healthy_since`: the endpoint is not Healthy only because there was no quorum, or because
 /// its region or provider is Down. No quorum ever saw it fail, so it skips the recovery delay.
-pub(crate) const PRESUMED_WELL: Mono = Mono(0);
+pub(crate) const PRESUMED_HEALTHY: Mono = Mono(0);
 
-/// Sentinel for `EndpointHealth::well_since`: no quorum has voted on the endpoint since the server learned of it. The
+/// Sentinel for `EndpointHealth::healthy_since`: no quorum has voted on the endpoint since the server learned of it. The
 /// first quorum takes effect immediately, but there is no Healthy state yet that fewer votes could maintain.
-const NEVER_JUDGED: Mono = Mono(1);
+const NO_QUORUM_YET: Mono = Mono(1);
 
 /// The next state of one endpoint, based on its own votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct Transition {
     pub(super) health: Health,
-    pub(super) well_since: Option<Mono>,
+    pub(super) healthy_since: Option<Mono>,
     /// When the same votes would give a different result.
     pub(super) wake: Option<Mono>,
 }
 
 /// Whether `was` has never been evaluated.
-pub(super) fn unjudged(was: &EndpointHealth) -> bool {
+pub(super) fn is_unevaluated(was: &EndpointHealth) -> bool {
     *was == EndpointHealth::default()
 }
 
 /// Whether no quorum has ever voted on the endpoint.
-pub(super) fn never_judged(health: &EndpointHealth) -> bool {
-    health.health == Health::Unknown && (unjudged(health) || health.well_since == Some(NEVER_JUDGED))
+pub(super) fn never_had_quorum(health: &EndpointHealth) -> bool {
+    health.health == Health::Unknown && (is_unevaluated(health) || health.healthy_since == Some(NO_QUORUM_YET))
 }
 
 /// The transition table for one endpoint: (previous verdict, vote outcome) → new verdict.
 #[inline]
-pub(super) fn step(was: &EndpointHealth, finding: Finding, now: Mono, up_after: Millis) -> Step {
-    let unknown = |since: Mono| was.health == Health::Unknown && was.well_since == Some(since);
-    let was_well = was.health == Health::Healthy || unknown(PRESUMED_WELL);
-    let new = unjudged(was) || unknown(NEVER_JUDGED);
-    let presumed = was_well || new;
-    let to = |health| Step { health, well_since: None, wake: None };
-    match finding {
+pub(super) fn step(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_after: Millis) -> Transition {
+    let unknown = |since: Mono| was.health == Health::Unknown && was.healthy_since == Some(since);
+    let was_healthy = was.health == Health::Healthy || unknown(PRESUMED_HEALTHY);
+    let new = is_unevaluated(was) || unknown(NO_QUORUM_YET);
+    let presumed = was_healthy || new;
+    let to = |health| Transition { health, healthy_since: None, wake: None };
+    match outcome {
         // Go down immediately.
-        Finding::Down { .. } => to(Health::Down),
-        Finding::Thin if was_well => to(Health::Healthy),
-        Finding::Open | Finding::Thin => {
-            let kept = if was_well { Some(PRESUMED_WELL) } else { new.then_some(NEVER_JUDGED) };
-            Step { well_since: kept, ..to(Health::Unknown) }
+        VoteOutcome::Down { .. } => to(Health::Down),
+        VoteOutcome::WeaklyHealthy if was_healthy => to(Health::Healthy),
+        VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => {
+            let kept = if was_healthy { Some(PRESUMED_HEALTHY) } else { new.then_some(NO_QUORUM_YET) };
+            Transition { healthy_since: kept, ..to(Health::Unknown) }
         }
-        Finding::Slow if presumed || was.health == Health::Degraded => to(Health::Degraded),
+        VoteOutcome::Slow if presumed || was.health == Health::Degraded => to(Health::Degraded),
         // Recovering to Degraded takes as long as recovering to Healthy.
-        Finding::Slow => match was.since + up_after {
+        VoteOutcome::Slow => match was.since + up_after {
             due if now >= due => to(Health::Degraded),
-            due => Step { wake: Some(due), ..to(was.health) },
+            due => Transition { wake: Some(due), ..to(was.health) },
         },
-        Finding::Well if presumed => to(Health::Healthy),
+        VoteOutcome::Healthy if presumed => to(Health::Healthy),
         // Recover only after being healthy without interruption.
-        Finding::Well => {
-            let start = was.well_since.unwrap_or(now);
+        VoteOutcome::Healthy => {
+            let start = was.healthy_since.unwrap_or(now);
             let due = start + up_after;
-            if start == PRESUMED_WELL || now >= due {
+            if start == PRESUMED_HEALTHY || now >= due {
                 to(Health::Healthy)
             } else {
-                Step { health: was.health, well_since: Some(start), wake: Some(due) }
+                Transition { health: was.health, healthy_since: Some(start), wake: Some(due) }
             }
         }
     }
@@ -71,7 +71,7 @@ pub(super) fn step(was: &EndpointHealth, finding: Finding, now: Mono, up_after: 
 
 /// Counts of one region's endpoints by health.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Census {
+pub(super) struct RegionCounts {
     pub(super) all: u32,
     down: u32,
     unknown: u32,
@@ -86,11 +86,11 @@ pub(super) struct Census {
 pub const REGION_DOWN_PERCENT: u64 = 60;
 
 /// Whether `n` of `all` reaches [`REGION_DOWN_PERCENT`].
-pub(super) fn enough(n: u32, all: u32) -> bool {
+pub(super) fn reaches_threshold(n: u32, all: u32) -> bool {
     all > 0 && u64::from(n) * 100 >= u64::from(all) * REGION_DOWN_PERCENT
 }
 
-impl Census {
+impl RegionCounts {
     pub(super) fn add(&mut self, service: ServiceIx, health: Health) {
         self.all += 1;
         self.services |= *self.service.get_or_insert(service) != service;
@@ -106,12 +106,12 @@ impl Census {
     }
     /// A region without endpoints has nothing that could fail: Healthy.
     pub(super) fn health(&self) -> Health {
-        let fallen = enough(self.down, self.all);
+        let fallen = reaches_threshold(self.down, self.all);
         if fallen && (!self.services || self.down_services) {
             Health::Down
-        } else if self.unknown > 0 && !fallen && enough(self.down + self.unknown, self.all) {
+        } else if self.unknown > 0 && !fallen && reaches_threshold(self.down + self.unknown, self.all) {
             Health::Unknown
-        } else if enough(self.degraded, self.all)
+        } else if reaches_threshold(self.degraded, self.all)
             || (self.degraded > 0 && self.degraded + self.down + self.unknown == self.all)
         {
             Health::Degraded

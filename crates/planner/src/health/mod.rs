@@ -22,31 +22,31 @@ mod tellable;
 mod tests;
 mod traffic;
 
-pub use api::{asks_api, duties};
+pub use api::{api_probers, probe_assignments};
 pub use electorate::{PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};
-pub use paths::near;
-pub use tellable::{Tellable, tellable};
+pub use paths::probers_near;
+pub use tellable::{Detectability, detectability};
 
-use crowd::Crowd;
-use electorate::{Bench, Count, Finding};
-use evidence::Sights;
-pub(crate) use memory::PRESUMED_WELL;
+use crowd::FleetVisibility;
+use electorate::{EndpointVotes, RegionVoters, VoteOutcome};
+use evidence::RegionViews;
+pub(crate) use memory::PRESUMED_HEALTHY;
 pub use memory::REGION_DOWN_PERCENT;
-use memory::Step;
+use memory::Transition;
 use std::collections::BTreeSet;
-use stirred::Stirred;
+use stirred::DirtyEndpoints;
 use tidegate_domain::{
-    Accused, ApiTrouble, Backends, Blame, ClassIx, CutOff, EndpointHealth, EndpointIx, Fleet, Followed, Health, Mask,
-    Mono, Outlier, Partition, PathFailure, ProviderIx, RegionIx, ServiceIx, State, SuspectedPath, Unheard, Verdict,
-    View,
+    ApiImpairment, Backends, ClassIx, CutOffProber, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health,
+    LowVisibility, Mono, Observations, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, PolicyMask,
+    ProviderIx, RegionIx, ServiceIx, Subject, SuspectedPath, Verdict,
 };
-use traffic::EdgeWord;
+use traffic::PassiveSignal;
 pub(crate) use traffic::{ERRORS_MIN, ends as passive_failure_ends};
 
 /// The result of a health evaluation, including the state for the next one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Judgement {
-    /// Indexed by endpoint, for [`State::endpoints`].
+pub struct HealthAssessment {
+    /// Indexed by endpoint, for [`PlannerState::endpoints`].
     pub endpoints: Vec<EndpointHealth>,
     /// Indexed by region: the verdict and when it last changed. A region without endpoints is Healthy.
     pub regions: Vec<(Health, Mono)>,
@@ -56,36 +56,36 @@ pub struct Judgement {
     /// Downs (the endpoint is Unknown meanwhile), with the time a quorum first proposed them.
     pub recent_downs: Vec<(EndpointIx, Mono)>,
     /// Cut-off probers, sorted by vantage. Their votes are ignored.
-    pub cut_off: Vec<CutOff>,
+    pub cut_off: Vec<CutOffProber>,
     /// Regions that are unreachable from one side only, sorted by side and region.
     pub paths: Vec<PathFailure>,
     /// Services that fail passive health checks in a region, sorted by service and region.
-    pub blamed: Vec<Blame>,
+    pub passive_failures: Vec<PassiveFailure>,
     /// Individual endpoints that fail passive health checks while their siblings are healthy, sorted by endpoint.
     pub outliers: Vec<Outlier>,
     /// Providers whose API is impaired, sorted by provider. Only safety moves may change anything there.
-    pub apis: Vec<ApiTrouble>,
+    pub apis: Vec<ApiImpairment>,
     /// The current gossip partition, if any.
     pub partition: Option<Partition>,
     /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,
     /// In a large fleet: providers for which fewer than half of the outside vantages are, or recently were, reporting.
     /// Sorted by provider.
-    pub unheard: Vec<Unheard>,
+    pub low_visibility: Vec<LowVisibility>,
     /// Services whose failures followed their traffic to another region, sorted by service and source.
-    pub followed: Vec<Followed>,
+    pub followed_failures: Vec<FollowedFailure>,
     /// Providers, regions and endpoints, each in index order. Locations without endpoints have no verdict. Votes are
     /// filled in for providers, regions and endpoints that are not Healthy.
     pub verdicts: Vec<Verdict>,
     /// Services under a mass-failure hold: more than half of their capacity is voted Down and a probe period has
     /// passed, but the votes are still not strong enough. The affected endpoints are Unknown.
-    pub doubted: Vec<ServiceIx>,
+    pub held_services: Vec<ServiceIx>,
     /// Classes for which every permitted region with endpoints of the service is Down or Unknown, and at least one is
     /// Down. A region also counts as Down for a class if all of the service's endpoints in it are.
     pub all_down: Vec<ClassIx>,
     /// Classes for which every such region is Unknown after having had a verdict. The weights stay, as always for
     /// Unknown, but an operator must be alerted. Empty after a start, when nothing is known yet.
-    pub out_of_sight: Vec<ClassIx>,
+    pub all_unknown: Vec<ClassIx>,
     /// By pool index: it has no ready pod and no traffic.
     pub idle: Vec<bool>,
     /// The earliest future time at which evaluating the same observations could give a different result.
@@ -93,18 +93,18 @@ pub struct Judgement {
 }
 
 /// Whether the endpoint is, or is located in, one of these subjects.
-pub(crate) fn lies_in(fleet: &Fleet, endpoint: EndpointIx, of: &[Accused]) -> bool {
+pub(crate) fn is_within(fleet: &Fleet, endpoint: EndpointIx, of: &[Subject]) -> bool {
     let region = fleet.endpoints[endpoint.at()].region;
     of.iter().any(|a| match a {
-        Accused::Endpoint(e) => *e == endpoint,
-        Accused::Region(r) => *r == region,
-        Accused::Provider(p) => fleet.provider_of(region) == *p,
+        Subject::Endpoint(e) => *e == endpoint,
+        Subject::Region(r) => *r == region,
+        Subject::Provider(p) => fleet.provider_of(region) == *p,
     })
 }
 
-impl Judgement {
+impl HealthAssessment {
     /// Rebuilds the last cycle's result from its state, without evidence, mass-failure holds or alarms.
-    pub(crate) fn remembered(state: &State) -> Self {
+    pub(crate) fn from_state(state: &PlannerState) -> Self {
         Self {
             endpoints: state.endpoints.clone(),
             regions: state.regions.clone(),
@@ -112,20 +112,20 @@ impl Judgement {
             recent_downs: state.recent_downs.clone(),
             cut_off: state.cut_off.clone(),
             paths: state.paths.clone(),
-            blamed: state.blamed.clone(),
+            passive_failures: state.passive_failures.clone(),
             outliers: state.outliers.clone(),
             apis: state.apis.clone(),
             partition: state.partition.clone(),
             suspected_paths: state.suspected_paths.clone(),
-            unheard: state.unheard.clone(),
-            followed: state.followed.clone(),
+            low_visibility: state.low_visibility.clone(),
+            followed_failures: state.followed_failures.clone(),
             idle: state.pools.iter().map(|p| p.idle).collect(),
             ..Self::default()
         }
     }
     /// Whether the probers have yet to agree on the endpoint for the first time.
-    pub(crate) fn is_unjudged(&self, endpoint: usize) -> bool {
-        self.endpoints.get(endpoint).is_none_or(memory::never_judged)
+    pub(crate) fn awaits_first_quorum(&self, endpoint: usize) -> bool {
+        self.endpoints.get(endpoint).is_none_or(memory::never_had_quorum)
     }
 
     /// The indexes of the endpoints of idle pools.
@@ -134,19 +134,19 @@ impl Judgement {
     }
 
     /// Whether the endpoint responds but is ejected because its siblings perform better.
-    pub(crate) fn is_left_alone(&self, endpoint: EndpointIx) -> bool {
+    pub(crate) fn is_ejected(&self, endpoint: EndpointIx) -> bool {
         let known = self.outliers.binary_search_by_key(&endpoint, |o| o.endpoint);
         let degraded = |e: EndpointIx| self.endpoints.get(e.at()).is_some_and(|h| h.health == Health::Degraded);
-        known.is_ok_and(|at| self.outliers[at].stands()) && degraded(endpoint)
+        known.is_ok_and(|at| self.outliers[at].is_ejected()) && degraded(endpoint)
     }
     /// Marks these subjects as Down from `now` on, bypassing the mass-failure hold, for what-if queries. The verdicts'
     /// evidence is left unchanged.
-    pub(crate) fn without(mut self, fleet: &Fleet, lost_places: &[Accused], now: Mono) -> Self {
+    pub(crate) fn with_down(mut self, fleet: &Fleet, lost_subjects: &[Subject], now: Mono) -> Self {
         let mut fresh = Vec::new();
         for (e, health) in self.endpoints.iter_mut().enumerate().filter(|(_, h)| h.health != Health::Down) {
             let endpoint = EndpointIx::from(e);
-            if lies_in(fleet, endpoint, lost_places) {
-                *health = EndpointHealth { health: Health::Down, since: now, well_since: None };
+            if is_within(fleet, endpoint, lost_subjects) {
+                *health = EndpointHealth { health: Health::Down, since: now, healthy_since: None };
                 fresh.push((endpoint, now));
             }
         }
@@ -166,7 +166,7 @@ impl Judgement {
                 *provider = (Health::Down, now);
             }
         }
-        (self.all_down, self.out_of_sight) = lost(fleet, &self);
+        (self.all_down, self.all_unknown) = unservable_classes(fleet, &self);
         self
     }
 }
@@ -175,7 +175,7 @@ impl Judgement {
 ///
 /// `before` is the state from the last evaluation; entries missing from its lists have never been evaluated. `now` is
 /// this process's monotonic clock. The mask and the drains do not decide any verdict, only how much capacity a service
-/// would lose by one. Evaluating the same observations again before [`Judgement::wake`], with this result as the state,
+/// would lose by one. Evaluating the same observations again before [`HealthAssessment::wake`], with this result as the state,
 /// gives the same result.
 ///
 /// Staying Healthy needs less than a full quorum. If too few voters remain, or have probed a location since they
@@ -183,117 +183,148 @@ impl Judgement {
 /// proves that the location is alive however many probers died elsewhere, and the last cloud's regions must not become
 /// Unknown when two others have failed. Down, Degraded and recovery always need the full quorum.
 #[must_use]
-pub fn judge(fleet: &Fleet, mask: &Mask, view: &View, before: &State, now: Mono) -> Judgement {
-    judge_by(&Quorum::RULE, fleet, mask, view, before, now)
+pub fn evaluate(
+    fleet: &Fleet,
+    mask: &PolicyMask,
+    view: &Observations,
+    before: &PlannerState,
+    now: Mono,
+) -> HealthAssessment {
+    evaluate_with_rule(&Quorum::RULE, fleet, mask, view, before, now)
 }
 
-/// Like [`judge`], with a different quorum rule. Used only by tests that show what the real rule prevents.
+/// Like [`evaluate`], with a different quorum rule. Used only by tests that show what the real rule prevents.
 #[must_use]
-pub fn judge_by(rule: &Quorum, fleet: &Fleet, mask: &Mask, view: &View, before: &State, now: Mono) -> Judgement {
-    let (mut roll, stale_at) = electorate::roll_call(fleet, view, now);
-    let (cut_off, cut_wake) = cut_off::strike(fleet, view, &mut roll, &before.cut_off, now);
-    let benches: Vec<Bench<'_>> =
-        (0..fleet.regions.len()).map(|r| Bench::of(fleet, RegionIx::from(r), &roll, rule)).collect();
+pub fn evaluate_with_rule(
+    rule: &Quorum,
+    fleet: &Fleet,
+    mask: &PolicyMask,
+    view: &Observations,
+    before: &PlannerState,
+    now: Mono,
+) -> HealthAssessment {
+    let (mut voters, stale_at) = electorate::all_voters(fleet, view, now);
+    let (cut_off, cut_wake) = cut_off::exclude(fleet, view, &mut voters, &before.cut_off, now);
+    let panels: Vec<RegionVoters<'_>> =
+        (0..fleet.regions.len()).map(|r| RegionVoters::of(fleet, RegionIx::from(r), &voters, rule)).collect();
     let endpoints = fleet.endpoints.iter().enumerate();
-    let mut counts: Vec<Count> =
-        endpoints.map(|(i, e)| benches[e.region.at()].count(EndpointIx::from(i), rule)).collect();
+    let mut counts: Vec<EndpointVotes> =
+        endpoints.map(|(i, e)| panels[e.region.at()].count(EndpointIx::from(i), rule)).collect();
     let idle = idle::pools(fleet, view, before, &counts);
     idle::endpoints(fleet, &idle).for_each(|e| counts[e].idle = true);
-    let crowd = Crowd::of(fleet, &roll, &counts, before, now);
-    crowd.gate(fleet, &mut counts);
+    let visibility = FleetVisibility::of(fleet, &voters, &counts, before, now);
+    visibility.gate(fleet, &mut counts);
 
     let (sums, single) = traffic::measured(view, before);
-    let (followed, follow_wake) = followed::judge(&sums, before, now);
-    let (blamed, blame_wake) = traffic::judge(fleet, &sums, &counts, before, (&followed, now));
-    let (outliers, outlier_wake) = outliers::judge(fleet, (&sums, &single), &counts, before, now);
-    let blames = traffic::by_endpoint(fleet, (&blamed, &outliers), (&sums, &single));
-    let stirred = Stirred::of(fleet, &counts, &blames, before, now);
-    let (counts, edges) = (counts.as_slice(), blames.as_slice());
-    let ask = Session { fleet, mask, view, before, now, crowd: &crowd, counts, edges, stirred: &stirred, eased: false };
-    let mut judged = one_look(&ask);
+    let (followed, follow_wake) = followed::evaluate(&sums, before, now);
+    let (passive_failures, passive_wake) = traffic::evaluate(fleet, &sums, &counts, before, (&followed, now));
+    let (outliers, outlier_wake) = outliers::evaluate(fleet, (&sums, &single), &counts, before, now);
+    let edge_signals = traffic::by_endpoint(fleet, (&passive_failures, &outliers), (&sums, &single));
+    let dirty = DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
+    let (counts, edges) = (counts.as_slice(), edge_signals.as_slice());
+    let first_pass = HealthPass {
+        fleet,
+        mask,
+        view,
+        before,
+        now,
+        visibility: &visibility,
+        counts,
+        edges,
+        dirty: &dirty,
+        softened: false,
+    };
+    let mut assessment = checked_pass(&first_pass);
     // A new verdict can change the result itself, for example when a Down is no longer new. Iterate so that this takes
     // effect now rather than in the next cycle. INVARIANT: evaluating again gives the same result
     // (`repeated_evaluation_changes_nothing`). In the steady state, the first pass is the only one.
     let mut known = (&before.endpoints, &before.regions, &before.providers, &before.recent_downs);
-    let mut memory: State;
-    for _ in 1..LOOKS_MAX {
-        if known == (&judged.endpoints, &judged.regions, &judged.providers, &judged.recent_downs) {
+    let mut memory: PlannerState;
+    for _ in 1..PASSES_MAX {
+        if known == (&assessment.endpoints, &assessment.regions, &assessment.providers, &assessment.recent_downs) {
             break;
         }
-        memory = State {
-            endpoints: judged.endpoints,
-            regions: judged.regions,
-            providers: judged.providers,
-            recent_downs: judged.recent_downs,
-            ..State::default()
+        memory = PlannerState {
+            endpoints: assessment.endpoints,
+            regions: assessment.regions,
+            providers: assessment.providers,
+            recent_downs: assessment.recent_downs,
+            ..PlannerState::default()
         };
-        judged = one_look(&Session { before: &memory, ..ask });
+        assessment = checked_pass(&HealthPass { before: &memory, ..first_pass });
         known = (&memory.endpoints, &memory.regions, &memory.providers, &memory.recent_downs);
     }
-    (judged.cut_off, judged.idle) = (cut_off, idle);
-    let sights = Sights::of(fleet, &benches, counts);
-    let (paths, suspected, paths_wake) = paths::judge(fleet, &benches, &sights, &crowd, before, (&judged.regions, now));
-    let (apis, apis_wake) = api::judge(fleet, view, &roll, before, now);
-    (judged.paths, judged.suspected_paths, judged.blamed, judged.apis) = (paths, suspected, blamed, apis);
-    let (partition, heal_wake) = partition::judge(fleet, view, before.partition.as_ref(), (&judged.regions, now));
-    (judged.partition, judged.unheard, judged.followed, judged.outliers) =
-        (partition, crowd.unheard, followed, outliers);
-    let wakes = [stale_at, cut_wake, paths_wake, blame_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
-    judged.wake = judged.wake.into_iter().chain(wakes.into_iter().flatten()).min();
-    judged.verdicts = evidence::verdicts(fleet, &benches, counts, &sights, &judged);
-    (judged.all_down, judged.out_of_sight) = lost(fleet, &judged);
-    judged
+    (assessment.cut_off, assessment.idle) = (cut_off, idle);
+    let views = RegionViews::views(fleet, &panels, counts);
+    let (paths, suspected, paths_wake) =
+        paths::evaluate(fleet, &panels, &views, &visibility, before, (&assessment.regions, now));
+    let (apis, apis_wake) = api::evaluate(fleet, view, &voters, before, now);
+    (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
+        (paths, suspected, passive_failures, apis);
+    let (partition, heal_wake) =
+        partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));
+    (assessment.partition, assessment.low_visibility, assessment.followed_failures, assessment.outliers) =
+        (partition, visibility.low_visibility, followed, outliers);
+    let wakes = [stale_at, cut_wake, paths_wake, passive_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
+    assessment.wake = assessment.wake.into_iter().chain(wakes.into_iter().flatten()).min();
+    assessment.verdicts = evidence::verdicts(fleet, &panels, counts, &views, &assessment);
+    (assessment.all_down, assessment.all_unknown) = unservable_classes(fleet, &assessment);
+    assessment
 }
 
 /// Maximum passes per evaluation. This was enough for each of 20,000 random test cases to converge.
-const LOOKS_MAX: usize = 7;
+const PASSES_MAX: usize = 7;
 
 /// Computes the new health from the vote counts and the previous state. The caller fills in verdicts and all-down.
-fn one_look(session: &Session<'_>) -> Judgement {
-    let found = look(session);
-    debug_assert_eq!(found, look(&Session { stirred: &Stirred::all(session.fleet, session.counts), ..*session }));
+fn checked_pass(session: &HealthPass<'_>) -> HealthAssessment {
+    let found = run_pass(session);
+    debug_assert_eq!(
+        found,
+        run_pass(&HealthPass { dirty: &DirtyEndpoints::all(session.fleet, session.counts), ..*session })
+    );
     found
 }
 
-fn look(session: &Session<'_>) -> Judgement {
-    let Session { fleet, before, now, .. } = *session;
-    let asked = session.places(|i| session.as_seen(i));
-    let doubt = doubt::weigh(session, &asked);
-    if let Some(edges) = doubt.eased(session) {
-        return look(&Session { edges: &edges, eased: true, ..*session });
+fn run_pass(session: &HealthPass<'_>) -> HealthAssessment {
+    let HealthPass { fleet, before, now, .. } = *session;
+    let proposed = session.location_health(|i| session.contribution(i));
+    let hold = doubt::measure(session, &proposed);
+    if let Some(edges) = hold.soften_edge_signals(session) {
+        return run_pass(&HealthPass { edges: &edges, softened: true, ..*session });
     }
-    let stands = if doubt.any { session.places(|i| session.beyond_doubt(i, &doubt)) } else { asked.clone() };
+    let confirmed =
+        if hold.any { session.location_health(|i| session.confirmed_contribution(i, &hold)) } else { proposed.clone() };
 
     let mut endpoints = before.endpoints.clone();
     endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
     let pools = fleet.kubernetes.pools.iter().filter_map(|pool| pool.endpoint);
     pools.filter(|e| session.counts[e.at()].idle).for_each(|e| endpoints[e.at()] = EndpointHealth::default());
-    session.stirred().for_each(|i| endpoints[i] = session.settle(i, &stands, &doubt));
-    let (recent_downs, doubted, doubt_wake) = doubt.remember(session, &asked, &endpoints);
-    let regions = session.since(&stands.regions, &before.regions, RegionIx::at);
-    let providers = session.since(&stands.providers, &before.providers, |r| fleet.provider_of(r).at());
-    let steps = session.stirred().filter_map(|i| session.seen(i).step.wake);
-    let wake = steps.chain(doubt_wake).filter(|w| *w > now).min();
-    let (verdicts, all_down, out_of_sight) = (Vec::new(), Vec::new(), Vec::new());
-    let (cut_off, paths, blamed, apis) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    Judgement {
+    session.dirty().for_each(|i| endpoints[i] = session.settle(i, &confirmed, &hold));
+    let (recent_downs, held_services, hold_wake) = hold.record(session, &proposed, &endpoints);
+    let regions = session.since(&confirmed.regions, &before.regions, RegionIx::at);
+    let providers = session.since(&confirmed.providers, &before.providers, |r| fleet.provider_of(r).at());
+    let steps = session.dirty().filter_map(|i| session.evidence(i).step.wake);
+    let wake = steps.chain(hold_wake).filter(|w| *w > now).min();
+    let (verdicts, all_down, all_unknown) = (Vec::new(), Vec::new(), Vec::new());
+    let (cut_off, paths, passive_failures, apis) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    HealthAssessment {
         endpoints,
         regions,
         providers,
         recent_downs,
         cut_off,
         paths,
-        blamed,
+        passive_failures,
         outliers: Vec::new(),
         apis,
         partition: None,
         suspected_paths: Vec::new(),
-        followed: Vec::new(),
-        unheard: Vec::new(),
+        followed_failures: Vec::new(),
+        low_visibility: Vec::new(),
         verdicts,
-        doubted,
+        held_services,
         all_down,
-        out_of_sight,
+        all_unknown,
         idle: Vec::new(),
         wake,
     }
@@ -301,59 +332,59 @@ fn look(session: &Session<'_>) -> Judgement {
 
 /// The current evidence about one endpoint.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
-    count: Count,
+struct EndpointEvidence {
+    count: EndpointVotes,
     /// Its next state, based on its own votes and passive health checks.
-    step: Step,
+    step: Transition,
     /// The passive health check signal for its service and region.
-    edges: EdgeWord,
+    edges: PassiveSignal,
 }
 
 /// The inputs of one evaluation pass.
-struct Session<'a> {
+struct HealthPass<'a> {
     fleet: &'a Fleet,
-    mask: &'a Mask,
-    view: &'a View,
-    before: &'a State,
+    mask: &'a PolicyMask,
+    view: &'a Observations,
+    before: &'a PlannerState,
     now: Mono,
-    crowd: &'a Crowd,
+    visibility: &'a FleetVisibility,
     /// Indexed by endpoint.
-    counts: &'a [Count],
+    counts: &'a [EndpointVotes],
     /// Indexed by endpoint.
-    edges: &'a [EdgeWord],
-    stirred: &'a Stirred,
+    edges: &'a [PassiveSignal],
+    dirty: &'a DirtyEndpoints,
     /// Some edge signals were lowered from Down to Degraded, because more than half of their service would otherwise be
     /// Down.
-    eased: bool,
+    softened: bool,
 }
 
 /// The health of regions and providers, by index. A Down provider's regions are Down.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Places {
+struct LocationHealth {
     regions: Vec<Health>,
     providers: Vec<Health>,
 }
 
-impl Seen {
+impl EndpointEvidence {
     #[inline(always)]
-    fn of(fleet: &Fleet, count: Count, edges: EdgeWord, was: &EndpointHealth, now: Mono) -> Self {
-        let finding = traffic::worse(count.outside_region, edges);
-        let mut step = memory::step(was, finding, now, fleet.rules.up_after);
+    fn of(fleet: &Fleet, count: EndpointVotes, edges: PassiveSignal, was: &EndpointHealth, now: Mono) -> Self {
+        let outcome = traffic::worse(count.outside_region, edges);
+        let mut step = memory::step(was, outcome, now, fleet.rules.up_after);
         // Probers see it healthy, so it recovers as soon as the passive failure ends.
-        if edges.alone && step.health == Health::Degraded && count.outside_region == Finding::Well {
-            step.well_since = Some(PRESUMED_WELL);
+        if edges.is_outlier && step.health == Health::Degraded && count.outside_region == VoteOutcome::Healthy {
+            step.healthy_since = Some(PRESUMED_HEALTHY);
         }
         Self { count, step, edges }
     }
 }
 
-impl Session<'_> {
-    fn stirred(&self) -> impl Iterator<Item = usize> {
-        self.stirred.endpoints.iter().copied()
+impl HealthPass<'_> {
+    fn dirty(&self) -> impl Iterator<Item = usize> {
+        self.dirty.endpoints.iter().copied()
     }
     #[inline(always)]
-    fn seen(&self, i: usize) -> Seen {
-        Seen::of(self.fleet, self.counts[i], self.edges[i], &self.was(i), self.now)
+    fn evidence(&self, i: usize) -> EndpointEvidence {
+        EndpointEvidence::of(self.fleet, self.counts[i], self.edges[i], &self.was(i), self.now)
     }
     fn was(&self, i: usize) -> EndpointHealth {
         self.before.endpoints.get(i).copied().unwrap_or_default()
@@ -372,67 +403,71 @@ impl Session<'_> {
     }
 
     /// The health that endpoint `i` contributes to its region and to its provider, before the mass-failure hold.
-    fn as_seen(&self, i: usize) -> (Health, Health) {
-        let s = self.seen(i);
+    fn contribution(&self, i: usize) -> (Health, Health) {
+        let s = self.evidence(i);
         // A passive failure concerns one service, so only probe votes can take a region down, even while endpoints that
         // the edges ejected are recovering. A single outlier says nothing about its region.
         let own = match s.step.health {
-            Health::Down | Health::Degraded if s.edges.alone => match s.count.outside_region {
-                Finding::Well | Finding::Thin => Health::Healthy,
-                Finding::Slow => Health::Degraded,
-                Finding::Open => Health::Unknown,
-                Finding::Down { .. } => Health::Down,
+            Health::Down | Health::Degraded if s.edges.is_outlier => match s.count.outside_region {
+                VoteOutcome::Healthy | VoteOutcome::WeaklyHealthy => Health::Healthy,
+                VoteOutcome::Slow => Health::Degraded,
+                VoteOutcome::NoQuorum => Health::Unknown,
+                VoteOutcome::Down { .. } => Health::Down,
             },
-            Health::Down if s.edges.blamed.is_some() && !s.count.outside_region.is_down() => Health::Degraded,
+            Health::Down if s.edges.status.is_some() && !s.count.outside_region.is_down() => Health::Degraded,
             other => other,
         };
         let holds = self.provider_was_down(self.fleet.provider_of(self.region_of(i)));
         let for_provider = match s.count.outside_provider {
-            Finding::Down { .. } => Health::Down,
+            VoteOutcome::Down { .. } => Health::Down,
             // There are too few voters on the provider as a whole, but its regions are known to be healthy.
-            Finding::Open | Finding::Thin if own == Health::Healthy => Health::Healthy,
-            Finding::Open | Finding::Thin => Health::Unknown,
+            VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy if own == Health::Healthy => Health::Healthy,
+            VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => Health::Unknown,
             // A provider recovers no faster than its endpoints, and recovering endpoints do not take it down.
-            Finding::Well | Finding::Slow if own == Health::Down && holds => Health::Down,
-            Finding::Well | Finding::Slow if matches!(own, Health::Down | Health::Unknown) => Health::Unknown,
-            Finding::Well if own != Health::Degraded => Health::Healthy,
-            Finding::Well | Finding::Slow => Health::Degraded,
+            VoteOutcome::Healthy | VoteOutcome::Slow if own == Health::Down && holds => Health::Down,
+            VoteOutcome::Healthy | VoteOutcome::Slow if matches!(own, Health::Down | Health::Unknown) => {
+                Health::Unknown
+            }
+            VoteOutcome::Healthy if own != Health::Degraded => Health::Healthy,
+            VoteOutcome::Healthy | VoteOutcome::Slow => Health::Degraded,
         };
         (own, for_provider)
     }
 
-    /// Like [`Self::as_seen`], but a new Down counts only once the fleet has reported since it was proposed and, where
+    /// Like [`Self::contribution`], but a new Down counts only once the fleet has reported since it was proposed and, where
     /// it could cause a mass failure, only with a strong vote.
-    fn beyond_doubt(&self, i: usize, doubt: &doubt::Doubt) -> (Health, Health) {
-        let (own, for_provider) = self.as_seen(i);
-        let (r, s) = (self.region_of(i), self.seen(i));
+    fn confirmed_contribution(&self, i: usize, hold: &doubt::MassFailure) -> (Health, Health) {
+        let (own, for_provider) = self.contribution(i);
+        let (r, s) = (self.region_of(i), self.evidence(i));
         let p = self.fleet.provider_of(r);
-        let ripe = doubt.is_ripe(self, i);
-        let admitted = ripe && s.edges.admits_down;
-        let keep = |health, at_stake, stood: bool, (finding, spoke): (Finding, bool)| match health {
-            Health::Down if at_stake && !(stood && self.was_down(i)) && !(admitted && finding.is_strong()) => {
+        let waited = hold.has_waited(self, i);
+        let admitted = waited && s.edges.admits_down;
+        let keep = |health, at_stake, was_already_down: bool, (outcome, reported): (VoteOutcome, bool)| match health {
+            Health::Down
+                if at_stake && !(was_already_down && self.was_down(i)) && !(admitted && outcome.is_strong()) =>
+            {
                 Health::Unknown
             }
-            Health::Down if !self.was_down(i) && !spoke => Health::Unknown,
+            Health::Down if !self.was_down(i) && !reported => Health::Unknown,
             other => other,
         };
-        let spoke = self.crowd.spoke_on(self.fleet, r, doubt::asked_since(self, i));
-        let (region, provider) = ((s.count.outside_region, spoke.0), (s.count.outside_provider, spoke.1));
+        let reported = self.visibility.reported_since(self.fleet, r, doubt::proposed_at(self, i));
+        let (region, provider) = ((s.count.outside_region, reported.0), (s.count.outside_provider, reported.1));
         (
-            keep(own, doubt.regions[r.at()], self.region_was_down(r), region),
-            keep(for_provider, doubt.providers[p.at()], self.provider_was_down(p), provider),
+            keep(own, hold.regions[r.at()], self.region_was_down(r), region),
+            keep(for_provider, hold.providers[p.at()], self.provider_was_down(p), provider),
         )
     }
 
     /// Aggregates the health of regions and providers. `counts` gives each endpoint's contribution to (its region, its
     /// provider).
-    fn places(&self, counts: impl Fn(usize) -> (Health, Health)) -> Places {
+    fn location_health(&self, counts: impl Fn(usize) -> (Health, Health)) -> LocationHealth {
         let fleet = self.fleet;
-        let (mut own, mut for_provider) = (self.stirred.calm.clone(), self.stirred.calm.clone());
-        for i in self.stirred() {
+        let (mut own, mut for_provider) = (self.dirty.stable.clone(), self.dirty.stable.clone());
+        for i in self.dirty() {
             let (e, (a, b)) = (&fleet.endpoints[i], counts(i));
             // The loss of an instance with an eviction notice says nothing about its region.
-            if (a, b) != (Health::Healthy, Health::Healthy) && self.view.weighed.is_evicted(i.into()) {
+            if (a, b) != (Health::Healthy, Health::Healthy) && self.view.cost.is_evicted(i.into()) {
                 continue;
             }
             own[e.region.at()].add(e.service, a);
@@ -448,55 +483,56 @@ impl Session<'_> {
             Health::Down if census.all > 0 => Health::Down,
             _ => census.health(),
         });
-        Places { regions: regions.collect(), providers }
+        LocationHealth { regions: regions.collect(), providers }
     }
 
     /// Whether endpoint `i` is Down by its own votes or by its region's health in `places`, before the mass-failure
     /// hold.
-    fn asked_down(&self, i: usize, places: &Places) -> bool {
-        let accused = || self.counts[i].outside_region.is_down() || self.edges[i].blamed.is_some() || self.was_down(i);
-        places.regions[self.region_of(i).at()] == Health::Down
-            || (accused() && self.seen(i).step.health == Health::Down)
+    fn proposed_down(&self, i: usize, locations: &LocationHealth) -> bool {
+        let suspected =
+            || self.counts[i].outside_region.is_down() || self.edges[i].status.is_some() || self.was_down(i);
+        locations.regions[self.region_of(i).at()] == Health::Down
+            || (suspected() && self.evidence(i).step.health == Health::Down)
     }
 
     /// The new verdict for endpoint `i`.
-    fn settle(&self, i: usize, stands: &Places, doubt: &doubt::Doubt) -> EndpointHealth {
-        let (was, seen) = (self.was(i), self.seen(i));
+    fn settle(&self, i: usize, confirmed: &LocationHealth, hold: &doubt::MassFailure) -> EndpointHealth {
+        let (was, seen) = (self.was(i), self.evidence(i));
         let mut step = seen.step;
-        if step.health == Health::Down && doubt.withholds(self, i) {
-            step = memory::step(&was, Finding::Open, self.now, self.fleet.rules.up_after);
+        if step.health == Health::Down && hold.withholds(self, i) {
+            step = memory::step(&was, VoteOutcome::NoQuorum, self.now, self.fleet.rules.up_after);
         }
-        if stands.regions[self.region_of(i).at()] == Health::Down && step.health != Health::Down {
+        if confirmed.regions[self.region_of(i).at()] == Health::Down && step.health != Health::Down {
             // Its own votes say healthy, so it skips the recovery delay when its region returns.
-            let well = step.health == Health::Healthy && !seen.count.outside_provider.is_down();
-            step = Step { health: Health::Down, well_since: well.then_some(PRESUMED_WELL), wake: None };
+            let healthy = step.health == Health::Healthy && !seen.count.outside_provider.is_down();
+            step = Transition { health: Health::Down, healthy_since: healthy.then_some(PRESUMED_HEALTHY), wake: None };
         }
-        let same = was.health == step.health && !memory::unjudged(&was);
+        let same = was.health == step.health && !memory::is_unevaluated(&was);
         EndpointHealth {
             health: step.health,
             since: if same { was.since } else { self.now },
-            well_since: step.well_since,
+            healthy_since: step.healthy_since,
         }
     }
 
-    /// Pairs each location's health with the time it last changed. `place_of` maps a region to its location.
+    /// Pairs each location's health with the time it last changed. `location_of` maps a region to its location.
     fn since(
         &self,
         healths: &[Health],
         before: &[(Health, Mono)],
-        place_of: impl Fn(RegionIx) -> usize,
+        location_of: impl Fn(RegionIx) -> usize,
     ) -> Vec<(Health, Mono)> {
-        let mut bears = vec![false; healths.len()];
-        let calm = self.stirred.calm.iter().enumerate().filter(|(_, calm)| calm.all > 0);
-        calm.for_each(|(region, _)| bears[place_of(region.into())] = true);
-        let mut judged = bears.clone();
-        for i in self.stirred() {
-            let place = place_of(self.region_of(i));
-            bears[place] = true;
-            judged[place] |= !memory::unjudged(&self.was(i));
+        let mut has_endpoints = vec![false; healths.len()];
+        let calm = self.dirty.stable.iter().enumerate().filter(|(_, calm)| calm.all > 0);
+        calm.for_each(|(region, _)| has_endpoints[location_of(region.into())] = true);
+        let mut assessment = has_endpoints.clone();
+        for i in self.dirty() {
+            let location = location_of(self.region_of(i));
+            has_endpoints[location] = true;
+            assessment[location] |= !memory::is_unevaluated(&self.was(i));
         }
         let one = |(i, health): (usize, &Health)| match before.get(i) {
-            Some((was, since)) if was == health && (judged[i] || !bears[i]) => (*health, *since),
+            Some((was, since)) if was == health && (assessment[i] || !has_endpoints[i]) => (*health, *since),
             _ => (*health, self.now),
         };
         healths.iter().enumerate().map(one).collect()
@@ -505,22 +541,22 @@ impl Session<'_> {
 
 /// Classes that have lost every permitted region. Returns those with at least one region Down, and those whose regions
 /// are all Unknown but had verdicts before.
-pub(crate) fn lost(fleet: &Fleet, judged: &Judgement) -> (Vec<ClassIx>, Vec<ClassIx>) {
-    let Judgement { endpoints, regions, .. } = judged;
+pub(crate) fn unservable_classes(fleet: &Fleet, assessment: &HealthAssessment) -> (Vec<ClassIx>, Vec<ClassIx>) {
+    let HealthAssessment { endpoints, regions, .. } = assessment;
     let mut found = (Vec::new(), Vec::new());
     if endpoints.iter().all(|e| !matches!(e.health, Health::Down | Health::Unknown)) {
         return found;
     }
     // By backend and region: the number of endpoints in total, Down, Unknown, and ever voted on.
     let width = fleet.regions.len();
-    let (backends, idle) = (Backends::of(fleet), judged.idle_endpoints(fleet));
+    let (backends, idle) = (Backends::of(fleet), assessment.idle_endpoints(fleet));
     let mut counts = vec![[0_u32; 4]; backends.count() * width];
     for (i, e, backend) in backends.members(fleet).filter(|(i, ..)| !idle.contains(i)) {
         let (c, h) = (&mut counts[backend * width + e.region.at()], &endpoints[i]);
         c[0] += 1;
         c[1] += u32::from(h.health == Health::Down);
         c[2] += u32::from(h.health == Health::Unknown);
-        c[3] += u32::from(!memory::never_judged(h));
+        c[3] += u32::from(!memory::never_had_quorum(h));
     }
     'classes: for class in (0..fleet.classes.len()).map(ClassIx::from) {
         let backend = backends.of_class(class);

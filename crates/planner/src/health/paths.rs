@@ -4,12 +4,12 @@
 //! A path failure starts immediately and ends slowly. It affects only that side and is never a global verdict
 //! (docs/concepts/detection.md).
 
-use super::crowd::Crowd;
-use super::electorate::{Bench, Member};
-use super::evidence::Sights;
+use super::crowd::FleetVisibility;
+use super::electorate::{RegionVoters, Voter};
+use super::evidence::RegionViews;
 use tidegate_domain::{
-    Blame, Fleet, GroupIx, Health, Mono, PathFailure, PathFrom, ProviderIx, RegionIx, State, SuspectedPath, VantageIx,
-    VoteKind,
+    Fleet, GroupIx, Health, Mono, PassiveFailure, PathFailure, PathFrom, PlannerState, ProviderIx, RegionIx,
+    SuspectedPath, VantageIx, VoteKind,
 };
 
 /// A single prober's report never moves traffic.
@@ -18,7 +18,7 @@ const NEAR_MIN: u16 = 2;
 /// The probers near the clients of `group`, sorted by index: those in its area and jurisdiction or, if there are fewer
 /// than two, all in its area.
 #[must_use]
-pub fn near(fleet: &Fleet, group: GroupIx) -> Vec<VantageIx> {
+pub fn probers_near(fleet: &Fleet, group: GroupIx) -> Vec<VantageIx> {
     let of = &fleet.groups[group.at()];
     let pick = |fits: &dyn Fn(RegionIx) -> bool| -> Vec<VantageIx> {
         let all = (0..fleet.vantages.len()).map(VantageIx::from);
@@ -31,7 +31,7 @@ pub fn near(fleet: &Fleet, group: GroupIx) -> Vec<VantageIx> {
 
 /// The sides from which regions are probed, with their probers.
 fn sides(fleet: &Fleet) -> Vec<(PathFrom, Vec<VantageIx>)> {
-    let groups = (0..fleet.groups.len()).map(GroupIx::from).map(|g| (PathFrom::Group(g), near(fleet, g)));
+    let groups = (0..fleet.groups.len()).map(GroupIx::from).map(|g| (PathFrom::Group(g), probers_near(fleet, g)));
     let of = |p: ProviderIx| {
         let all = (0..fleet.vantages.len()).map(VantageIx::from);
         all.filter(|v| fleet.provider_of(fleet.vantages[v.at()].region) == p).collect()
@@ -42,17 +42,17 @@ fn sides(fleet: &Fleet) -> Vec<(PathFrom, Vec<VantageIx>)> {
 
 /// Returns confirmed and suspected path failures, and the next time at which they could change without new input.
 /// `regions` are the current verdicts.
-pub(super) fn judge(
+pub(super) fn evaluate(
     fleet: &Fleet,
-    benches: &[Bench<'_>],
-    sights: &Sights,
-    crowd: &Crowd,
-    before: &State,
+    panels: &[RegionVoters<'_>],
+    views: &RegionViews,
+    visibility: &FleetVisibility,
+    before: &PlannerState,
     (regions, now): (&[(Health, Mono)], Mono),
 ) -> (Vec<PathFailure>, Vec<SuspectedPath>, Option<Mono>) {
-    let looks = |r: &usize| sights.doubtful[*r] || before.paths.iter().any(|p| p.to.at() == *r);
+    let is_candidate = |r: &usize| views.suspect[*r] || before.paths.iter().any(|p| p.to.at() == *r);
     let regions: Vec<(usize, bool)> =
-        (0..benches.len()).filter(looks).map(|r| (r, regions[r].0 == Health::Down)).collect();
+        (0..panels.len()).filter(is_candidate).map(|r| (r, regions[r].0 == Health::Down)).collect();
     let (mut found, mut suspected, mut wake) = (Vec::new(), Vec::new(), None);
     if regions.is_empty() {
         return (found, suspected, wake);
@@ -60,19 +60,19 @@ pub(super) fn judge(
     for (from, near) in sides(fleet) {
         for (r, is_down) in &regions {
             let to = RegionIx::from(*r);
-            let stood = before.paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
+            let previous = before.paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
             let known = before.suspected_paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
             let since = known.map_or(now, |at| before.suspected_paths[at].since);
-            let count = Count::of(&benches[*r], sights, *r, (&near, Crowd::noticed_by(fleet, to, since)));
-            let stood = stood.map(|at| before.paths[at]);
-            let Some(path) = count.step(stood, (from, to), *is_down, now) else { continue };
-            if stood.is_none() {
-                if crowd.is_unheard(fleet.provider_of(to)) {
+            let count = PathVotes::of(&panels[*r], views, *r, (&near, FleetVisibility::noticed_by(fleet, to, since)));
+            let previous = previous.map(|at| before.paths[at]);
+            let Some(path) = count.step(previous, (from, to), *is_down, now) else { continue };
+            if previous.is_none() {
+                if visibility.is_low(fleet.provider_of(to)) {
                     continue;
                 }
                 // Probers notice a recovering region one after another, so a path can only fail to a region that was
                 // healthy for all. While the path is suspected, the region's verdict may be Unknown.
-                let ripe = if known.is_some() { Some(since) } else { ripe(fleet, before, to) };
+                let ripe = if known.is_some() { Some(since) } else { earliest_failure(fleet, before, to) };
                 let Some(ripe) = ripe else { continue };
                 if ripe > now {
                     wake = wake.into_iter().chain(Some(ripe)).min();
@@ -86,7 +86,7 @@ pub(super) fn judge(
                 }
             }
             // It ends after the same recovery delay as a region's verdict.
-            let due = path.well_since.map(|since| since + fleet.rules.up_after);
+            let due = path.healthy_since.map(|since| since + fleet.rules.up_after);
             if due.is_some_and(|due| due <= now) {
                 continue;
             }
@@ -98,15 +98,16 @@ pub(super) fn judge(
 }
 
 /// The earliest time at which a path to the region may fail: normally once the region has been healthy for
-/// `Rules::up_after`, and `None` if it was not healthy.
+/// `SafetyRules::up_after`, and `None` if it was not healthy.
 ///
 /// There is no delay if only passive checks made it Degraded, since nothing changed for the probers. There is also none
 /// if it is Unknown without a preceding outage, which happens when so many probers are near these clients that no
 /// quorum remains.
-fn ripe(fleet: &Fleet, before: &State, region: RegionIx) -> Option<Mono> {
+fn earliest_failure(fleet: &Fleet, before: &PlannerState, region: RegionIx) -> Option<Mono> {
     let (health, since) = before.regions.get(region.at()).copied()?;
-    let blamed = |b: &&Blame| b.region == region && b.health == Health::Degraded;
-    if health == Health::Degraded && before.blamed.iter().filter(blamed).any(|b| b.since >= since) {
+    let degraded_by_edges = |b: &&PassiveFailure| b.region == region && b.health == Health::Degraded;
+    if health == Health::Degraded && before.passive_failures.iter().filter(degraded_by_edges).any(|b| b.since >= since)
+    {
         return Some(since);
     }
     match health {
@@ -118,53 +119,54 @@ fn ripe(fleet: &Fleet, before: &State, region: RegionIx) -> Option<Mono> {
 
 /// The votes of both sides on one region.
 #[derive(Debug, Default)]
-struct Count {
+struct PathVotes {
     /// Probers on that side, eligible or not.
     near_all: u16,
     near: u16,
     failing: u16,
-    near_well: u16,
+    near_healthy: u16,
     far_all: u16,
     far: u16,
-    well: u16,
-    well_providers: u16,
+    far_healthy: u16,
+    far_healthy_providers: u16,
     /// Probers elsewhere that have reported since the suspicion began.
-    heard: u16,
-    heard_well: u16,
-    heard_well_providers: u16,
+    fresh: u16,
+    fresh_healthy: u16,
+    fresh_healthy_providers: u16,
 }
 
 fn two_thirds(n: u16, of: u16) -> bool {
     n > 0 && u32::from(n) * 3 >= u32::from(of) * 2
 }
 
-impl Count {
+impl PathVotes {
     /// Reports that arrived at or after `from` count as confirmation.
-    fn of(bench: &Bench<'_>, sights: &Sights, region: usize, (near, from): (&[VantageIx], Mono)) -> Self {
+    fn of(panel: &RegionVoters<'_>, views: &RegionViews, region: usize, (near, from): (&[VantageIx], Mono)) -> Self {
         let mut c = Self::default();
-        let (mut last, mut last_heard): (Option<ProviderIx>, Option<ProviderIx>) = (None, None);
-        for (at, member) in bench.members.iter().enumerate() {
-            let vote = Member::vote(member, sights.vote(region, at)).kind;
-            let fit = member.targets.is_some();
-            let well = fit && (vote == VoteKind::Up || vote.is_gray());
+        let (mut last, mut last_fresh): (Option<ProviderIx>, Option<ProviderIx>) = (None, None);
+        for (at, member) in panel.members.iter().enumerate() {
+            let vote = Voter::vote(member, views.vote(region, at)).kind;
+            let eligible = member.targets.is_some();
+            let healthy = eligible && (vote == VoteKind::Up || vote.is_gray());
             if near.binary_search(&member.vantage).is_ok() {
                 c.near_all += 1;
-                c.near += u16::from(fit);
-                c.failing += u16::from(fit && vote == VoteKind::Down);
-                c.near_well += u16::from(well);
+                c.near += u16::from(eligible);
+                c.failing += u16::from(eligible && vote == VoteKind::Down);
+                c.near_healthy += u16::from(healthy);
             } else {
                 c.far_all += 1;
-                c.far += u16::from(fit);
-                c.well += u16::from(well);
+                c.far += u16::from(eligible);
+                c.far_healthy += u16::from(healthy);
                 // Members are sorted by provider.
-                if well && last != Some(member.provider) {
-                    (last, c.well_providers) = (Some(member.provider), c.well_providers + 1);
+                if healthy && last != Some(member.provider) {
+                    (last, c.far_healthy_providers) = (Some(member.provider), c.far_healthy_providers + 1);
                 }
-                if fit && member.arrived >= Some(from) {
-                    c.heard += 1;
-                    c.heard_well += u16::from(well);
-                    if well && last_heard != Some(member.provider) {
-                        (last_heard, c.heard_well_providers) = (Some(member.provider), c.heard_well_providers + 1);
+                if eligible && member.arrived >= Some(from) {
+                    c.fresh += 1;
+                    c.fresh_healthy += u16::from(healthy);
+                    if healthy && last_fresh != Some(member.provider) {
+                        (last_fresh, c.fresh_healthy_providers) =
+                            (Some(member.provider), c.fresh_healthy_providers + 1);
                     }
                 }
             }
@@ -174,8 +176,8 @@ impl Count {
 
     /// Whether the reports from elsewhere since the suspicion began form a healthy quorum on their own.
     fn is_confirmed(&self) -> bool {
-        let enough = self.heard > 0 && self.heard * 2 >= self.far_all;
-        enough && two_thirds(self.heard_well, self.heard) && self.heard_well_providers >= 2
+        let enough = self.fresh > 0 && self.fresh * 2 >= self.far_all;
+        enough && two_thirds(self.fresh_healthy, self.fresh) && self.fresh_healthy_providers >= 2
     }
 
     /// INVARIANT: a path fails only if half of that side is eligible, at least two probers and two thirds of the side
@@ -183,24 +185,25 @@ impl Count {
     /// `path_failure_requires_all_conditions`).
     fn step(
         &self,
-        stood: Option<PathFailure>,
+        previous: Option<PathFailure>,
         (from, to): (PathFrom, RegionIx),
         is_down: bool,
         now: Mono,
     ) -> Option<PathFailure> {
-        let heard = self.near > 0 && self.near * 2 >= self.near_all;
-        let failing = heard && self.failing >= NEAR_MIN && two_thirds(self.failing, self.near);
-        let elsewhere = self.far * 2 >= self.far_all && two_thirds(self.well, self.far) && self.well_providers >= 2;
-        let (since, well_since) = match stood {
+        let enough_eligible = self.near > 0 && self.near * 2 >= self.near_all;
+        let failing = enough_eligible && self.failing >= NEAR_MIN && two_thirds(self.failing, self.near);
+        let elsewhere =
+            self.far * 2 >= self.far_all && two_thirds(self.far_healthy, self.far) && self.far_healthy_providers >= 2;
+        let (since, healthy_since) = match previous {
             None if failing && elsewhere && !is_down => (now, None),
             None => return None,
-            Some(stood) if heard && two_thirds(self.near_well, self.near) => {
-                (stood.since, Some(stood.well_since.unwrap_or(now)))
+            Some(previous) if enough_eligible && two_thirds(self.near_healthy, self.near) => {
+                (previous.since, Some(previous.healthy_since.unwrap_or(now)))
             }
             // Still failing, or no quorum: the failure continues.
-            Some(stood) => (stood.since, None),
+            Some(previous) => (previous.since, None),
         };
-        let Self { near, failing, well, far: elsewhere, .. } = *self;
-        Some(PathFailure { from, to, since, well_since, failing, near, well, elsewhere })
+        let Self { near, failing, far_healthy: healthy, far: elsewhere, .. } = *self;
+        Some(PathFailure { from, to, since, healthy_since, failing, near, healthy, elsewhere })
     }
 }

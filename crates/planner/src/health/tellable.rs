@@ -6,7 +6,7 @@ use tidegate_domain::{Fleet, ProviderIx, RegionIx};
 /// For each provider and region: whether a quorum could detect its loss together with all vantages in it, and a message
 /// that says how or what is missing. Locations without endpoints count as detectable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Tellable {
+pub struct Detectability {
     /// Indexed by provider.
     pub providers: Vec<(ProviderIx, bool, String)>,
     /// Indexed by region.
@@ -15,30 +15,31 @@ pub struct Tellable {
 
 /// Checks the loss of every provider and region of `fleet` against the quorum rule.
 #[must_use]
-pub fn tellable(fleet: &Fleet) -> Tellable {
-    let bears = |r: &RegionIx| fleet.endpoints.iter().any(|e| e.region == *r);
+pub fn detectability(fleet: &Fleet) -> Detectability {
+    let has_endpoints = |r: &RegionIx| fleet.endpoints.iter().any(|e| e.region == *r);
     let regions: Vec<RegionIx> = (0..fleet.regions.len()).map(RegionIx::from).collect();
     let provider = |p: ProviderIx| {
-        let own: Vec<RegionIx> = regions.iter().copied().filter(|r| fleet.provider_of(*r) == p && bears(r)).collect();
+        let own: Vec<RegionIx> =
+            regions.iter().copied().filter(|r| fleet.provider_of(*r) == p && has_endpoints(r)).collect();
         if own.is_empty() {
             return (p, true, NO_ENDPOINTS.to_owned());
         }
         let mut answers: Vec<(bool, String)> =
-            own.iter().map(|r| answer(fleet, *r, |v| fleet.provider_of(v) != p)).collect();
+            own.iter().map(|r| check_quorum(fleet, *r, |v| fleet.provider_of(v) != p)).collect();
         let good = answers.iter().filter(|a| a.0).count();
         // Report the weakest of the regions that a provider verdict needs.
         answers.sort_by_key(|a| !a.0);
-        let (_, words) = answers.swap_remove(own.len().min(2) - 1);
-        (p, good >= own.len().min(2), words)
+        let (_, message) = answers.swap_remove(own.len().min(2) - 1);
+        (p, good >= own.len().min(2), message)
     };
     let region = |r: &RegionIx| {
-        if !bears(r) {
+        if !has_endpoints(r) {
             return (*r, true, NO_ENDPOINTS.to_owned());
         }
-        let (good, words) = answer(fleet, *r, |v| v != *r);
-        (*r, good, words)
+        let (good, message) = check_quorum(fleet, *r, |v| v != *r);
+        (*r, good, message)
     };
-    Tellable {
+    Detectability {
         providers: (0..fleet.providers.len()).map(|p| provider(ProviderIx::from(p))).collect(),
         regions: regions.iter().map(region).collect(),
     }
@@ -47,9 +48,10 @@ pub fn tellable(fleet: &Fleet) -> Tellable {
 const NO_ENDPOINTS: &str = "it has no endpoints";
 
 /// Whether the vantages of `region` that are `outside` can form a quorum when all of them are eligible.
-fn answer(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> bool) -> (bool, String) {
-    let places = assigned(fleet, region).into_iter().map(|v| fleet.vantages[v.at()].region).filter(|v| outside(*v));
-    let providers: Vec<ProviderIx> = places.map(|v| fleet.provider_of(v)).collect();
+fn check_quorum(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> bool) -> (bool, String) {
+    let vantage_regions =
+        assigned(fleet, region).into_iter().map(|v| fleet.vantages[v.at()].region).filter(|v| outside(*v));
+    let providers: Vec<ProviderIx> = vantage_regions.map(|v| fleet.provider_of(v)).collect();
     let all = providers.len();
     let of = |p: &ProviderIx| providers.iter().filter(|q| *q == p).count();
     let largest = providers.iter().map(of).max().unwrap_or(0);
@@ -60,8 +62,8 @@ fn answer(fleet: &Fleet, region: RegionIx, outside: impl Fn(RegionIx) -> bool) -
         0 => (false, "no vantage is outside it: add two, in two other providers".to_owned()),
         1 => {
             let name = &fleet.providers[distinct[0].at()].name;
-            let who = if all == 1 { "the only vantage outside is" } else { "all vantages outside are" };
-            (false, format!("{who} in {name}: place one in another provider"))
+            let subject = if all == 1 { "the only vantage outside is" } else { "all vantages outside are" };
+            (false, format!("{subject} in {name}: place one in another provider"))
         }
         n => {
             let spare = (all / 2).min(all - largest - 1);

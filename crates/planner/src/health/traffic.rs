@@ -3,12 +3,12 @@
 //!
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
-use super::electorate::{Count, Finding};
+use super::electorate::{EndpointVotes, VoteOutcome};
 use super::followed;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Blame, Bps, EndpointIx, Fleet, Followed, Health, Millis, Mono, Outlier, PathFrom, RegionIx, ServiceIx, Slowness,
-    State, Traffic, View,
+    Bps, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure, PathFrom,
+    PlannerState, RegionIx, ServiceIx, Slowness, TrafficStats,
 };
 
 /// A single edge's report never moves traffic.
@@ -21,55 +21,55 @@ const HOLD: Millis = Millis(60_000);
 const RELAPSES_MAX: u8 = 5;
 
 /// Statistics from all edges by service and region, excluding endpoints that have their own rows.
-pub(super) type Sums = BTreeMap<(ServiceIx, RegionIx), Sum>;
+pub(super) type RegionStats = BTreeMap<(ServiceIx, RegionIx), EdgeStats>;
 /// Statistics from all edges for individual endpoints.
-pub(super) type EndpointSums = BTreeMap<EndpointIx, Sum>;
+pub(super) type EndpointStats = BTreeMap<EndpointIx, EdgeStats>;
 
 /// Statistics from all edges for one service in one region, or for one endpoint.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Sum {
+pub(super) struct EdgeStats {
     pub(super) edges: u32,
-    erring: u32,
+    degraded: u32,
     failing: u32,
-    answered: u32,
+    succeeding: u32,
     slow: u32,
     pub(super) issued: u64,
     pub(super) errors: u64,
     slow_requests: u64,
-    slow_took: u64,
-    slow_usual: u64,
+    slow_duration: u64,
+    slow_baseline: u64,
     /// Most edges of some group see significantly fewer errors than the rest, so the region is not the cause of the
     /// errors.
-    spared: bool,
+    errors_contradicted: bool,
     /// Most edges of some group see it healthy and fast, so it is not slow either.
-    contradicted: bool,
+    slowness_contradicted: bool,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
-pub(super) struct Accusation {
+pub(super) struct EdgeComplaint {
     health: Health,
-    against: u32,
+    affected: u32,
     pub(super) slowness: Option<Slowness>,
 }
 
-impl Accusation {
+impl EdgeComplaint {
     /// Merges this report with the previous failure. Returns `None` if the previous one stays unchanged.
-    pub(super) fn renew(
+    pub(super) fn merge(
         &self,
-        stood: Option<&Blame>,
+        previous: Option<&PassiveFailure>,
         (service, region): (ServiceIx, RegionIx),
-        sum: &Sum,
+        sum: &EdgeStats,
         now: Mono,
-    ) -> Option<Blame> {
-        let mut stood = stood.copied();
+    ) -> Option<PassiveFailure> {
+        let mut previous = previous.copied();
         // Slowness does not extend a Down that was caused by errors.
-        if let Some(b) = stood.as_mut().filter(|b| self.slowness.is_some() && b.health == Health::Down) {
-            if now < b.seen + hold(b) {
+        if let Some(b) = previous.as_mut().filter(|b| self.slowness.is_some() && b.health == Health::Down) {
+            if now < b.last_seen + hold(b) {
                 return None;
             }
             b.health = Health::Healthy;
         }
-        let (since, relapses, health) = match stood {
+        let (since, relapses, health) = match previous {
             // Keep the worse status until it expires.
             Some(b) if b.health == Health::Down => (b.since, b.relapses, Health::Down),
             Some(b) if b.health == Health::Degraded && self.health == Health::Degraded => {
@@ -79,98 +79,120 @@ impl Accusation {
             Some(b) => (now, (b.relapses + 1).min(RELAPSES_MAX), self.health),
             None => (now, 0, self.health),
         };
-        let (edges, rate, against, slowness) = (sum.edges, sum.rate(), self.against, self.slowness);
-        Some(Blame { service, region, health, since, seen: now, relapses, against, edges, rate, slowness })
+        let (edges, rate, affected, slowness) = (sum.edges, sum.rate(), self.affected, self.slowness);
+        Some(PassiveFailure {
+            service,
+            region,
+            health,
+            since,
+            last_seen: now,
+            relapses,
+            affected,
+            edges,
+            rate,
+            slowness,
+        })
     }
 }
 
 /// Ages a failure: it ends when it has not been seen for its hold time, and is dropped after twice that. Lowers `wake`
 /// to the time of the next change.
-pub(super) fn faded(b: Blame, now: Mono, wake: &mut Option<Mono>) -> Option<Blame> {
+pub(super) fn aged(b: PassiveFailure, now: Mono, wake: &mut Option<Mono>) -> Option<PassiveFailure> {
     let hold = hold(&b);
-    let (over, forgotten) = (b.seen + hold, b.seen + Millis(2 * hold.0));
+    let (over, forgotten) = (b.last_seen + hold, b.last_seen + Millis(2 * hold.0));
     if now >= forgotten {
         return None;
     }
     let health = if now >= over { Health::Healthy } else { b.health };
     *wake = wake.iter().copied().chain([if now >= over { forgotten } else { over }]).min();
-    Some(Blame { health, ..b })
+    Some(PassiveFailure { health, ..b })
 }
 
-impl Sum {
-    fn add(&mut self, t: &Traffic) {
+impl EdgeStats {
+    fn add(&mut self, t: &TrafficStats) {
         self.edges = self.edges.saturating_add(t.edges);
-        self.erring = self.erring.saturating_add(t.erring);
+        self.degraded = self.degraded.saturating_add(t.degraded);
         self.failing = self.failing.saturating_add(t.failing);
-        self.answered = self.answered.saturating_add(t.answered);
+        self.succeeding = self.succeeding.saturating_add(t.succeeding);
         self.issued = self.issued.saturating_add(t.issued);
         self.errors = self.errors.saturating_add(t.errors);
         self.slow = self.slow.saturating_add(t.slow);
         self.slow_requests = self.slow_requests.saturating_add(t.slow_requests);
-        self.slow_took = self.slow_took.saturating_add(t.slow_took.0);
-        self.slow_usual = self.slow_usual.saturating_add(t.slow_usual.0);
-        let erring = t.erring.saturating_add(t.failing);
-        self.contradicted |= t.edges > 0 && !most(erring.saturating_add(t.slow), t.edges);
+        self.slow_duration = self.slow_duration.saturating_add(t.slow_duration.0);
+        self.slow_baseline = self.slow_baseline.saturating_add(t.slow_baseline.0);
+        let with_errors = t.degraded.saturating_add(t.failing);
+        self.slowness_contradicted |= t.edges > 0 && !most(with_errors.saturating_add(t.slow), t.edges);
     }
     /// Compares one group's edges, which are included in this sum, with all the others. The difference must be
     /// significant, because among many groups a few requests will always succeed somewhere by chance.
-    fn hear(&mut self, t: &Traffic) {
+    fn compare_group(&mut self, t: &TrafficStats) {
         let others = (self.issued.saturating_sub(t.issued), self.errors.saturating_sub(t.errors));
-        let well = !most(t.erring.saturating_add(t.failing), t.edges);
-        self.spared |= well && Traffic::falls_short((t.issued, t.errors), others);
+        let healthy = !most(t.degraded.saturating_add(t.failing), t.edges);
+        self.errors_contradicted |= healthy && TrafficStats::is_low_outlier((t.issued, t.errors), others);
     }
     pub(super) fn rate(&self) -> Bps {
-        Traffic::rate(self.issued, self.errors)
+        TrafficStats::rate(self.issued, self.errors)
     }
     /// Whether most requests succeed overall, so that it is at worst degraded.
     fn gets_through(&self) -> bool {
-        self.edges >= EDGES_MIN && self.rate() < Traffic::FAILING && !self.admits_down()
+        self.edges >= EDGES_MIN && self.rate() < TrafficStats::FAILING_RATE && !self.admits_down()
     }
     /// Whether the edges do not contradict a Down: at most half of those that sent enough requests are currently
     /// succeeding. The rest see failures or have ejected it, or there were no requests.
     pub(super) fn admits_down(&self) -> bool {
-        !most(self.answered, self.edges)
+        !most(self.succeeding, self.edges)
     }
     /// Most edges find it slow.
     pub(super) fn is_slow(&self) -> bool {
         most(self.slow, self.edges)
     }
-    /// Whether it is healthy enough to take over traffic, by error rate and, if `in_time`, also by latency.
-    pub(super) fn is_well(&self, in_time: bool) -> bool {
-        self.edges > 0 && self.rate() < Traffic::ERRING && !(in_time && self.is_slow())
+    /// Whether it is healthy enough to take over traffic, by error rate and, if `with_timeout`, also by latency.
+    pub(super) fn is_healthy(&self, in_time: bool) -> bool {
+        self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE && !(in_time && self.is_slow())
     }
     /// The problem that these statistics show on their own, if any. Slowness never makes anything Down.
-    pub(super) fn against(&self) -> Option<Accusation> {
+    pub(super) fn complaint(&self) -> Option<EdgeComplaint> {
         let enough = self.errors >= ERRORS_MIN;
-        let all = self.erring.saturating_add(self.failing);
+        let all = self.degraded.saturating_add(self.failing);
         let complaining = self.slow.saturating_add(if enough { all } else { 0 });
-        let fails = |health, against| Some(Accusation { health, against, slowness: None });
+        let fails = |health, affected| Some(EdgeComplaint { health, affected, slowness: None });
         if self.edges < EDGES_MIN {
             None
-        } else if enough && !self.spared && most(self.failing, self.edges) && self.rate() >= Traffic::FAILING {
+        } else if enough
+            && !self.errors_contradicted
+            && most(self.failing, self.edges)
+            && self.rate() >= TrafficStats::FAILING_RATE
+        {
             fails(Health::Down, self.failing)
-        } else if enough && !self.spared && most(all, self.edges) && self.rate() >= Traffic::ERRING {
+        } else if enough
+            && !self.errors_contradicted
+            && most(all, self.edges)
+            && self.rate() >= TrafficStats::DEGRADED_RATE
+        {
             fails(Health::Degraded, all)
-        } else if self.slow > 0 && !self.contradicted && most(complaining, self.edges) {
-            Some(Accusation { health: Health::Degraded, against: self.slow, slowness: Some(self.slowness()) })
+        } else if self.slow > 0 && !self.slowness_contradicted && most(complaining, self.edges) {
+            Some(EdgeComplaint { health: Health::Degraded, affected: self.slow, slowness: Some(self.slowness()) })
         } else {
             None
         }
     }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
-        Slowness { took: Millis(self.slow_took / requests), usual: Millis(self.slow_usual.div_ceil(requests)) }
+        Slowness {
+            mean: Millis(self.slow_duration / requests),
+            baseline: Millis(self.slow_baseline.div_ceil(requests)),
+        }
     }
 }
 
 /// How long a failure stays active after edges last observed it.
-pub(super) fn hold(b: &Blame) -> Millis {
+pub(super) fn hold(b: &PassiveFailure) -> Millis {
     Millis(HOLD.0 << b.relapses.min(RELAPSES_MAX))
 }
 
 /// When a failure ends, unless edges observe it again.
-pub(crate) fn ends(b: &Blame) -> Mono {
-    b.seen + hold(b)
+pub(crate) fn ends(b: &PassiveFailure) -> Mono {
+    b.last_seen + hold(b)
 }
 
 fn most(n: u32, of: u32) -> bool {
@@ -179,24 +201,24 @@ fn most(n: u32, of: u32) -> bool {
 
 /// Aggregates edge statistics by region and by endpoint. Skips groups with a failed or suspected path to the region,
 /// since their errors say nothing about the region itself.
-pub(super) fn measured(view: &View, before: &State) -> (Sums, EndpointSums) {
-    let lost = |t: &Traffic| {
+pub(super) fn measured(view: &Observations, before: &PlannerState) -> (RegionStats, EndpointStats) {
+    let lost = |t: &TrafficStats| {
         let here = (PathFrom::Group(t.group), t.region);
         before.paths.iter().any(|p| (p.from, p.to) == here)
             || before.suspected_paths.iter().any(|p| (p.from, p.to) == here)
     };
-    let places = view.traffic.iter().map(|t| ((t.service, t.region), t));
+    let regions = view.traffic.iter().map(|t| ((t.service, t.region), t));
     let endpoints = view.endpoints.iter().map(|of| (of.endpoint, &of.traffic));
-    (summed(places.filter(|(_, t)| !lost(t))), summed(endpoints.filter(|(_, t)| !lost(t))))
+    (summed(regions.filter(|(_, t)| !lost(t))), summed(endpoints.filter(|(_, t)| !lost(t))))
 }
 
 /// Sums all groups for each key, and notes whether any group contradicts the rest.
-fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a Traffic)> + Clone) -> BTreeMap<K, Sum> {
-    let mut sums: BTreeMap<K, Sum> = BTreeMap::new();
+fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone) -> BTreeMap<K, EdgeStats> {
+    let mut sums: BTreeMap<K, EdgeStats> = BTreeMap::new();
     rows.clone().for_each(|(of, t)| sums.entry(of).or_default().add(t));
     for (of, t) in rows {
         if let Some(sum) = sums.get_mut(&of) {
-            sum.hear(t);
+            sum.compare_group(t);
         }
     }
     sums
@@ -206,31 +228,31 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a Traffic)> + Clone) -> B
 ///
 /// INVARIANT: a new failure needs at least two edges and most of those that sent enough requests, no client group with
 /// significantly better results, and a healthy sibling region (`tests/traffic.rs`, `passive_failure_requires_all_conditions`).
-pub(super) fn judge(
+pub(super) fn evaluate(
     fleet: &Fleet,
-    sums: &Sums,
-    counts: &[Count],
-    before: &State,
-    (followed, now): (&[Followed], Mono),
-) -> (Vec<Blame>, Option<Mono>) {
-    let (received, before) = (&before.received, &before.blamed);
-    let mut found: BTreeMap<(ServiceIx, RegionIx), Blame> =
+    sums: &RegionStats,
+    counts: &[EndpointVotes],
+    before: &PlannerState,
+    (followed, now): (&[FollowedFailure], Mono),
+) -> (Vec<PassiveFailure>, Option<Mono>) {
+    let (received, before) = (&before.diversions, &before.passive_failures);
+    let mut found: BTreeMap<(ServiceIx, RegionIx), PassiveFailure> =
         before.iter().map(|b| ((b.service, b.region), *b)).collect();
     // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
-    let through = |place: &(ServiceIx, RegionIx)| sums.get(place).is_some_and(Sum::gets_through);
-    found.retain(|place, _| !is_seen_down(fleet, counts, *place, through(place)));
+    let through = |site: &(ServiceIx, RegionIx)| sums.get(site).is_some_and(EdgeStats::gets_through);
+    found.retain(|site, _| !is_seen_down(fleet, counts, *site, through(site)));
     for ((service, region), sum) in sums {
         let key = (*service, *region);
-        let Some(accusation) = sum.against() else { continue };
-        let stands = before.iter().any(|b| (b.service, b.region) == key && b.health != Health::Healthy);
+        let Some(complaint) = sum.complaint() else { continue };
+        let is_active = before.iter().any(|b| (b.service, b.region) == key && b.health != Health::Healthy);
         if is_seen_down(fleet, counts, key, sum.gets_through())
-            || (!stands && followed::excuses(followed, received, key, accusation.health, now))
-            || !has_well_sibling(fleet, counts, sums, before, key, accusation.slowness.is_some())
+            || (!is_active && followed::suppresses_failure(followed, received, key, complaint.health, now))
+            || !has_healthy_sibling(fleet, counts, sums, before, key, complaint.slowness.is_some())
         {
             continue;
         }
-        if let Some(blame) = accusation.renew(found.get(&key), key, sum, now) {
-            found.insert(key, blame);
+        if let Some(failure) = complaint.merge(found.get(&key), key, sum, now) {
+            found.insert(key, failure);
         }
     }
     // If the requests fail wherever they go, the original region is no worse than the others and may get its share
@@ -241,13 +263,18 @@ pub(super) fn judge(
         }
     }
     let mut wake = None;
-    let kept = found.into_values().filter_map(|b| faded(b, now, &mut wake)).collect();
+    let kept = found.into_values().filter_map(|b| aged(b, now, &mut wake)).collect();
     (kept, wake)
 }
 
 /// Whether a quorum of probers sees every endpoint of the service in the region failing. If requests are getting
 /// through, the vote must be strong. With two clouds down, only the voters outside the provider may form such a quorum.
-fn is_seen_down(fleet: &Fleet, counts: &[Count], (service, region): (ServiceIx, RegionIx), through: bool) -> bool {
+fn is_seen_down(
+    fleet: &Fleet,
+    counts: &[EndpointVotes],
+    (service, region): (ServiceIx, RegionIx),
+    through: bool,
+) -> bool {
     let all = fleet.endpoints.iter().zip(counts);
     let mut own = all.filter(|(e, c)| (e.service, e.region) == (service, region) && !c.idle).peekable();
     own.peek().is_some()
@@ -257,96 +284,100 @@ fn is_seen_down(fleet: &Fleet, counts: &[Count], (service, region): (ServiceIx, 
         })
 }
 
-/// Whether the service is healthy in another region according to the edges (and not slow, if `in_time`). If they
+/// Whether the service is healthy in another region according to the edges (and not slow, if `with_timeout`). If they
 /// measured no other region, one that probers see healthy and that has no passive failure counts. If every measured
 /// region has errors, the service or its requests are the cause, and moving would not help.
-fn has_well_sibling(
+fn has_healthy_sibling(
     fleet: &Fleet,
-    counts: &[Count],
-    sums: &Sums,
-    before: &[Blame],
+    counts: &[EndpointVotes],
+    sums: &RegionStats,
+    before: &[PassiveFailure],
     (service, region): (ServiceIx, RegionIx),
     in_time: bool,
 ) -> bool {
     let mut others = sums.iter().filter(|((s, r), _)| *s == service && *r != region).peekable();
     if others.peek().is_some() {
-        return others.any(|(_, sum)| sum.is_well(in_time));
+        return others.any(|(_, sum)| sum.is_healthy(in_time));
     }
-    let blamed = |r: RegionIx| before.iter().any(|b| (b.service, b.region) == (service, r));
-    let seen_well = |(e, c): (&tidegate_domain::Endpoint, &Count)| {
-        let elsewhere = e.service == service && e.region != region && !blamed(e.region);
-        elsewhere && matches!(c.outside_region, Finding::Well)
+    let failures = |r: RegionIx| before.iter().any(|b| (b.service, b.region) == (service, r));
+    let seen_healthy = |(e, c): (&tidegate_domain::Endpoint, &EndpointVotes)| {
+        let elsewhere = e.service == service && e.region != region && !failures(e.region);
+        elsewhere && matches!(c.outside_region, VoteOutcome::Healthy)
     };
-    fleet.endpoints.iter().zip(counts).any(seen_well)
+    fleet.endpoints.iter().zip(counts).any(seen_healthy)
 }
 
 /// The passive health check signal for one endpoint, or for its service and region.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct EdgeWord {
+pub(super) struct PassiveSignal {
     /// The status of its passive failure: Healthy if one has ended, `None` if none is stored.
-    pub(super) blamed: Option<Health>,
+    pub(super) status: Option<Health>,
     /// The failure concerns only this endpoint, not its region.
-    pub(super) alone: bool,
+    pub(super) is_outlier: bool,
     /// Requests are getting through, so it is at worst degraded.
     through: bool,
     /// The edges do not contradict a Down.
     pub(super) admits_down: bool,
 }
 
-impl EdgeWord {
-    const NONE: Self = Self { blamed: None, alone: false, through: false, admits_down: true };
+impl PassiveSignal {
+    const NONE: Self = Self { status: None, is_outlier: false, through: false, admits_down: true };
     /// Lowers Down to Degraded, for when it would be part of a mass failure, so that traffic leaves in steps. Returns
     /// `None` if nothing changes.
-    pub(super) fn eased(self) -> Option<Self> {
-        (self.blamed == Some(Health::Down)).then_some(Self { blamed: Some(Health::Degraded), through: true, ..self })
+    pub(super) fn softened(self) -> Option<Self> {
+        (self.status == Some(Health::Down)).then_some(Self { status: Some(Health::Degraded), through: true, ..self })
     }
 }
 
 /// The signal for each endpoint, by index.
 pub(super) fn by_endpoint(
     fleet: &Fleet,
-    (blamed, outliers): (&[Blame], &[Outlier]),
-    (sums, single): (&Sums, &EndpointSums),
-) -> Vec<EdgeWord> {
-    if blamed.is_empty() && outliers.is_empty() && sums.is_empty() && single.is_empty() {
-        return vec![EdgeWord::NONE; fleet.endpoints.len()];
+    (failures, outliers): (&[PassiveFailure], &[Outlier]),
+    (sums, single): (&RegionStats, &EndpointStats),
+) -> Vec<PassiveSignal> {
+    if failures.is_empty() && outliers.is_empty() && sums.is_empty() && single.is_empty() {
+        return vec![PassiveSignal::NONE; fleet.endpoints.len()];
     }
     let of: BTreeMap<(ServiceIx, RegionIx), Health> =
-        blamed.iter().map(|b| ((b.service, b.region), b.health)).collect();
-    let word = |e: &tidegate_domain::Endpoint| {
-        let (place, sum) = ((e.service, e.region), sums.get(&(e.service, e.region)));
-        EdgeWord {
-            blamed: of.get(&place).copied(),
-            alone: false,
-            through: sum.is_some_and(Sum::gets_through),
-            admits_down: sum.is_none_or(Sum::admits_down),
+        failures.iter().map(|b| ((b.service, b.region), b.health)).collect();
+    let signal = |e: &tidegate_domain::Endpoint| {
+        let (site, sum) = ((e.service, e.region), sums.get(&(e.service, e.region)));
+        PassiveSignal {
+            status: of.get(&site).copied(),
+            is_outlier: false,
+            through: sum.is_some_and(EdgeStats::gets_through),
+            admits_down: sum.is_none_or(EdgeStats::admits_down),
         }
     };
-    let mut words: Vec<EdgeWord> = fleet.endpoints.iter().map(word).collect();
+    let mut signals: Vec<PassiveSignal> = fleet.endpoints.iter().map(signal).collect();
     for (endpoint, sum) in single {
-        if let Some(word) = words.get_mut(endpoint.at()) {
-            (word.through, word.admits_down) = (sum.gets_through(), sum.admits_down());
+        if let Some(signal) = signals.get_mut(endpoint.at()) {
+            (signal.through, signal.admits_down) = (sum.gets_through(), sum.admits_down());
         }
     }
-    for Outlier { endpoint, blame } in outliers {
-        let Some(word) = words.get_mut(endpoint.at()) else { continue };
+    for Outlier { endpoint, failure } in outliers {
+        let Some(signal) = signals.get_mut(endpoint.at()) else { continue };
         // A region's failure applies to all of its endpoints.
-        if !matches!(word.blamed, Some(Health::Degraded | Health::Down)) {
-            (word.blamed, word.alone) = (Some(blame.health), true);
+        if !matches!(signal.status, Some(Health::Degraded | Health::Down)) {
+            (signal.status, signal.is_outlier) = (Some(failure.health), true);
         }
     }
-    words
+    signals
 }
 
 /// The worse of the vote outcome and the passive signal. A passive Down is never strong, because a mass failure also
 /// needs the probers. When some requests fail at random and most succeed, the probers' votes are random too and are
 /// treated as Slow; otherwise a region with one third errors would flap between Down and Unknown.
-pub(super) fn worse(finding: Finding, edges: EdgeWord) -> Finding {
-    match (edges.blamed, finding) {
-        (Some(Health::Degraded), Finding::Down { strong: false } | Finding::Open) if edges.through => Finding::Slow,
-        (None | Some(Health::Healthy | Health::Unknown), _) | (Some(_), Finding::Down { .. }) => finding,
-        (Some(Health::Down), _) => Finding::Down { strong: false },
-        (Some(Health::Degraded), Finding::Well | Finding::Thin | Finding::Slow) => Finding::Slow,
-        (Some(Health::Degraded), Finding::Open) => Finding::Open,
+pub(super) fn worse(finding: VoteOutcome, edges: PassiveSignal) -> VoteOutcome {
+    match (edges.status, finding) {
+        (Some(Health::Degraded), VoteOutcome::Down { strong: false } | VoteOutcome::NoQuorum) if edges.through => {
+            VoteOutcome::Slow
+        }
+        (None | Some(Health::Healthy | Health::Unknown), _) | (Some(_), VoteOutcome::Down { .. }) => finding,
+        (Some(Health::Down), _) => VoteOutcome::Down { strong: false },
+        (Some(Health::Degraded), VoteOutcome::Healthy | VoteOutcome::WeaklyHealthy | VoteOutcome::Slow) => {
+            VoteOutcome::Slow
+        }
+        (Some(Health::Degraded), VoteOutcome::NoQuorum) => VoteOutcome::NoQuorum,
     }
 }

@@ -1,6 +1,6 @@
 //! Checks region limits (I8) and the order of shedding, by summing every region's load independently of the planner.
 
-use super::{Lint, Rule, pods, shed};
+use super::{Lint, LintRule, pods, shed};
 use std::collections::BTreeMap;
 use tidegate_domain::{ClassSplit, Health, RegionIx, Serving};
 
@@ -36,7 +36,7 @@ pub(super) fn check(lint: &mut Lint) {
     // Existing load may stay while endpoints that respond again are still in their recovery delay.
     let keeps = |service: usize, r: usize| {
         let site = lint.sites[service * n + r];
-        let living = site.total - site.down + site.answering;
+        let living = site.total - site.down + site.recovering;
         own[service * n + r]
             <= before[service * n + r].min(limit[r] * u128::from(living) / u128::from(site.total.max(1)))
     };
@@ -59,10 +59,10 @@ pub(super) fn check(lint: &mut Lint) {
             for r in (0..n).filter(|r| open(lint, s, RegionIx::from(*r))) {
                 let backend = lint.backends.of_class(s.class);
                 let (lower, siblings) = movable.below(lint, s, r);
-                let all_room = limit[r].saturating_sub(load[r]) + lower;
+                let total_headroom = limit[r].saturating_sub(load[r]) + lower;
                 let usable = usable(backend, r).min(pods::capacity(lint, backend, r.into(), true).unwrap_or(u128::MAX));
-                let own_room = usable.saturating_sub(own[backend * n + r]) + siblings;
-                if all_room.min(own_room) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
+                let own_headroom = usable.saturating_sub(own[backend * n + r]) + siblings;
+                if total_headroom.min(own_headroom) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
                     unfair.push((i, r, lower > 0));
                 }
             }
@@ -70,11 +70,12 @@ pub(super) fn check(lint: &mut Lint) {
     }
     pods::check(lint, &own);
     for r in over {
-        lint.blame(Rule::Limit, None, Some(RegionIx::from(r)), "carries more than its limit");
+        lint.report(LintRule::Limit, None, Some(RegionIx::from(r)), "carries more than its limit");
     }
     for (i, r, lower) in unfair {
-        let what = if lower { "is shed while a lower-priority class is served" } else { "is shed although there is headroom" };
-        lint.blame(Rule::ShedOrder, Some(&lint.plan.splits[i]), Some(RegionIx::from(r)), what);
+        let what =
+            if lower { "is shed while a lower-priority class is served" } else { "is shed although there is headroom" };
+        lint.report(LintRule::ShedOrder, Some(&lint.plan.splits[i]), Some(RegionIx::from(r)), what);
     }
 }
 
@@ -114,7 +115,7 @@ fn open(lint: &Lint, s: &ClassSplit, r: RegionIx) -> bool {
     let site = lint.site(s.class, r);
     let living = site.total - site.down;
     matches!(s.serving, Serving::Routed { .. })
-        && lint.is_place(s.class, r)
+        && lint.is_candidate(s.class, r)
         && lint.allowed(s.class, r, tidegate_domain::MoveKind::Safety)
         && !lint.is_drained(s.class, r)
         && !lint.is_cut(s, r)
@@ -132,8 +133,8 @@ impl Movable {
         let splits = lint.plan.splits.iter().zip(demand);
         for (s, demand) in splits.filter(|(s, _)| !lint.is_held(s.class) && !lint.is_all_down(s.class)) {
             let class = &lint.fleet.classes[s.class.at()];
-            for (w, whose) in s.weights.iter().flat_map(|w| [(w, None), (w, Some(lint.backends.of_class(s.class)))]) {
-                *sums.entry((w.region.at(), whose, class.priority)).or_default() +=
+            for (w, owner) in s.weights.iter().flat_map(|w| [(w, None), (w, Some(lint.backends.of_class(s.class)))]) {
+                *sums.entry((w.region.at(), owner, class.priority)).or_default() +=
                     demand * u128::from(10_000 - shed(s)) * u128::from(w.share.get());
             }
         }
@@ -144,7 +145,7 @@ impl Movable {
     fn below(&self, lint: &Lint, s: &ClassSplit, r: usize) -> (u128, u128) {
         let class = &lint.fleet.classes[s.class.at()];
         let Some(next) = class.priority.checked_add(1) else { return (0, 0) };
-        let sum = |whose| self.0.range((r, whose, next)..=(r, whose, u8::MAX)).map(|(_, load)| load).sum();
+        let sum = |owner| self.0.range((r, owner, next)..=(r, owner, u8::MAX)).map(|(_, load)| load).sum();
         (sum(None), sum(Some(lint.backends.of_class(s.class))))
     }
 }

@@ -1,8 +1,8 @@
 //! Checks each change from the previous plan: that it is reported as a move, and that it is allowed now (I9, I10, I13,
 //! I16, E1, E2).
 
-use super::{Lint, Rule, demand_share, shed};
-use tidegate_domain::{Basis, Bps, ClassSplit, Move, MoveKind, RegionIx};
+use super::{Lint, LintRule, demand_share, shed};
+use tidegate_domain::{Bps, ClassSplit, Move, MoveBasis, MoveKind, RegionIx};
 
 /// Tolerance per split for rounding shares to basis points of demand.
 const ROUNDING: u32 = 40;
@@ -16,13 +16,13 @@ pub(super) fn check(lint: &mut Lint) {
             continue;
         }
         let Some(m) = lint.moves.get(&(s.class, s.group)).copied() else {
-            lint.blame(Rule::Unexplained, Some(s), None, "changed without a reported move");
+            lint.report(LintRule::Unexplained, Some(s), None, "changed without a reported move");
             continue;
         };
         match m.kind {
             MoveKind::Safety if !causes[i] => {
-                lint.blame(
-                    Rule::Unexplained,
+                lint.report(
+                    LintRule::Unexplained,
                     Some(s),
                     None,
                     "a safety move although nothing that affects it is Down, shed or over a limit",
@@ -42,70 +42,73 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     // The shed share may be rounded. Without shedding, the cap is exact.
     let slack = if shed(s) + shed(old) > 0 { ROUNDING } else { 0 };
     let moved = input.state.moved.get(s.class.at()).copied().flatten();
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if shifted > u32::from(rules.share_cap.get()) + slack {
-        faults.push((Rule::ShareCap, format!("shifts {} at once", Bps::clamped(u64::from(shifted)))));
+        violations.push((LintRule::ShareCap, format!("shifts {} at once", Bps::clamped(u64::from(shifted)))));
     }
     if moved.is_some_and(|t| t + rules.settle > now) {
-        faults.push((Rule::ShareCap, "steps before the settle time is over".to_owned()));
+        violations.push((LintRule::ShareCap, "steps before the settle time is over".to_owned()));
     }
     let changed = |r: &RegionIx| demand_share(Some(s), *r).abs_diff(demand_share(Some(old), *r)) > slack;
     for r in regions().filter(|r| lint.frozen[lint.fleet.provider_of(*r).at()] && changed(r)) {
         let name = &lint.fleet.regions[r.at()].name;
-        faults.push((Rule::Api, format!("changes {name}, whose provider's API is impaired")));
+        violations.push((LintRule::Api, format!("changes {name}, whose provider's API is impaired")));
     }
     let ramping =
         input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (s.class, s.group, MoveKind::Economic));
     if m.kind == MoveKind::Economic {
-        faults.extend(unproven(lint, s, old).map(|what| (Rule::Evidence, what.to_owned())));
-        if !ramping && moved.is_some_and(|t| t + rules.min_residency > now) {
-            faults.push((Rule::Residency, "an economic move within the dwell time".to_owned()));
+        violations.extend(unproven(lint, s, old).map(|message| (LintRule::Evidence, message.to_owned())));
+        if !ramping && moved.is_some_and(|t| t + rules.min_dwell > now) {
+            violations.push((LintRule::Residency, "an economic move within the dwell time".to_owned()));
         }
         if !intents.automation.economic.is_on(wall) {
-            faults.push((Rule::Frozen, "an economic move while automation is off for it".to_owned()));
+            violations.push((LintRule::Frozen, "an economic move while automation is off for it".to_owned()));
         }
     }
     if rules.freeze.iter().any(|f| f.from <= wall && wall < f.until) {
-        faults.push((Rule::Frozen, "a paced move in a freeze window".to_owned()));
+        violations.push((LintRule::Frozen, "a paced move in a freeze window".to_owned()));
     }
     if intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|u| u > wall) {
-        faults.push((Rule::Frozen, "a step of a ramp that an operator paused or aborted".to_owned()));
+        violations.push((LintRule::Frozen, "a step of a ramp that an operator paused or aborted".to_owned()));
     }
-    let places = regions().filter(|r| lint.is_place(s.class, *r)).count();
-    let keep = usize::from(rules.min_regions_on).min(places).min(old.weights.len());
+    let candidates = regions().filter(|r| lint.is_candidate(s.class, *r)).count();
+    let keep = usize::from(rules.min_serving_regions).min(candidates).min(old.weights.len());
     if s.weights.len() < keep {
-        faults.push((Rule::Assertion, format!("leaves {} serving regions, but {keep} are required", s.weights.len())));
+        violations.push((
+            LintRule::Assertion,
+            format!("leaves {} serving regions, but {keep} are required", s.weights.len()),
+        ));
     }
-    for (rule, what) in faults {
-        lint.blame(rule, Some(s), None, &what);
+    for (rule, message) in violations {
+        lint.report(rule, Some(s), None, &message);
     }
 }
 
 /// The reason an economic move of a cost-managed class is unjustified, if any.
 fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static str> {
     let view = &lint.input.view;
-    if !lint.fleet.is_weighed(s.class) {
+    if !lint.fleet.is_cost_managed(s.class) {
         return None;
     }
-    let ruling = view.weighed.ruling(s.class, s.group).filter(|r| r.stay.is_none());
-    let Some((ruling, e)) = ruling.and_then(|r| Some((r, r.evidence?))) else {
+    let decision = view.cost.decision(s.class, s.group).filter(|r| r.stay.is_none());
+    let Some((decision, e)) = decision.and_then(|r| Some((r, r.evidence?))) else {
         return Some("an economic move without a cost decision");
     };
     let (enough, regretted) = match e.basis {
-        Basis::Advice => (e.has >= e.cost.part(115, 100), e.regret >= e.cost.part(45, 100)),
-        Basis::Overflow | Basis::Guard => (e.has >= e.cost, e.regret >= e.cost.part(45, 100)),
-        Basis::Free => (e.has.0 > 0, e.cost.0 == 0),
-        Basis::Limits => (true, true),
+        MoveBasis::Forecast => (e.accumulated >= e.cost.mul_div(115, 100), e.regret >= e.cost.mul_div(45, 100)),
+        MoveBasis::Overflow | MoveBasis::RegretLimit => (e.accumulated >= e.cost, e.regret >= e.cost.mul_div(45, 100)),
+        MoveBasis::Free => (e.accumulated.0 > 0, e.cost.0 == 0),
+        MoveBasis::Limits => (true, true),
     };
-    let ruled = |r: RegionIx| ruling.goal.iter().find(|w| w.region == r).map_or(Bps::ZERO, |w| w.share);
-    let beyond = |r: RegionIx| demand_share(Some(s), r) > u32::from(old.share(r).max(ruled(r)).get());
-    let faults = [
-        (ruling.until <= view.wall, "an economic move on stale figures"),
+    let goal_share = |r: RegionIx| decision.goal.iter().find(|w| w.region == r).map_or(Bps::ZERO, |w| w.share);
+    let beyond = |r: RegionIx| demand_share(Some(s), r) > u32::from(old.share(r).max(goal_share(r)).get());
+    let violations = [
+        (decision.until <= view.wall, "an economic move on stale figures"),
         (!enough, "an economic move whose evidence does not cover its cost"),
         (!regretted, "an economic move without past regret"),
         (s.weights.iter().any(|w| beyond(w.region)), "an economic move beyond the goal of its cost decision"),
     ];
-    faults.into_iter().find(|(is, _)| *is).map(|(_, what)| what)
+    violations.into_iter().find(|(is, _)| *is).map(|(_, message)| message)
 }
 
 /// By split: whether the safety tier has a cause to move it.
@@ -121,21 +124,21 @@ fn safety_causes(lint: &Lint) -> Vec<bool> {
     let mut causes: Vec<bool> = lint.plan.splits.iter().map(|s| is_cause(lint, s, &over)).collect();
     let changed = |s: &ClassSplit| lint.old(s).is_none_or(|o| o.weights != s.weights || o.serving != s.serving);
     let moved: Vec<bool> = lint.plan.splits.iter().map(changed).collect();
-    let mut stirred = vec![false; n];
-    let stands = |s| lint.old(s).into_iter().chain([s]).flat_map(|x| &x.weights).map(|w| w.region.at());
+    let mut affected = vec![false; n];
+    let regions_of = |s| lint.old(s).into_iter().chain([s]).flat_map(|x| &x.weights).map(|w| w.region.at());
     for s in lint.plan.splits.iter().filter(|s| !lint.paused && lint.is_all_down(s.class)) {
-        stands(s).filter(|r| *r < n).for_each(|r| stirred[r] = true);
+        regions_of(s).filter(|r| *r < n).for_each(|r| affected[r] = true);
     }
     loop {
-        let before = stirred.clone();
+        let before = affected.clone();
         for (i, s) in lint.plan.splits.iter().enumerate().filter(|(i, _)| moved[*i]) {
-            causes[i] |= stands(s).any(|r| r < n && stirred[r]);
+            causes[i] |= regions_of(s).any(|r| r < n && affected[r]);
             if causes[i] {
-                stands(s).filter(|r| *r < n).for_each(|r| stirred[r] = true);
+                regions_of(s).filter(|r| *r < n).for_each(|r| affected[r] = true);
             }
         }
         // Only a split with a cause marks a region, and every split that moves there then has a cause too.
-        if stirred == before {
+        if affected == before {
             return causes;
         }
     }
@@ -144,9 +147,9 @@ fn safety_causes(lint: &Lint) -> Vec<bool> {
 fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
     let n = lint.fleet.regions.len();
     let Some(old) = lint.old(s) else { return !s.weights.is_empty() };
-    let unlawful = old.weights.iter().any(|w| w.region.at() >= n || !lint.is_place(s.class, w.region));
-    if unlawful || lint.paused {
-        return unlawful;
+    let forbidden = old.weights.iter().any(|w| w.region.at() >= n || !lint.is_candidate(s.class, w.region));
+    if forbidden || lint.paused {
+        return forbidden;
     }
     let down = |r: RegionIx| {
         let site = lint.site(s.class, r);

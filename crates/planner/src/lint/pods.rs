@@ -1,6 +1,6 @@
 //! I6 and I17 for pods, and the bound that ready pods put on weights.
 
-use super::{Lint, Rule};
+use super::{Lint, LintRule};
 use tidegate_domain::{Health, PlacementIx, PoolIx, RegionIx};
 
 /// The load that the pods and listed endpoints of `backend` can take in `region`, or `None` if pods do not limit it.
@@ -42,7 +42,7 @@ pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
     let (fleet, plan, input) = (lint.fleet, lint.plan, lint.input);
     let sorted = plan.replicas.windows(2).all(|pair| pair[0].pool < pair[1].pool);
     if !sorted || plan.replicas.iter().any(|r| r.pool.at() >= fleet.kubernetes.pools.len()) {
-        return lint.blame(Rule::Shape, None, None, "the replicas are unsorted or name an unknown pool");
+        return lint.report(LintRule::Shape, None, None, "the replicas are unsorted or name an unknown pool");
     }
     let observed = |pool: PoolIx| input.view.pods.pools.get(pool.at()).cloned().unwrap_or_default();
     for wanted in &plan.replicas {
@@ -60,17 +60,17 @@ pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
         });
         let left = left.map(u128::from).sum::<u128>() + listed(lint, index, region).count() as u128;
         let load = loads[lint.backends.of_placement(index) * fleet.regions.len() + region.at()];
-        let fault = match wanted.count < before {
+        let violation = match wanted.count < before {
             _ if !permitted => (wanted.count > planned.unwrap_or(0))
-                .then_some((Rule::Permitted, "is scaled up where residency forbids it")),
+                .then_some((LintRule::Permitted, "is scaled up where residency forbids it")),
             false => None,
-            true if !now.fresh => Some((Rule::ScaleDown, "is scaled down without a current report")),
-            true if wanted.count < placement.min_replicas => Some((Rule::ScaleDown, "is scaled below its minimum")),
+            true if !now.fresh => Some((LintRule::ScaleDown, "is scaled down without a current report")),
+            true if wanted.count < placement.min_replicas => Some((LintRule::ScaleDown, "is scaled below its minimum")),
             true => (placement.per_pod().is_some_and(|each| left.saturating_mul(pod_load(each.0)) < load))
-                .then_some((Rule::ScaleDown, "is scaled below what its traffic needs")),
+                .then_some((LintRule::ScaleDown, "is scaled below what its traffic needs")),
         };
-        if let Some((rule, what)) = fault {
-            lint.blame(rule, None, Some(region), &format!("{} {what}", fleet.pool_name(wanted.pool)));
+        if let Some((rule, message)) = violation {
+            lint.report(rule, None, Some(region), &format!("{} {message}", fleet.pool_name(wanted.pool)));
         }
     }
 }

@@ -3,8 +3,10 @@
 //! Every term is linear in a region's share: instances are counted fractionally, and price tiers are blended at the
 //! volume of the whole load.
 
-use super::prices::Price;
-use tidegate_domain::{Economics, Fleet, GB, MilliRps, Millis, PicoDollars, RegionIx, Tariff, Term, Terms, Workload};
+use super::prices::InstancePrice;
+use tidegate_domain::{
+    CostTerm, CostTerms, Economics, Fleet, GB, MilliRps, Millis, PicoDollars, RegionIx, Tariff, Workload,
+};
 
 /// Hours in a billed month.
 const MONTH: u64 = 730;
@@ -15,7 +17,7 @@ pub(super) const TONNE: u64 = 1_000_000_000;
 
 /// The part of a class to be priced.
 #[derive(Debug, Clone, Copy)]
-pub struct Costing<'a> {
+pub struct CostModel<'a> {
     pub fleet: &'a Fleet,
     /// The fleet's cost configuration.
     pub economics: &'a Economics,
@@ -27,63 +29,64 @@ pub struct Costing<'a> {
     pub whole: MilliRps,
 }
 
-impl Costing<'_> {
+impl CostModel<'_> {
     /// The cost of one hour in `region`, whose instances cost `price`. If `price` is `None`, the region has no pool and
     /// `cost_per_million` includes everything.
     #[must_use]
-    pub fn hourly(&self, region: RegionIx, price: Option<&Price>, rtt: Option<Millis>) -> Terms {
+    pub fn hourly(&self, region: RegionIx, price: Option<&InstancePrice>, rtt: Option<Millis>) -> CostTerms {
         let w = self.workload;
-        let mut terms = Terms::default();
-        terms[Term::Latency] = self.per_million(w.latency_price.part(rtt.unwrap_or_default().0, 1));
+        let mut terms = CostTerms::default();
+        terms[CostTerm::Latency] = self.per_million(w.latency_price.mul_div(rtt.unwrap_or_default().0, 1));
         let Some(price) = price else {
-            terms[Term::Compute] = self.per_million(self.fleet.regions[region.at()].cost_per_million);
+            terms[CostTerm::Compute] = self.per_million(self.fleet.regions[region.at()].cost_per_million);
             return terms;
         };
-        terms[Term::Compute] = self.machines(price.now());
-        terms[Term::Replication] = terms[Term::Compute].share(w.replication_cpu);
-        terms[Term::Carbon] = self.machines(self.economics.carbon_price.part(price.carbon, TONNE));
+        terms[CostTerm::Compute] = self.instances(price.now());
+        terms[CostTerm::Replication] = terms[CostTerm::Compute].share(w.replication_cpu);
+        terms[CostTerm::Carbon] = self.instances(self.economics.carbon_price.mul_div(price.carbon, TONNE));
         let Some(tariff) = self.tariff(region) else { return terms };
         let bytes = |load: MilliRps, each: u64| load.0.saturating_mul(each).saturating_mul(36) / 10;
-        terms[Term::Egress] =
-            self.own(tiered(tariff, bytes(self.whole, w.response_bytes).saturating_mul(MONTH))).part(1, MONTH);
-        terms[Term::Dns] = self.per_million(tariff.dns_per_million.share(w.dns_share));
-        terms[Term::Snapshots] = self.own(tariff.snapshot_per_gb.part(w.volume, GB * MONTH));
-        let gateway = tariff.nat_hourly.part(u64::from(w.behind_nat || w.nat_bytes > 0), 1);
-        let addresses = tariff.address_hourly.part(u64::from(w.addresses), 1);
-        terms[Term::Nat] = tariff.nat_per_gb.part(bytes(self.demand, w.nat_bytes), GB) + self.own(gateway + addresses);
+        terms[CostTerm::Egress] =
+            self.own(tiered(tariff, bytes(self.whole, w.response_bytes).saturating_mul(MONTH))).mul_div(1, MONTH);
+        terms[CostTerm::Dns] = self.per_million(tariff.dns_per_million.share(w.dns_share));
+        terms[CostTerm::Snapshots] = self.own(tariff.snapshot_per_gb.mul_div(w.volume, GB * MONTH));
+        let gateway = tariff.nat_hourly.mul_div(u64::from(w.behind_nat || w.nat_bytes > 0), 1);
+        let addresses = tariff.address_hourly.mul_div(u64::from(w.addresses), 1);
+        terms[CostTerm::Nat] =
+            tariff.nat_per_gb.mul_div(bytes(self.demand, w.nat_bytes), GB) + self.own(gateway + addresses);
         for replica in &w.replicas {
             let (egress, nat) = self.sent(region, *replica, w.replication_bytes.saturating_mul(MONTH));
-            terms[Term::Replication] += egress.part(1, MONTH);
-            terms[Term::Nat] += nat.part(1, MONTH);
+            terms[CostTerm::Replication] += egress.mul_div(1, MONTH);
+            terms[CostTerm::Nat] += nat.mul_div(1, MONTH);
         }
         terms
     }
 
     /// Milligrams of CO₂e per hour.
     #[must_use]
-    pub fn carbon(&self, price: &Price) -> u64 {
-        price.carbon.saturating_mul(self.demand.0) / self.workload.per_machine.0.max(1)
+    pub fn carbon(&self, price: &InstancePrice) -> u64 {
+        price.carbon.saturating_mul(self.demand.0) / self.workload.per_instance.0.max(1)
     }
 
     /// The cost of moving the entire load. The destination is charged at its list price, so that the cost of a move
     /// does not fluctuate with the market.
     #[must_use]
-    pub fn moving(&self, from: RegionIx, to: RegionIx) -> Terms {
+    pub fn moving(&self, from: RegionIx, to: RegionIx) -> CostTerms {
         let w = self.workload;
-        let mut terms = Terms::default();
+        let mut terms = CostTerms::default();
         if from == to {
             return terms;
         }
-        terms[Term::Migration] = self.declared();
-        (terms[Term::Egress], terms[Term::Nat]) = self.sent(from, to, w.volume);
-        let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.part(w.volume, GB));
-        terms[Term::Snapshots] = self.own(snapshot.part(SNAPSHOT_KEPT, MONTH));
+        terms[CostTerm::Migration] = self.declared();
+        (terms[CostTerm::Egress], terms[CostTerm::Nat]) = self.sent(from, to, w.volume);
+        let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.mul_div(w.volume, GB));
+        terms[CostTerm::Snapshots] = self.own(snapshot.mul_div(SNAPSHOT_KEPT, MONTH));
         let second = match self.economics.pool(to) {
-            Some(pool) => self.machines(pool.list_price),
+            Some(pool) => self.instances(pool.list_price),
             None => self.per_million(self.fleet.regions[to.at()].cost_per_million),
         };
-        terms[Term::DoubleRunning] = second.over(w.overlap);
-        terms[Term::Replication] = terms[Term::DoubleRunning].share(w.replication_cpu);
+        terms[CostTerm::DoubleRunning] = second.over(w.overlap);
+        terms[CostTerm::Replication] = terms[CostTerm::DoubleRunning].share(w.replication_cpu);
         terms
     }
 
@@ -92,22 +95,22 @@ impl Costing<'_> {
         (self.workload.volume == 0 && self.workload.overlap == Millis(0)).then(|| self.declared())
     }
     /// The extra hourly cost when spot capacity is unavailable.
-    pub(super) fn swing(&self, price: &Price) -> PicoDollars {
-        let machines = self.machines(price.down - price.up);
-        machines + machines.share(self.workload.replication_cpu)
+    pub(super) fn swing(&self, price: &InstancePrice) -> PicoDollars {
+        let instances = self.instances(price.without_spot - price.with_spot);
+        instances + instances.share(self.workload.replication_cpu)
     }
 
     fn declared(&self) -> PicoDollars {
         self.own(self.fleet.classes[self.workload.class.at()].migration_cost)
     }
     fn own(&self, of_class: PicoDollars) -> PicoDollars {
-        of_class.part(self.demand.0, self.whole.0)
+        of_class.mul_div(self.demand.0, self.whole.0)
     }
-    fn machines(&self, each: PicoDollars) -> PicoDollars {
-        each.part(self.demand.0, self.workload.per_machine.0)
+    fn instances(&self, each: PicoDollars) -> PicoDollars {
+        each.mul_div(self.demand.0, self.workload.per_instance.0)
     }
     fn per_million(&self, price: PicoDollars) -> PicoDollars {
-        price.part(self.demand.0.saturating_mul(36), 10_000_000)
+        price.mul_div(self.demand.0.saturating_mul(36), 10_000_000)
     }
     fn tariff(&self, region: RegionIx) -> Option<&Tariff> {
         self.economics.tariff(self.fleet.provider_of(region))
@@ -119,9 +122,9 @@ impl Costing<'_> {
         let (a, b) = (&self.fleet.regions[from.at()], &self.fleet.regions[to.at()]);
         if a.provider == b.provider {
             let per_gb = if a.area == b.area { tariff.same_area } else { tariff.other_area };
-            return (self.own(per_gb.part(bytes, GB)), PicoDollars::ZERO);
+            return (self.own(per_gb.mul_div(bytes, GB)), PicoDollars::ZERO);
         }
-        let nat = tariff.nat_per_gb.part(if self.workload.behind_nat { bytes } else { 0 }, GB);
+        let nat = tariff.nat_per_gb.mul_div(if self.workload.behind_nat { bytes } else { 0 }, GB);
         (self.own(tiered(tariff, bytes)), self.own(nat))
     }
 }
@@ -133,7 +136,7 @@ fn tiered(tariff: &Tariff, bytes: u64) -> PicoDollars {
     let each = tariff.internet.iter().rev().map(|tier| {
         let within = top.saturating_sub(tier.from_gb.saturating_mul(GB).max(base));
         top -= within;
-        tier.per_gb.part(within, GB)
+        tier.per_gb.mul_div(within, GB)
     });
     each.sum()
 }

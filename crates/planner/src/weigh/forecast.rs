@@ -6,8 +6,8 @@
 //!
 //! Probabilities and counts are fixed-point numbers in 1/65,536 (Q16).
 
-use super::prices::Price;
-use tidegate_domain::{Books, Millis, Spells, Tally};
+use super::prices::InstancePrice;
+use tidegate_domain::{CostState, EventTally, Millis, SpotHistory};
 
 /// Fraction bits.
 pub const SCALE: u32 = 16;
@@ -49,68 +49,69 @@ const PRIOR: [[u64; 10]; 20] = [
 const CELLS: usize = PRIOR.len() * AHEAD.len();
 
 /// Per forecast interval: the probability that spot capacity is unavailable.
-pub type Outlook = [u64; 10];
+pub type SpotForecast = [u64; 10];
 
 /// Learns from a period `span` in which each region's availability is as given by its price. `None` means unknown.
-pub fn learn<'a>(books: &mut Books, prices: impl Iterator<Item = Option<&'a Price>>, span: Millis) {
-    let samples = (books.clock.0 + span.0).div_ceil(SAMPLE) - books.clock.0.div_ceil(SAMPLE);
-    books.pooled.resize(CELLS, Tally::default());
-    for (spells, price) in books.spells.iter_mut().zip(prices) {
-        let Some(price) = price.filter(|p| p.up != p.down) else { continue };
-        let goes_on = !spells.changes.is_empty() && spells.up == price.available;
-        spells.age = Millis(if goes_on { spells.age.0 + span.0 } else { 0 });
-        spells.up = price.available;
-        spells.changes.resize(CELLS, Tally::default());
+pub fn learn<'a>(costs: &mut CostState, prices: impl Iterator<Item = Option<&'a InstancePrice>>, span: Millis) {
+    let samples = (costs.clock.0 + span.0).div_ceil(SAMPLE) - costs.clock.0.div_ceil(SAMPLE);
+    costs.pooled.resize(CELLS, EventTally::default());
+    for (history, price) in costs.spot_history.iter_mut().zip(prices) {
+        let Some(price) = price.filter(|p| p.with_spot != p.without_spot) else { continue };
+        let goes_on = !history.changes.is_empty() && history.up == price.available;
+        history.age = Millis(if goes_on { history.age.0 + span.0 } else { 0 });
+        history.up = price.available;
+        history.changes.resize(CELLS, EventTally::default());
         for _ in 0..samples {
-            sample(spells, &mut books.pooled);
+            sample(history, &mut costs.pooled);
         }
     }
 }
 
-fn sample(spells: &mut Spells, pooled: &mut [Tally]) {
+fn sample(history: &mut SpotHistory, pooled: &mut [EventTally]) {
     let fade = |sum: u64| sum - sum / (72 * HOUR);
-    let Tally { seen, chance } = spells.usual;
-    spells.usual = Tally { seen: fade(seen) + u64::from(spells.up) * ONE, chance: fade(chance) + ONE };
-    spells.past.truncate(AHEAD[AHEAD.len() - 1]);
-    spells.past.push_front(kind(spells) as u8);
-    let usual = usual(spells);
-    for (stretch, ahead) in AHEAD.into_iter().enumerate() {
-        let Some(then) = spells.past.get(ahead).map(|k| usize::from(*k) % PRIOR.len()) else { break };
-        let (was_up, cell) = (then > AGES.len(), then * AHEAD.len() + stretch);
-        for tally in [&mut spells.changes[cell], &mut pooled[cell]] {
-            tally.seen += u64::from(was_up != spells.up) * ONE;
-            tally.chance += (if was_up { ONE - usual } else { usual }).max(ONE / 50);
+    let EventTally { observed, expected } = history.baseline;
+    history.baseline =
+        EventTally { observed: fade(observed) + u64::from(history.up) * ONE, expected: fade(expected) + ONE };
+    history.recent.truncate(AHEAD[AHEAD.len() - 1]);
+    history.recent.push_front(prior_row(history) as u8);
+    let base_rate = baseline(history);
+    for (interval, ahead) in AHEAD.into_iter().enumerate() {
+        let Some(then) = history.recent.get(ahead).map(|k| usize::from(*k) % PRIOR.len()) else { break };
+        let (was_up, cell) = (then > AGES.len(), then * AHEAD.len() + interval);
+        for tally in [&mut history.changes[cell], &mut pooled[cell]] {
+            tally.observed += u64::from(was_up != history.up) * ONE;
+            tally.expected += (if was_up { ONE - base_rate } else { base_rate }).max(ONE / 50);
         }
     }
 }
 
 /// The region's current row in [`PRIOR`].
-fn kind(spells: &Spells) -> usize {
-    usize::from(spells.up) * (AGES.len() + 1) + AGES.partition_point(|end| end * 60_000 <= spells.age.0)
+fn prior_row(history: &SpotHistory) -> usize {
+    usize::from(history.up) * (AGES.len() + 1) + AGES.partition_point(|end| end * 60_000 <= history.age.0)
 }
 
 /// The tally's ratio, smoothed as if `prior` had also been observed for `hours`.
-fn shrunk(tally: Tally, prior: u64, hours: u64) -> u64 {
-    (tally.seen + prior * hours * HOUR).saturating_mul(ONE) / (tally.chance + ONE * hours * HOUR)
+fn shrunk(tally: EventTally, prior: u64, hours: u64) -> u64 {
+    (tally.observed + prior * hours * HOUR).saturating_mul(ONE) / (tally.expected + ONE * hours * HOUR)
 }
 
 /// The fraction of recent days in which spot capacity was available.
-fn usual(spells: &Spells) -> u64 {
-    shrunk(spells.usual, ONE / 2, 24).min(ONE)
+fn baseline(history: &SpotHistory) -> u64 {
+    shrunk(history.baseline, ONE / 2, 24).min(ONE)
 }
 
 /// The forecast for each region.
-pub fn outlooks(books: &Books) -> Vec<Outlook> {
-    let of = |spells: &Spells| {
-        let (kind, usual) = (kind(spells), usual(spells));
-        std::array::from_fn(|stretch| {
-            let at = |all: &[Tally]| all.get(kind * AHEAD.len() + stretch).copied().unwrap_or_default();
-            let all = shrunk(at(&books.pooled), PRIOR[kind][stretch] * ONE / 100, 2);
-            let change = |chance: u64| ((shrunk(at(&spells.changes), all, 6) * chance) >> SCALE).min(ONE);
-            if spells.up { change(ONE - usual) } else { ONE - change(usual) }
+pub fn forecasts(costs: &CostState) -> Vec<SpotForecast> {
+    let of = |history: &SpotHistory| {
+        let (kind, base_rate) = (prior_row(history), baseline(history));
+        std::array::from_fn(|interval| {
+            let at = |all: &[EventTally]| all.get(kind * AHEAD.len() + interval).copied().unwrap_or_default();
+            let all = shrunk(at(&costs.pooled), PRIOR[kind][interval] * ONE / 100, 2);
+            let change = |expected: u64| ((shrunk(at(&history.changes), all, 6) * expected) >> SCALE).min(ONE);
+            if history.up { change(ONE - base_rate) } else { ONE - change(base_rate) }
         })
     };
-    books.spells.iter().map(of).collect()
+    costs.spot_history.iter().map(of).collect()
 }
 
 #[cfg(test)]
@@ -119,26 +120,31 @@ mod tests {
     use tidegate_domain::{PicoDollars, Wall};
 
     /// The forecast after learning for `hours`, in ticks of `tick` seconds.
-    fn learned(hours: u64, tick: u64, up: impl Fn(u64) -> bool) -> Outlook {
-        let mut books = Books { spells: vec![Spells::default()], ..Books::default() };
+    fn learned(hours: u64, tick: u64, up: impl Fn(u64) -> bool) -> SpotForecast {
+        let mut costs = CostState { spot_history: vec![SpotHistory::default()], ..CostState::default() };
         for at in (0..hours * 3_600).step_by(tick as usize) {
-            let price =
-                Price { up: PicoDollars(1), down: PicoDollars(3), available: up(at), carbon: 0, until: Wall(0) };
-            learn(&mut books, [Some(&price)].into_iter(), Millis(tick * 1_000));
-            books.clock.0 += tick * 1_000;
+            let price = InstancePrice {
+                with_spot: PicoDollars(1),
+                without_spot: PicoDollars(3),
+                available: up(at),
+                carbon: 0,
+                until: Wall(0),
+            };
+            learn(&mut costs, [Some(&price)].into_iter(), Millis(tick * 1_000));
+            costs.clock.0 += tick * 1_000;
         }
-        outlooks(&books)[0].map(|p| p * 100 / ONE)
+        forecasts(&costs)[0].map(|p| p * 100 / ONE)
     }
 
     #[test]
-    fn a_gap_is_expected_to_last_as_the_gaps_of_its_region_do() {
+    fn forecast_outage_length_follows_region_history() {
         // Both regions are one hour into an outage. Outages last 70 minutes in the first and ten hours in the second.
         let short = learned(2_001, 300, |at| at % 14_400 >= 4_200);
         let long = learned(2_001, 300, |at| at % 72_000 >= 36_000);
         assert!(short[3] < 10 && long[3] > 90, "in an hour and a half: {short:?} {long:?}");
     }
     #[test]
-    fn the_tick_does_not_change_what_is_learned() {
+    fn forecast_is_independent_of_tick_length() {
         let up = |at| at % 36_000 < 18_000;
         let (fine, coarse) = (learned(203, 30, up), learned(203, 150, up));
         assert_eq!(fine, coarse);

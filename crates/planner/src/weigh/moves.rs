@@ -1,43 +1,43 @@
 //! The cost of moving between the layouts of an account, which is the metric of the task system.
 
-use super::cost::Costing;
-use tidegate_domain::{Bps, Layout, Left, Millis, PicoDollars, RegionIx, Trail, Weight};
+use super::cost::CostModel;
+use tidegate_domain::{Bps, Departure, Layout, Millis, MoveHistory, PicoDollars, RegionIx, Weight};
 
 /// A move that returns to a region within this time is a flap.
 pub const FLAP_WINDOW: Millis = Millis(4 * Millis::HOUR.0);
 
 /// Symmetric move costs. The more expensive direction counts.
 #[derive(Debug)]
-pub(super) enum Moves {
+pub(super) enum MoveCosts {
     Uniform(PicoDollars),
     /// The number of layouts, and a layout × layout matrix.
-    Each(usize, Vec<PicoDollars>),
+    Matrix(usize, Vec<PicoDollars>),
 }
 
-impl Moves {
-    pub(super) fn of(costing: &Costing, layouts: &[Layout]) -> Self {
-        if let Some(flat) = costing.flat().filter(|_| layouts.iter().all(|l| l.weights.len() == 1)) {
+impl MoveCosts {
+    pub(super) fn of(model: &CostModel, layouts: &[Layout]) -> Self {
+        if let Some(flat) = model.flat().filter(|_| layouts.iter().all(|l| l.weights.len() == 1)) {
             return Self::Uniform(flat);
         }
         let n = layouts.len();
         let mut each = vec![PicoDollars::ZERO; n * n];
         for (a, b) in (0..n).flat_map(|a| (0..a).map(move |b| (a, b))) {
-            each[a * n + b] = distance(costing, &layouts[a].weights, &layouts[b].weights);
+            each[a * n + b] = distance(model, &layouts[a].weights, &layouts[b].weights);
             each[b * n + a] = each[a * n + b];
         }
-        Self::Each(n, each)
+        Self::Matrix(n, each)
     }
     pub(super) fn cost(&self, from: usize, to: usize) -> PicoDollars {
         match self {
             Self::Uniform(_) if from == to => PicoDollars::ZERO,
             Self::Uniform(cost) => *cost,
-            Self::Each(n, each) => each[from * n + to],
+            Self::Matrix(n, each) => each[from * n + to],
         }
     }
-    pub(super) fn dearest(&self) -> PicoDollars {
+    pub(super) fn max_cost(&self) -> PicoDollars {
         match self {
             Self::Uniform(cost) => *cost,
-            Self::Each(_, each) => each.iter().copied().max().unwrap_or_default(),
+            Self::Matrix(_, each) => each.iter().copied().max().unwrap_or_default(),
         }
     }
     /// Lowers each value to another value plus the cost of moving from there, if that is less, and calls `taken` with
@@ -53,7 +53,7 @@ impl Moves {
             let by = |from: usize| values[from] + price(self.cost(from, to));
             let from = match self {
                 Self::Uniform(_) => least,
-                Self::Each(n, _) => (0..*n).min_by_key(|from| by(*from)).unwrap_or(to),
+                Self::Matrix(n, _) => (0..*n).min_by_key(|from| by(*from)).unwrap_or(to),
             };
             if by(from) < values[to] {
                 values[to] = by(from);
@@ -74,31 +74,31 @@ pub(super) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<I
 }
 
 /// The cost of a move in one direction. Each region's loss is divided proportionally among the regions that gain.
-pub(super) fn one_way(costing: &Costing, from: &[Weight], to: &[Weight]) -> PicoDollars {
+pub(super) fn one_way(model: &CostModel, from: &[Weight], to: &[Weight]) -> PicoDollars {
     let moved: u64 = gains(from, to).map(|w| u64::from(w.share.get())).sum();
-    if let Some(flat) = costing.flat() {
-        return flat.part(moved, 10_000);
+    if let Some(flat) = model.flat() {
+        return flat.mul_div(moved, 10_000);
     }
     let flows = gains(to, from).flat_map(|lost| gains(from, to).map(move |won| (lost, won)));
     let cost = |(lost, won): (Weight, Weight)| {
-        costing.moving(lost.region, won.region).total().share(lost.share).part(u64::from(won.share.get()), moved)
+        model.moving(lost.region, won.region).total().share(lost.share).mul_div(u64::from(won.share.get()), moved)
     };
     flows.map(cost).sum()
 }
 
-pub(super) fn distance(costing: &Costing, a: &[Weight], b: &[Weight]) -> PicoDollars {
-    one_way(costing, a, b).max(one_way(costing, b, a))
+pub(super) fn distance(model: &CostModel, a: &[Weight], b: &[Weight]) -> PicoDollars {
+    one_way(model, a, b).max(one_way(model, b, a))
 }
 
 /// How much longer this move would count as a flap, or `None` if it is not one.
-pub(super) fn returns(trail: &Trail, from: &[Weight], to: &[Weight], now: Millis) -> Option<Millis> {
-    let again = trail.left.iter().filter(|l| share(to, l.region) > share(from, l.region));
+pub(super) fn flap_time_left(history: &MoveHistory, from: &[Weight], to: &[Weight], now: Millis) -> Option<Millis> {
+    let again = history.departures.iter().filter(|l| share(to, l.region) > share(from, l.region));
     again.map(|l| Millis((l.at.0 + FLAP_WINDOW.0).saturating_sub(now.0))).max().filter(|left| left.0 > 0)
 }
 
 /// Adds a move to a history.
-pub(super) fn walk(trail: &mut Trail, from: &[Weight], to: &[Weight], now: Millis) {
-    trail.flaps += u32::from(returns(trail, from, to, now).is_some());
-    trail.left.retain(|l| l.at.0 + FLAP_WINDOW.0 > now.0 && share(from, l.region) <= share(to, l.region));
-    trail.left.extend(gains(to, from).map(|lost| Left { region: lost.region, at: now }));
+pub(super) fn push_move(history: &mut MoveHistory, from: &[Weight], to: &[Weight], now: Millis) {
+    history.flaps += u32::from(flap_time_left(history, from, to, now).is_some());
+    history.departures.retain(|l| l.at.0 + FLAP_WINDOW.0 > now.0 && share(from, l.region) <= share(to, l.region));
+    history.departures.extend(gains(to, from).map(|lost| Departure { region: lost.region, at: now }));
 }

@@ -2,61 +2,68 @@
 //! affect feasibility (I7).
 
 use tidegate_domain::{
-    Arrived, Bps, Economics, Fact, Figure, Fleet, Millis, PicoDollars, Pool, Quote, Reading, Signal, Unbelieved, Wall,
+    AcceptedValue, AvailableReading, Bps, Economics, FeedFact, FeedReading, FeedValue, Fleet, InstancePool, Millis,
+    PicoDollars, Quote, ReadingRejection, Wall,
 };
 
 /// How far ahead a feed's clock may be.
-const SKEW: Millis = Millis(300_000);
+const CLOCK_SKEW_MAX: Millis = Millis(300_000);
 /// Prices above this multiple of the list price are rejected.
-const DEAREST: u64 = 10;
+const PRICE_FACTOR_MAX: u64 = 10;
 /// Prices below the list price divided by this are rejected. The deepest spot discounts are about 90%.
-const CHEAPEST: u64 = 50;
+const PRICE_DIVISOR_MAX: u64 = 50;
 /// Maximum carbon intensity in milligrams per kWh: twice that of lignite.
-const DIRTIEST: u64 = 2_500_000;
+const CARBON_MAX: u64 = 2_500_000;
 
 /// Stores a region's reading in `quotes`, which is indexed by region.
 ///
 /// # Errors
 /// When the reading is rejected. The stored values are then unchanged.
-pub fn believe(fleet: &Fleet, quotes: &mut Vec<Quote>, arrived: &Arrived) -> Result<(), Unbelieved> {
+pub fn accept_reading(
+    fleet: &Fleet,
+    quotes: &mut Vec<Quote>,
+    arrived: &AvailableReading,
+) -> Result<(), ReadingRejection> {
     let reading = arrived.reading();
-    let (Some(economics), Fact::Region(name, signal)) = (&fleet.economics, &reading.fact) else {
-        return Err(Unbelieved::Unknown);
+    let (Some(economics), FeedFact::Region(name, signal)) = (&fleet.economics, &reading.fact) else {
+        return Err(ReadingRejection::Unknown);
     };
-    let pool = fleet.region(name).and_then(|r| economics.pool(r)).ok_or(Unbelieved::Unknown)?;
-    if reading.at > reading.available_at + SKEW {
-        return Err(Unbelieved::Future);
+    let pool = fleet.region(name).and_then(|r| economics.pool(r)).ok_or(ReadingRejection::Unknown)?;
+    if reading.at > reading.available_at + CLOCK_SKEW_MAX {
+        return Err(ReadingRejection::Future);
     }
     quotes.resize(fleet.regions.len(), Quote::default());
     let quote = &mut quotes[pool.region.at()];
-    let plausible = |price| (pool.list_price.part(1, CHEAPEST)..=pool.list_price.part(DEAREST, 1)).contains(&price);
+    let plausible = |price| {
+        (pool.list_price.mul_div(1, PRICE_DIVISOR_MAX)..=pool.list_price.mul_div(PRICE_FACTOR_MAX, 1)).contains(&price)
+    };
     match *signal {
-        Signal::OnDemand(price) | Signal::Spot(price) if !plausible(price) => Err(Unbelieved::Absurd),
-        Signal::OnDemand(price) => keep(&mut quote.on_demand, price, reading),
-        Signal::Spot(price) => keep(&mut quote.spot, price, reading),
-        Signal::Available(is) => keep(&mut quote.available, is, reading),
-        Signal::Carbon(_, method) if method != economics.carbon_method => Err(Unbelieved::OtherMethod),
-        Signal::Carbon(mg, _) if mg > DIRTIEST => Err(Unbelieved::Absurd),
-        Signal::Carbon(mg, _) => keep(&mut quote.carbon, mg, reading),
+        FeedValue::OnDemand(price) | FeedValue::Spot(price) if !plausible(price) => Err(ReadingRejection::Implausible),
+        FeedValue::OnDemand(price) => keep(&mut quote.on_demand, price, reading),
+        FeedValue::Spot(price) => keep(&mut quote.spot, price, reading),
+        FeedValue::Available(is) => keep(&mut quote.available, is, reading),
+        FeedValue::Carbon(_, method) if method != economics.carbon_method => Err(ReadingRejection::OtherMethod),
+        FeedValue::Carbon(mg, _) if mg > CARBON_MAX => Err(ReadingRejection::Implausible),
+        FeedValue::Carbon(mg, _) => keep(&mut quote.carbon, mg, reading),
     }
 }
 
-fn keep<T>(held: &mut Option<Figure<T>>, value: T, reading: &Reading) -> Result<(), Unbelieved> {
+fn keep<T>(held: &mut Option<AcceptedValue<T>>, value: T, reading: &FeedReading) -> Result<(), ReadingRejection> {
     // A stale value never blocks a new one, because its timestamp may come from a clock that has since been set back.
     if held.as_ref().is_some_and(|h| h.at > reading.at && h.fresh_until > reading.available_at) {
-        return Err(Unbelieved::Late);
+        return Err(ReadingRejection::Late);
     }
-    *held = Some(Figure { value, at: reading.at, fresh_until: reading.fresh_until });
+    *held = Some(AcceptedValue { value, at: reading.at, fresh_until: reading.fresh_until });
     Ok(())
 }
 
 /// The hourly price of one needed instance in a region, including its share of the spares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Price {
+pub struct InstancePrice {
     /// The price while spot capacity is available.
-    pub up: PicoDollars,
+    pub with_spot: PicoDollars,
     /// The on-demand price, paid while it is not.
-    pub down: PicoDollars,
+    pub without_spot: PicoDollars,
     /// Whether spot capacity is available.
     pub available: bool,
     /// Milligrams of CO₂e.
@@ -65,10 +72,10 @@ pub struct Price {
     pub until: Wall,
 }
 
-impl Price {
+impl InstancePrice {
     /// Uses the latest values regardless of their age, and the pool's configured values where there are none.
     #[must_use]
-    pub fn of(economics: &Economics, pool: &Pool, quote: &Quote) -> Self {
+    pub fn of(economics: &Economics, pool: &InstancePool, quote: &Quote) -> Self {
         let (never, missing) = (Wall(i64::MAX), Wall(i64::MIN));
         let mut until = quote.on_demand.map_or(never, |f| f.fresh_until);
         let uses_spot = pool.spot_share > Bps::ZERO;
@@ -79,12 +86,12 @@ impl Price {
         if economics.carbon_price > PicoDollars::ZERO {
             until = until.min(quote.carbon.map_or(pool.carbon.map_or(missing, |_| never), |f| f.fresh_until));
         }
-        let down = quote.on_demand.map_or(pool.list_price, |f| f.value);
-        let spot = quote.spot.map_or(down, |f| f.value).share(pool.spot_share);
+        let without_spot = quote.on_demand.map_or(pool.list_price, |f| f.value);
+        let spot = quote.spot.map_or(without_spot, |f| f.value).share(pool.spot_share);
         let per_kwh = quote.carbon.map(|f| f.value).or(pool.carbon).unwrap_or(0);
         Self {
-            up: down.share(Bps::FULL.saturating_sub(pool.spot_share)) + spot + spot.share(pool.spare),
-            down,
+            with_spot: without_spot.share(Bps::FULL.saturating_sub(pool.spot_share)) + spot + spot.share(pool.spare),
+            without_spot,
             available: !uses_spot || quote.available.is_none_or(|f| f.value),
             carbon: per_kwh.saturating_mul(u64::from(pool.watts)) / 1_000,
             until,
@@ -93,6 +100,6 @@ impl Price {
     /// The current price.
     #[must_use]
     pub fn now(&self) -> PicoDollars {
-        if self.available { self.up } else { self.down }
+        if self.available { self.with_spot } else { self.without_spot }
     }
 }

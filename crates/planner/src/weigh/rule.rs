@@ -5,10 +5,10 @@
 //! cost too much. `docs/concepts/cost.md` gives the bound. This module knows nothing about regions, feeds or clocks.
 
 use super::forecast::QUARTERS;
-use super::moves::{Moves, returns, walk};
+use super::moves::{MoveCosts, flap_time_left, push_move};
 use crate::padding::padded;
 use std::cmp::Reverse;
-use tidegate_domain::{Account, Basis, Bps, Evidence, Millis, PicoDollars, Stay};
+use tidegate_domain::{Bps, CostAccount, Millis, MoveBasis, MoveEvidence, PicoDollars, StayReason};
 
 /// The regret plus forecast saving required for a move, as a percentage of its cost.
 const EVIDENCE: u64 = 115;
@@ -22,11 +22,11 @@ pub(super) const HEAD_START: u64 = 100 - REGRET;
 /// The minimum and maximum horizon of a reported saving, in quarters of an hour.
 const HORIZON: (u64, u64) = (16, 256);
 /// The cost of an infeasible layout.
-const NEVER: PicoDollars = PicoDollars(1 << 120);
+const INFEASIBLE: PicoDollars = PicoDollars(1 << 120);
 
 /// One layout in one tick.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Task {
+pub(super) struct LayoutTick {
     /// It is feasible, or is the active layout.
     pub(super) open: bool,
     /// It recently became infeasible although nothing there has failed, so its regret is frozen rather than dropped.
@@ -41,44 +41,44 @@ pub(super) struct Task {
 
 /// The best alternative layout, and the reason not to move there, if any.
 #[derive(Debug, Clone)]
-pub(super) struct Choice {
+pub(super) struct BestMove {
     pub(super) to: usize,
-    pub(super) evidence: Evidence,
-    pub(super) stay: Option<Stay>,
+    pub(super) evidence: MoveEvidence,
+    pub(super) stay: Option<StayReason>,
 }
 
 /// One tick of one account.
 #[derive(Debug)]
-pub(super) struct Round<'a> {
+pub(super) struct AccountTick<'a> {
     /// Indexed by layout.
-    pub(super) tasks: &'a [Task],
-    pub(super) moves: &'a Moves,
+    pub(super) tasks: &'a [LayoutTick],
+    pub(super) moves: &'a MoveCosts,
     pub(super) now: Millis,
     /// The margin by which a free move must be cheaper.
     pub(super) margin: Bps,
     /// The active layout violates a limit of the class.
-    pub(super) astray: bool,
+    pub(super) violates_limits: bool,
 }
 
-impl Round<'_> {
+impl AccountTick<'_> {
     /// Accounts for the tick as if nothing moved.
-    pub(super) fn book(&self, account: &mut Account) {
+    pub(super) fn record(&self, account: &mut CostAccount) {
         self.hindsight(account);
         let mut work: Vec<PicoDollars> = account
             .layouts
             .iter()
             .zip(self.tasks)
-            .map(|(l, t)| served(l.work, if t.resting { &self.tasks[account.at] } else { t }))
+            .map(|(l, t)| served(l.work, if t.resting { &self.tasks[account.active] } else { t }))
             .collect();
-        let uncapped = work[account.at];
+        let uncapped = work[account.active];
         self.moves.relax(&mut work, padded, |_, _| {});
-        account.overflow += uncapped - work[account.at];
+        account.overflow += uncapped - work[account.active];
         account.layouts.iter_mut().zip(work).for_each(|(layout, work)| layout.work = work);
-        self.guard(account);
+        self.update_regret_limit(account);
     }
 
     /// Updates the offline optimum so far, for every layout in which it could end.
-    fn hindsight(&self, account: &mut Account) {
+    fn hindsight(&self, account: &mut CostAccount) {
         let layouts = &mut account.layouts;
         let mut best: Vec<PicoDollars> = layouts.iter().map(|l| l.best).collect();
         self.moves.relax(
@@ -86,9 +86,9 @@ impl Round<'_> {
             |cost| cost,
             |from, to| {
                 if let Ok([from, to]) = layouts.get_disjoint_mut([from, to]) {
-                    to.trail.flaps = from.trail.flaps;
-                    to.trail.left.clone_from(&from.trail.left);
-                    walk(&mut to.trail, &from.weights, &to.weights, self.now);
+                    to.history.flaps = from.history.flaps;
+                    to.history.departures.clone_from(&from.history.departures);
+                    push_move(&mut to.history, &from.weights, &to.weights, self.now);
                 }
             },
         );
@@ -100,7 +100,7 @@ impl Round<'_> {
 
     /// Simulates the plain work function algorithm alongside the account, and switches to it while the account's cost
     /// above the floor exceeds 1.5 times its own.
-    fn guard(&self, account: &mut Account) {
+    fn update_regret_limit(&self, account: &mut CostAccount) {
         let (was, totals) = (account.shadow, &mut account.totals);
         let by = |k: &usize| account.layouts[*k].best + self.moves.cost(*k, was);
         let next = self.others(was).min_by_key(by).filter(|k| by(k) <= account.layouts[was].best);
@@ -108,12 +108,12 @@ impl Round<'_> {
         let open = || self.tasks.iter().filter(|t| t.open).map(|t| t.cost);
         let floor = open().min().unwrap_or_default();
         totals.shadow += self.moves.cost(was, account.shadow) + self.tasks[account.shadow].cost;
-        totals.paid += self.tasks[account.at].cost;
+        totals.paid += self.tasks[account.active].cost;
         totals.floor += floor;
         totals.tick_max = totals.tick_max.max(open().max().unwrap_or_default() - floor);
-        totals.move_max = totals.move_max.max(self.moves.dearest());
-        let lead = (totals.paid - totals.floor) - (totals.shadow - totals.floor).part(3, 2);
-        account.tracking = lead > if account.tracking { PicoDollars::ZERO } else { totals.move_max.part(2, 1) };
+        totals.move_max = totals.move_max.max(self.moves.max_cost());
+        let lead = (totals.paid - totals.floor) - (totals.shadow - totals.floor).mul_div(3, 2);
+        account.tracking = lead > if account.tracking { PicoDollars::ZERO } else { totals.move_max.mul_div(2, 1) };
     }
 
     fn others(&self, than: usize) -> impl Iterator<Item = usize> {
@@ -121,75 +121,78 @@ impl Round<'_> {
     }
 
     /// Returns `None` if there is no other feasible layout.
-    pub(super) fn choose(&self, account: &Account) -> Option<Choice> {
-        let (at, layouts) = (account.at, &account.layouts);
+    pub(super) fn choose(&self, account: &CostAccount) -> Option<BestMove> {
+        let (at, layouts) = (account.active, &account.layouts);
         let ahead = self.potential();
         // The optimum must pass through some layout now, so it will have flapped at least as often as the layout with
         // the fewest flaps.
-        let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.open).map(|(l, _)| l.trail.flaps).min();
-        let spent = allowed.is_none_or(|flaps| flaps <= account.trail.flaps) && !self.astray;
-        let judged = self.others(at).map(|to| {
-            let (mut choice, rank) = self.judge(account, to, ahead[at] - ahead[to]);
+        let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.open).map(|(l, _)| l.history.flaps).min();
+        let spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && !self.violates_limits;
+        let evaluated = self.others(at).map(|to| {
+            let (mut choice, rank) = self.evaluate_move(account, to, ahead[at] - ahead[to]);
             let pays = choice.stay.is_none();
-            let left = || returns(&account.trail, &layouts[at].weights, &layouts[to].weights, self.now);
+            let left = || flap_time_left(&account.history, &layouts[at].weights, &layouts[to].weights, self.now);
             if pays && spent {
-                choice.stay = left().map(Stay::ReturnBudget);
+                choice.stay = left().map(StayReason::ReturnBudget);
             }
             // A single-site ramp that has lost its decision also violates a limit. It continues, even though going back
             // is shorter.
-            let back = self.astray && left().is_some();
-            ((choice.stay.is_some(), !pays, choice.stay == Some(Stay::Best), back, Reverse(rank)), choice)
+            let back = self.violates_limits && left().is_some();
+            ((choice.stay.is_some(), !pays, choice.stay == Some(StayReason::Best), back, Reverse(rank)), choice)
         });
-        let mut choice = judged.min_by_key(|(key, _)| *key)?.1;
+        let mut choice = evaluated.min_by_key(|(key, _)| *key)?.1;
         (choice.evidence.saving, choice.evidence.horizon) = self.saving(at, choice.to);
         Some(choice)
     }
 
     /// Evaluates one move, ignoring the flap budget, and returns its rank among the others. `advised` is its forecast
     /// advantage.
-    fn judge(&self, account: &Account, to: usize, advised: PicoDollars) -> (Choice, PicoDollars) {
-        let (here, there) = (&self.tasks[account.at], &self.tasks[to]);
-        let cost = self.moves.cost(account.at, to);
+    fn evaluate_move(&self, account: &CostAccount, to: usize, advised: PicoDollars) -> (BestMove, PicoDollars) {
+        let (here, there) = (&self.tasks[account.active], &self.tasks[to]);
+        let cost = self.moves.cost(account.active, to);
         let unit = padded(cost);
-        let regret = account.layouts[account.at].work - account.layouts[to].work;
-        let lacking = |task: &Task| unit.share(task.unavailable).part(UNAVAILABLE, 100);
+        let regret = account.layouts[account.active].work - account.layouts[to].work;
+        let lacking = |task: &LayoutTick| unit.share(task.unavailable).mul_div(UNAVAILABLE, 100);
         let score = regret + PicoDollars(advised.0 >> 1) + lacking(here) - lacking(there);
-        let enough = unit.part(EVIDENCE, 100);
-        let (basis, has, needs) = if self.astray {
-            (Basis::Limits, PicoDollars::ZERO, PicoDollars::ZERO)
+        let enough = unit.mul_div(EVIDENCE, 100);
+        let (basis, accumulated, required) = if self.violates_limits {
+            (MoveBasis::Limits, PicoDollars::ZERO, PicoDollars::ZERO)
         } else if cost == PicoDollars::ZERO {
-            (Basis::Free, here.cost - there.cost, here.cost.share(self.margin).max(PicoDollars(1)))
+            (MoveBasis::Free, here.cost - there.cost, here.cost.share(self.margin).max(PicoDollars(1)))
         } else if account.tracking {
             let lead = account.totals.paid - account.totals.shadow;
-            (Basis::Guard, if to == account.shadow { lead } else { PicoDollars::ZERO }, unit)
+            (MoveBasis::RegretLimit, if to == account.shadow { lead } else { PicoDollars::ZERO }, unit)
         } else if score < enough && account.overflow >= unit {
-            (Basis::Overflow, account.overflow, unit)
+            (MoveBasis::Overflow, account.overflow, unit)
         } else {
-            (Basis::Advice, score, enough)
+            (MoveBasis::Forecast, score, enough)
         };
         let stay = match basis {
-            _ if has < needs && has <= PicoDollars::ZERO && here.cost <= there.cost => Some(Stay::Best),
-            _ if has < needs => Some(Stay::Evidence),
-            Basis::Limits | Basis::Free => None,
-            Basis::Advice | Basis::Overflow | Basis::Guard => {
-                Some(unit.part(REGRET, 100)).filter(|least| regret < *least).map(Stay::Regret)
+            _ if accumulated < required && accumulated <= PicoDollars::ZERO && here.cost <= there.cost => {
+                Some(StayReason::Best)
+            }
+            _ if accumulated < required => Some(StayReason::Evidence),
+            MoveBasis::Limits | MoveBasis::Free => None,
+            MoveBasis::Forecast | MoveBasis::Overflow | MoveBasis::RegretLimit => {
+                Some(unit.mul_div(REGRET, 100)).filter(|least| regret < *least).map(StayReason::Regret)
             }
         };
         let rank = match basis {
-            Basis::Free | Basis::Guard => has,
-            Basis::Limits => (here.expected[0] - there.expected[0]).part(HORIZON.0, 4) - cost,
-            Basis::Advice | Basis::Overflow => score - enough,
+            MoveBasis::Free | MoveBasis::RegretLimit => accumulated,
+            MoveBasis::Limits => (here.expected[0] - there.expected[0]).mul_div(HORIZON.0, 4) - cost,
+            MoveBasis::Forecast | MoveBasis::Overflow => score - enough,
         };
-        let evidence = Evidence { basis, has, needs, regret, cost, saving: PicoDollars::ZERO, horizon: Millis(0) };
-        (Choice { to, evidence, stay }, rank)
+        let evidence =
+            MoveEvidence { basis, accumulated, required, regret, cost, saving: PicoDollars::ZERO, horizon: Millis(0) };
+        (BestMove { to, evidence, stay }, rank)
     }
 
     /// By layout: the minimum future cost from there, if the forecast holds.
     fn potential(&self) -> Vec<PicoDollars> {
         let mut ahead = vec![PicoDollars::ZERO; self.tasks.len()];
-        for (stretch, quarters) in QUARTERS.into_iter().enumerate().rev() {
+        for (interval, quarters) in QUARTERS.into_iter().enumerate().rev() {
             for (ahead, task) in ahead.iter_mut().zip(self.tasks) {
-                *ahead = if task.open { *ahead + lasting(task.expected[stretch], quarters) } else { NEVER };
+                *ahead = if task.open { *ahead + over_quarters(task.expected[interval], quarters) } else { INFEASIBLE };
             }
             self.moves.relax(&mut ahead, |cost| cost, |_, _| {});
         }
@@ -199,23 +202,23 @@ impl Round<'_> {
     /// The forecast saving over four hours, extended for as long as `to` is expected to be cheaper.
     fn saving(&self, from: usize, to: usize) -> (PicoDollars, Millis) {
         let (mut saving, mut stay) = (PicoDollars::ZERO, 0);
-        for (stretch, quarters) in QUARTERS.into_iter().enumerate() {
-            let hourly = self.tasks[from].expected[stretch] - self.tasks[to].expected[stretch];
+        for (interval, quarters) in QUARTERS.into_iter().enumerate() {
+            let hourly = self.tasks[from].expected[interval] - self.tasks[to].expected[interval];
             if stay >= HORIZON.1 || (stay >= HORIZON.0 && hourly <= PicoDollars::ZERO) {
                 break;
             }
-            saving += lasting(hourly, quarters);
+            saving += over_quarters(hourly, quarters);
             stay += quarters;
         }
         (saving, Millis(stay * Millis::HOUR.0 / 4))
     }
 }
 
-fn served(before: PicoDollars, task: &Task) -> PicoDollars {
-    if task.open { before + task.cost } else { NEVER }
+fn served(before: PicoDollars, task: &LayoutTick) -> PicoDollars {
+    if task.open { before + task.cost } else { INFEASIBLE }
 }
 
 /// Cannot overflow, because hourly costs are capped at `HOURLY_MAX`.
-fn lasting(hourly: PicoDollars, quarters: u64) -> PicoDollars {
+fn over_quarters(hourly: PicoDollars, quarters: u64) -> PicoDollars {
     PicoDollars((hourly.0 * i128::from(quarters)) >> 2)
 }

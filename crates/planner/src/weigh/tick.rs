@@ -1,34 +1,34 @@
 //! One cost evaluation: updates every account, finds the moves that pay off, and applies the rules that restrict
 //! economic moves.
 
-use super::account::{self, Arrival};
+use super::account::{self, ObservedMove};
 use super::cost::TONNE;
-use super::feasible::{Bar, Feasible, Proposal, Subject};
-use super::forecast::{self, Outlook, SCALE};
-use super::moves::{Moves, gains, one_way, returns, share};
-use super::rule::{Choice, HEAD_START, Round, Task};
-use super::{Costing, Scales, Weighing, weights};
+use super::feasible::{BarReason, CostSubject, Feasible, LayoutProposal};
+use super::forecast::{self, SCALE, SpotForecast};
+use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
+use super::rule::{AccountTick, BestMove, HEAD_START, LayoutTick};
+use super::{CostContext, CostModel, CostOutput, weights};
 use crate::ledger::pinned;
-use crate::pace::{held, paused};
-use crate::place::{Case, Stand};
+use crate::pace::{paused, step_blocker};
+use crate::place::{LocationStatus, SplitMode};
 use crate::previous::{is_displaced, is_ramping};
 use crate::ruled::is_stepping;
-use crate::why::sentence;
+use crate::why::reason_message;
 use tidegate_domain::{
-    Account, Basis, Books, Bps, Layout, MilliRps, Millis, MoveKind, PicoDollars, Reason, RegionIx, Ruling, Spent, Stay,
-    Term, Wall, Weight,
+    Bps, CostAccount, CostDecision, CostState, CostTerm, Layout, MilliRps, Millis, MonthlySpend, MoveBasis, MoveKind,
+    PicoDollars, Reason, RegionIx, StayReason, Wall, Weight,
 };
 
 /// A decision stays valid for this many ticks, so that one late evaluation does not end a ramp.
-const LASTS: u64 = 3;
+const DECISION_TICKS: u64 = 3;
 /// How long a layout may lack headroom or fresh data without losing its accumulated evidence.
-const RESTS: Millis = Millis(900_000);
+const INFEASIBLE_GRACE: Millis = Millis(900_000);
 /// About a trillion dollars. Capping hourly costs keeps forecast sums within 128 bits, however large the demand.
 const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
 
 /// The hourly cost of a whole subject in one region.
 #[derive(Debug, Clone, Copy, Default)]
-struct Rate {
+struct HourlyRate {
     now: PicoDollars,
     billed: PicoDollars,
     /// The extra cost when spot capacity is unavailable.
@@ -38,7 +38,7 @@ struct Rate {
 }
 
 /// The state shared by all accounts in one evaluation.
-struct Tick<'a> {
+struct CostTick<'a> {
     /// The current time on the cost state's clock.
     now: Millis,
     /// The tick's length in price time.
@@ -46,275 +46,323 @@ struct Tick<'a> {
     /// The tick's length in real time.
     length: Millis,
     until: Wall,
-    outlooks: Vec<Outlook>,
-    proposals: &'a [Proposal],
-    said: Weighing,
+    forecasts: Vec<SpotForecast>,
+    proposals: &'a [LayoutProposal],
+    output: CostOutput,
 }
 
-pub(super) fn run(scales: &mut Scales, books: &mut Books, proposals: &[Proposal], tick: Millis) -> Weighing {
-    let (g, wall) = (scales.g, scales.g.q.view.wall);
-    let span = scales.economics.priced(tick);
-    if std::mem::replace(&mut books.month, month(wall)) < month(wall) {
-        books.spent.clear();
+pub(super) fn run(
+    evaluator: &mut CostContext,
+    costs: &mut CostState,
+    proposals: &[LayoutProposal],
+    tick: Millis,
+) -> CostOutput {
+    let (cx, wall) = (evaluator.cx, evaluator.cx.q.view.wall);
+    let span = evaluator.economics.to_price_time(tick);
+    if std::mem::replace(&mut costs.month, month(wall)) < month(wall) {
+        costs.spent.clear();
     }
-    books.spent.resize(g.q.fleet.services.len(), Spent::default());
-    books.spells.resize_with(g.regions, Default::default);
-    forecast::learn(books, scales.prices.iter().map(|p| p.as_ref().filter(|p| p.until > wall)), span);
-    let subjects: Vec<Subject> = scales.economics.workloads.iter().flat_map(|w| scales.subjects(w)).collect();
-    let said = Weighing {
-        cheapest: cheapest(scales, &subjects),
-        instance_prices: instance_prices(scales),
-        ..Weighing::default()
+    costs.spent.resize(cx.q.fleet.services.len(), MonthlySpend::default());
+    costs.spot_history.resize_with(cx.regions, Default::default);
+    forecast::learn(costs, evaluator.prices.iter().map(|p| p.as_ref().filter(|p| p.until > wall)), span);
+    let subjects: Vec<CostSubject> = evaluator.economics.workloads.iter().flat_map(|w| evaluator.subjects(w)).collect();
+    let output = CostOutput {
+        cheapest: cheapest(evaluator, &subjects),
+        instance_prices: instance_prices(evaluator),
+        ..CostOutput::default()
     };
-    let until = wall + Millis(tick.0.saturating_mul(LASTS));
-    let mut tick =
-        Tick { now: books.clock, span, length: tick, until, outlooks: forecast::outlooks(books), proposals, said };
+    let until = wall + Millis(tick.0.saturating_mul(DECISION_TICKS));
+    let mut tick = CostTick {
+        now: costs.clock,
+        span,
+        length: tick,
+        until,
+        forecasts: forecast::forecasts(costs),
+        proposals,
+        output,
+    };
     // Record completed moves first, so that their headroom and budget are not given away again.
-    let mut places = Vec::with_capacity(subjects.len());
+    let mut indexes = Vec::with_capacity(subjects.len());
     for subject in &subjects {
-        let found = books.accounts.binary_search_by_key(&subject.of, |a| (a.class, a.group));
+        let found = costs.accounts.binary_search_by_key(&subject.of, |a| (a.class, a.group));
         let at = found.unwrap_or_else(|at| {
-            books.accounts.insert(at, account::open(subject));
+            costs.accounts.insert(at, account::open(subject));
             at
         });
-        books.spent[g.service_of(subject.splits[0]).at()].moves +=
-            tick.catch_up(scales, subject, &mut books.accounts[at]);
-        places.push(at);
+        costs.spent[cx.service_of(subject.splits[0]).at()].moves +=
+            tick.catch_up(evaluator, subject, &mut costs.accounts[at]);
+        indexes.push(at);
     }
-    book_spare_pods(scales, books, span);
-    let mut promised = books.spent.clone();
-    for (subject, running) in subjects.iter().filter_map(|s| Some((s, tick.under_way(scales, s)?))) {
-        promised[g.service_of(subject.splits[0]).at()].moves +=
-            one_way(&subject.costing, &subject.standing, &running.goal);
+    charge_spare_pods(evaluator, costs, span);
+    let mut promised = costs.spent.clone();
+    for (subject, running) in subjects.iter().filter_map(|s| Some((s, tick.running_decision(evaluator, s)?))) {
+        promised[cx.service_of(subject.splits[0]).at()].moves +=
+            one_way(&subject.model, &subject.current, &running.goal);
     }
-    for (subject, at) in subjects.iter().zip(places) {
-        let service = g.service_of(subject.splits[0]).at();
-        let ruling = tick.rule(scales, subject, &mut books.accounts[at], &mut promised[service]);
-        books.spent[service].running = promised[service].running;
-        if ruling.stay.is_none() {
-            reserve(scales, subject, &ruling.goal);
+    for (subject, at) in subjects.iter().zip(indexes) {
+        let service = cx.service_of(subject.splits[0]).at();
+        let decision = tick.decide(evaluator, subject, &mut costs.accounts[at], &mut promised[service]);
+        costs.spent[service].running = promised[service].running;
+        if decision.stay.is_none() {
+            reserve(evaluator, subject, &decision.goal);
         }
-        tick.said.rulings.extend(subject.splits.iter().map(|s| Ruling { group: g.group_of(*s), ..ruling.clone() }));
+        tick.output
+            .decisions
+            .extend(subject.splits.iter().map(|s| CostDecision { group: cx.group_of(*s), ..decision.clone() }));
     }
-    books.clock.0 += span.0;
-    tick.said
+    costs.clock.0 += span.0;
+    tick.output
 }
 
 /// Charges for pods that run without load: standby, and both sides of a move.
-fn book_spare_pods(scales: &Scales, books: &mut Books, span: Millis) {
-    let (fleet, economics) = (scales.g.q.fleet, scales.economics);
-    for (placement, region, spare) in scales.g.spare_pod_loads() {
+fn charge_spare_pods(evaluator: &CostContext, costs: &mut CostState, span: Millis) {
+    let (fleet, economics) = (evaluator.cx.q.fleet, evaluator.economics);
+    for (placement, region, spare) in evaluator.cx.spare_pod_loads() {
         let classes = &fleet.kubernetes.placements[placement.at()].classes;
         let Some(workload) = classes.iter().find_map(|class| economics.workload(*class)) else { continue };
-        let costing = Costing { fleet, economics, workload, demand: MilliRps(spare), whole: MilliRps(spare) };
-        let hourly = costing.hourly(region, scales.prices[region.at()].as_ref(), None)[Term::Compute];
-        books.spent[fleet.classes[workload.class.at()].service.at()].running += hourly.over(span);
+        let model = CostModel { fleet, economics, workload, demand: MilliRps(spare), whole: MilliRps(spare) };
+        let hourly = model.hourly(region, evaluator.prices[region.at()].as_ref(), None)[CostTerm::Compute];
+        costs.spent[fleet.classes[workload.class.at()].service.at()].running += hourly.over(span);
     }
 }
 
 /// The hourly cost of an instance, including carbon, in each region with fresh data.
-fn instance_prices(scales: &Scales) -> Vec<(RegionIx, PicoDollars)> {
-    let priced = scales.prices.iter().enumerate().filter_map(|(region, price)| Some((region, price.as_ref()?)));
-    let fresh = priced.filter(|(_, price)| price.until > scales.g.q.view.wall);
+fn instance_prices(evaluator: &CostContext) -> Vec<(RegionIx, PicoDollars)> {
+    let priced = evaluator.prices.iter().enumerate().filter_map(|(region, price)| Some((region, price.as_ref()?)));
+    let fresh = priced.filter(|(_, price)| price.until > evaluator.cx.q.view.wall);
     fresh
-        .map(|(region, price)| (region.into(), price.now() + scales.economics.carbon_price.part(price.carbon, TONNE)))
+        .map(|(region, price)| {
+            (region.into(), price.now() + evaluator.economics.carbon_price.mul_div(price.carbon, TONNE))
+        })
         .collect()
 }
 
 /// The last decision, if it was to move.
-fn ruled<'a>(scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
-    scales.g.q.view.weighed.ruling(subject.of.0, scales.g.group_of(subject.splits[0])).filter(|r| r.stay.is_none())
+fn last_move_decision<'a>(evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
+    evaluator
+        .cx
+        .q
+        .view
+        .cost
+        .decision(subject.of.0, evaluator.cx.group_of(subject.splits[0]))
+        .filter(|r| r.stay.is_none())
 }
 
-fn is_passing(scales: &Scales, subject: &Subject) -> bool {
-    subject.splits.iter().any(|s| is_ramping(scales.g, *s, MoveKind::Economic))
+fn has_economic_ramp(evaluator: &CostContext, subject: &CostSubject) -> bool {
+    subject.splits.iter().any(|s| is_ramping(evaluator.cx, *s, MoveKind::Economic))
 }
 
-fn reserve(scales: &mut Scales, subject: &Subject, goal: &[Weight]) {
+fn reserve(evaluator: &mut CostContext, subject: &CostSubject, goal: &[Weight]) {
     for (split, w) in subject.splits.iter().flat_map(|s| goal.iter().map(move |w| (*s, w))) {
-        let more = w.share.get().saturating_sub(scales.ledger.get(split, w.region));
-        scales.ledger.put(scales.g, split, w.region, more);
+        let more = w.share.get().saturating_sub(evaluator.ledger.get(split, w.region));
+        evaluator.ledger.put(evaluator.cx, split, w.region, more);
     }
 }
 
-impl Tick<'_> {
+impl CostTick<'_> {
     /// The last decision while its ramp is running, since a ramp is a single move. A ramp that was held for long is
     /// evaluated again.
-    fn under_way<'a>(&self, scales: &Scales<'a>, subject: &Subject) -> Option<&'a Ruling> {
-        ruled(scales, subject).filter(|_| subject.splits.iter().any(|s| is_stepping(scales.g, *s, self.length)))
+    fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
+        last_move_decision(evaluator, subject)
+            .filter(|_| subject.splits.iter().any(|s| is_stepping(evaluator.cx, *s, self.length)))
     }
 
     /// Whether moving to `to` resumes a ramp that has lost its decision. Turning back or going elsewhere is a new move.
-    fn resumes(&self, scales: &Scales, subject: &Subject, account: &Account, to: usize) -> bool {
-        let (from, to) = (&subject.standing, &account.layouts[to].weights);
-        is_passing(scales, subject)
+    fn resumes(&self, evaluator: &CostContext, subject: &CostSubject, account: &CostAccount, to: usize) -> bool {
+        let (from, to) = (&subject.current, &account.layouts[to].weights);
+        has_economic_ramp(evaluator, subject)
             && to.iter().all(|w| share(from, w.region) > Bps::ZERO)
-            && returns(&account.trail, from, to, self.now).is_none()
+            && flap_time_left(&account.history, from, to, self.now).is_none()
     }
 
     /// Records moves made since the last tick, and returns their cost.
-    fn catch_up(&self, scales: &mut Scales, subject: &Subject, account: &mut Account) -> PicoDollars {
-        if let Some(ruling) = self.under_way(scales, subject) {
-            reserve(scales, subject, &ruling.goal);
+    fn catch_up(&self, evaluator: &mut CostContext, subject: &CostSubject, account: &mut CostAccount) -> PicoDollars {
+        if let Some(decision) = self.running_decision(evaluator, subject) {
+            reserve(evaluator, subject, &decision.goal);
         }
-        let (g, first) = (scales.g, subject.splits[0]);
-        let to = account::want(account, &subject.costing, &subject.standing, self.now, 100);
-        let lost = |w: Weight| is_displaced(g, first, w.region) || pinned(g.place(first, w.region));
-        let (ruled, passing) = (ruled(scales, subject), is_passing(scales, subject));
-        let fled = ruled.is_none() && gains(&subject.standing, &account.layouts[account.at].weights).any(lost);
-        let then = Millis(self.now.0.saturating_sub(self.span.0));
-        let cost = account::arrive(account, &subject.costing, Arrival { to, then, ruled, fled, passing });
-        if passing {
-            account.layouts[to].wanted = Millis(0);
+        let (cx, first) = (evaluator.cx, subject.splits[0]);
+        let to = account::track_layout(account, &subject.model, &subject.current, self.now, 100);
+        let lost = |w: Weight| is_displaced(cx, first, w.region) || pinned(cx.location(first, w.region));
+        let (decided, ramping) = (last_move_decision(evaluator, subject), has_economic_ramp(evaluator, subject));
+        let forced = decided.is_none() && gains(&subject.current, &account.layouts[account.active].weights).any(lost);
+        let began = Millis(self.now.0.saturating_sub(self.span.0));
+        let cost = account::record_move(
+            account,
+            &subject.model,
+            ObservedMove { to, began, decision: decided, forced, ramping },
+        );
+        if ramping {
+            account.layouts[to].last_used = Millis(0);
         }
-        account::forget(account, self.now);
+        account::prune_layouts(account, self.now);
         cost
     }
 
-    fn rule(&mut self, scales: &Scales, subject: &Subject, account: &mut Account, spent: &mut Spent) -> Ruling {
-        let g = scales.g;
-        let feasible = Feasible::of(scales, subject);
-        let rates = rates(scales, subject, &feasible);
-        for w in &subject.standing {
+    fn decide(
+        &mut self,
+        evaluator: &CostContext,
+        subject: &CostSubject,
+        account: &mut CostAccount,
+        spent: &mut MonthlySpend,
+    ) -> CostDecision {
+        let cx = evaluator.cx;
+        let feasible = Feasible::of(evaluator, subject);
+        let rates = rates(evaluator, subject, &feasible);
+        for w in &subject.current {
             spent.running += rates[w.region.at()].billed.share(w.share).over(self.span);
         }
-        let (class, group) = (subject.of.0, g.group_of(subject.splits[0]));
-        let mut ruling =
-            Ruling { class, group, goal: Vec::new(), evidence: None, stay: Some(Stay::Best), until: self.until };
-        if let Some(stale) = subject.standing.iter().find(|w| scales.fresh_until(w.region) <= g.q.view.wall) {
+        let (class, group) = (subject.of.0, cx.group_of(subject.splits[0]));
+        let mut decision = CostDecision {
+            class,
+            group,
+            goal: Vec::new(),
+            evidence: None,
+            stay: Some(StayReason::Best),
+            until: self.until,
+        };
+        if let Some(stale) = subject.current.iter().find(|w| evaluator.fresh_until(w.region) <= cx.q.view.wall) {
             // Record nothing: regret based on a possibly wrong value would later count as evidence.
-            return Ruling { stay: Some(Stay::Stale(stale.region)), ..ruling };
+            return CostDecision { stay: Some(StayReason::Stale(stale.region)), ..decision };
         }
         self.gather(subject, account, &feasible);
-        let margin = g.q.fleet.rules.economic_margin;
-        let sound = |w: &Weight| matches!(g.place(subject.splits[0], w.region).stand, Stand::Fit | Stand::Unsure);
-        let task = |(k, l): (usize, &Layout)| match k == account.at || feasible.admits(&l.weights, Bps::ZERO) {
-            true => self.task(&l.weights, &rates),
-            false => {
-                Task { resting: self.now.0 <= l.wanted.0 + RESTS.0 && l.weights.iter().all(sound), ..Task::default() }
-            }
+        let margin = cx.q.fleet.rules.economic_margin;
+        let sound = |w: &Weight| {
+            matches!(cx.location(subject.splits[0], w.region).status, LocationStatus::Healthy | LocationStatus::Unknown)
         };
-        let tasks: Vec<Task> = account.layouts.iter().enumerate().map(task).collect();
-        let moves = Moves::of(&subject.costing, &account.layouts);
-        let astray = !feasible.admits(&subject.standing, margin);
-        let round = Round { tasks: &tasks, moves: &moves, now: self.now, margin, astray };
-        round.book(account);
+        let task = |(k, l): (usize, &Layout)| match k == account.active || feasible.admits(&l.weights, Bps::ZERO) {
+            true => self.task(&l.weights, &rates),
+            false => LayoutTick {
+                resting: self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(sound),
+                ..LayoutTick::default()
+            },
+        };
+        let tasks: Vec<LayoutTick> = account.layouts.iter().enumerate().map(task).collect();
+        let moves = MoveCosts::of(&subject.model, &account.layouts);
+        let violates_limits = !feasible.admits(&subject.current, margin);
+        let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violates_limits };
+        round.record(account);
         let less = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
         // Whether a rule, rather than the algorithm's own choice, keeps it in place for this tick.
         let mut bound = true;
-        if let Some(running) = self.under_way(scales, subject).filter(|r| feasible.admits(&r.goal, margin)) {
-            ruling = running.clone();
-        } else if let Some(Choice { to, evidence, stay }) = round.choose(account) {
-            let resumed = || self.resumes(scales, subject, account, to);
-            let stay = stay.or_else(|| refusal(scales, subject, spent, evidence.cost, resumed()));
+        if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
+            decision = running.clone();
+        } else if let Some(BestMove { to, evidence, stay }) = round.choose(account) {
+            let resumed = || self.resumes(evaluator, subject, account, to);
+            let stay = stay.or_else(|| stay_reason(evaluator, subject, spent, evidence.cost, resumed()));
             match stay {
                 None => {
-                    (bound, account.rebate, spent.moves) = (false, less(account.at, to), spent.moves + evidence.cost)
+                    (bound, account.rebate, spent.moves) =
+                        (false, less(account.active, to), spent.moves + evidence.cost)
                 }
-                Some(Stay::Best | Stay::Evidence) => bound = evidence.basis == Basis::Free,
-                Some(Stay::Regret(_)) => {}
-                Some(_) => account.totals.forgone += less(account.at, to),
+                Some(StayReason::Best | StayReason::Evidence) => bound = evidence.basis == MoveBasis::Free,
+                Some(StayReason::Regret(_)) => {}
+                Some(_) => account.totals.forgone += less(account.active, to),
             }
-            ruling = Ruling { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..ruling };
+            decision =
+                CostDecision { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..decision };
         }
         if account.tracking && bound {
-            account.totals.allowance += less(account.at, account.shadow).max(PicoDollars::ZERO);
+            account.totals.allowance += less(account.active, account.shadow).max(PicoDollars::ZERO);
         }
-        let hourly: u128 = subject.standing.iter().map(|w| u128::from(w.share.of(rates[w.region.at()].carbon))).sum();
+        let hourly: u128 = subject.current.iter().map(|w| u128::from(w.share.of(rates[w.region.at()].carbon))).sum();
         let emitted = u64::try_from(hourly * u128::from(self.span.0) / u128::from(Millis::HOUR.0));
         account.totals.carbon = account.totals.carbon.saturating_add(emitted.unwrap_or(u64::MAX));
-        account.totals.booked.0 += self.span.0;
-        self.said.problems.extend(feasible.problem(subject, |r| rates[r].now));
-        let figures = subject.standing.iter().chain(&ruling.goal).map(|w| scales.fresh_until(w.region));
-        Ruling { until: figures.fold(self.until, Wall::min), ..ruling }
+        account.totals.elapsed.0 += self.span.0;
+        self.output.problems.extend(feasible.problem(subject, |r| rates[r].now));
+        let figures = subject.current.iter().chain(&decision.goal).map(|w| evaluator.fresh_until(w.region));
+        CostDecision { until: figures.fold(self.until, Wall::min), ..decision }
     }
 
     /// Adds the candidate layouts: every region that can carry the load alone, and the solver's proposal.
-    fn gather(&self, subject: &Subject, account: &mut Account, feasible: &Feasible) {
+    fn gather(&self, subject: &CostSubject, account: &mut CostAccount, feasible: &Feasible) {
         let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
         let mut offer = |weights: &[Weight]| {
             if feasible.admits(weights, Bps::ZERO) {
-                account::want(account, &subject.costing, weights, self.now, lead);
+                account::track_layout(account, &subject.model, weights, self.now, lead);
             }
         };
-        (0..feasible.room.len()).for_each(|r| offer(&[Weight { region: r.into(), share: Bps::FULL }]));
+        (0..feasible.max_share.len()).for_each(|r| offer(&[Weight { region: r.into(), share: Bps::FULL }]));
         let proposal = self.proposals.binary_search_by_key(&subject.of, |p| p.of).ok().map(|at| &self.proposals[at]);
-        if let Some(proposal) = proposal.filter(|p| p.amounts.len() == feasible.room.len()) {
+        if let Some(proposal) = proposal.filter(|p| p.amounts.len() == feasible.max_share.len()) {
             offer(&weights(&proposal.amounts));
         }
     }
 
-    fn task(&self, weights: &[Weight], rates: &[Rate]) -> Task {
-        let (mut task, mut hourly, mut lacking) = (Task { open: true, ..Task::default() }, PicoDollars::ZERO, 0);
+    fn task(&self, weights: &[Weight], rates: &[HourlyRate]) -> LayoutTick {
+        let (mut task, mut hourly, mut lacking) =
+            (LayoutTick { open: true, ..LayoutTick::default() }, PicoDollars::ZERO, 0);
         for w in weights {
             let rate = &rates[w.region.at()];
             let (now, swing) = (rate.now.share(w.share), rate.swing.share(w.share));
             let up = if rate.unavailable { now - swing } else { now };
-            for (expected, without) in task.expected.iter_mut().zip(self.outlooks[w.region.at()]) {
+            for (expected, without) in task.expected.iter_mut().zip(self.forecasts[w.region.at()]) {
                 expected.0 += up.0 + ((swing.0 * i128::from(without)) >> SCALE);
             }
             hourly += now;
             lacking += u64::from(rate.unavailable) * u64::from(w.share.get());
         }
-        Task { cost: hourly.over(self.span), unavailable: Bps::clamped(lacking), ..task }
+        LayoutTick { cost: hourly.over(self.span), unavailable: Bps::clamped(lacking), ..task }
     }
 }
 
 /// Indexed by region. Zero where the subject has no load and may not have any.
-fn rates(scales: &Scales, subject: &Subject, feasible: &Feasible) -> Vec<Rate> {
+fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) -> Vec<HourlyRate> {
     let one = |region: RegionIx| {
-        let barred = matches!(feasible.bars[region.at()], Some(Bar::Closed(_) | Bar::Ring(_)));
-        if barred && share(&subject.standing, region) == Bps::ZERO {
-            return Rate::default();
+        let barred = matches!(feasible.bars[region.at()], Some(BarReason::Closed(_) | BarReason::Ring(_)));
+        if barred && share(&subject.current, region) == Bps::ZERO {
+            return HourlyRate::default();
         }
-        let (costing, price) = (&subject.costing, scales.prices[region.at()].as_ref());
-        let terms = costing.hourly(region, price, scales.rtt(subject, region));
-        Rate {
+        let (model, price) = (&subject.model, evaluator.prices[region.at()].as_ref());
+        let terms = model.hourly(region, price, evaluator.rtt(subject, region));
+        HourlyRate {
             now: terms.total().min(HOURLY_MAX),
             billed: terms.billed(),
-            swing: price
-                .map(|p| costing.swing(p))
-                .unwrap_or_default()
-                .clamp(PicoDollars::ZERO - HOURLY_MAX, HOURLY_MAX),
+            swing: price.map(|p| model.swing(p)).unwrap_or_default().clamp(PicoDollars::ZERO - HOURLY_MAX, HOURLY_MAX),
             unavailable: price.is_some_and(|p| !p.available),
-            carbon: price.map_or(0, |p| costing.carbon(p)),
+            carbon: price.map_or(0, |p| model.carbon(p)),
         }
     };
-    (0..scales.g.regions).map(RegionIx::from).map(one).collect()
+    (0..evaluator.cx.regions).map(RegionIx::from).map(one).collect()
 }
 
 /// The rule that blocks an otherwise worthwhile move, if any.
-fn refusal(scales: &Scales, subject: &Subject, spent: &Spent, cost: PicoDollars, resumed: bool) -> Option<Stay> {
-    let (g, first) = (scales.g, subject.splits[0]);
-    let stood = g.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| g.q.now.since(at));
-    if let Some(stood) = stood.filter(|stood| *stood < g.q.fleet.rules.min_residency && !resumed) {
-        return Some(Stay::Residency(stood));
+fn stay_reason(
+    evaluator: &CostContext,
+    subject: &CostSubject,
+    spent: &MonthlySpend,
+    cost: PicoDollars,
+    resumed: bool,
+) -> Option<StayReason> {
+    let (cx, first) = (evaluator.cx, subject.splits[0]);
+    let dwell = cx.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| cx.q.now.since(at));
+    if let Some(dwell) = dwell.filter(|dwell| *dwell < cx.q.fleet.rules.min_dwell && !resumed) {
+        return Some(StayReason::DwellTime(dwell));
     }
     let busy = |s: &usize| {
-        g.case[*s] != Case::Open
-            || scales.ledger.loose[*s] > 0
-            || is_ramping(g, *s, MoveKind::Voluntary)
-            || subject.standing.iter().any(|w| pinned(g.place(*s, w.region)))
+        cx.mode[*s] != SplitMode::Open
+            || evaluator.ledger.unplaced[*s] > 0
+            || is_ramping(cx, *s, MoveKind::Voluntary)
+            || subject.current.iter().any(|w| pinned(cx.location(*s, w.region)))
     };
-    let hold = paused(g, MoveKind::Economic).or_else(|| held(g, first)).map(|(reason, _)| reason);
+    let hold = paused(cx, MoveKind::Economic).or_else(|| step_blocker(cx, first)).map(|(reason, _)| reason);
     // The cycle itself enforces the wait between steps.
     let hold = hold.filter(|reason| !matches!(reason, Reason::ShareCap { .. }));
     if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {
-        return Some(Stay::Held(sentence(&reason, g.q.fleet)));
+        return Some(StayReason::Held(reason_message(&reason, cx.q.fleet)));
     }
-    let left = (scales.economics.budget(g.service_of(first))?.moves? - spent.moves).max(PicoDollars::ZERO);
-    (cost > left).then_some(Stay::Budget(left))
+    let left = (evaluator.economics.budget(cx.service_of(first))?.moves? - spent.moves).max(PicoDollars::ZERO);
+    (cost > left).then_some(StayReason::Budget(left))
 }
 
 /// Regions sorted by what the busiest subject would cost there, with stale ones last.
-fn cheapest(scales: &Scales, subjects: &[Subject]) -> Vec<RegionIx> {
-    let Some(costing) = subjects.iter().map(|s| s.costing).max_by_key(|c: &Costing| c.demand) else {
+fn cheapest(evaluator: &CostContext, subjects: &[CostSubject]) -> Vec<RegionIx> {
+    let Some(model) = subjects.iter().map(|s| s.model).max_by_key(|c: &CostModel| c.demand) else {
         return Vec::new();
     };
-    let mut order: Vec<RegionIx> = (0..scales.g.regions).map(RegionIx::from).collect();
+    let mut order: Vec<RegionIx> = (0..evaluator.cx.regions).map(RegionIx::from).collect();
     order.sort_by_cached_key(|r| {
-        let stale = scales.fresh_until(*r) <= scales.g.q.view.wall;
-        (stale, costing.hourly(*r, scales.prices[r.at()].as_ref(), None).total())
+        let stale = evaluator.fresh_until(*r) <= evaluator.cx.q.view.wall;
+        (stale, model.hourly(*r, evaluator.prices[r.at()].as_ref(), None).total())
     });
     order
 }

@@ -4,7 +4,7 @@ use tidegate_domain::{Placement, PoolStatus};
 
 /// Explains what a pool is doing or waiting for, without a full stop.
 #[must_use]
-pub fn pool_sentence(status: PoolStatus, placement: &Placement) -> String {
+pub fn pool_message(status: PoolStatus, placement: &Placement) -> String {
     let Placement { ready_timeout, scale_down_after, .. } = placement;
     match status {
         PoolStatus::Steady => "it has the pods that it needs".to_owned(),

@@ -4,7 +4,7 @@ use crate::support::*;
 use crate::world::World;
 use proptest::prelude::*;
 use tidegate_domain::*;
-use tidegate_planner::{DrainRefusal, drain_check, health, why};
+use tidegate_planner::{DrainError, drain_check, health, why};
 
 /// The example fleet with all three provider APIs probed, and the demo's timings.
 fn probed() -> Fleet {
@@ -12,19 +12,19 @@ fn probed() -> Fleet {
     for cloud in ["aws", "azure", "gcp"] {
         fleet = FleetBuilder { fleet }.api(cloud).build();
     }
-    fleet.rules.min_residency = Millis(20_000);
+    fleet.rules.min_dwell = Millis(20_000);
     fleet
 }
 
-fn cheap(w: &mut World, place: &str) {
-    let at = region(&w.fleet, place);
+fn cheap(w: &mut World, region_name: &str) {
+    let at = region(&w.fleet, region_name);
     w.fleet.regions[at.at()].cost_per_million = PicoDollars(10);
 }
 
-fn trouble(w: &World) -> Vec<String> {
+fn findings(w: &World) -> Vec<String> {
     why::findings(&w.state, &w.fleet)
         .into_iter()
-        .map(|f| format!("{} {} {}: {}", f.kind, f.name, f.word, f.evidence))
+        .map(|f| format!("{} {} {}: {}", f.kind, f.name, f.status, f.evidence))
         .collect()
 }
 
@@ -37,17 +37,17 @@ fn of_cloud(w: &World, cloud: &str) -> Vec<Vec<Weight>> {
 fn waits_for_api(w: &World, class_name: &str, group_name: &str) -> bool {
     let (c, g) = (class(&w.fleet, class_name), group(&w.fleet, group_name));
     let split = w.report().splits.iter().find(|s| (s.class, s.group) == (c, g)).unwrap();
-    split.waits.iter().any(|r| matches!(r, Reason::ApiTrouble { .. }))
+    split.waits.iter().any(|r| matches!(r, Reason::ApiImpaired { .. }))
 }
 
 #[test]
-fn nothing_economic_goes_in_until_it_has_been_well_for_a_time() {
+fn impaired_api_blocks_economic_moves_until_recovered() {
     let mut w = World::settled(probed());
     w.run(30_000);
     w.break_api("azure");
     w.tick(500);
-    let said = "api azure in trouble: 6 of 6 eligible probers outside it, of 6 in all, see it failing";
-    assert_eq!(trouble(&w), [said]);
+    let expected = "api azure in trouble: 6 of 6 eligible probers outside it, of 6 in all, see it failing";
+    assert_eq!(findings(&w), [expected]);
     let before = of_cloud(&w, "azure");
     cheap(&mut w, "azure/westeurope");
     w.run(60_000);
@@ -57,12 +57,12 @@ fn nothing_economic_goes_in_until_it_has_been_well_for_a_time() {
     w.run(4_500);
     assert_eq!(of_cloud(&w, "azure"), before, "healthy, but not for long enough");
     w.run(120_000);
-    assert!(trouble(&w).is_empty());
+    assert!(findings(&w).is_empty());
     assert_eq!(w.provider_share("payroll/eu", "edge-de", "azure"), 6_000);
 }
 
 #[test]
-fn a_drain_is_refused_and_a_standing_one_waits() {
+fn impaired_api_refuses_new_drains_and_holds_active_ones() {
     let mut w = World::settled(probed());
     w.run(30_000);
     w.break_api("aws");
@@ -71,19 +71,19 @@ fn a_drain_is_refused_and_a_standing_one_waits() {
     let drain = w.drain(1, Scope::Region(region(&w.fleet, "aws/eu-central-1")));
     let (input, _) = w.last.clone().unwrap();
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, at(w.clock)).unwrap_err();
-    let words = refused.to_string();
-    assert!(matches!(refused, DrainRefusal::Held { .. }) && words.contains("the API of aws is impaired"), "{words}");
+    let message = refused.to_string();
+    assert!(matches!(refused, DrainError::Held { .. }) && message.contains("the API of aws is impaired"), "{message}");
     w.run(30_000);
     assert_eq!(of_cloud(&w, "aws"), before);
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"));
     // An operator override lets the drain continue.
-    w.say("aws", false, 600_000);
+    w.override_api("aws", false, 600_000);
     w.run(60_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0);
 }
 
 #[test]
-fn a_ramp_stands_still_and_goes_on_where_it_was() {
+fn ramp_pauses_during_impairment_and_resumes() {
     let mut w = World::settled(probed());
     w.run(30_000);
     w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));
@@ -102,7 +102,7 @@ fn a_ramp_stands_still_and_goes_on_where_it_was() {
 }
 
 #[test]
-fn safety_moves_go_out_and_in_all_the_same() {
+fn impaired_api_does_not_block_safety_moves() {
     let mut w = World::settled(probed());
     w.run(30_000);
     w.break_api("aws");
@@ -123,7 +123,7 @@ fn safety_moves_go_out_and_in_all_the_same() {
 }
 
 #[test]
-fn what_was_lost_meanwhile_comes_back_after_it() {
+fn failback_happens_after_the_impairment_ends() {
     let mut w = World::settled(probed());
     w.run(30_000);
     let then = w.plan().splits.clone();
@@ -142,65 +142,65 @@ fn what_was_lost_meanwhile_comes_back_after_it() {
 }
 
 #[test]
-fn a_persons_word_stands_over_the_probes_and_ends() {
+fn operator_override_beats_probes_until_it_expires() {
     let mut w = World::settled(payroll());
-    assert_eq!(trouble(&w), Vec::<String>::new());
-    w.say("gcp", true, 30_000);
+    assert_eq!(findings(&w), Vec::<String>::new());
+    w.override_api("gcp", true, 30_000);
     w.run(29_500);
-    assert_eq!(trouble(&w), ["api gcp in trouble: ann says so: their status page"]);
+    assert_eq!(findings(&w), ["api gcp in trouble: ann says so: their status page"]);
     w.tick(500);
-    assert!(trouble(&w).is_empty(), "without probes, it ends with the override");
+    assert!(findings(&w).is_empty(), "without probes, it ends with the override");
     let mut w = World::settled(probed());
     w.break_api("gcp");
-    w.say("gcp", false, 30_000);
+    w.override_api("gcp", false, 30_000);
     w.run(29_500);
-    assert!(trouble(&w).is_empty());
+    assert!(findings(&w).is_empty());
     w.tick(500);
-    assert_eq!(trouble(&w).len(), 1, "the probes count again");
+    assert_eq!(findings(&w).len(), 1, "the probes count again");
 }
 
 #[test]
-fn it_alarms_after_a_while_and_wakes_for_that() {
+fn long_impairment_schedules_and_raises_an_alarm() {
     let mut w = World::settled(probed());
     w.break_api("gcp");
     w.tick(500);
-    let alarm = Alarm::ApiTrouble { provider: provider(&w.fleet, "gcp") };
+    let alarm = Alarm::ApiImpaired { provider: provider(&w.fleet, "gcp") };
     let due = at(w.clock) + w.fleet.rules.unknown_alarm;
     assert!(!w.report().alarms.contains(&alarm));
     assert!(w.last.as_ref().unwrap().1.wake.is_some_and(|at| at <= due));
     w.run(w.fleet.rules.unknown_alarm.0);
     assert_eq!(w.report().alarms, std::slice::from_ref(&alarm));
-    assert!(why::alarm_sentence(&alarm, &w.fleet).starts_with("the API of gcp has been impaired"));
+    assert!(why::alarm_message(&alarm, &w.fleet).starts_with("the API of gcp has been impaired"));
 }
 
 #[test]
-fn in_a_large_fleet_seven_of_three_providers_ask() {
+fn large_fleet_probes_api_from_seven_vantages_in_three_providers() {
     let mut fleet = payroll();
     for i in 0..8 {
         fleet = FleetBuilder { fleet }.vantage(&format!("more-{i}"), "azure/eastus").build();
     }
     let aws = provider(&fleet, "aws");
-    let asks = health::asks_api(&fleet, aws);
-    let of: Vec<ProviderIx> = asks.iter().map(|v| fleet.provider_of(fleet.vantages[v.at()].region)).collect();
-    assert_eq!(asks.len(), health::PROBE_FROM);
+    let probers = health::api_probers(&fleet, aws);
+    let of: Vec<ProviderIx> = probers.iter().map(|v| fleet.provider_of(fleet.vantages[v.at()].region)).collect();
+    assert_eq!(probers.len(), health::PROBE_FROM);
     assert!(!of.contains(&aws));
     assert_eq!(of.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
-    assert_eq!(health::asks_api(&payroll(), aws).len(), 6, "a small fleet uses every outside vantage");
+    assert_eq!(health::api_probers(&payroll(), aws).len(), 6, "a small fleet uses every outside vantage");
 }
 
 #[test]
-fn a_first_plan_is_bound_by_nothing_that_could_be_held() {
+fn first_plan_ignores_api_impairments() {
     let mut fleet = probed();
-    fleet.rules.min_regions_on = 2;
+    fleet.rules.min_serving_regions = 2;
     for class in &mut fleet.classes {
         class.provider_share_max = Bps::FULL;
     }
     let weights = |w: &World| w.plan().splits.iter().map(|s| s.weights.clone()).collect::<Vec<_>>();
-    let usual = weights(&World::settled(fleet.clone()));
+    let baseline = weights(&World::settled(fleet.clone()));
     let mut w = World::new(fleet);
-    w.say("aws", true, 3_600_000);
+    w.override_api("aws", true, 3_600_000);
     w.run(7_000);
-    assert_eq!(weights(&w), usual);
+    assert_eq!(weights(&w), baseline);
 }
 
 proptest! {
@@ -226,11 +226,11 @@ proptest! {
         for v in silent {
             input.view.reports[v.at()] = None;
         }
-        let judged = health::judge(&input.fleet, &input.mask, &input.view, &w.state, input.now);
+        let judged = health::evaluate(&input.fleet, &input.mask, &input.view, &w.state, input.now);
         prop_assert_eq!(!judged.apis.is_empty(), expected, "{:?}", judged.apis);
         // Evaluating again gives the same result, and no endpoint is Down.
-        let state = State { apis: judged.apis.clone(), endpoints: judged.endpoints.clone(), regions: judged.regions.clone(), providers: judged.providers.clone(), ..w.state.clone() };
-        let again = health::judge(&input.fleet, &input.mask, &input.view, &state, input.now);
+        let state = PlannerState { apis: judged.apis.clone(), endpoints: judged.endpoints.clone(), regions: judged.regions.clone(), providers: judged.providers.clone(), ..w.state.clone() };
+        let again = health::evaluate(&input.fleet, &input.mask, &input.view, &state, input.now);
         prop_assert_eq!(&again.apis, &judged.apis);
         prop_assert!(judged.endpoints.iter().all(|e| e.health != Health::Down));
     }

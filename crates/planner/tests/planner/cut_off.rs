@@ -1,22 +1,22 @@
 //! Cut-off probers: when their votes are ignored, that nothing else changes, and the alarm.
 
-use crate::support::{all_well, allow_all, at, dead_providers, payroll, provider, region, vantage, view_of};
+use crate::support::{all_healthy, allow_all, at, dead_providers, payroll, provider, region, vantage, view_of};
 use crate::world::World;
 use proptest::prelude::*;
 use tidegate_domain::*;
-use tidegate_planner::health::{Judgement, judge};
+use tidegate_planner::health::{HealthAssessment, evaluate};
 use tidegate_planner::{cycle, why};
 
 /// Evaluates `view` on a fleet that was healthy before.
-fn judged(fleet: &Fleet, view: &View) -> Judgement {
+fn evaluate_after_healthy(fleet: &Fleet, view: &Observations) -> HealthAssessment {
     let mask = allow_all(fleet);
-    let first = judge(fleet, &mask, &all_well(fleet, at(0)), &State::default(), at(0));
-    judge(fleet, &mask, view, &remembered(first), at(1_000))
+    let first = evaluate(fleet, &mask, &all_healthy(fleet, at(0)), &PlannerState::default(), at(0));
+    evaluate(fleet, &mask, view, &into_state(first), at(1_000))
 }
 
-fn remembered(j: Judgement) -> State {
-    let Judgement { endpoints, regions, providers, recent_downs, cut_off, .. } = j;
-    State { endpoints, regions, providers, recent_downs, cut_off, ..State::default() }
+fn into_state(j: HealthAssessment) -> PlannerState {
+    let HealthAssessment { endpoints, regions, providers, recent_downs, cut_off, .. } = j;
+    PlannerState { endpoints, regions, providers, recent_downs, cut_off, ..PlannerState::default() }
 }
 
 fn sees(fails: bool) -> TargetState {
@@ -24,17 +24,17 @@ fn sees(fails: bool) -> TargetState {
 }
 
 #[test]
-fn who_is_struck() {
+fn prober_is_excluded_only_when_broadly_contradicted() {
     let fleet = payroll();
     let (aws, gcp) = (provider(&fleet, "aws"), provider(&fleet, "gcp"));
-    let place = |e: EndpointIx| fleet.endpoints[e.at()].region;
-    let of = |e: EndpointIx| fleet.provider_of(place(e));
+    let region_of = |e: EndpointIx| fleet.endpoints[e.at()].region;
+    let of = |e: EndpointIx| fleet.provider_of(region_of(e));
     let own = region(&fleet, "aws/eu-central-1");
     type Sight<'a> = &'a dyn Fn(usize, EndpointIx) -> bool;
     // Each row gives what each prober reports as failing, and which probers are excluded for it.
     let rows: [(&str, Sight, &[u16]); 8] = [
         ("everything", &|v, _| v == 0, &[0]),
-        ("all but its own region", &|v, e| v == 0 && place(e) != own, &[0]),
+        ("all but its own region", &|v, e| v == 0 && region_of(e) != own, &[0]),
         ("two of one cloud", &|v, _| v < 2, &[0, 1]),
         ("one provider alone is a path, not the prober", &|v, e| v == 0 && of(e) == gcp, &[]),
         ("two thirds of everything", &|v, e| v == 0 && of(e) != aws, &[]),
@@ -42,53 +42,53 @@ fn who_is_struck() {
         ("four of eight: who is right?", &|v, _| v < 4, &[]),
         ("three of eight: the five others are two thirds of the rest", &|v, _| v < 3, &[0, 1, 2]),
     ];
-    for (what, fails, struck) in rows {
-        let j = judged(&fleet, &view_of(&fleet, at(1_000), |v, e| sees(fails(v.at(), e))));
+    for (what, fails, excluded) in rows {
+        let j = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| sees(fails(v.at(), e))));
         let found: Vec<u16> = j.cut_off.iter().map(|c| c.vantage.0).collect();
-        assert_eq!(found, struck, "{what}: {:?}", j.cut_off);
+        assert_eq!(found, excluded, "{what}: {:?}", j.cut_off);
     }
 }
 
 /// Two of three clouds fail at once, and one prober notices first. It counts as cut off only until the others notice
 /// too.
 #[test]
-fn who_was_first_votes_with_the_rest() {
+fn first_prober_to_notice_an_outage_keeps_its_vote() {
     let fleet = payroll();
     let azure = provider(&fleet, "azure");
     let first = vantage(&fleet, "azure-1");
     let lost = |e: EndpointIx| fleet.provider_of(fleet.endpoints[e.at()].region) != azure;
-    let j = judged(&fleet, &view_of(&fleet, at(1_000), |v, e| sees(v == first && lost(e))));
+    let j = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| sees(v == first && lost(e))));
     assert_eq!(j.cut_off.iter().map(|c| c.vantage).collect::<Vec<_>>(), [first]);
     let mut view = view_of(&fleet, at(1_500), |_, e| sees(lost(e)));
     for dead in ["aws-1", "aws-2", "gcp-1", "gcp-2"] {
         view.reports[vantage(&fleet, dead).at()] = None;
     }
-    let noticed = judge(&fleet, &allow_all(&fleet), &view, &remembered(j.clone()), at(1_500));
+    let noticed = evaluate(&fleet, &allow_all(&fleet), &view, &into_state(j.clone()), at(1_500));
     assert_eq!(noticed.cut_off, []);
     // A prober that sees everything healthy again really was cut off, and waits out the recovery delay.
-    let well = judge(&fleet, &allow_all(&fleet), &all_well(&fleet, at(1_500)), &remembered(j), at(1_500));
-    assert_eq!(well.cut_off.len(), 1);
+    let healthy = evaluate(&fleet, &allow_all(&fleet), &all_healthy(&fleet, at(1_500)), &into_state(j), at(1_500));
+    assert_eq!(healthy.cut_off.len(), 1);
 }
 
 #[test]
-fn its_votes_do_not_count_and_are_named() {
+fn cut_off_prober_is_ineligible_and_reported() {
     let fleet = payroll();
-    let j = judged(&fleet, &view_of(&fleet, at(1_000), |v, _| sees(v.0 == 0)));
+    let j = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, _| sees(v.0 == 0)));
     assert!(j.endpoints.iter().all(|e| e.health == Health::Healthy));
-    let gcp = Accused::Provider(provider(&fleet, "gcp"));
-    let verdict = j.verdicts.iter().find(|v| v.accused == gcp).unwrap();
-    assert_eq!((verdict.electorate, verdict.eligible, verdict.votes[0].kind), (6, 5, VoteKind::CutOff));
+    let gcp = Subject::Provider(provider(&fleet, "gcp"));
+    let verdict = j.verdicts.iter().find(|v| v.subject == gcp).unwrap();
+    assert_eq!((verdict.voters, verdict.eligible, verdict.votes[0].kind), (6, 5, VoteKind::CutOff));
     let cut = j.cut_off[0];
     let cause = CutOffCause::Contradicted { failing: 16, targets: 16, providers: 3, others: 6 };
     assert_eq!((cut.vantage, cut.since, cut.cause), (vantage(&fleet, "aws-1"), at(1_000), cause));
     assert_eq!(
-        why::cut_off_sentence(&cut),
+        why::cut_off_message(&cut),
         "reports 16 of 16 targets in 3 providers as failing, but 6 or more other probers see them healthy"
     );
     // A prober that reaches too few references is on the same list.
-    let mut view = all_well(&fleet, at(1_000));
-    view.reports[3].as_mut().unwrap().own.references_reached = 1;
-    let j = judged(&fleet, &view);
+    let mut view = all_healthy(&fleet, at(1_000));
+    view.reports[3].as_mut().unwrap().local_health.references_reached = 1;
+    let j = evaluate_after_healthy(&fleet, &view);
     assert_eq!(j.cut_off.len(), 1);
     assert_eq!(j.cut_off[0].cause, CutOffCause::References { reached: 1 });
 }
@@ -96,12 +96,12 @@ fn its_votes_do_not_count_and_are_named() {
 /// A cloud dies while a prober elsewhere is cut off. The outage is detected, and the prober's false votes have no
 /// effect.
 #[test]
-fn a_dead_cloud_is_told_beside_a_cut_off_prober() {
+fn dead_cloud_is_detected_despite_a_cut_off_prober() {
     let fleet = payroll();
     let aws = provider(&fleet, "aws");
     let mut view = dead_providers(&fleet, at(1_000), &[aws]);
     view.reports[2] = Some(crate::support::report(&fleet, VantageIx(2), at(1_000), |_| TargetState::Failing));
-    let j = judged(&fleet, &view);
+    let j = evaluate_after_healthy(&fleet, &view);
     assert_eq!(j.providers[aws.at()].0, Health::Down);
     assert!(j.regions.iter().zip(&fleet.regions).all(|(h, r)| h.0 == Health::Healthy || r.provider == aws));
     // Six of its sixteen targets really are dead, so those votes do not count towards excluding it.
@@ -110,7 +110,7 @@ fn a_dead_cloud_is_told_beside_a_cut_off_prober() {
 }
 
 #[test]
-fn it_alarms_after_a_minute_moves_nothing_and_is_forgotten_when_over() {
+fn cut_off_prober_alarms_after_a_minute_and_moves_nothing() {
     let mut w = World::settled(payroll());
     let plan = w.plan().clone();
     let tick = |w: &mut World, cut: bool| {
@@ -141,10 +141,10 @@ fn it_alarms_after_a_minute_moves_nothing_and_is_forgotten_when_over() {
     for cut in [false, false, true] {
         assert_eq!(tick(&mut w, cut).state.cut_off.len(), 1);
     }
-    let well = w.clock + 500;
-    while w.clock < well + up - 500 {
+    let healthy = w.clock + 500;
+    while w.clock < healthy + up - 500 {
         let out = tick(&mut w, false);
-        assert_eq!((out.state.cut_off.len(), out.wake.is_some_and(|t| t <= at(well + up))), (1, true));
+        assert_eq!((out.state.cut_off.len(), out.wake.is_some_and(|t| t <= at(healthy + up))), (1, true));
     }
     let out = tick(&mut w, false);
     assert!(out.report.alarms.is_empty() && out.state.cut_off.is_empty());
@@ -168,7 +168,7 @@ proptest! {
             if blind.contains(&v.0) { TargetState::Failing } else { votes[v.at() * 18 + e.at()] }
         };
         let view = view_of(&fleet, at(1_000), said);
-        let j = judged(&fleet, &view);
+        let j = evaluate_after_healthy(&fleet, &view);
         let mut honest = view.clone();
         for cut in &j.cut_off {
             let stands = fleet.vantages[cut.vantage.at()].region;
@@ -183,9 +183,9 @@ proptest! {
                 against += usize::from(said(cut.vantage, e) == TargetState::Failing && well * 3 >= others.len() * 2);
             }
             prop_assert!(against * 10 >= all * 8, "{cut:?}: {against} of {all}");
-            honest.reports[cut.vantage.at()].as_mut().unwrap().own.references_reached = 0;
+            honest.reports[cut.vantage.at()].as_mut().unwrap().local_health.references_reached = 0;
         }
-        let same = judged(&fleet, &honest);
+        let same = evaluate_after_healthy(&fleet, &honest);
         prop_assert_eq!(same.endpoints, j.endpoints);
         prop_assert_eq!(same.regions, j.regions);
         prop_assert_eq!(same.providers, j.providers);

@@ -5,7 +5,7 @@ use crate::support::{allow_all, at, payroll};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use tidegate_domain::*;
-use tidegate_planner::health::{Judgement, Quorum, assigned, judge, judge_by, tellable};
+use tidegate_planner::health::{HealthAssessment, Quorum, assigned, detectability, evaluate, evaluate_with_rule};
 
 const INTERVAL: u64 = 500;
 
@@ -13,27 +13,27 @@ const INTERVAL: u64 = 500;
 struct Run {
     fleet: Fleet,
     rule: Quorum,
-    mask: Mask,
+    mask: PolicyMask,
     /// Added to every view.
     drains: Vec<Drain>,
-    state: State,
+    state: PlannerState,
 }
 impl Run {
     /// A fleet that has been healthy for a while.
-    fn well(fleet: Fleet) -> Self {
-        Self::by(Quorum::RULE, fleet)
+    fn healthy(fleet: Fleet) -> Self {
+        Self::with_rule(Quorum::RULE, fleet)
     }
-    fn by(rule: Quorum, fleet: Fleet) -> Self {
+    fn with_rule(rule: Quorum, fleet: Fleet) -> Self {
         let mask = allow_all(&fleet);
-        let mut run = Self { fleet, rule, mask, drains: Vec::new(), state: State::default() };
-        let first = run.judge(&crate::support::all_well(&run.fleet, at(0)), 0);
+        let mut run = Self { fleet, rule, mask, drains: Vec::new(), state: PlannerState::default() };
+        let first = run.evaluate(&crate::support::all_healthy(&run.fleet, at(0)), 0);
         assert!(first.endpoints.iter().all(|e| e.health == Health::Healthy), "start-up has no recovery delay");
         run
     }
-    fn judge(&mut self, view: &View, now: u64) -> Judgement {
+    fn evaluate(&mut self, view: &Observations, now: u64) -> HealthAssessment {
         let mut view = view.clone();
         view.intents.drains.clone_from(&self.drains);
-        let j = judge_by(&self.rule, &self.fleet, &self.mask, &view, &self.state, at(now));
+        let j = evaluate_with_rule(&self.rule, &self.fleet, &self.mask, &view, &self.state, at(now));
         self.state.endpoints.clone_from(&j.endpoints);
         self.state.regions.clone_from(&j.regions);
         self.state.providers.clone_from(&j.providers);
@@ -41,11 +41,11 @@ impl Run {
         j
     }
     /// Evaluates fresh reports every probe period from `from` to `to`, and returns the last result.
-    fn lasting(&mut self, from: u64, to: u64, view: impl Fn(&Fleet, Mono) -> View) -> Judgement {
+    fn evaluate_during(&mut self, from: u64, to: u64, view: impl Fn(&Fleet, Mono) -> Observations) -> HealthAssessment {
         let mut now = from;
         loop {
             let fresh = view(&self.fleet, at(now));
-            let j = self.judge(&fresh, now);
+            let j = self.evaluate(&fresh, now);
             if now + INTERVAL > to {
                 return j;
             }
@@ -56,7 +56,7 @@ impl Run {
 
 /// The failures in one table row.
 #[derive(Debug, Clone, Default)]
-struct World {
+struct Outage {
     /// Providers that are dead, along with their vantages.
     dead: BTreeSet<ProviderIx>,
     /// Additional dead probers.
@@ -64,33 +64,33 @@ struct World {
     /// A prober that reports the opposite of what it sees.
     liar: Option<VantageIx>,
 }
-impl World {
-    fn speaks(&self, fleet: &Fleet, v: VantageIx) -> bool {
+impl Outage {
+    fn is_reporting(&self, fleet: &Fleet, v: VantageIx) -> bool {
         !self.silent.contains(&v) && !self.dead.contains(&fleet.provider_of(fleet.vantages[v.at()].region))
     }
-    fn view(&self, fleet: &Fleet, now: Mono) -> View {
+    fn view(&self, fleet: &Fleet, now: Mono) -> Observations {
         let mut view = crate::support::view_of(fleet, now, |v, e| {
             let fails = self.dead.contains(&fleet.provider_of(fleet.endpoints[e.at()].region));
             if fails != (self.liar == Some(v)) { TargetState::Failing } else { TargetState::Ok }
         });
         for v in (0..fleet.vantages.len()).map(VantageIx::from) {
-            if !self.speaks(fleet, v) {
+            if !self.is_reporting(fleet, v) {
                 view.reports[v.at()] = None;
             }
         }
         view
     }
     /// An independent implementation of the quorum rule: whether the loss of `accused` is detectable.
-    fn can_be_told(&self, fleet: &Fleet, accused: ProviderIx) -> bool {
+    fn is_detectable(&self, fleet: &Fleet, suspect: ProviderIx) -> bool {
         let outside: Vec<VantageIx> = (0..fleet.vantages.len())
             .map(VantageIx::from)
-            .filter(|v| fleet.provider_of(fleet.vantages[v.at()].region) != accused)
+            .filter(|v| fleet.provider_of(fleet.vantages[v.at()].region) != suspect)
             .collect();
-        let speak: Vec<&VantageIx> = outside.iter().filter(|v| self.speaks(fleet, **v)).collect();
-        let truthful: Vec<&&VantageIx> = speak.iter().filter(|v| self.liar != Some(***v)).collect();
+        let reporting: Vec<&VantageIx> = outside.iter().filter(|v| self.is_reporting(fleet, **v)).collect();
+        let truthful: Vec<&&VantageIx> = reporting.iter().filter(|v| self.liar != Some(***v)).collect();
         let from: BTreeSet<ProviderIx> =
             truthful.iter().map(|v| fleet.provider_of(fleet.vantages[v.at()].region)).collect();
-        speak.len() * 2 >= outside.len() && truthful.len() * 3 >= speak.len() * 2 && from.len() >= 2
+        reporting.len() * 2 >= outside.len() && truthful.len() * 3 >= reporting.len() * 2 && from.len() >= 2
     }
 }
 
@@ -99,11 +99,11 @@ fn clouds(fleet: &Fleet) -> Vec<ProviderIx> {
 }
 
 /// I15: a provider is Down exactly when it is dead and that is detectable. Nothing alive is ever Down.
-fn check(fleet: &Fleet, world: &World, j: &Judgement) -> Result<(), String> {
+fn check(fleet: &Fleet, world: &Outage, j: &HealthAssessment) -> Result<(), String> {
     for p in clouds(fleet) {
-        let expected = world.dead.contains(&p) && world.can_be_told(fleet, p);
-        let told = j.providers[p.at()].0 == Health::Down;
-        if told != expected {
+        let expected = world.dead.contains(&p) && world.is_detectable(fleet, p);
+        let detected = j.providers[p.at()].0 == Health::Down;
+        if detected != expected {
             return Err(format!("{p:?} is {:?}, expected Down: {expected}", j.providers[p.at()].0));
         }
     }
@@ -113,8 +113,11 @@ fn check(fleet: &Fleet, world: &World, j: &Judgement) -> Result<(), String> {
         if down && !dead {
             return Err(format!("{} is alive but marked Down", e.name));
         }
-        if !down && dead && world.can_be_told(fleet, fleet.provider_of(e.region)) {
-            return Err(format!("{} is dead and its provider's outage is detectable, but it is {:?}", e.name, j.endpoints[i].health));
+        if !down && dead && world.is_detectable(fleet, fleet.provider_of(e.region)) {
+            return Err(format!(
+                "{} is dead and its provider's outage is detectable, but it is {:?}",
+                e.name, j.endpoints[i].health
+            ));
         }
     }
     Ok(())
@@ -126,10 +129,10 @@ fn subsets<T: Copy + Ord>(of: &[T]) -> Vec<BTreeSet<T>> {
 }
 
 /// Every row of the table: dead providers × dead probers.
-fn table(fleet: &Fleet) -> Vec<World> {
+fn table(fleet: &Fleet) -> Vec<Outage> {
     let vantages: Vec<VantageIx> = (0..fleet.vantages.len()).map(VantageIx::from).collect();
     let silences = subsets(&vantages);
-    let row = |dead: &BTreeSet<ProviderIx>, silent: &BTreeSet<VantageIx>| World {
+    let row = |dead: &BTreeSet<ProviderIx>, silent: &BTreeSet<VantageIx>| Outage {
         dead: dead.clone(),
         silent: silent.clone(),
         liar: None,
@@ -137,31 +140,31 @@ fn table(fleet: &Fleet) -> Vec<World> {
     subsets(&clouds(fleet)).iter().flat_map(|d| silences.iter().map(move |s| row(d, s))).collect()
 }
 
-fn play(rule: Quorum, fleet: &Fleet, world: &World) -> Judgement {
-    Run::by(rule, fleet.clone()).lasting(1_000, 2_000, |fleet, now| world.view(fleet, now))
+fn play(rule: Quorum, fleet: &Fleet, world: &Outage) -> HealthAssessment {
+    Run::with_rule(rule, fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| world.view(fleet, now))
 }
 
 #[test]
 fn every_subset_of_dead_providers_and_dead_probers() {
     let fleet = payroll();
-    let (mut rows, mut told) = (0, 0);
+    let (mut rows, mut detected) = (0, 0);
     for world in table(&fleet) {
         let j = play(Quorum::RULE, &fleet, &world);
-        check(&fleet, &world, &j).unwrap_or_else(|fault| panic!("{world:?}: {fault}"));
+        check(&fleet, &world, &j).unwrap_or_else(|violation| panic!("{world:?}: {violation}"));
         rows += 1;
-        told += usize::from(world.dead.iter().any(|p| world.can_be_told(&fleet, *p)));
+        detected += usize::from(world.dead.iter().any(|p| world.is_detectable(&fleet, *p)));
     }
     assert_eq!(rows, 8 * 256);
-    println!("{rows} worlds, {told} with a provider verdict");
+    println!("{rows} worlds, {detected} with a provider verdict");
 }
 
 #[test]
-fn the_losses_that_the_example_fleet_promises_to_tell() {
+fn example_fleet_detects_loss_of_one_or_two_clouds() {
     let fleet = payroll();
     let all: Vec<VantageIx> = (0..fleet.vantages.len()).map(VantageIx::from).collect();
     for dead in subsets(&clouds(&fleet)).into_iter().filter(|d| (1..=2).contains(&d.len())) {
         for silent in std::iter::once(None).chain(all.iter().copied().map(Some)) {
-            let world = World { dead: dead.clone(), silent: silent.into_iter().collect(), liar: None };
+            let world = Outage { dead: dead.clone(), silent: silent.into_iter().collect(), liar: None };
             let j = play(Quorum::RULE, &fleet, &world);
             for p in &dead {
                 assert_eq!(j.providers[p.at()].0, Health::Down, "{world:?}");
@@ -171,7 +174,7 @@ fn the_losses_that_the_example_fleet_promises_to_tell() {
 }
 
 #[test]
-fn one_cloud_dead_and_another_cut_off_can_both_be_told() {
+fn dead_cloud_and_cut_off_cloud_are_both_detected() {
     let fleet = payroll();
     for (dead, cut) in clouds(&fleet).into_iter().flat_map(|d| clouds(&fleet).into_iter().map(move |c| (d, c))) {
         if dead == cut {
@@ -179,7 +182,7 @@ fn one_cloud_dead_and_another_cut_off_can_both_be_told() {
         }
         // The cut-off cloud is unreachable. Its own vantages still gossip, report everything failing, and reach no
         // reference.
-        let j = Run::well(fleet.clone()).lasting(1_000, 2_000, |fleet, now| {
+        let j = Run::healthy(fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| {
             let mut view = crate::support::dead_providers(fleet, now, &[dead]);
             for report in view.reports.iter_mut().flatten() {
                 let inside = fleet.provider_of(fleet.vantages[report.vantage.at()].region) == cut;
@@ -189,7 +192,8 @@ fn one_cloud_dead_and_another_cut_off_can_both_be_told() {
                     }
                 }
                 if inside {
-                    report.own = VantageSelf { references_reached: 0, reference_networks: 0, self_doubt: false };
+                    report.local_health =
+                        VantageHealth { references_reached: 0, reference_networks: 0, unreliable: false };
                 }
             }
             view
@@ -210,12 +214,12 @@ fn one_cloud_dead_and_another_cut_off_can_both_be_told() {
 fn a_weaker_rule_is_caught() {
     let fleet = payroll();
     let caught =
-        |rule: Quorum, worlds: &[World]| worlds.iter().any(|w| check(&fleet, w, &play(rule, &fleet, w)).is_err());
-    let lies: Vec<World> = (0..fleet.vantages.len())
+        |rule: Quorum, worlds: &[Outage]| worlds.iter().any(|w| check(&fleet, w, &play(rule, &fleet, w)).is_err());
+    let lies: Vec<Outage> = (0..fleet.vantages.len())
         .flat_map(|v| {
             let rest = (0..8).filter(move |s| *s != v).map(VantageIx::from);
             let two_left = (0..8).map(move |k| rest.clone().skip(k % 6).take(5).collect::<BTreeSet<_>>());
-            two_left.map(move |silent| World { silent, liar: Some(VantageIx::from(v)), ..World::default() })
+            two_left.map(move |silent| Outage { silent, liar: Some(VantageIx::from(v)), ..Outage::default() })
         })
         .collect();
     let mut worlds = table(&fleet);
@@ -229,7 +233,7 @@ fn a_weaker_rule_is_caught() {
     for v in 2..6 {
         lopsided.vantages[v].region = lopsided.vantages[7].region;
     }
-    let one = World { dead: BTreeSet::from([crate::support::provider(&fleet, "aws")]), ..World::default() };
+    let one = Outage { dead: BTreeSet::from([crate::support::provider(&fleet, "aws")]), ..Outage::default() };
     assert!(check(&lopsided, &one, &play(rule, &lopsided, &one)).is_ok());
     assert!(check(&lopsided, &one, &play(Quorum { providers: 1, ..rule }, &lopsided, &one)).is_err(), "one provider");
     let weak = Quorum { agreeing: (1, 8), providers: 1, ..rule };
@@ -241,32 +245,32 @@ fn a_group_cut_off_that_calls_everything_down_moves_nothing() {
     let fleet = payroll();
     for provider in 0..fleet.providers.len() {
         // Worst case: the group still reaches the references, and considers itself reliable.
-        let j = Run::well(fleet.clone()).lasting(1_000, 4_000, |fleet, now| {
+        let j = Run::healthy(fleet.clone()).evaluate_during(1_000, 4_000, |fleet, now| {
             crate::support::view_of(fleet, now, |v, _| {
                 let inside = fleet.provider_of(fleet.vantages[v.at()].region).at() == provider;
                 if inside { TargetState::Failing } else { TargetState::Ok }
             })
         });
         assert!(j.endpoints.iter().all(|e| e.health == Health::Healthy));
-        assert!(j.doubted.is_empty() && j.all_down.is_empty());
+        assert!(j.held_services.is_empty() && j.all_down.is_empty());
     }
 }
 
 #[test]
-fn a_stall_of_everything_holds_and_comes_back() {
-    let mut run = Run::well(payroll());
-    let old = crate::support::all_well(&run.fleet, at(1_000));
-    let stalled = run.judge(&old, 6_000);
+fn global_stall_gives_unknown_and_recovers_immediately() {
+    let mut run = Run::healthy(payroll());
+    let old = crate::support::all_healthy(&run.fleet, at(1_000));
+    let stalled = run.evaluate(&old, 6_000);
     assert!(stalled.endpoints.iter().all(|e| e.health == Health::Unknown && e.since == at(6_000)));
-    assert!(stalled.all_down.is_empty() && stalled.doubted.is_empty());
-    let back = run.judge(&crate::support::all_well(&run.fleet, at(6_100)), 6_100);
+    assert!(stalled.all_down.is_empty() && stalled.held_services.is_empty());
+    let back = run.evaluate(&crate::support::all_healthy(&run.fleet, at(6_100)), 6_100);
     assert!(back.endpoints.iter().all(|e| e.health == Health::Healthy));
 }
 
 /// Probers in two clouds restart and have seen nothing yet. They do not outvote those that get responses, but those few
 /// cannot make a new endpoint Healthy either.
 #[test]
-fn probers_that_have_seen_nothing_hide_no_place() {
+fn restarted_probers_do_not_make_healthy_endpoints_unknown() {
     let fleet = payroll();
     let view = |now| {
         crate::support::view_of(&fleet, now, |v, _| match fleet.vantages[v.at()].name.as_str() {
@@ -274,50 +278,50 @@ fn probers_that_have_seen_nothing_hide_no_place() {
             _ => TargetState::Ok,
         })
     };
-    let healthy = |j: &Judgement| j.endpoints.iter().filter(|e| e.health == Health::Healthy).count();
-    let mut run = Run::well(fleet.clone());
-    assert_eq!(healthy(&run.judge(&view(at(1_000)), 1_000)), fleet.endpoints.len());
-    let first = judge(&fleet, &allow_all(&fleet), &view(at(1_000)), &State::default(), at(1_000));
+    let healthy = |j: &HealthAssessment| j.endpoints.iter().filter(|e| e.health == Health::Healthy).count();
+    let mut run = Run::healthy(fleet.clone());
+    assert_eq!(healthy(&run.evaluate(&view(at(1_000)), 1_000)), fleet.endpoints.len());
+    let first = evaluate(&fleet, &allow_all(&fleet), &view(at(1_000)), &PlannerState::default(), at(1_000));
     assert_eq!(healthy(&first), 0);
 }
 
 #[test]
 fn ineligible_vantages_are_named() {
     let fleet = payroll();
-    let mut view = crate::support::all_well(&fleet, at(1_000));
+    let mut view = crate::support::all_healthy(&fleet, at(1_000));
     view.reports[0] = None;
-    view.reports[1].as_mut().unwrap().own.self_doubt = true;
+    view.reports[1].as_mut().unwrap().local_health.unreliable = true;
     view.reports[2].as_mut().unwrap().revision = Revision([9; 32]);
-    view.reports[3].as_mut().unwrap().own.reference_networks = 1;
+    view.reports[3].as_mut().unwrap().local_health.reference_networks = 1;
     view.reports[4].as_mut().unwrap().targets.clear();
-    let j = judge(&fleet, &allow_all(&fleet), &view, &State::default(), at(1_000));
-    let gcp = Accused::Provider(crate::support::provider(&fleet, "gcp"));
-    let verdict = j.verdicts.iter().find(|v| v.accused == gcp).unwrap();
+    let j = evaluate(&fleet, &allow_all(&fleet), &view, &PlannerState::default(), at(1_000));
+    let gcp = Subject::Provider(crate::support::provider(&fleet, "gcp"));
+    let verdict = j.verdicts.iter().find(|v| v.subject == gcp).unwrap();
     let kinds: Vec<VoteKind> = verdict.votes.iter().map(|v| v.kind).collect();
-    use VoteKind::{CutOff, OtherRevision, SelfDoubt, Stale, Up};
-    assert_eq!(kinds, [Stale, SelfDoubt, OtherRevision, CutOff, Up, Up]);
-    assert_eq!((verdict.electorate, verdict.eligible, verdict.agreeing, verdict.agreeing_providers), (6, 2, 2, 1));
-    let aws = Accused::Provider(crate::support::provider(&fleet, "aws"));
-    let verdict = j.verdicts.iter().find(|v| v.accused == aws).unwrap();
+    use VoteKind::{CutOff, OtherRevision, Stale, Unreliable, Up};
+    assert_eq!(kinds, [Stale, Unreliable, OtherRevision, CutOff, Up, Up]);
+    assert_eq!((verdict.voters, verdict.eligible, verdict.agreeing, verdict.agreeing_providers), (6, 2, 2, 1));
+    let aws = Subject::Provider(crate::support::provider(&fleet, "aws"));
+    let verdict = j.verdicts.iter().find(|v| v.subject == aws).unwrap();
     assert_eq!(verdict.votes[2].kind, VoteKind::Unseen);
     assert_eq!(verdict.votes[2].age, Some(Millis(0)));
 }
 
 #[test]
 fn everything_down_waits_one_probe_period_and_goes_at_once() {
-    let mut run = Run::well(payroll());
+    let mut run = Run::healthy(payroll());
     let broken = |fleet: &Fleet, now| crate::support::view_of(fleet, now, |_, _| TargetState::Failing);
-    let first = run.judge(&broken(&run.fleet, at(1_000)), 1_000);
+    let first = run.evaluate(&broken(&run.fleet, at(1_000)), 1_000);
     assert!(first.endpoints.iter().all(|e| e.health == Health::Unknown));
-    assert_eq!((first.wake, first.doubted.len(), first.all_down.len()), (Some(at(1_500)), 0, 0));
-    let second = run.judge(&broken(&run.fleet, at(1_500)), 1_500);
+    assert_eq!((first.wake, first.held_services.len(), first.all_down.len()), (Some(at(1_500)), 0, 0));
+    let second = run.evaluate(&broken(&run.fleet, at(1_500)), 1_500);
     assert!(second.endpoints.iter().all(|e| e.health == Health::Down));
     assert_eq!(second.all_down.len(), run.fleet.classes.len());
 }
 
 #[test]
-fn mass_action_needs_agreement_beyond_doubt() {
-    let mut run = Run::well(payroll());
+fn mass_failure_needs_a_strong_vote() {
+    let mut run = Run::healthy(payroll());
     let two = [crate::support::provider(&run.fleet, "aws"), crate::support::provider(&run.fleet, "azure")];
     // Both vantages of one provider see everything healthy, so there is a quorum but not agreement from every provider.
     let world = |fleet: &Fleet, now: Mono| {
@@ -326,16 +330,16 @@ fn mass_action_needs_agreement_beyond_doubt() {
             if fails && v.at() < 6 { TargetState::Failing } else { TargetState::Ok }
         })
     };
-    let held = run.lasting(1_000, 3_000, world);
-    assert_eq!(held.doubted, [ServiceIx(0)]);
+    let held = run.evaluate_during(1_000, 3_000, world);
+    assert_eq!(held.held_services, [ServiceIx(0)]);
     for (e, h) in run.fleet.endpoints.iter().zip(&held.endpoints) {
-        let accused = two.contains(&run.fleet.provider_of(e.region));
-        assert_eq!(h.health, if accused { Health::Unknown } else { Health::Healthy });
-        assert!(!accused || h.since == at(1_000), "the hold does not change `since`");
+        let suspect = two.contains(&run.fleet.provider_of(e.region));
+        assert_eq!(h.health, if suspect { Health::Unknown } else { Health::Healthy });
+        assert!(!suspect || h.since == at(1_000), "the hold does not change `since`");
     }
     // One provider is less than half of the capacity, so the same quorum is enough immediately.
-    let mut run = Run::well(payroll());
-    let one = run.lasting(1_000, 1_000, |fleet, now| {
+    let mut run = Run::healthy(payroll());
+    let one = run.evaluate_during(1_000, 1_000, |fleet, now| {
         crate::support::view_of(fleet, now, |v, e| {
             let fails = fleet.provider_of(fleet.endpoints[e.at()].region) == two[0];
             if fails && v.at() < 6 { TargetState::Failing } else { TargetState::Ok }
@@ -343,20 +347,20 @@ fn mass_action_needs_agreement_beyond_doubt() {
     });
     assert_eq!(one.providers[two[0].at()].0, Health::Down);
     // With a strong vote, two providers go Down. One eligible vantage may dissent, and silent ones do not count.
-    let mut run = Run::well(payroll());
-    let both = run.lasting(1_000, 1_500, |fleet, now| {
+    let mut run = Run::healthy(payroll());
+    let both = run.evaluate_during(1_000, 1_500, |fleet, now| {
         let mut view = crate::support::dead_providers(fleet, now, &two);
         view.reports[7] = Some(crate::support::report(fleet, VantageIx(7), now, |_| TargetState::Ok));
         view
     });
-    assert!(two.iter().all(|p| both.providers[p.at()].0 == Health::Down) && both.doubted.is_empty());
+    assert!(two.iter().all(|p| both.providers[p.at()].0 == Health::Down) && both.held_services.is_empty());
 }
 
 /// AWS is a third of the payroll fleet, so a plain quorum is enough to mark it Down. If another cloud is drained or
 /// policy denies other jurisdictions, it is more than half of the usable capacity.
 #[test]
-fn places_that_cannot_serve_are_no_part_of_what_is_left() {
-    let accused = |fleet: &Fleet, now: Mono| {
+fn mass_failure_threshold_excludes_unusable_regions() {
+    let suspect = |fleet: &Fleet, now: Mono| {
         let aws = crate::support::provider(fleet, "aws");
         crate::support::view_of(fleet, now, |v, e| {
             let fails = fleet.provider_of(fleet.endpoints[e.at()].region) == aws;
@@ -364,50 +368,53 @@ fn places_that_cannot_serve_are_no_part_of_what_is_left() {
         })
     };
     let health = |change: &dyn Fn(&mut Run)| {
-        let mut run = Run::well(payroll());
+        let mut run = Run::healthy(payroll());
         change(&mut run);
-        let j = run.lasting(1_000, 3_000, accused);
-        (j.providers[crate::support::provider(&run.fleet, "aws").at()].0, j.doubted)
+        let j = run.evaluate_during(1_000, 3_000, suspect);
+        (j.providers[crate::support::provider(&run.fleet, "aws").at()].0, j.held_services)
     };
-    let (acted, doubted) = ((Health::Down, vec![]), (Health::Unknown, vec![ServiceIx(0)]));
+    let (acted, on_hold) = ((Health::Down, vec![]), (Health::Unknown, vec![ServiceIx(0)]));
     let drain = |scope: Scope, service: Option<ServiceIx>, until: Option<Wall>| {
-        let (reason, by, at) = ("test".to_owned(), Subject::default(), Wall(0));
+        let (reason, by, at) = ("test".to_owned(), Principal::default(), Wall(0));
         Drain { id: 1, scope, service, until, grace: Millis(0), reason, by, at }
     };
     assert_eq!(health(&|_| ()), acted);
     let gcp = |run: &Run| Scope::Provider(crate::support::provider(&run.fleet, "gcp"));
-    assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), None, None)]), doubted);
-    assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), Some(ServiceIx(0)), None)]), doubted);
+    assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), None, None)]), on_hold);
+    assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), Some(ServiceIx(0)), None)]), on_hold);
     // A drain of another service, or an expired one, has no effect.
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), Some(ServiceIx(1)), None)]), acted);
     assert_eq!(health(&|run| run.drains = vec![drain(gcp(run), None, Some(Wall(0)))]), acted);
-    let deny = |run: &mut Run, laws: &[&str]| {
-        run.mask.answers.iter_mut().for_each(|((_, law, _), a)| a.allow = !laws.contains(&law.as_str()));
+    let deny = |run: &mut Run, jurisdictions: &[&str]| {
+        run.mask
+            .answers
+            .iter_mut()
+            .for_each(|((_, jurisdiction, _), a)| a.allow = !jurisdictions.contains(&jurisdiction.as_str()));
     };
-    assert_eq!(health(&|run| deny(run, &["US", "NL", "BE"])), doubted);
+    assert_eq!(health(&|run| deny(run, &["US", "NL", "BE"])), on_hold);
     assert_eq!(health(&|run| deny(run, &["SG"])), acted);
     // A drained region may still carry traffic, so losing most of the total capacity is still a mass failure.
-    let mut run = Run::well(payroll());
+    let mut run = Run::healthy(payroll());
     run.fleet.regions[0].capacity = crate::support::rps(80_000);
     run.drains = vec![drain(Scope::Region(RegionIx(0)), None, None)];
-    assert_eq!(run.lasting(1_000, 3_000, accused).doubted, [ServiceIx(0)]);
+    assert_eq!(run.evaluate_during(1_000, 3_000, suspect).held_services, [ServiceIx(0)]);
 }
 
 #[test]
-fn a_region_of_a_living_provider_falls_alone() {
-    let mut run = Run::well(payroll());
+fn region_goes_down_without_its_provider() {
+    let mut run = Run::healthy(payroll());
     let region = crate::support::region(&run.fleet, "aws/us-east-1");
-    let j = run.lasting(1_000, 1_000, |fleet, now| crate::support::dead_regions(fleet, now, &[region]));
+    let j = run.evaluate_during(1_000, 1_000, |fleet, now| crate::support::dead_regions(fleet, now, &[region]));
     assert_eq!(j.regions[region.at()].0, Health::Down);
     assert_eq!(j.regions.iter().filter(|r| r.0 == Health::Down).count(), 1);
     assert!(j.providers.iter().all(|p| p.0 == Health::Healthy));
 }
 
 #[test]
-fn a_down_region_takes_its_well_endpoints_along_and_gives_them_back() {
-    let builder = crate::support::payroll_places().group("edge-de", "DE", "europe").service("payroll");
+fn healthy_endpoints_go_down_and_recover_with_their_region() {
+    let builder = crate::support::payroll_regions().group("edge-de", "DE", "europe").service("payroll");
     let builder = builder.class("open", Permitted::Anywhere, 0, &[("edge-de", 100)]).endpoints_everywhere(5);
-    let mut run = Run::well(crate::support::payroll_vantages(builder).build());
+    let mut run = Run::healthy(crate::support::payroll_vantages(builder).build());
     let failing = |upto: usize| {
         move |fleet: &Fleet, now| {
             crate::support::view_of(
@@ -417,26 +424,26 @@ fn a_down_region_takes_its_well_endpoints_along_and_gives_them_back() {
             )
         }
     };
-    let two = run.lasting(1_000, 1_000, failing(2));
+    let two = run.evaluate_during(1_000, 1_000, failing(2));
     assert_eq!(two.regions[0].0, Health::Healthy);
     assert_eq!(two.endpoints.iter().filter(|e| e.health == Health::Down).count(), 2);
     for now in (2_000..30_000).step_by(500) {
-        let three = run.lasting(now, now, failing(3));
+        let three = run.evaluate_during(now, now, failing(3));
         assert_eq!(three.regions[0], (Health::Down, at(2_000)));
         assert!(three.endpoints[..5].iter().all(|e| e.health == Health::Down));
         assert_eq!(three.endpoints[4].since, at(2_000));
         assert_eq!(three.providers[0].0, Health::Healthy);
     }
-    let waiting = run.lasting(30_000, 34_000, crate::support::all_well);
+    let waiting = run.evaluate_during(30_000, 34_000, crate::support::all_healthy);
     assert!(waiting.endpoints[..5].iter().all(|e| e.health == Health::Down));
-    let back = run.lasting(34_500, 34_500, crate::support::all_well);
+    let back = run.evaluate_during(34_500, 34_500, crate::support::all_healthy);
     assert!(back.endpoints.iter().all(|e| e.health == Health::Healthy));
     assert_eq!(back.regions[0], (Health::Healthy, at(34_500)));
 }
 
 #[test]
-fn doubt_ends_when_the_earlier_downs_leave_the_window() {
-    let mut run = Run::well(payroll());
+fn mass_failure_hold_ends_when_earlier_downs_leave_the_window() {
+    let mut run = Run::healthy(payroll());
     let (aws, azure) = (crate::support::provider(&run.fleet, "aws"), crate::support::provider(&run.fleet, "azure"));
     // AWS is dead by a strong vote. Azure is voted down by a quorum, but the non-cloud vantages disagree.
     let world = move |both: bool| {
@@ -448,56 +455,60 @@ fn doubt_ends_when_the_earlier_downs_leave_the_window() {
             })
         }
     };
-    run.lasting(1_000, 1_000, world(false));
-    let held = run.lasting(2_000, 61_000, world(true));
+    run.evaluate_during(1_000, 1_000, world(false));
+    let held = run.evaluate_during(2_000, 61_000, world(true));
     assert_eq!(held.providers[azure.at()].0, Health::Unknown);
-    assert_eq!(held.doubted, [ServiceIx(0)]);
+    assert_eq!(held.held_services, [ServiceIx(0)]);
     let view = world(true)(&run.fleet, at(61_000));
     let wake = held.wake.unwrap();
     assert_eq!(wake, Mono(at(61_000).0 + 1), "the window of the first Down ends");
-    let j = judge(&run.fleet, &run.mask, &view, &run.state, wake);
+    let j = evaluate(&run.fleet, &run.mask, &view, &run.state, wake);
     assert_eq!((j.providers[aws.at()].0, j.providers[azure.at()].0), (Health::Down, Health::Down));
-    assert!(j.doubted.is_empty());
+    assert!(j.held_services.is_empty());
 }
 
 #[test]
 fn slow_is_degraded_at_once_and_healthy_later() {
-    let mut run = Run::well(payroll());
+    let mut run = Run::healthy(payroll());
     let slow = |fleet: &Fleet, now| {
         crate::support::view_of(fleet, now, |_, e| if e.at() < 2 { TargetState::Slow } else { TargetState::Ok })
     };
-    let j = run.lasting(1_000, 1_000, slow);
+    let j = run.evaluate_during(1_000, 1_000, slow);
     assert_eq!((j.endpoints[0].health, j.regions[0].0), (Health::Degraded, Health::Degraded));
-    let j = run.lasting(1_500, 5_500, crate::support::all_well);
+    let j = run.evaluate_during(1_500, 5_500, crate::support::all_healthy);
     assert_eq!(j.endpoints[0].health, Health::Degraded);
-    let j = run.lasting(6_000, 6_000, crate::support::all_well);
+    let j = run.evaluate_during(6_000, 6_000, crate::support::all_healthy);
     assert_eq!((j.endpoints[0].health, j.regions[0].0), (Health::Healthy, Health::Healthy));
 }
 
 /// All rules treat a failing user path as slow. Only the evidence message differs.
 #[test]
-fn a_user_path_counts_as_slow_and_says_so() {
+fn user_path_failure_counts_as_slow_and_appears_in_evidence() {
     let by = |gray: fn(VantageIx) -> TargetState| {
-        let mut run = Run::well(payroll());
-        run.lasting(1_000, 3_000, |fleet, now| {
+        let mut run = Run::healthy(payroll());
+        run.evaluate_during(1_000, 3_000, |fleet, now| {
             crate::support::view_of(fleet, now, |v, e| if e.at() < 2 { gray(v) } else { TargetState::Ok })
         })
     };
     let slow = by(|_| TargetState::Slow);
     let fleet = payroll();
-    let of = |j: &Judgement, accused| j.verdicts.iter().find(|v| v.accused == accused).unwrap().evidence(&fleet, &[]);
-    let (endpoint, region) = (Accused::Endpoint(EndpointIx(0)), Accused::Region(RegionIx(0)));
-    for (gray, words) in [
+    let of =
+        |j: &HealthAssessment, suspect| j.verdicts.iter().find(|v| v.subject == suspect).unwrap().evidence(&fleet, &[]);
+    let (endpoint, region) = (Subject::Endpoint(EndpointIx(0)), Subject::Region(RegionIx(0)));
+    for (gray, suffix) in [
         ((|_| TargetState::UserPath) as fn(VantageIx) -> TargetState, "at 7 of 7 vantages"),
         (|v| if v.at() < 5 { TargetState::UserPath } else { TargetState::Slow }, "at 4 of 7 vantages"),
     ] {
         let j = by(gray);
         assert_eq!((&j.endpoints, &j.regions, &j.providers), (&slow.endpoints, &slow.regions, &slow.providers));
         assert_eq!(j.endpoints[0].health, Health::Degraded);
-        for accused in [endpoint, region] {
-            let said = of(&j, accused);
-            let expected = format!("; the health check passes but the user path fails or is slow {words}");
-            assert!(said.starts_with("7 of 7 vantages eligible, 7 agree") && said.ends_with(&expected), "{said}");
+        for suspect in [endpoint, region] {
+            let evidence = of(&j, suspect);
+            let expected = format!("; the health check passes but the user path fails or is slow {suffix}");
+            assert!(
+                evidence.starts_with("7 of 7 vantages eligible, 7 agree") && evidence.ends_with(&expected),
+                "{evidence}"
+            );
         }
     }
     assert_eq!(of(&slow, endpoint), "7 of 7 vantages eligible, 7 agree, from 4 providers");
@@ -505,28 +516,28 @@ fn a_user_path_counts_as_slow_and_says_so() {
 
 #[test]
 fn up_is_slower_than_down() {
-    let mut run = Run::well(payroll());
+    let mut run = Run::healthy(payroll());
     let aws = crate::support::provider(&run.fleet, "aws");
-    let down = run.lasting(1_000, 1_000, |fleet, now| crate::support::dead_providers(fleet, now, &[aws]));
+    let down = run.evaluate_during(1_000, 1_000, |fleet, now| crate::support::dead_providers(fleet, now, &[aws]));
     assert_eq!(down.providers[aws.at()], (Health::Down, at(1_000)));
-    let waiting = run.lasting(2_000, 6_000, crate::support::all_well);
+    let waiting = run.evaluate_during(2_000, 6_000, crate::support::all_healthy);
     assert_eq!(waiting.providers[aws.at()], (Health::Down, at(1_000)), "`since` stays");
     assert_eq!(waiting.wake, Some(at(6_500)));
-    let up = run.lasting(6_500, 6_500, crate::support::all_well);
+    let up = run.evaluate_during(6_500, 6_500, crate::support::all_healthy);
     assert_eq!(up.providers[aws.at()], (Health::Healthy, at(6_500)));
     assert!(up.endpoints.iter().all(|e| e.health == Health::Healthy));
 }
 
 #[test]
-fn what_the_example_fleet_can_tell() {
+fn example_fleet_can_detect_every_single_outage() {
     let fleet = payroll();
-    let can = tellable(&fleet);
+    let can = detectability(&fleet);
     assert!(can.providers.iter().all(|p| p.1) && can.regions.iter().all(|r| r.1));
     assert_eq!(can.providers[0].2, "6 vantages of 3 providers outside; any 3 of them may be silent");
     let mut alone = fleet.clone();
     let aws = crate::support::provider(&fleet, "aws");
     alone.vantages.retain(|v| fleet.provider_of(v.region) == aws);
-    let can = tellable(&alone);
+    let can = detectability(&alone);
     assert!(!can.providers[0].1 && !can.providers[1].1 && !can.regions[0].1);
     assert_eq!(can.providers[3], (ProviderIx(3), true, "it has no endpoints".to_owned()));
 }
@@ -548,10 +559,10 @@ fn a_larger_fleet_is_probed_from_seven_over_three_providers() {
         let others: BTreeSet<_> = chosen.iter().map(|v| fleet.provider_of(fleet.vantages[v.at()].region)).collect();
         assert!(others.iter().filter(|p| **p != fleet.provider_of(r)).count() >= 3);
     }
-    assert!(tellable(&fleet).providers.iter().all(|p| p.1));
+    assert!(detectability(&fleet).providers.iter().all(|p| p.1));
     let aws = crate::support::provider(&fleet, "aws");
-    let mut run = Run::well(fleet);
-    let j = run.lasting(1_000, 1_500, |fleet, now| crate::support::dead_providers(fleet, now, &[aws]));
+    let mut run = Run::healthy(fleet);
+    let j = run.evaluate_during(1_000, 1_500, |fleet, now| crate::support::dead_providers(fleet, now, &[aws]));
     assert_eq!(j.providers[aws.at()].0, Health::Down);
     assert_eq!(j.providers.iter().filter(|p| p.0 == Health::Down).count(), 1);
 }
@@ -572,12 +583,12 @@ proptest! {
         lie in prop::collection::vec(any_state(), 18),
     ) {
         let fleet = payroll();
-        let world = World {
+        let world = Outage {
             dead: subsets(&clouds(&fleet))[dead].clone(),
             silent: silent.into_iter().map(VantageIx).collect(),
             liar: None,
         };
-        let j = Run::well(fleet.clone()).lasting(1_000, 2_000, |fleet, now| {
+        let j = Run::healthy(fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| {
             let mut view = world.view(fleet, now);
             view.reports[usize::from(liar)] = Some(crate::support::report(fleet, VantageIx(liar), now, |e| lie[e.at()]));
             view
@@ -594,39 +605,39 @@ proptest! {
         votes in prop::collection::vec(any_state(), 8 * 18), early in prop::collection::vec(any_state(), 8 * 18),
         silent in prop::collection::btree_set(0_usize..8, 0..5), later in 0_u64..400,
     ) {
-        let mut run = Run::well(payroll());
+        let mut run = Run::healthy(payroll());
         let mut seen = |votes: &[TargetState], now: u64| {
             let mut view = crate::support::view_of(&run.fleet, at(now), |v, e| votes[v.at() * 18 + e.at()]);
             for s in &silent {
                 view.reports[*s] = None;
             }
-            (run.judge(&view, now), view)
+            (run.evaluate(&view, now), view)
         };
         seen(&early, 1_000);
         let (first, view) = seen(&votes, 1_250);
         let now = first.wake.map_or(1_250 + later, |w| (w.since(at(0)).0 - 1).min(1_250 + later));
-        let again = run.judge(&view, now);
+        let again = run.evaluate(&view, now);
         prop_assert_eq!(&first.endpoints, &again.endpoints);
         prop_assert_eq!(&first.regions, &again.regions);
         prop_assert_eq!(&first.providers, &again.providers);
         prop_assert_eq!(&first.recent_downs, &again.recent_downs);
-        prop_assert_eq!(&first.doubted, &again.doubted);
+        prop_assert_eq!(&first.held_services, &again.held_services);
         prop_assert_eq!(first.wake, again.wake);
     }
 
     /// Without a quorum the verdict is Unknown. It never flips, and nothing is removed.
     #[test]
     fn unknown_holds(a in 0_usize..8, b in 0_usize..8, state in any_state()) {
-        let mut run = Run::well(payroll());
+        let mut run = Run::healthy(payroll());
         let mut view = crate::support::view_of(&run.fleet, at(1_000), |_, _| state);
         for s in (0..8).filter(|s| *s != a && *s != b) {
             view.reports[s] = None;
         }
-        let j = run.judge(&view, 1_000);
+        let j = run.evaluate(&view, 1_000);
         // The few remaining voters may keep a responding endpoint Healthy, but cannot mark anything unhealthy.
         let answers = matches!(state, TargetState::Ok | TargetState::Slow | TargetState::UserPath);
         prop_assert!(answers || j.endpoints.iter().all(|e| e.health == Health::Unknown));
         prop_assert!(j.endpoints.iter().all(|e| matches!(e.health, Health::Healthy | Health::Unknown)));
-        prop_assert!(j.all_down.is_empty() && j.doubted.is_empty() && j.recent_downs.is_empty());
+        prop_assert!(j.all_down.is_empty() && j.held_services.is_empty() && j.recent_downs.is_empty());
     }
 }

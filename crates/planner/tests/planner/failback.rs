@@ -37,19 +37,19 @@ fn missing(w: &World, then: &[Vec<Weight>]) -> Vec<String> {
 }
 
 /// The shipped fleet with the demo's timings.
-fn brisk() -> World {
+fn fast_world() -> World {
     let mut fleet = shipped();
-    fleet.rules.min_residency = Millis(20_000);
+    fleet.rules.min_dwell = Millis(20_000);
     World::settled(fleet)
 }
 
 #[test]
-fn the_old_shares_stand_again_after_an_outage_under_raised_demand() {
+fn shares_are_restored_after_an_outage_under_raised_demand() {
     for percent in [60, 80, 90, 95, 98, 100, 102, 105] {
         for (lowered, repaired) in
             [(4_000, 6_000), (8_000, 20_000), (12_000, 45_000), (30_000, 12_500), (20_000, 33_000)]
         {
-            let mut w = brisk();
+            let mut w = fast_world();
             let then = weights(&w);
             raise(&mut w, percent);
             w.run(4_000);
@@ -76,14 +76,14 @@ fn the_old_shares_stand_again_after_an_outage_under_raised_demand() {
 /// After random outages, demand changes, drains and server restarts, the earlier shares are restored once everything is
 /// healthy and has settled.
 #[test]
-fn whatever_happened_the_old_shares_stand_again() {
+fn shares_are_restored_after_any_sequence_of_events() {
     let config = Config { cases: 64, failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
-    let deeds = prop::collection::vec((0_u8..8, any::<u8>(), 500_u64..20_000), 1..12);
-    let story = |deeds: Vec<(u8, u8, u64)>| {
-        let mut w = brisk();
+    let actions = prop::collection::vec((0_u8..8, any::<u8>(), 500_u64..20_000), 1..12);
+    let scenario = |actions: Vec<(u8, u8, u64)>| {
+        let mut w = fast_world();
         let then = weights(&w);
-        for (id, (what, which, long)) in deeds.into_iter().enumerate() {
+        for (id, (what, which, long)) in actions.into_iter().enumerate() {
             let region = RegionIx::from(usize::from(which) % 9);
             match what {
                 0 => w.kill(["aws", "azure", "gcp"][usize::from(which) % 3]),
@@ -104,13 +104,13 @@ fn whatever_happened_the_old_shares_stand_again() {
         let missing = missing(&w, &then);
         if missing.is_empty() { Ok(()) } else { Err(TestCaseError::fail(format!("{missing:#?}"))) }
     };
-    runner.run(&deeds, story).unwrap();
+    runner.run(&actions, scenario).unwrap();
 }
 
 #[test]
-fn a_restart_in_mid_failback_changes_nothing_about_its_end() {
+fn restart_during_failback_does_not_change_the_outcome() {
     let mut fleet = shipped();
-    fleet.rules.min_residency = Millis(20_000);
+    fleet.rules.min_dwell = Millis(20_000);
     // Make the price difference so small that a return would not pay off by itself.
     for region in &mut fleet.regions {
         region.cost_per_million.0 += 10_000;

@@ -12,34 +12,34 @@ const AWS: &str = "aws/eu-central-1";
 /// The example fleet with this many endpoints per region.
 fn fleet(endpoints: usize) -> Fleet {
     let mut fleet = payroll();
-    for place in fleet.endpoints.clone().into_iter().step_by(2) {
+    for location in fleet.endpoints.clone().into_iter().step_by(2) {
         fleet.endpoints.extend((2..endpoints).map(|i| Endpoint {
-            name: name(&format!("{}-more-{i}", place.name)),
-            host: format!("{}{i}", place.host),
-            ..place.clone()
+            name: name(&format!("{}-more-{i}", location.name)),
+            host: format!("{}{i}", location.host),
+            ..location.clone()
         }));
     }
     fleet
 }
 
 /// The statistics of three edges for a region, from each edge's (requests, failures).
-fn row(fleet: &Fleet, place: &str, edges: [(u64, u64); 3]) -> Traffic {
-    let rate = |(issued, errors): &(u64, u64)| Traffic::rate(*issued, *errors);
+fn row(fleet: &Fleet, location: &str, edges: [(u64, u64); 3]) -> TrafficStats {
+    let rate = |(issued, errors): &(u64, u64)| TrafficStats::rate(*issued, *errors);
     let count = |of: &dyn Fn(Bps) -> bool| edges.iter().filter(|e| e.0 > 0 && of(rate(e))).count() as u32;
-    Traffic {
+    TrafficStats {
         service: ServiceIx(0),
-        region: region(fleet, place),
+        region: region(fleet, location),
         group: group(fleet, "edge-de"),
         edges: count(&|_| true),
-        erring: count(&|r| r >= Traffic::ERRING && r < Traffic::FAILING),
-        failing: count(&|r| r >= Traffic::FAILING),
-        answered: count(&|r| r < Traffic::FAILING),
+        degraded: count(&|r| r >= TrafficStats::DEGRADED_RATE && r < TrafficStats::FAILING_RATE),
+        failing: count(&|r| r >= TrafficStats::FAILING_RATE),
+        succeeding: count(&|r| r < TrafficStats::FAILING_RATE),
         issued: edges.iter().map(|e| e.0).sum(),
         errors: edges.iter().map(|e| e.1).sum(),
         slow: 0,
         slow_requests: 0,
-        slow_took: Millis(0),
-        slow_usual: Millis(0),
+        slow_duration: Millis(0),
+        slow_baseline: Millis(0),
     }
 }
 
@@ -57,24 +57,24 @@ fn health(w: &World, endpoint: EndpointIx) -> Health {
 }
 
 /// Asserts that the weights and all region and provider verdicts are unchanged by an outlier.
-fn assert_place_stays(w: &World, before: &Plan) {
+fn assert_region_unchanged(w: &World, before: &Plan) {
     assert_eq!(w.plan().splits, before.splits);
-    assert!(w.state.blamed.is_empty());
+    assert!(w.state.passive_failures.is_empty());
     assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 == Health::Healthy), "{:?}", w.state.regions);
 }
 
 #[test]
-fn who_is_left_out_alone() {
-    let well = [(300, 0); 3];
+fn endpoint_is_ejected_only_when_clearly_worse_than_siblings() {
+    let healthy = [(300, 0); 3];
     let cases = [
-        ("503 to everything", [(100, 100); 3], well, Health::Down),
-        ("ejected after three", [(3, 3); 3], well, Health::Down),
-        ("a third fails", [(100, 30); 3], well, Health::Degraded),
-        ("four per cent", [(100, 4); 3], well, Health::Healthy),
-        ("chance", [(10, 1), (10, 1), (10, 2)], well, Health::Healthy),
-        ("one edge of three", [(100, 60), (100, 0), (100, 0)], well, Health::Healthy),
-        ("one edge alone", [(100, 100), (0, 0), (0, 0)], well, Health::Healthy),
-        ("two edges", [(100, 100), (100, 100), (0, 0)], well, Health::Down),
+        ("503 to everything", [(100, 100); 3], healthy, Health::Down),
+        ("ejected after three", [(3, 3); 3], healthy, Health::Down),
+        ("a third fails", [(100, 30); 3], healthy, Health::Degraded),
+        ("four per cent", [(100, 4); 3], healthy, Health::Healthy),
+        ("chance", [(10, 1), (10, 1), (10, 2)], healthy, Health::Healthy),
+        ("one edge of three", [(100, 60), (100, 0), (100, 0)], healthy, Health::Healthy),
+        ("one edge alone", [(100, 100), (0, 0), (0, 0)], healthy, Health::Healthy),
+        ("two edges", [(100, 100), (100, 100), (0, 0)], healthy, Health::Down),
         ("its siblings have errors too", [(100, 30); 3], [(300, 30); 3], Health::Degraded),
         ("nobody measured its siblings", [(100, 100); 3], [(0, 0); 3], Health::Healthy),
     ];
@@ -87,35 +87,39 @@ fn who_is_left_out_alone() {
         assert_eq!(health(&w, endpoint), expected, "{what}");
         if siblings[0].1 > 0 {
             // The failure is then attributed to the region.
-            assert_eq!((w.state.outliers.len(), w.state.blamed.len()), (0, 1), "{what}");
+            assert_eq!((w.state.outliers.len(), w.state.passive_failures.len()), (0, 1), "{what}");
             continue;
         }
-        assert_eq!(w.plan().endpoints_out, if expected == Health::Healthy { vec![] } else { vec![endpoint] }, "{what}");
-        assert_place_stays(&w, &before);
+        assert_eq!(
+            w.plan().excluded_endpoints,
+            if expected == Health::Healthy { vec![] } else { vec![endpoint] },
+            "{what}"
+        );
+        assert_region_unchanged(&w, &before);
     }
 }
 
 #[test]
-fn it_says_who_and_why() {
+fn ejection_is_reported_with_its_evidence() {
     let mut w = World::settled(fleet(4));
     let endpoint = measure(&mut w, 1, [(100, 30); 3], [(300, 0); 3]);
     let verdicts = w.tick(500).verdicts.clone();
     let found = why::findings(&w.state, &w.fleet);
     let of = &w.fleet.endpoints[endpoint.at()].name;
     assert_eq!(
-        (found.len(), found[0].kind, found[0].name.as_str(), found[0].word),
+        (found.len(), found[0].kind, found[0].name.as_str(), found[0].status),
         (1, "endpoint", of.as_str(), "erring")
     );
-    let verdict = verdicts.iter().find(|v| v.accused == Accused::Endpoint(endpoint)).unwrap();
-    let told = verdict.evidence(&w.fleet, &found);
-    assert!(told.starts_with("it is erring: 3 of 3 edges see 30 % of their requests fail there"), "{told}");
-    let sibling = Accused::Endpoint(endpoints_in(&w.fleet, region(&w.fleet, AWS))[0]);
-    let verdict = verdicts.iter().find(|v| v.accused == sibling).unwrap();
+    let verdict = verdicts.iter().find(|v| v.subject == Subject::Endpoint(endpoint)).unwrap();
+    let evidence = verdict.evidence(&w.fleet, &found);
+    assert!(evidence.starts_with("it is erring: 3 of 3 edges see 30 % of their requests fail there"), "{evidence}");
+    let sibling = Subject::Endpoint(endpoints_in(&w.fleet, region(&w.fleet, AWS))[0]);
+    let verdict = verdicts.iter().find(|v| v.subject == sibling).unwrap();
     assert!(!verdict.evidence(&w.fleet, &found).contains("erring"));
 }
 
 #[test]
-fn it_is_tried_again_after_a_minute_and_later_each_time() {
+fn ejection_lasts_a_minute_and_doubles_on_relapse() {
     for failed in [30, 100] {
         let mut w = World::settled(fleet(4));
         w.run(30_000);
@@ -125,10 +129,10 @@ fn it_is_tried_again_after_a_minute_and_later_each_time() {
             w.tick(500);
             let start = w.clock;
             w.endpoints.clear();
-            while !w.plan().endpoints_out.is_empty() {
-                assert_eq!(w.plan().endpoints_out, [endpoint]);
+            while !w.plan().excluded_endpoints.is_empty() {
+                assert_eq!(w.plan().excluded_endpoints, [endpoint]);
                 w.tick(500);
-                assert_place_stays(&w, &before);
+                assert_region_unchanged(&w, &before);
                 assert!(w.clock < start + 500_000);
             }
             let took = w.clock - start;
@@ -143,43 +147,43 @@ fn it_is_tried_again_after_a_minute_and_later_each_time() {
 }
 
 #[test]
-fn two_of_four_are_left_and_the_third_is_the_place() {
+fn at_most_two_of_four_endpoints_are_ejected() {
     let mut w = World::settled(fleet(4));
-    let well = [(300, 0); 3];
-    let first = measure(&mut w, 0, [(100, 30); 3], well);
-    let second = measure(&mut w, 1, [(100, 100); 3], well);
+    let healthy = [(300, 0); 3];
+    let first = measure(&mut w, 0, [(100, 30); 3], healthy);
+    let second = measure(&mut w, 1, [(100, 100); 3], healthy);
     w.tick(500);
-    assert_eq!(w.plan().endpoints_out, [first, second]);
+    assert_eq!(w.plan().excluded_endpoints, [first, second]);
     w.endpoints.clear();
-    let third = measure(&mut w, 2, [(100, 100); 3], well);
+    let third = measure(&mut w, 2, [(100, 100); 3], healthy);
     w.tick(500);
-    assert_eq!(w.plan().endpoints_out, [first, second]);
+    assert_eq!(w.plan().excluded_endpoints, [first, second]);
     assert_eq!(health(&w, third), Health::Healthy);
 }
 
 /// An endpoint with intermittent errors is better than none.
 #[test]
-fn it_serves_again_when_its_siblings_are_dead() {
+fn outlier_serves_again_when_its_siblings_are_dead() {
     let mut w = World::settled(fleet(2));
     let endpoint = measure(&mut w, 0, [(100, 30); 3], [(300, 0); 3]);
     w.tick(500);
-    assert_eq!(w.plan().endpoints_out, [endpoint]);
+    assert_eq!(w.plan().excluded_endpoints, [endpoint]);
     w.endpoints.clear();
     let sibling = endpoints_in(&w.fleet, region(&w.fleet, AWS))[1];
     for _ in 0..6 {
-        assert!(w.look(500, |e| e == sibling.at()).is_empty());
-        assert!(!w.plan().endpoints_out.contains(&endpoint) || !w.plan().endpoints_out.contains(&sibling));
+        assert!(w.tick_failing(500, |e| e == sibling.at()).is_empty());
+        assert!(!w.plan().excluded_endpoints.contains(&endpoint) || !w.plan().excluded_endpoints.contains(&sibling));
     }
-    assert_eq!((w.plan().endpoints_out.as_slice(), health(&w, endpoint)), (&[sibling][..], Health::Healthy));
+    assert_eq!((w.plan().excluded_endpoints.as_slice(), health(&w, endpoint)), (&[sibling][..], Health::Healthy));
 }
 
 #[test]
-fn what_the_probers_see_too_is_back_when_they_see_it_well() {
+fn outlier_also_seen_by_probers_returns_when_they_see_it_healthy() {
     let mut w = World::settled(fleet(4));
     let endpoint = measure(&mut w, 1, [(100, 100); 3], [(300, 0); 3]);
-    assert!(w.look(500, |e| e == endpoint.at()).is_empty());
+    assert!(w.tick_failing(500, |e| e == endpoint.at()).is_empty());
     w.endpoints.clear();
-    assert!(w.look(500, |e| e == endpoint.at()).is_empty());
+    assert!(w.tick_failing(500, |e| e == endpoint.at()).is_empty());
     assert!(w.state.outliers.is_empty() && health(&w, endpoint) == Health::Down);
     let start = w.clock;
     while health(&w, endpoint) == Health::Down {
@@ -217,17 +221,17 @@ proptest! {
             };
             w.endpoints = rows.iter().map(one).filter(|r| r.traffic.edges > 0).collect();
             let before = w.state.outliers.clone();
-            let faults = w.look(gap, |e| dead.iter().any(|d| own[*d].at() == e));
+            let faults = w.tick_failing(gap, |e| dead.iter().any(|d| own[*d].at() == e));
             prop_assert!(faults.is_empty(), "{:?}", faults);
-            let stood = |o: &Outlier| before.iter().any(|b| b.endpoint == o.endpoint && b.blame.health == o.blame.health);
-            for o in w.state.outliers.iter().filter(|o| o.stands() && !stood(o)) {
+            let stood = |o: &Outlier| before.iter().any(|b| b.endpoint == o.endpoint && b.failure.health == o.failure.health);
+            for o in w.state.outliers.iter().filter(|o| o.is_ejected() && !stood(o)) {
                 let t = w.endpoints.iter().find(|e| e.endpoint == o.endpoint).unwrap().traffic;
-                let say = t.failing + if o.blame.health == Health::Down { 0 } else { t.erring };
+                let say = t.failing + if o.failure.health == Health::Down { 0 } else { t.degraded };
                 prop_assert!(t.edges >= 2 && say * 2 > t.edges && t.errors >= 5, "{:?}", t);
                 prop_assert!(rest.edges > 0 && rest.errors * 20 < rest.issued, "{:?}", rest);
                 prop_assert!(t.errors * rest.issued > 2 * rest.errors * t.issued, "{:?} {:?}", t, rest);
             }
-            let left = w.state.outliers.iter().filter(|o| o.stands()).count();
+            let left = w.state.outliers.iter().filter(|o| o.is_ejected()).count();
             prop_assert!(left <= 2, "{left} of four");
             let (input, output) = w.last.clone().unwrap();
             let again = tidegate_planner::cycle(&CycleInput { state: output.state.clone(), ..input });

@@ -16,9 +16,9 @@ fn waits(w: &World, class_name: &str, group_name: &str) -> Vec<Reason> {
     w.report().splits.iter().find(|s| (s.class, s.group) == (c, g)).unwrap().waits.clone()
 }
 
-fn brisk() -> World {
+fn fast_world() -> World {
     let mut fleet = payroll();
-    fleet.rules.min_residency = Millis(20_000);
+    fleet.rules.min_dwell = Millis(20_000);
     World::settled(fleet)
 }
 
@@ -29,42 +29,42 @@ fn make_azure_cheap(w: &mut World) {
 }
 
 #[test]
-fn an_endpoint_that_flickers_starves_no_drain() {
-    for (place, elsewhere) in [("gcp/asia-southeast1", true), ("azure/westeurope", false)] {
+fn flapping_endpoint_does_not_starve_a_drain() {
+    for (location, elsewhere) in [("gcp/asia-southeast1", true), ("azure/westeurope", false)] {
         let mut w = World::settled(payroll());
-        let one = endpoints_in(&w.fleet, region(&w.fleet, place))[0].at();
+        let one = endpoints_in(&w.fleet, region(&w.fleet, location))[0].at();
         let look = |w: &mut World| {
             let fails = flickers(w.clock + 250, 8_000);
-            assert_eq!(w.look(250, |e| e == one && fails), []);
+            assert_eq!(w.tick_failing(250, |e| e == one && fails), []);
         };
         (0..80).for_each(|_| look(&mut w));
         w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));
-        let asked = w.clock;
+        let requested_at = w.clock;
         let (mut waited, mut began) = (false, None);
-        while w.provider_share("payroll/eu", "edge-de", "aws") > 0 && w.clock < asked + 120_000 {
+        while w.provider_share("payroll/eu", "edge-de", "aws") > 0 && w.clock < requested_at + 120_000 {
             look(&mut w);
-            let said = waits(&w, "payroll/eu", "edge-de");
-            waited |= said.iter().any(|r| matches!(r, Reason::Unsettled { .. }));
+            let reasons = waits(&w, "payroll/eu", "edge-de");
+            waited |= reasons.iter().any(|r| matches!(r, Reason::Unsettled { .. }));
             let moved = w.provider_share("payroll/eu", "edge-de", "aws") < 6_000;
-            began = began.or(moved.then_some(w.clock - asked));
+            began = began.or(moved.then_some(w.clock - requested_at));
         }
         // If its destination is flapping, the drain waits and reports that, but not forever.
-        assert_eq!(waited, !elsewhere, "{place}");
+        assert_eq!(waited, !elsewhere, "{location}");
         let most = if elsewhere { 250 } else { 3 * w.fleet.rules.settle.0 + 250 };
-        assert!(began.is_some_and(|ms| ms <= most), "{place}: began after {began:?}");
-        assert_eq!(w.provider_share("payroll/eu", "edge-de", "aws"), 0, "{place}");
+        assert!(began.is_some_and(|ms| ms <= most), "{location}: began after {began:?}");
+        assert_eq!(w.provider_share("payroll/eu", "edge-de", "aws"), 0, "{location}");
     }
 }
 
 #[test]
-fn a_half_dead_or_flickering_place_elsewhere_stops_no_economic_move() {
+fn unrelated_failing_region_does_not_block_economic_moves() {
     for half_dead in [true, false] {
-        let mut w = brisk();
-        let place = region(&w.fleet, "gcp/asia-southeast1");
-        let third = w.fleet.endpoints[endpoints_in(&w.fleet, place)[0].at()].clone();
+        let mut w = fast_world();
+        let location = region(&w.fleet, "gcp/asia-southeast1");
+        let third = w.fleet.endpoints[endpoints_in(&w.fleet, location)[0].at()].clone();
         w.fleet.endpoints.push(Endpoint { name: name("third"), host: "10.9.9.9".to_owned(), ..third });
         w.run(5_000);
-        let ours = endpoints_in(&w.fleet, place);
+        let ours = endpoints_in(&w.fleet, location);
         let look = |w: &mut World| {
             let fails = flickers(w.clock + 250, 6_000);
             // Two of three endpoints are dead, and so is the region. The third responds throughout.
@@ -72,7 +72,7 @@ fn a_half_dead_or_flickering_place_elsewhere_stops_no_economic_move() {
                 true => ours[..2].iter().any(|o| o.at() == e),
                 false => ours[0].at() == e && fails,
             };
-            assert_eq!(w.look(250, dead), []);
+            assert_eq!(w.tick_failing(250, dead), []);
         };
         (0..40).for_each(|_| look(&mut w));
         make_azure_cheap(&mut w);
@@ -82,8 +82,8 @@ fn a_half_dead_or_flickering_place_elsewhere_stops_no_economic_move() {
 }
 
 #[test]
-fn no_economic_move_goes_where_a_shed_class_might() {
-    let mut w = brisk();
+fn economic_move_avoids_regions_that_a_shed_class_could_use() {
+    let mut w = fast_world();
     let low = class(&w.fleet, "payroll/open");
     w.demand = ["edge-de", "edge-us"].map(|g| (low, group(&w.fleet, g), rps(4_000))).to_vec();
     w.run(10_000);
@@ -100,11 +100,11 @@ fn no_economic_move_goes_where_a_shed_class_might() {
 
 #[test]
 fn all_down_falls_back_to_the_plan_of_the_last_minute() {
-    let mut w = brisk();
+    let mut w = fast_world();
     let one = endpoints_in(&w.fleet, region(&w.fleet, "gcp/asia-southeast1"))[0].at();
     let look = |w: &mut World| {
         let fails = flickers(w.clock + 500, 40_000);
-        assert_eq!(w.look(500, |e| e == one && fails), []);
+        assert_eq!(w.tick_failing(500, |e| e == one && fails), []);
     };
     (0..120).for_each(|_| look(&mut w));
     let old = w.split("payroll/eu", "edge-de").weights.clone();
@@ -117,18 +117,18 @@ fn all_down_falls_back_to_the_plan_of_the_last_minute() {
     let fleet = w.fleet.clone();
     let first = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == aws;
     for t in 0..60 {
-        assert_eq!(w.look(500, |e| t >= 20 || first(e)), []);
+        assert_eq!(w.tick_failing(500, |e| t >= 20 || first(e)), []);
     }
     assert_eq!(w.split("payroll/eu", "edge-de").weights, then);
 }
 
 #[test]
-fn as_many_regions_serve_again_as_the_assertion_asks() {
+fn raising_minimum_regions_spreads_the_traffic() {
     let mut fleet = two_services();
-    fleet.rules.min_regions_on = 1;
+    fleet.rules.min_serving_regions = 1;
     let mut w = World::settled(fleet);
     assert_eq!(w.split("a/eu", "edge-de").weights.len(), 1);
-    w.fleet.rules.min_regions_on = 2;
+    w.fleet.rules.min_serving_regions = 2;
     w.run(60_000);
     assert_eq!(w.split("a/eu", "edge-de").weights.len(), 2);
     assert_eq!(waits(&w, "a/eu", "edge-de"), []);
@@ -140,14 +140,14 @@ fn a_restore_returns_where_only_economic_moves_are_denied() {
     for ((_, _, kind), answer) in &mut w.mask.answers {
         answer.allow = *kind != MoveKind::Economic;
     }
-    let place = Scope::Region(region(&w.fleet, "aws/eu-central-1"));
-    w.drain(1, place);
+    let location = Scope::Region(region(&w.fleet, "aws/eu-central-1"));
+    w.drain(1, location);
     w.run(60_000);
     assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 0);
     w.intents.drains.clear();
     w.run(60_000);
     assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 0, "it may not return without a restore");
-    w.intents.restores.push(Restore { scope: place, service: None, at: w.wall() });
+    w.intents.restores.push(Restore { scope: location, service: None, at: w.wall() });
     w.run(60_000);
     assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 10_000);
 }
@@ -155,7 +155,7 @@ fn a_restore_returns_where_only_economic_moves_are_denied() {
 /// A provider's share excludes the load that is leaving it. Its other regions take that load, and while they have
 /// headroom no other provider exceeds the class's limit.
 #[test]
-fn what_leaves_a_gray_region_may_stay_with_its_provider() {
+fn load_leaving_a_gray_region_may_stay_with_its_provider() {
     let mut w = World::settled(payroll());
     let gray = region(&w.fleet, "aws/us-east-1");
     let most = |w: &World| {

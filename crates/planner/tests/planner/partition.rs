@@ -8,7 +8,7 @@ use tidegate_planner::cycle;
 const WEEK: u64 = 7 * 86_400_000;
 
 /// The names of the probers found to be partitioned, given how many milliseconds ago each was lost.
-fn cut(w: &mut World, lost: &[(&str, u64)]) -> Vec<String> {
+fn partitioned(w: &mut World, lost: &[(&str, u64)]) -> Vec<String> {
     let mut input = w.input();
     let member = |(name, ago): &(&str, u64)| LostMember {
         vantage: vantage(&w.fleet, name),
@@ -26,7 +26,7 @@ fn cut(w: &mut World, lost: &[(&str, u64)]) -> Vec<String> {
 type Lost<'a> = &'a [(&'a str, u64)];
 
 #[test]
-fn who_is_lost_one_by_one_is_no_cut() {
+fn probers_lost_one_by_one_are_not_a_partition() {
     let nobody: [&str; 0] = [];
     let cases: [(Lost<'_>, &[&str]); 5] = [
         (&[("aws-1", 2_000)], &nobody),
@@ -40,19 +40,19 @@ fn who_is_lost_one_by_one_is_no_cut() {
         w.run(20_000);
         w.clock += 2 * WEEK;
         w.run(20_000);
-        assert_eq!(cut(&mut w, lost), expected, "{lost:?}");
+        assert_eq!(partitioned(&mut w, lost), expected, "{lost:?}");
     }
 }
 
 /// A partition lasts as long as two of its probers are still lost. A prober that dies later is not part of it.
 #[test]
-fn a_cut_lasts_as_long_as_it_does() {
+fn partition_lasts_while_two_of_its_probers_are_lost() {
     let mut w = World::settled(payroll());
     w.run(20_000);
-    assert_eq!(cut(&mut w, &[("aws-1", 2_000), ("gcp-1", 2_000)]).len(), 2);
+    assert_eq!(partitioned(&mut w, &[("aws-1", 2_000), ("gcp-1", 2_000)]).len(), 2);
     w.run(60_000);
     w.state.partition =
         Some(Partition { since: at(0), lost: vec![vantage(&w.fleet, "aws-1"), vantage(&w.fleet, "gcp-1")] });
-    assert_eq!(cut(&mut w, &[("aws-1", 62_000), ("gcp-1", 62_000), ("azure-1", 2_000)]), ["aws-1", "gcp-1"]);
-    assert!(cut(&mut w, &[("aws-1", 62_000), ("azure-1", 2_000)]).is_empty());
+    assert_eq!(partitioned(&mut w, &[("aws-1", 62_000), ("gcp-1", 62_000), ("azure-1", 2_000)]), ["aws-1", "gcp-1"]);
+    assert!(partitioned(&mut w, &[("aws-1", 62_000), ("azure-1", 2_000)]).is_empty());
 }

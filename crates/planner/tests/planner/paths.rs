@@ -7,9 +7,9 @@ use tidegate_domain::*;
 use tidegate_planner::{health, why};
 
 /// Makes a region unreachable for these probers.
-fn blind(w: &mut World, who: &[&str], place: &str) {
-    let r = region(&w.fleet, place);
-    w.blind = who.iter().map(|v| (vantage(&w.fleet, v), r)).collect();
+fn blind(w: &mut World, probers: &[&str], location: &str) {
+    let r = region(&w.fleet, location);
+    w.blind = probers.iter().map(|v| (vantage(&w.fleet, v), r)).collect();
 }
 
 fn shares(w: &World, group_name: &str) -> Vec<Vec<Weight>> {
@@ -18,10 +18,10 @@ fn shares(w: &World, group_name: &str) -> Vec<Vec<Weight>> {
 }
 
 #[test]
-fn who_stands_near_whom() {
+fn near_probers_are_chosen_by_jurisdiction_then_area() {
     let mut fleet = payroll();
     let names = |fleet: &Fleet, g: &str| -> Vec<String> {
-        let near = health::near(fleet, group(fleet, g));
+        let near = health::probers_near(fleet, group(fleet, g));
         near.iter().map(|v| fleet.vantages[v.at()].name.to_string()).collect()
     };
     assert_eq!(names(&fleet, "edge-de"), ["aws-1", "outside-1", "outside-2"]);
@@ -45,21 +45,22 @@ fn only_the_clients_of_that_side_move_and_in_one_step() {
     assert_eq!(shares(&w, "edge-us"), others);
     let (r, state) = (region(&w.fleet, "aws/eu-central-1"), &w.last.as_ref().unwrap().1.state);
     assert_eq!(state.regions[r.at()].0, Health::Healthy, "there is no global verdict");
-    let text = "not reached from here: 2 of 2 probers near these clients see it failing, 5 of 5 elsewhere see it healthy";
+    let text =
+        "not reached from here: 2 of 2 probers near these clients see it failing, 5 of 5 elsewhere see it healthy";
     let eu = w.report().moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
-    assert_eq!((eu.kind, why::sentence(&eu.cause, &w.fleet).as_str()), (MoveKind::Safety, text));
+    assert_eq!((eu.kind, why::reason_message(&eu.cause, &w.fleet).as_str()), (MoveKind::Safety, text));
     let found: Vec<String> = why::findings(state, &w.fleet).into_iter().map(|f| f.name).collect();
     assert_eq!(found, ["from edge-de to aws/eu-central-1", "from outside to aws/eu-central-1"]);
     // The plan stays stable while the failure lasts.
-    let stood = w.plan().clone();
+    let original = w.plan().clone();
     w.run(30_000);
-    assert_eq!(*w.plan(), stood);
+    assert_eq!(*w.plan(), original);
 }
 
 #[test]
-fn it_is_over_slowly_and_the_weight_comes_back_by_the_ramp() {
+fn path_failure_ends_after_recovery_delay_and_weight_ramps_back() {
     let mut fleet = payroll();
-    fleet.rules.min_residency = Millis(20_000);
+    fleet.rules.min_dwell = Millis(20_000);
     let mut w = World::settled(fleet);
     w.run(30_000);
     let before = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
@@ -67,35 +68,35 @@ fn it_is_over_slowly_and_the_weight_comes_back_by_the_ramp() {
     w.run(5_000);
     w.blind.clear();
     w.tick(500);
-    let well = w.clock;
+    let healthy = w.clock;
     assert!(!w.state.paths.is_empty());
     let mut most = 0;
-    while w.clock < well + 120_000 {
+    while w.clock < healthy + 120_000 {
         let was = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
         w.tick(500);
         let is = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
         most = most.max(is.saturating_sub(was));
-        assert_eq!(w.state.paths.is_empty(), w.clock >= well + 4_500, "{} ms", w.clock - well);
-        assert!(is == 0 || w.clock >= well + 4_500);
+        assert_eq!(w.state.paths.is_empty(), w.clock >= healthy + 4_500, "{} ms", w.clock - healthy);
+        assert!(is == 0 || w.clock >= healthy + 4_500);
     }
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), before);
     assert!(most <= 3_400, "a ramp, by the share cap: {most}");
 }
 
 #[test]
-fn what_is_no_path_failure() {
+fn too_few_near_probers_move_no_traffic() {
     let rows: [(&str, &[&str]); 4] = [
         ("one prober near", &["outside-1"]),
         ("one near and one far", &["outside-1", "gcp-1"]),
         ("a cloud's probers that are few near any clients", &["azure-1", "azure-2"]),
         ("nobody", &[]),
     ];
-    for (what, who) in rows {
+    for (what, probers) in rows {
         let mut w = World::settled(payroll());
-        let stood = w.plan().clone();
-        blind(&mut w, who, "aws/eu-central-1");
+        let original = w.plan().clone();
+        blind(&mut w, probers, "aws/eu-central-1");
         w.run(5_000);
-        assert_eq!(*w.plan(), stood, "{what}");
+        assert_eq!(*w.plan(), original, "{what}");
     }
     // A failure from one cloud is reported, but moves no traffic.
     let mut w = World::settled(payroll());
@@ -107,20 +108,20 @@ fn what_is_no_path_failure() {
 #[test]
 fn a_side_that_reaches_nothing_moves_nothing() {
     let mut w = World::settled(payroll());
-    let stood = w.plan().clone();
-    let near = health::near(&w.fleet, group(&w.fleet, "edge-de"));
+    let original = w.plan().clone();
+    let near = health::probers_near(&w.fleet, group(&w.fleet, "edge-de"));
     // Too few regions for the probers to be excluded, but every region of the class is unreachable.
-    let places = ["aws/eu-central-1", "azure/westeurope", "gcp/europe-west4", "gcp/europe-west1"];
-    w.blind = places.iter().flat_map(|p| near.iter().map(|v| (*v, region(&w.fleet, p)))).collect();
+    let locations = ["aws/eu-central-1", "azure/westeurope", "gcp/europe-west4", "gcp/europe-west1"];
+    w.blind = locations.iter().flat_map(|p| near.iter().map(|v| (*v, region(&w.fleet, p)))).collect();
     w.run(5_000);
     let eu = |p: &Plan| p.splits.iter().find(|s| w.fleet.class_name(s.class) == "payroll/eu").cloned();
-    assert_eq!(eu(w.plan()), eu(&stood));
+    assert_eq!(eu(w.plan()), eu(&original));
 }
 
 #[test]
-fn the_linter_wants_what_the_planner_does() {
+fn linter_rejects_weight_on_an_unreachable_region() {
     let mut w = World::settled(payroll());
-    let stood = w.state.plan.clone();
+    let original = w.state.plan.clone();
     blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
     w.planner = |input| {
         let mut output = tidegate_planner::cycle(input);
@@ -128,9 +129,12 @@ fn the_linter_wants_what_the_planner_does() {
         output.report.moves.clear();
         output
     };
-    let faults = w.try_tick(500);
-    assert_eq!(w.state.plan, stood);
-    assert!(faults.iter().any(|f| f.what.contains("is unreachable from this group but has weight")), "{faults:#?}");
+    let violations = w.try_tick(500);
+    assert_eq!(w.state.plan, original);
+    assert!(
+        violations.iter().any(|f| f.message.contains("is unreachable from this group but has weight")),
+        "{violations:#?}"
+    );
 }
 
 proptest! {
@@ -153,7 +157,7 @@ proptest! {
             let blind = |v: VantageIx, r: RegionIx| w.blind.contains(&(v, r));
             for path in output.state.paths.iter().filter(|p| p.since == input.now) {
                 let near = match path.from {
-                    PathFrom::Group(g) => health::near(&w.fleet, g),
+                    PathFrom::Group(g) => health::probers_near(&w.fleet, g),
                     PathFrom::Provider(p) => (0..8).map(VantageIx)
                         .filter(|v| w.fleet.provider_of(w.fleet.vantages[v.at()].region) == p).collect(),
                 };
@@ -166,7 +170,7 @@ proptest! {
                 prop_assert!(output.state.regions[path.to.at()].0 != Health::Down);
             }
             // Only the splits on the failing side lose weight.
-            for m in output.report.moves.iter().filter(|m| matches!(m.cause, Reason::NotReached { .. })) {
+            for m in output.report.moves.iter().filter(|m| matches!(m.cause, Reason::Unreachable { .. })) {
                 let side = output.state.paths.iter().any(|p| p.from == PathFrom::Group(m.group));
                 prop_assert!(side, "{m:?}");
             }
@@ -176,18 +180,19 @@ proptest! {
 
 /// After an outage, probers see a region recover one after another, and those near some clients may be the last.
 #[test]
-fn a_place_that_comes_back_is_no_failed_path() {
+fn recovering_region_is_not_a_path_failure() {
     for late_ms in [500, 1_500, 3_000] {
         let mut w = World::settled(payroll());
-        let place = region(&w.fleet, "azure/westeurope");
-        let near: Vec<usize> = health::near(&w.fleet, group(&w.fleet, "edge-de")).iter().map(|v| v.at()).collect();
-        let inside: Vec<bool> = w.fleet.endpoints.iter().map(|e| e.region == place).collect();
+        let location = region(&w.fleet, "azure/westeurope");
+        let near: Vec<usize> =
+            health::probers_near(&w.fleet, group(&w.fleet, "edge-de")).iter().map(|v| v.at()).collect();
+        let inside: Vec<bool> = w.fleet.endpoints.iter().map(|e| e.region == location).collect();
         for _ in 0..50 {
-            assert_eq!(w.look(100, |e| inside[e]), []);
+            assert_eq!(w.tick_failing(100, |e| inside[e]), []);
         }
         for t in 0..200 {
             let late = |v: usize| near.contains(&v) && t * 100 < late_ms;
-            assert_eq!(w.look_apart(100, |v, e| inside[e] && late(v)), []);
+            assert_eq!(w.tick_failing_per_prober(100, |v, e| inside[e] && late(v)), []);
             let paths = &w.last.as_ref().unwrap().1.state.paths;
             assert!(paths.is_empty(), "{late_ms} ms late, {} ms after the return: {paths:?}", t * 100);
         }
@@ -195,44 +200,49 @@ fn a_place_that_comes_back_is_no_failed_path() {
 }
 
 /// Statistics in which a group's edges see `per_mille` of their requests fail in Frankfurt, and none in Amsterdam.
-fn failing_requests(fleet: &Fleet, per_mille: u64) -> Vec<Traffic> {
-    let row = |place: &str, errors: u64| Traffic {
+fn failing_requests(fleet: &Fleet, per_mille: u64) -> Vec<TrafficStats> {
+    let row = |location: &str, errors: u64| TrafficStats {
         service: ServiceIx(0),
-        region: region(fleet, place),
+        region: region(fleet, location),
         group: group(fleet, "edge-de"),
         edges: 3,
-        erring: if errors > 0 && errors < 1_500 { 3 } else { 0 },
+        degraded: if errors > 0 && errors < 1_500 { 3 } else { 0 },
         failing: if errors >= 1_500 { 3 } else { 0 },
-        answered: if errors < 1_500 { 3 } else { 0 },
+        succeeding: if errors < 1_500 { 3 } else { 0 },
         issued: 3_000,
         errors,
         slow: 0,
         slow_requests: 0,
-        slow_took: Millis(0),
-        slow_usual: Millis(0),
+        slow_duration: Millis(0),
+        slow_baseline: Millis(0),
     };
     vec![row("aws/eu-central-1", 3 * per_mille), row("azure/westeurope", 0)]
 }
 
 /// Errors from a group that cannot reach a region must not count against it, since it serves other groups well.
 #[test]
-fn requests_of_a_group_that_does_not_reach_a_place_are_no_blame() {
+fn errors_from_a_group_with_a_failed_path_cause_no_passive_failure() {
     let mut w = World::settled(payroll());
-    let (place, us) = (region(&w.fleet, "aws/eu-central-1"), shares(&w, "edge-us"));
+    let (location, us) = (region(&w.fleet, "aws/eu-central-1"), shares(&w, "edge-us"));
     blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
     w.tick(500);
     w.traffic = failing_requests(&w.fleet, 1_000);
     for _ in 0..20 {
         w.tick(500);
         let state = &w.last.as_ref().unwrap().1.state;
-        assert_eq!((state.blamed.as_slice(), state.regions[place.at()].0), (&[][..], Health::Healthy));
+        assert_eq!((state.passive_failures.as_slice(), state.regions[location.at()].0), (&[][..], Health::Healthy));
     }
     assert_eq!(shares(&w, "edge-us"), us);
     // The path recovers, so the remaining errors now count against the region.
     w.blind.clear();
     w.run(10_000);
     let state = &w.last.as_ref().unwrap().1.state;
-    assert!(state.paths.is_empty() && state.blamed.len() == 1, "{:?} {:?}", state.paths, state.blamed);
+    assert!(
+        state.paths.is_empty() && state.passive_failures.len() == 1,
+        "{:?} {:?}",
+        state.paths,
+        state.passive_failures
+    );
 }
 
 /// Runs the next cycle without new reports from the `silent` vantages. Their last reports stay in the view.
@@ -254,7 +264,7 @@ fn tick_without(w: &mut World, ms: u64, silent: &[&str]) -> (usize, usize) {
 
 /// The probers elsewhere may have just gone silent, in which case the near ones are cut off rather than the region.
 #[test]
-fn a_path_waits_for_the_word_of_those_elsewhere() {
+fn path_failure_waits_for_confirmation_from_elsewhere() {
     let far = ["aws-2", "azure-1", "azure-2", "gcp-1", "gcp-2"];
     let (group_and_cloud, nothing) = ((2, 0), (0, 0));
     let lost = || {
@@ -264,13 +274,13 @@ fn a_path_waits_for_the_word_of_those_elsewhere() {
     };
     // They stay silent until their reports are stale, so nothing is found and nothing moves.
     let mut w = lost();
-    let stood = w.plan().clone();
+    let original = w.plan().clone();
     for ms in (500..=3_000).step_by(500) {
         assert_eq!(tick_without(&mut w, 500, &far), (0, 2), "{ms} ms");
     }
     for _ in 0..10 {
         assert_eq!(tick_without(&mut w, 500, &far), nothing, "stale");
-        assert_eq!(*w.plan(), stood);
+        assert_eq!(*w.plan(), original);
     }
     // Two of five are less than half; three are enough.
     let mut w = lost();
@@ -299,7 +309,7 @@ fn a_path_waits_for_the_word_of_those_elsewhere() {
 
 /// Of the probers elsewhere that have reported since, two thirds from two providers must see it healthy.
 #[test]
-fn a_path_is_confirmed_by_the_electorates_rule_among_those_who_spoke() {
+fn path_failure_is_confirmed_by_a_quorum_of_newer_reports() {
     let near = ["aws-2", "azure-2", "gcp-2"];
     let mut w = World::settled(payroll());
     blind(&mut w, &near, "aws/eu-central-1");
@@ -323,13 +333,16 @@ fn a_path_is_confirmed_by_the_electorates_rule_among_those_who_spoke() {
 #[test]
 fn a_path_is_found_at_once_where_the_edges_already_complain() {
     let mut w = World::settled(payroll());
-    let place = region(&w.fleet, "aws/eu-central-1");
+    let location = region(&w.fleet, "aws/eu-central-1");
     w.traffic = failing_requests(&w.fleet, 52);
     w.tick(500);
-    assert_eq!(w.last.as_ref().unwrap().1.state.regions[place.at()].0, Health::Degraded);
+    assert_eq!(w.last.as_ref().unwrap().1.state.regions[location.at()].0, Health::Degraded);
     blind(&mut w, &["outside-1", "outside-2"], "aws/eu-central-1");
     w.tick(500);
     let paths = &w.last.as_ref().unwrap().1.state.paths;
-    assert!(paths.iter().any(|p| p.from == PathFrom::Group(group(&w.fleet, "edge-de")) && p.to == place), "{paths:?}");
+    assert!(
+        paths.iter().any(|p| p.from == PathFrom::Group(group(&w.fleet, "edge-de")) && p.to == location),
+        "{paths:?}"
+    );
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0);
 }

@@ -5,14 +5,14 @@ use crate::world::World;
 use tidegate_domain::*;
 use tidegate_planner::*;
 
-fn reasons<'a>(w: &'a World, class_name: &str, group_name: &str, place: &str) -> &'a RegionReport {
-    let (c, g, r) = (class(&w.fleet, class_name), group(&w.fleet, group_name), region(&w.fleet, place));
+fn reasons<'a>(w: &'a World, class_name: &str, group_name: &str, location: &str) -> &'a RegionReport {
+    let (c, g, r) = (class(&w.fleet, class_name), group(&w.fleet, group_name), region(&w.fleet, location));
     let split = w.report().splits.iter().find(|s| (s.class, s.group) == (c, g)).unwrap();
     split.regions.iter().find(|x| x.region == r).unwrap()
 }
 
 #[test]
-fn the_first_plan_is_taken_at_once_and_stands() {
+fn first_plan_is_immediate_and_stable() {
     let mut w = World::new(payroll());
     let first = w.tick(500).clone();
     assert!(first.state.plan.is_some());
@@ -51,9 +51,9 @@ fn an_outage_moves_at_once_and_within_the_permitted_set() {
 }
 
 #[test]
-fn recovery_waits_for_residency_and_ramps() {
+fn failback_waits_for_dwell_time_and_ramps() {
     let mut fleet = payroll();
-    fleet.rules.min_residency = Millis(20_000);
+    fleet.rules.min_dwell = Millis(20_000);
     let mut w = World::settled(fleet);
     let before = w.plan().splits.clone();
     w.kill("aws");
@@ -66,8 +66,8 @@ fn recovery_waits_for_residency_and_ramps() {
         let c = class(&w.fleet, "payroll/eu");
         let ours = w.report().moves.iter().filter(|m| m.class == c);
         for m in ours {
-            let said = why::move_sentence(m, &w.fleet);
-            assert!(said.ends_with("aws/eu-central-1 is healthy and may receive traffic again"), "{said}");
+            let message = why::move_message(m, &w.fleet);
+            assert!(message.ends_with("aws/eu-central-1 is healthy and may receive traffic again"), "{message}");
             steps.push((w.clock, m.kind, m.share.get()));
         }
     }
@@ -121,18 +121,18 @@ fn a_drain_that_leaves_nothing_is_refused() {
     w.intents.drains.pop();
     let input = w.input();
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
-    assert!(matches!(refused, Err(DrainRefusal::NoPlaceLeft { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(DrainError::NoRegionLeft { .. })), "{refused:?}");
     // A drain in a freeze window is refused too.
     w.intents.drains.clear();
     let (from, until) = (w.wall(), w.wall() + Millis(60_000));
     w.fleet.rules.freeze.push(FreezeWindow { from, until, reason: "payday".to_owned() });
     let input = w.input();
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
-    assert!(matches!(refused, Err(DrainRefusal::Held { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(DrainError::Held { .. })), "{refused:?}");
 }
 
 #[test]
-fn a_drain_while_nothing_is_known_says_so() {
+fn drain_without_verdicts_is_refused_as_health_unknown() {
     let mut w = World::settled(payroll());
     let drain = w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));
     w.intents.drains.clear();
@@ -141,10 +141,10 @@ fn a_drain_while_nothing_is_known_says_so() {
     input.view.reports.iter_mut().for_each(|r| *r = None);
     w.state = cycle(&input).state;
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now).unwrap_err();
-    assert!(matches!(refused, DrainRefusal::NothingKnown { .. }), "{refused:?}");
-    let words = refused.to_string();
-    assert!(words.contains("known to be healthy") && words.contains("probers"), "{words}");
-    assert!(!words.contains("restore"), "nothing is drained: {words}");
+    assert!(matches!(refused, DrainError::HealthUnknown { .. }), "{refused:?}");
+    let message = refused.to_string();
+    assert!(message.contains("known to be healthy") && message.contains("probers"), "{message}");
+    assert!(!message.contains("restore"), "nothing is drained: {message}");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_drain_that_survivors_cannot_hold_is_refused() {
     w.intents.drains.clear();
     let input = w.input();
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now);
-    assert!(matches!(refused, Err(DrainRefusal::DoesNotFit { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(DrainError::DoesNotFit { .. })), "{refused:?}");
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_cascade_sheds_the_low_class_only() {
 }
 
 #[test]
-fn the_group_s_own_law_counts() {
+fn group_outside_the_permitted_set_is_refused() {
     let w = World::settled(payroll());
     assert_eq!(w.split("payroll/us-ca", "edge-de").serving, Serving::WrongJurisdiction);
     assert!(w.split("payroll/us-ca", "edge-de").weights.is_empty());
@@ -190,7 +190,7 @@ fn the_group_s_own_law_counts() {
 }
 
 #[test]
-fn belgium_for_nothing_never_gets_eu_but_with_leave_does() {
+fn free_region_gets_a_class_only_if_permitted() {
     let mut fleet = payroll();
     let belgium = region(&fleet, "gcp/europe-west1");
     fleet.regions[belgium.at()].cost_per_million = PicoDollars(0);
@@ -213,8 +213,8 @@ fn belgium_for_nothing_never_gets_eu_but_with_leave_does() {
 fn policy_narrows_and_never_freezes_the_others() {
     let mut w = World::new(payroll());
     let eu = class(&w.fleet, "payroll/eu");
-    for ((c, law, _), answer) in &mut w.mask.answers {
-        if *c == eu && law.as_str() == "NL" {
+    for ((c, jurisdiction, _), answer) in &mut w.mask.answers {
+        if *c == eu && jurisdiction.as_str() == "NL" {
             *answer = PolicyAnswer { allow: false, reason: "not there".to_owned() };
         }
     }
@@ -223,8 +223,8 @@ fn policy_narrows_and_never_freezes_the_others() {
     assert!(w.share("payroll/us", "edge-de", "azure/westeurope") > 0);
     w.mask.answers.retain(|(c, _, _), _| *c != eu);
     w.tick(500);
-    assert_eq!(w.split("payroll/eu", "edge-de").serving, Serving::NoPlace);
-    assert!(w.report().alarms.contains(&Alarm::NoPlace { class: eu }));
+    assert_eq!(w.split("payroll/eu", "edge-de").serving, Serving::NoRegion);
+    assert!(w.report().alarms.contains(&Alarm::NoRegion { class: eu }));
 }
 
 #[test]
@@ -242,8 +242,8 @@ fn all_down_keeps_the_weights_from_before() {
         let wrong = view_of(&w.fleet, input.now, |_, _| TargetState::Failing);
         input.view.reports = wrong.reports;
         let output = cycle(&input);
-        let faults = lint::check(&input, &output);
-        assert!(faults.is_empty(), "{faults:#?}");
+        let violations = lint::check(&input, &output);
+        assert!(violations.is_empty(), "{violations:#?}");
         alarmed |= output.report.alarms.iter().any(|a| matches!(a, Alarm::AllDown { .. }));
         w.state = output.state;
         for (now, then) in w.plan().splits.iter().zip(&before) {
@@ -256,7 +256,7 @@ fn all_down_keeps_the_weights_from_before() {
 /// Two clouds are dead and the third has taken over. When the third becomes Unknown, no traffic returns to the dead
 /// ones.
 #[test]
-fn what_is_out_of_sight_keeps_what_it_took_from_the_dead() {
+fn unknown_region_keeps_traffic_taken_from_dead_ones() {
     let mut w = World::settled(payroll());
     w.kill("azure");
     w.kill("gcp");
@@ -288,7 +288,7 @@ fn what_is_out_of_sight_keeps_what_it_took_from_the_dead() {
 }
 
 /// Runs one cycle without any reports, and returns the number of all-down alarms.
-fn blind(w: &mut World) -> usize {
+fn tick_without_reports(w: &mut World) -> usize {
     w.clock += 500;
     let mut input = w.input();
     input.view.reports.iter_mut().for_each(|r| *r = None);
@@ -300,38 +300,38 @@ fn blind(w: &mut World) -> usize {
 }
 
 #[test]
-fn a_fleet_out_of_sight_is_all_down_unless_it_was_never_seen() {
+fn all_unknown_raises_all_down_except_at_start() {
     let mut w = World::new(payroll());
     for _ in 0..20 {
-        assert_eq!(blind(&mut w), 0, "at the first start nothing is known yet");
+        assert_eq!(tick_without_reports(&mut w), 0, "at the first start nothing is known yet");
     }
     w = World::settled(payroll());
     let before = w.plan().splits.clone();
     for _ in 0..20 {
-        assert_eq!(blind(&mut w), w.fleet.classes.len(), "at {}", w.clock);
+        assert_eq!(tick_without_reports(&mut w), w.fleet.classes.len(), "at {}", w.clock);
         assert_eq!(w.plan().splits, before, "unknown holds the weights");
     }
     w.run(10_000);
     assert_eq!(w.report().alarms, []);
     // A restarted server knows the plan, but has no verdicts yet.
     w.restart();
-    assert_eq!(blind(&mut w), 0);
+    assert_eq!(tick_without_reports(&mut w), 0);
     w.run(10_000);
-    assert_eq!(blind(&mut w), w.fleet.classes.len());
+    assert_eq!(tick_without_reports(&mut w), w.fleet.classes.len());
 }
 
 #[test]
-fn a_paused_automation_holds_and_says_so() {
+fn paused_automation_holds_weights_and_reports_why() {
     let mut w = World::settled(payroll());
     let before = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
     w.intents.automation.safety =
-        Switch::Paused { reason: "game day".to_owned(), by: Subject("tester".to_owned()), until: None };
+        AutomationSwitch::Paused { reason: "game day".to_owned(), by: Principal("tester".to_owned()), until: None };
     w.kill("aws");
     w.run(10_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), before);
     let why = reasons(&w, "payroll/eu", "edge-de", "aws/eu-central-1");
     assert!(why.reasons.contains(&Reason::AutomationPaused { kind: MoveKind::Safety }), "{why:?}");
-    w.intents.automation.safety = Switch::On;
+    w.intents.automation.safety = AutomationSwitch::On;
     w.run(1_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0);
 }
@@ -344,7 +344,7 @@ fn contingencies_cover_every_single_loss() {
     for c in contingencies(&fleet, &allow_all(&fleet), &losses) {
         assert!(c.plan.is_some() && c.gaps.is_empty(), "{:?}: {:?}", c.lost, c.gaps);
     }
-    let all: Vec<Accused> = (0..3_usize).map(|p| Accused::Provider(p.into())).collect();
+    let all: Vec<Subject> = (0..3_usize).map(|p| Subject::Provider(p.into())).collect();
     let two = &all[1..];
     let found = contingencies(&fleet, &allow_all(&fleet), &[two.to_vec(), all.clone()]);
     assert!(found[0].gaps.is_empty(), "{:?}", found[0].gaps);
@@ -359,39 +359,39 @@ fn contingencies_cover_every_single_loss() {
 
 /// A what-if prediction matches the real outcome of the loss, starting from a state that is not the steady one.
 #[test]
-fn what_if_foretells_what_then_happens() {
+fn what_if_predicts_the_actual_plan() {
     let mut w = World::settled(payroll());
     assert!(w.share("payroll/eu", "edge-de", "aws/eu-central-1") > 0);
     let drained = region(&w.fleet, "aws/eu-central-1");
     w.drain(1, Scope::Region(drained));
     w.run(120_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0, "the drain is done");
-    let mut told = 0;
+    let mut changed = 0;
     for lost in single_losses(&w.fleet) {
-        let foretold = what_if(&w.input(), &lost);
-        let places: Vec<RegionIx> = (0..w.fleet.regions.len())
+        let predicted = what_if(&w.input(), &lost);
+        let locations: Vec<RegionIx> = (0..w.fleet.regions.len())
             .map(RegionIx::from)
             .filter(|r| match lost[0] {
-                Accused::Region(x) => x == *r,
-                Accused::Provider(p) => w.fleet.provider_of(*r) == p,
-                Accused::Endpoint(_) => false,
+                Subject::Region(x) => x == *r,
+                Subject::Provider(p) => w.fleet.provider_of(*r) == p,
+                Subject::Endpoint(_) => false,
             })
             .collect();
         let mut then = World::new(w.fleet.clone());
         (then.state, then.intents, then.clock) = (w.state.clone(), w.intents.clone(), w.clock);
         let before = then.plan().splits.clone();
-        then.dead = places;
+        then.dead = locations;
         for _ in 0..10 {
             then.tick(500);
             if then.plan().splits != before {
                 break;
             }
         }
-        let after = foretold.plan.expect("the linter found no violation");
+        let after = predicted.plan.expect("the linter found no violation");
         assert_eq!(after.splits, then.plan().splits, "{lost:?}");
-        told += usize::from(after.splits != before);
+        changed += usize::from(after.splits != before);
     }
-    assert!(told >= 6, "most losses move something: {told}");
+    assert!(changed >= 6, "most losses move something: {changed}");
     assert_eq!(
         what_if(&w.input(), &[]).plan.expect("a plan").splits,
         w.plan().splits,
@@ -415,12 +415,12 @@ fn a_new_revision_carries_the_weights_by_name() {
     for v in &mut new.vantages {
         v.region = RegionIx::from(v.region.at() - usize::from(v.region > gone));
     }
-    let state = carry_over(&w.fleet, &w.state, &new);
+    let state = remap_state(&w.fleet, &w.state, &new);
     for s in &state.plan.as_ref().unwrap().splits {
         let sum: u16 = s.weights.iter().map(|x| x.share.get()).sum();
         assert!(s.weights.is_empty() || sum == 10_000);
     }
-    assert_eq!(carry_over(&w.fleet, &w.state, &w.fleet).plan, w.state.plan);
+    assert_eq!(remap_state(&w.fleet, &w.state, &w.fleet).plan, w.state.plan);
     let mut next = World::new(new);
     (next.state, next.clock) = (state, w.clock);
     next.run(5_000);
@@ -432,15 +432,15 @@ fn the_traffic_of_a_service_returns_when_its_own_drain_ends() {
     for by_hand in [false, true] {
         let mut w = World::settled(two_services());
         assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 10_000);
-        let place = Scope::Region(region(&w.fleet, "aws/eu-central-1"));
-        w.drain(1, place);
+        let location = Scope::Region(region(&w.fleet, "aws/eu-central-1"));
+        w.drain(1, location);
         w.intents.drains[0].service = Some(ServiceIx(0));
         w.run(60_000);
         assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 0);
         assert_eq!(w.share("b/eu", "edge-de", "aws/eu-central-1"), 10_000);
         w.intents.drains.clear();
         if by_hand {
-            w.intents.restores.push(Restore { scope: place, service: Some(ServiceIx(0)), at: w.wall() });
+            w.intents.restores.push(Restore { scope: location, service: Some(ServiceIx(0)), at: w.wall() });
         }
         w.run(90_000);
         assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 10_000, "by hand: {by_hand}");

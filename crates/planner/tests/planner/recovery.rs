@@ -12,21 +12,21 @@ use tidegate_planner::{lint, why};
 fn shed(w: &World) -> Vec<(String, u16)> {
     let part = |s: &ClassSplit| match s.serving {
         Serving::Routed { shed } => shed.get(),
-        Serving::WrongJurisdiction | Serving::NoPlace => 0,
+        Serving::WrongJurisdiction | Serving::NoRegion => 0,
     };
     let all = w.plan().splits.iter().filter(|s| part(s) > 0);
     all.map(|s| (format!("{} {}", w.fleet.class_name(s.class), s.group.0), part(s))).collect()
 }
 
 /// All endpoints fail for six seconds. Each then recovers after its delay in `turn`, in ms.
-fn all_down_and_back(w: &mut World, turn: &[u64], mut each: impl FnMut(&World, Vec<lint::Fault>)) {
+fn all_down_and_back(w: &mut World, delays: &[u64], mut each: impl FnMut(&World, Vec<lint::Violation>)) {
     for _ in 0..60 {
-        let faults = w.look(100, |_| true);
-        each(w, faults);
+        let violations = w.tick_failing(100, |_| true);
+        each(w, violations);
     }
     for t in 0..150 {
-        let faults = w.look(100, |e| turn[e % turn.len()] > t * 100);
-        each(w, faults);
+        let violations = w.tick_failing(100, |e| delays[e % delays.len()] > t * 100);
+        each(w, violations);
     }
 }
 
@@ -34,16 +34,16 @@ fn all_down_and_back(w: &mut World, turn: &[u64], mut each: impl FnMut(&World, V
 fn the_end_of_an_all_down_sheds_nothing() {
     // Delays by endpoint: two per region, AWS first, and the last 300 ms after the first.
     let spread: Vec<u64> = (0..18).map(|e| e * 300 / 17).collect();
-    let mut turns = vec![spread.clone()];
-    turns.push(spread.iter().rev().copied().collect());
-    turns.push((0..18).map(|e| (e * 7 % 18) * 17).collect());
-    for turn in turns {
+    let mut schedules = vec![spread.clone()];
+    schedules.push(spread.iter().rev().copied().collect());
+    schedules.push((0..18).map(|e| (e * 7 % 18) * 17).collect());
+    for delays in schedules {
         let mut w = World::settled(shipped());
         let before = w.plan().splits.clone();
         let mut changed = 0;
         let mut last = before.clone();
-        all_down_and_back(&mut w, &turn, |w, faults| {
-            assert!(faults.is_empty(), "at {}: {faults:#?}", w.clock);
+        all_down_and_back(&mut w, &delays, |w, violations| {
+            assert!(violations.is_empty(), "at {}: {violations:#?}", w.clock);
             assert_eq!(shed(w), Vec::new(), "at {}", w.clock);
             let weights = |splits: &[ClassSplit]| splits.iter().map(|s| s.weights.clone()).collect::<Vec<_>>();
             changed += usize::from(weights(&w.plan().splits) != weights(&last));
@@ -61,7 +61,7 @@ fn the_end_of_an_all_down_sheds_nothing() {
 fn the_hold_after_an_all_down_is_bounded() {
     let mut w = World::settled(shipped());
     for _ in 0..60 {
-        assert_eq!(w.look(100, |_| true), []);
+        assert_eq!(w.tick_failing(100, |_| true), []);
     }
     // Only one region recovers, and it cannot hold everything.
     let back = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"));
@@ -69,7 +69,7 @@ fn the_hold_after_an_all_down_is_bounded() {
     let began = w.clock;
     let mut alive = None;
     while shed(&w).is_empty() && w.clock < began + 30_000 {
-        assert_eq!(w.look(100, dead), []);
+        assert_eq!(w.tick_failing(100, dead), []);
         let healthy = w.state.endpoints[back[0].at()].health == Health::Healthy;
         alive = alive.or(healthy.then_some(w.clock));
         if shed(&w).is_empty() {
@@ -85,17 +85,17 @@ fn the_hold_after_an_all_down_is_bounded() {
 }
 
 #[test]
-fn when_the_living_places_can_hold_everything_the_hold_ends() {
+fn hold_ends_when_live_regions_can_carry_everything() {
     let mut w = World::settled(shipped());
     for _ in 0..60 {
-        assert_eq!(w.look(100, |_| true), []);
+        assert_eq!(w.tick_failing(100, |_| true), []);
     }
     // Two of three clouds recover, and they can hold everything.
     let gcp = provider(&w.fleet, "gcp");
     let fleet = w.fleet.clone();
     let dead = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == gcp;
     for _ in 0..60 {
-        assert_eq!(w.look(100, dead), []);
+        assert_eq!(w.tick_failing(100, dead), []);
         assert_eq!(shed(&w), Vec::new());
     }
     for s in &w.plan().splits {
@@ -104,7 +104,7 @@ fn when_the_living_places_can_hold_everything_the_hold_ends() {
 }
 
 #[test]
-fn what_was_shed_comes_back_within_a_settle_period_the_highest_class_first() {
+fn shed_load_returns_within_a_settle_period_highest_priority_first() {
     let mut w = World::settled(shipped());
     w.demand = vec![
         (class(&w.fleet, "payroll/us"), GroupIx(1), rps(150)),
@@ -130,21 +130,25 @@ fn what_was_shed_comes_back_within_a_settle_period_the_highest_class_first() {
     }
     // Everything recovers.
     w.dead.clear();
-    let mut well = None;
+    let mut healthy_at = None;
     let began = w.clock;
     let mut high_since = None;
     while w.clock < began + 40_000 && !(shed(&w).is_empty() && high_since.is_some()) {
         w.tick(100);
         let healthy = w.state.endpoints.iter().all(|e| e.health == Health::Healthy);
-        well = well.or(healthy.then_some(w.clock));
+        healthy_at = healthy_at.or(healthy.then_some(w.clock));
         let high = shed(&w).iter().any(|s| !s.0.starts_with("payroll/open"));
         if !high {
             high_since = high_since.or(Some(w.clock));
         }
     }
-    let (well, high, all) = (well.unwrap(), high_since.unwrap(), w.clock);
+    let (healthy_at, high, all) = (healthy_at.unwrap(), high_since.unwrap(), w.clock);
     assert!(high <= all);
-    assert!(all <= well + w.fleet.rules.settle.0, "shed for {} ms after everything was healthy", all.saturating_sub(well));
+    assert!(
+        all <= healthy_at + w.fleet.rules.settle.0,
+        "shed for {} ms after everything was healthy",
+        all.saturating_sub(healthy_at)
+    );
     w.run(60_000);
     assert_eq!(shed(&w), Vec::new());
 }
@@ -156,66 +160,66 @@ fn a_provider_that_comes_back_changes_the_plan_once() {
     let fleet = w.fleet.clone();
     let ours = |e: usize| fleet.provider_of(fleet.endpoints[e].region) == aws;
     for _ in 0..80 {
-        assert_eq!(w.look(100, ours), []);
+        assert_eq!(w.tick_failing(100, ours), []);
     }
     let mut plan = w.plan().clone();
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     // Its six endpoints recover one every 150 ms.
     for t in 0..120 {
-        assert_eq!(w.look(100, |e| ours(e) && 150 * (e as u64) > t * 100), []);
+        assert_eq!(w.tick_failing(100, |e| ours(e) && 150 * (e as u64) > t * 100), []);
         if *w.plan() != plan {
-            told.push(why::change_sentence(&plan, w.plan(), &w.fleet));
+            messages.push(why::change_message(&plan, w.plan(), &w.fleet));
             plan = w.plan().clone();
         }
     }
-    let places = "aws/eu-central-1, aws/us-east-1, aws/ap-southeast-1";
-    assert_eq!(told, [format!("into the spill order: {places}")]);
-    assert_eq!(why::change_sentence(&plan, &plan, &w.fleet), "");
+    let regions = "aws/eu-central-1, aws/us-east-1, aws/ap-southeast-1";
+    assert_eq!(messages, [format!("into the spill order: {regions}")]);
+    assert_eq!(why::change_message(&plan, &plan, &w.fleet), "");
 }
 
 #[test]
-fn an_endpoint_counts_where_the_plan_sends_anyone() {
+fn endpoint_is_excluded_only_in_regions_the_plan_uses() {
     let mut w = World::settled(shipped());
     let one = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"))[0];
     let before = w.plan().clone();
     for _ in 0..20 {
-        assert_eq!(w.look(100, |e| e == one.at()), []);
+        assert_eq!(w.tick_failing(100, |e| e == one.at()), []);
     }
-    assert_eq!(w.plan().endpoints_out, [one]);
-    let out = why::change_sentence(&before, w.plan(), &w.fleet);
+    assert_eq!(w.plan().excluded_endpoints, [one]);
+    let out = why::change_message(&before, w.plan(), &w.fleet);
     assert_eq!(out, "takes out payroll-azure-westeurope-0");
     // A drained region gets no traffic, so its endpoints do not affect the plan.
-    let place = Scope::Region(region(&w.fleet, "azure/westeurope"));
-    w.drain(1, place);
+    let scope = Scope::Region(region(&w.fleet, "azure/westeurope"));
+    w.drain(1, scope);
     for _ in 0..600 {
-        assert_eq!(w.look(100, |e| e == one.at()), []);
+        assert_eq!(w.tick_failing(100, |e| e == one.at()), []);
     }
-    assert_eq!(w.plan().endpoints_out, []);
+    assert_eq!(w.plan().excluded_endpoints, []);
 }
 
 #[test]
-fn an_endpoint_of_which_nobody_can_tell_stays_out() {
+fn excluded_endpoint_stays_excluded_while_unknown() {
     let mut w = World::settled(shipped());
     let pair = endpoints_in(&w.fleet, region(&w.fleet, "azure/westeurope"));
     let (one, other) = (pair[0], pair[1]);
     for _ in 0..20 {
-        assert_eq!(w.look(100, |e| e == one.at()), []);
+        assert_eq!(w.tick_failing(100, |e| e == one.at()), []);
     }
-    assert_eq!(w.plan().endpoints_out, [one]);
+    assert_eq!(w.plan().excluded_endpoints, [one]);
     // It responds to every second prober only, so there is no quorum for a minute.
     for _ in 0..600 {
-        assert_eq!(w.look_apart(100, |v, e| e == one.at() && v % 2 == 0), []);
-        assert_eq!(w.plan().endpoints_out, [one], "at {} ms", w.clock);
+        assert_eq!(w.tick_failing_per_prober(100, |v, e| e == one.at() && v % 2 == 0), []);
+        assert_eq!(w.plan().excluded_endpoints, [one], "at {} ms", w.clock);
     }
     // The other endpoint now fails for all probers. The region must keep at least one.
     for _ in 0..20 {
-        assert_eq!(w.look_apart(100, |v, e| e == other.at() || (e == one.at() && v % 2 == 0)), []);
+        assert_eq!(w.tick_failing_per_prober(100, |v, e| e == other.at() || (e == one.at() && v % 2 == 0)), []);
     }
-    assert_eq!(w.plan().endpoints_out, [other]);
+    assert_eq!(w.plan().excluded_endpoints, [other]);
     for _ in 0..100 {
-        assert_eq!(w.look(100, |_| false), []);
+        assert_eq!(w.tick_failing(100, |_| false), []);
     }
-    assert_eq!(w.plan().endpoints_out, []);
+    assert_eq!(w.plan().excluded_endpoints, []);
 }
 
 /// Random all-downs with partial and staggered recoveries: the linter never finds a violation, no class is shed while a
@@ -225,11 +229,11 @@ fn returns_from_all_down_keep_the_order_of_shedding() {
     let config = Config { cases: 96, failure_persistence: None, max_shrink_iters: 100, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
     let demand = prop::collection::vec(0_u64..220, 5);
-    let turns = prop::collection::vec(prop_oneof![0_u64..600, 0_u64..30_000, Just(60_000)], 18);
+    let schedules = prop::collection::vec(prop_oneof![0_u64..600, 0_u64..30_000, Just(60_000)], 18);
     let again = prop::collection::vec((0_usize..18, 0_u64..30_000), 0..6);
     let fails = prop::collection::vec(0_u64..6_000, 3);
-    type Story = (Vec<u64>, Vec<u64>, Vec<(usize, u64)>, Vec<u64>);
-    let story = |(demand, turns, again, fails): Story| {
+    type Scenario = (Vec<u64>, Vec<u64>, Vec<(usize, u64)>, Vec<u64>);
+    let scenario = |(demand, schedules, again, fails): Scenario| {
         let mut w = World::settled(shipped());
         let classes = ["eu", "us-ca", "us", "apac", "open"].map(|c| class(&w.fleet, &format!("payroll/{c}")));
         w.fleet.classes[classes[2].at()].priority = 1;
@@ -240,15 +244,15 @@ fn returns_from_all_down_keep_the_order_of_shedding() {
         for t in (0..55_000_u64).step_by(250) {
             let dead = |e: usize| {
                 let cloud = fleet.provider_of(fleet.endpoints[e].region).at();
-                let failed = t >= fails[cloud] && t < (6_000 + turns[e]).min(45_000);
+                let failed = t >= fails[cloud] && t < (6_000 + schedules[e]).min(45_000);
                 failed || again.iter().any(|(x, at)| *x == e && (6_000 + at..9_000 + at).contains(&t) && t < 45_000)
             };
-            let faults = w.look(250, dead);
-            if let Some(fault) = faults.first() {
-                return Err(TestCaseError::fail(format!("{fault} at {} ms", w.clock - start)));
+            let violations = w.tick_failing(250, dead);
+            if let Some(violation) = violations.first() {
+                return Err(TestCaseError::fail(format!("{violation} at {} ms", w.clock - start)));
             }
         }
-        w.look(5_000, |_| false);
+        w.tick_failing(5_000, |_| false);
         let sum: u64 = demand.iter().sum();
         let left = shed(&w);
         if sum < 350 && !left.is_empty() {
@@ -256,5 +260,5 @@ fn returns_from_all_down_keep_the_order_of_shedding() {
         }
         Ok(())
     };
-    runner.run(&(demand, turns, again, fails), story).unwrap();
+    runner.run(&(demand, schedules, again, fails), scenario).unwrap();
 }

@@ -7,17 +7,17 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_domain::*;
 
-const LAWS: [(&str, &str); 4] = [("DE", "europe"), ("NL", "europe"), ("US", "us"), ("SG", "asia")];
+const JURISDICTIONS: [(&str, &str); 4] = [("DE", "europe"), ("NL", "europe"), ("US", "us"), ("SG", "asia")];
 
 /// Per region: capacity and cost. Per class: demand at both groups, permitted countries as bits, and priority. Last,
 /// the dead regions as bits.
-type Small = (Vec<(u64, i128)>, Vec<(u64, u64, u8, u8)>, u8);
+type SmallFleet = (Vec<(u64, i128)>, Vec<(u64, u64, u8, u8)>, u8);
 
-fn fleet((regions, classes, _): &Small) -> Fleet {
+fn fleet((regions, classes, _): &SmallFleet) -> Fleet {
     let mut b = three_areas();
     for (i, (capacity, cost)) in regions.iter().enumerate() {
-        let (law, area) = LAWS[i];
-        b = b.region(&format!("{}/r{i}", ["aws", "azure", "gcp", "oci"][i]), law, area, *capacity, *cost);
+        let (jurisdiction, area) = JURISDICTIONS[i];
+        b = b.region(&format!("{}/r{i}", ["aws", "azure", "gcp", "oci"][i]), jurisdiction, area, *capacity, *cost);
     }
     b = b.outside("outside/frankfurt", "DE", "europe").outside("elsewhere/zurich", "CH", "europe");
     b = b.group("de", "DE", "europe").group("us", "US", "us");
@@ -25,10 +25,10 @@ fn fleet((regions, classes, _): &Small) -> Fleet {
         b = b.vantage(&format!("o{v}"), "outside/frankfurt").vantage(&format!("e{v}"), "elsewhere/zurich");
     }
     b = b.service("s");
-    for (i, (de, us, laws, priority)) in classes.iter().enumerate() {
+    for (i, (de, us, countries, priority)) in classes.iter().enumerate() {
         // Both groups' own countries are always permitted, or the class would not be served there at all.
         let mut set = vec!["DE", "US"];
-        set.extend((1..4).filter(|l| laws & (1 << l) != 0).map(|l| LAWS[l].0));
+        set.extend((1..4).filter(|l| countries & (1 << l) != 0).map(|l| JURISDICTIONS[l].0));
         b = b.class(&format!("c{i}"), only(&set), *priority, &[("de", *de), ("us", *us)]);
     }
     let mut fleet = b.endpoints_everywhere(1).build();
@@ -40,19 +40,19 @@ fn fleet((regions, classes, _): &Small) -> Fleet {
 }
 
 /// Denies every country that is not in the class's bits.
-fn narrow(w: &mut World, (_, classes, _): &Small) {
-    for ((class, law, _), answer) in &mut w.mask.answers {
-        let at = LAWS.iter().position(|l| l.0 == law.as_str());
+fn narrow(w: &mut World, (_, classes, _): &SmallFleet) {
+    for ((class, jurisdiction, _), answer) in &mut w.mask.answers {
+        let at = JURISDICTIONS.iter().position(|l| l.0 == jurisdiction.as_str());
         answer.allow = at.is_some_and(|l| classes[class.at()].2 & (1 << l) != 0);
     }
 }
 
 /// Whether all demand of this priority and higher fits within 99% of the limits. Computes the maximum flow from classes
 /// to regions by augmenting paths.
-fn fits(w: &World, (_, classes, dead): &Small, priority: u8) -> bool {
+fn fits(w: &World, (_, classes, dead): &SmallFleet, priority: u8) -> bool {
     let limit = |r: usize| w.fleet.regions[r].safe_utilisation.of(w.fleet.regions[r].capacity.0) * 99 / 100;
     let n = w.fleet.regions.len() - 2;
-    let mut room: Vec<u64> = (0..n).map(|r| if dead & (1 << r) == 0 { limit(r) } else { 0 }).collect();
+    let mut headroom: Vec<u64> = (0..n).map(|r| if dead & (1 << r) == 0 { limit(r) } else { 0 }).collect();
     let wanted: Vec<usize> = (0..classes.len()).filter(|c| classes[*c].3 <= priority).collect();
     let mut on = vec![vec![0_u64; n]; classes.len()];
     for c in &wanted {
@@ -68,7 +68,7 @@ fn fits(w: &World, (_, classes, dead): &Small, priority: u8) -> bool {
             while at < queue.len() {
                 let r = queue[at];
                 at += 1;
-                if room[r] > 0 {
+                if headroom[r] > 0 {
                     end = Some(r);
                     break;
                 }
@@ -83,12 +83,12 @@ fn fits(w: &World, (_, classes, dead): &Small, priority: u8) -> bool {
                 }
             }
             let Some(end) = end else { return false };
-            let (mut amount, mut r) = (left.min(room[end]), end);
+            let (mut amount, mut r) = (left.min(headroom[end]), end);
             while let Some((before, o)) = from[r] {
                 amount = amount.min(on[o][before]);
                 r = before;
             }
-            room[end] -= amount;
+            headroom[end] -= amount;
             let mut r = end;
             while let Some((before, o)) = from[r] {
                 on[o][before] -= amount;
@@ -102,25 +102,25 @@ fn fits(w: &World, (_, classes, dead): &Small, priority: u8) -> bool {
     true
 }
 
-fn smalls() -> impl Strategy<Value = Small> {
+fn smalls() -> impl Strategy<Value = SmallFleet> {
     let regions = prop::collection::vec((50_u64..400, 0_i128..200), 2..5);
     let classes = prop::collection::vec((0_u64..150, 0_u64..150, 1_u8..16, 0_u8..3), 1..5);
     (regions, classes, 0_u8..16)
 }
 
 /// The classes that are shed unnecessarily, or `None` if the case cannot be checked.
-fn wrongly_shed(small: &Small) -> Result<Option<Vec<String>>, TestCaseError> {
+fn wrongly_shed(small: &SmallFleet) -> Result<Option<Vec<String>>, TestCaseError> {
     let mut w = World::new(fleet(small));
     narrow(&mut w, small);
     let regions = small.0.len();
     let dead = |e: usize| small.2 & (1 << e) != 0;
     for (ms, failing) in [(500, false); 14].into_iter().chain([(500, true); 12]) {
-        let faults = w.look(ms, |e| failing && dead(e));
-        if let Some(fault) = faults.first() {
-            return Err(TestCaseError::fail(format!("{fault} at {} ms", w.clock)));
+        let violations = w.tick_failing(ms, |e| failing && dead(e));
+        if let Some(violation) = violations.first() {
+            return Err(TestCaseError::fail(format!("{violation} at {} ms", w.clock)));
         }
     }
-    let unsure = |a: &Alarm| matches!(a, Alarm::AllDown { .. } | Alarm::Doubt { .. });
+    let unsure = |a: &Alarm| matches!(a, Alarm::AllDown { .. } | Alarm::MassFailureHold { .. });
     if w.report().alarms.iter().any(unsure) || (0..regions).all(dead) {
         return Ok(None);
     }
@@ -135,13 +135,13 @@ fn wrongly_shed(small: &Small) -> Result<Option<Vec<String>>, TestCaseError> {
 }
 
 #[test]
-fn nobody_is_shed_whom_some_assignment_would_keep() {
+fn no_class_is_shed_if_some_assignment_would_serve_it() {
     let config = Config { cases: 600, failure_persistence: None, max_shrink_iters: 300, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
-    let judged = std::cell::Cell::new(0);
+    let checked = std::cell::Cell::new(0);
     let result = runner.run(&smalls(), |small| {
         if let Some(wrong) = wrongly_shed(&small)? {
-            judged.set(judged.get() + 1);
+            checked.set(checked.get() + 1);
             if !wrong.is_empty() {
                 return Err(TestCaseError::fail(format!("{wrong:?}")));
             }
@@ -149,5 +149,5 @@ fn nobody_is_shed_whom_some_assignment_would_keep() {
         Ok(())
     });
     result.unwrap();
-    assert!(judged.get() > 200, "too few fleets were checked: {}", judged.get());
+    assert!(checked.get() > 200, "too few fleets were checked: {}", checked.get());
 }

@@ -9,12 +9,12 @@ use tidegate_planner::{cycle, lint};
 
 #[allow(clippy::disallowed_methods)] // the clock is only used for measuring
 fn measure(fleet: Fleet, limit: Duration) {
-    let (view, mask) = (all_well(&fleet, at(0)), Arc::new(allow_all(&fleet)));
-    let mut input = CycleInput { view, mask, fleet: Arc::new(fleet), state: State::default(), now: at(0) };
+    let (view, mask) = (all_healthy(&fleet, at(0)), Arc::new(allow_all(&fleet)));
+    let mut input = CycleInput { view, mask, fleet: Arc::new(fleet), state: PlannerState::default(), now: at(0) };
     let mut best = [Duration::MAX; 2];
     // Take the best of several runs, since a busy machine preempts some of them.
-    for turn in 0..25 {
-        if turn >= 5 && best[0] + best[1] < limit {
+    for attempt in 0..25 {
+        if attempt >= 5 && best[0] + best[1] < limit {
             break;
         }
         let start = Instant::now();

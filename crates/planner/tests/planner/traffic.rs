@@ -11,45 +11,45 @@ use tidegate_planner::{cycle, lint, why};
 const ALL: u64 = 1_000;
 
 /// Statistics of a group's three edges: 1,000 requests each, of which `per_mille` failed.
-fn row(fleet: &Fleet, group_name: &str, place: &str, per_mille: [u64; 3]) -> Traffic {
+fn row(fleet: &Fleet, group_name: &str, location: &str, per_mille: [u64; 3]) -> TrafficStats {
     let rate = |e: u64| e * 10_000 / ALL;
     let of = |from: u16, to: u16| {
         per_mille.iter().filter(|e| (u64::from(from)..u64::from(to)).contains(&rate(**e))).count() as u32
     };
-    Traffic {
+    TrafficStats {
         service: ServiceIx(0),
-        region: region(fleet, place),
+        region: region(fleet, location),
         group: group(fleet, group_name),
         edges: 3,
-        erring: of(Traffic::ERRING.get(), Traffic::FAILING.get()),
-        failing: of(Traffic::FAILING.get(), u16::MAX),
-        answered: per_mille.iter().filter(|e| **e < ALL / 2).count() as u32,
+        degraded: of(TrafficStats::DEGRADED_RATE.get(), TrafficStats::FAILING_RATE.get()),
+        failing: of(TrafficStats::FAILING_RATE.get(), u16::MAX),
+        succeeding: per_mille.iter().filter(|e| **e < ALL / 2).count() as u32,
         issued: 3 * ALL,
         errors: per_mille.iter().sum(),
         slow: 0,
         slow_requests: 0,
-        slow_took: Millis(0),
-        slow_usual: Millis(0),
+        slow_duration: Millis(0),
+        slow_baseline: Millis(0),
     }
 }
 
 /// Runs one cycle with these statistics.
-fn tick(w: &mut World, ms: u64, traffic: &[Traffic]) -> CycleOutput {
+fn tick(w: &mut World, ms: u64, traffic: &[TrafficStats]) -> CycleOutput {
     w.clock += ms;
     let mut input = w.input();
     input.view.traffic = traffic.to_vec();
     let output = cycle(&input);
-    let faults = lint::check(&input, &output);
-    assert!(faults.is_empty(), "{faults:#?}");
+    let violations = lint::check(&input, &output);
+    assert!(violations.is_empty(), "{violations:#?}");
     let again = cycle(&CycleInput { state: output.state.clone(), ..input });
     assert_eq!(again.state.plan, output.state.plan, "the same view again changes nothing");
-    assert_eq!(again.state.blamed, output.state.blamed);
+    assert_eq!(again.state.passive_failures, output.state.passive_failures);
     w.state = output.state.clone();
     output
 }
 
-fn health(w: &World, place: &str) -> Health {
-    let e = endpoints_in(&w.fleet, region(&w.fleet, place))[0];
+fn health(w: &World, location: &str) -> Health {
+    let e = endpoints_in(&w.fleet, region(&w.fleet, location))[0];
     w.state.endpoints[e.at()].health
 }
 
@@ -57,7 +57,7 @@ const AWS: &str = "aws/eu-central-1";
 const AZURE: &str = "azure/westeurope";
 
 #[test]
-fn who_is_blamed() {
+fn passive_failure_needs_most_edges_and_a_healthy_sibling() {
     type Rows<'a> = &'a [(&'a str, &'a str, [u64; 3])];
     let rows: [(&str, Rows, Health); 12] = [
         ("503 to everybody", &[("edge-de", AWS, [ALL; 3]), ("edge-de", AZURE, [0; 3])], Health::Down),
@@ -75,19 +75,21 @@ fn who_is_blamed() {
     ];
     for (what, rows, expected) in rows {
         let mut w = World::settled(payroll());
-        let traffic: Vec<Traffic> = rows.iter().map(|(g, p, e)| row(&w.fleet, g, p, *e)).collect();
+        let traffic: Vec<TrafficStats> = rows.iter().map(|(g, p, e)| row(&w.fleet, g, p, *e)).collect();
         tick(&mut w, 500, &traffic);
         assert_eq!(health(&w, AWS), expected, "{what}");
         // Only probe votes can take a region or provider down.
         assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{what}");
     }
     // A single edge, or only a few failures, is noise.
-    for change in [|t: &mut Traffic| (t.edges, t.failing) = (1, 1), |t: &mut Traffic| (t.issued, t.errors) = (40, 4)] {
+    for change in
+        [|t: &mut TrafficStats| (t.edges, t.failing) = (1, 1), |t: &mut TrafficStats| (t.issued, t.errors) = (40, 4)]
+    {
         let mut w = World::settled(payroll());
-        let mut accused = row(&w.fleet, "edge-de", AWS, [120; 3]);
-        change(&mut accused);
-        let well = row(&w.fleet, "edge-de", AZURE, [0; 3]);
-        tick(&mut w, 500, &[accused, well]);
+        let mut suspect = row(&w.fleet, "edge-de", AWS, [120; 3]);
+        change(&mut suspect);
+        let healthy = row(&w.fleet, "edge-de", AZURE, [0; 3]);
+        tick(&mut w, 500, &[suspect, healthy]);
         assert_eq!(health(&w, AWS), Health::Healthy);
     }
 }
@@ -95,31 +97,32 @@ fn who_is_blamed() {
 /// Groups `edge-0`, `edge-1`, … in Germany, and one service.
 fn many_groups(count: usize) -> Fleet {
     let names: Vec<String> = (0..count).map(|i| format!("edge-{i}")).collect();
-    let places = names.iter().fold(payroll_places(), |b, name| b.group(name, "DE", "europe"));
+    let locations = names.iter().fold(payroll_regions(), |b, name| b.group(name, "DE", "europe"));
     let demand: Vec<(&str, u64)> = names.iter().map(|name| (name.as_str(), 10)).collect();
-    let service = places.service("payroll").class("eu", only(&["DE", "NL"]), 0, &demand).endpoints_everywhere(2);
+    let service = locations.service("payroll").class("eu", only(&["DE", "NL"]), 0, &demand).endpoints_everywhere(2);
     payroll_vantages(service).build()
 }
 
 /// Statistics of a group whose edges each sent `requests`, of which `errors` failed.
-fn few(fleet: &Fleet, group: usize, place: &str, requests: u64, errors: &[u64]) -> Traffic {
-    let count = |of: &dyn Fn(Bps) -> bool| errors.iter().filter(|e| of(Traffic::rate(requests, **e))).count() as u32;
-    Traffic {
+fn few(fleet: &Fleet, group: usize, location: &str, requests: u64, errors: &[u64]) -> TrafficStats {
+    let count =
+        |of: &dyn Fn(Bps) -> bool| errors.iter().filter(|e| of(TrafficStats::rate(requests, **e))).count() as u32;
+    TrafficStats {
         group: GroupIx::from(group),
         edges: count(&|_| true),
-        erring: count(&|r| r >= Traffic::ERRING && r < Traffic::FAILING),
-        failing: count(&|r| r >= Traffic::FAILING),
-        answered: count(&|r| r < Traffic::FAILING),
+        degraded: count(&|r| r >= TrafficStats::DEGRADED_RATE && r < TrafficStats::FAILING_RATE),
+        failing: count(&|r| r >= TrafficStats::FAILING_RATE),
+        succeeding: count(&|r| r < TrafficStats::FAILING_RATE),
         issued: requests * errors.len() as u64,
         errors: errors.iter().sum(),
-        ..row(fleet, "edge-0", place, [0; 3])
+        ..row(fleet, "edge-0", location, [0; 3])
     }
 }
 
 /// Thirty groups of three edges send twenty requests each, and 6% fail. By chance, some group always sees almost no
 /// errors.
 #[test]
-fn a_few_requests_that_went_well_speak_for_nobody() {
+fn chance_successes_do_not_prevent_a_passive_failure() {
     let mut w = World::settled(many_groups(30));
     let (settled, mut found, mut seed) = (w.state.clone(), 0, 1_u64);
     let mut fails = |_| {
@@ -142,23 +145,23 @@ fn a_few_requests_that_went_well_speak_for_nobody() {
 
 /// Errors seen by only one group are a problem of its path, however many edges it has, so the other groups stay.
 #[test]
-fn a_group_that_is_served_well_speaks_for_the_place() {
-    for (failing, requests, well, spared) in
+fn significantly_healthier_group_prevents_a_passive_failure() {
+    for (failing, requests, healthy, spared) in
         [(20, 20, 20, true), (5, 20, 20, false), (3, 20, 60, true), (3, 20, 20, false), (10, 20, 20, true)]
     {
         let mut w = World::settled(many_groups(2));
         let traffic = [
             few(&w.fleet, 0, AWS, requests, &[failing; 9]),
-            few(&w.fleet, 1, AWS, well, &[0; 3]),
+            few(&w.fleet, 1, AWS, healthy, &[0; 3]),
             few(&w.fleet, 0, AZURE, 20, &[0; 3]),
         ];
         tick(&mut w, 500, &traffic);
-        assert_eq!(health(&w, AWS) == Health::Healthy, spared, "{failing} of {requests}, and none of {well}");
+        assert_eq!(health(&w, AWS) == Health::Healthy, spared, "{failing} of {requests}, and none of {healthy}");
     }
 }
 
 #[test]
-fn what_fails_by_its_requests_is_left_at_once_and_says_why() {
+fn failing_region_is_left_at_once_with_a_reason() {
     let mut w = World::settled(payroll());
     assert!(w.share("payroll/eu", "edge-de", AWS) > 0);
     let traffic = [row(&w.fleet, "edge-de", AWS, [ALL, ALL, 800]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
@@ -169,13 +172,13 @@ fn what_fails_by_its_requests_is_left_at_once_and_says_why() {
     }
     let m = out.report.moves.iter().find(|m| m.share.get() > 0).unwrap();
     assert_eq!(m.kind, MoveKind::Safety);
-    assert_eq!(why::sentence(&m.cause, &w.fleet), "3 of 3 edges see 93.33 % of their requests fail there");
+    assert_eq!(why::reason_message(&m.cause, &w.fleet), "3 of 3 edges see 93.33 % of their requests fail there");
     let found = &why::findings(&w.state, &w.fleet)[0];
-    assert_eq!((found.kind, found.name.as_str(), found.word), ("place", "payroll in aws/eu-central-1", "failing"));
+    assert_eq!((found.kind, found.name.as_str(), found.status), ("place", "payroll in aws/eu-central-1", "failing"));
 }
 
 #[test]
-fn it_is_tried_again_after_a_minute_and_later_each_time() {
+fn passive_failure_lasts_a_minute_and_doubles_on_relapse() {
     let mut w = World::settled(payroll());
     let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
     for hold in [60_000, 120_000, 240_000] {
@@ -193,18 +196,18 @@ fn it_is_tried_again_after_a_minute_and_later_each_time() {
     // After a long healthy period, the failure is dropped.
     w.clock += 1_000_000;
     tick(&mut w, 500, &[]);
-    assert!(w.state.blamed.is_empty());
+    assert!(w.state.passive_failures.is_empty());
 }
 
 #[test]
-fn what_the_probers_see_too_is_back_when_they_see_it_well() {
+fn failure_also_seen_by_probers_ends_when_they_see_it_healthy() {
     let mut w = World::settled(payroll());
     let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
     tick(&mut w, 500, &bad);
-    assert_eq!(w.state.blamed.len(), 1);
+    assert_eq!(w.state.passive_failures.len(), 1);
     w.dead = vec![region(&w.fleet, AWS)];
     tick(&mut w, 500, &bad);
-    assert!(w.state.blamed.is_empty() && health(&w, AWS) == Health::Down);
+    assert!(w.state.passive_failures.is_empty() && health(&w, AWS) == Health::Down);
     w.dead.clear();
     let start = w.clock;
     while health(&w, AWS) == Health::Down {
@@ -215,17 +218,17 @@ fn what_the_probers_see_too_is_back_when_they_see_it_well() {
 
 /// A third of the edges' requests to the AWS region fail, and a varying subset of the probers sees it failing too.
 #[test]
-fn who_errs_by_a_third_is_neither_down_nor_unknown() {
+fn region_with_one_third_errors_is_neither_down_nor_unknown() {
     let (aws, mut changes) = (AWS, 0);
     let mut w = World::settled(payroll());
     let third = [row(&w.fleet, "edge-de", aws, [330; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
     let mut was = Health::Healthy;
-    for turn in 0..120_usize {
+    for round in 0..120_usize {
         w.clock += 500;
         let mut input = w.input();
         input.view.traffic = third.to_vec();
         // None, half or three quarters of all votes, and never all but one.
-        let failing = |v: VantageIx| v.at() % 4 < [0, 2, 3][turn % 3];
+        let failing = |v: VantageIx| v.at() % 4 < [0, 2, 3][round % 3];
         let here = region(&w.fleet, aws);
         let sees = |v, e: EndpointIx| match w.fleet.endpoints[e.at()].region == here && failing(v) {
             true => TargetState::Failing,
@@ -236,8 +239,8 @@ fn who_errs_by_a_third_is_neither_down_nor_unknown() {
         assert!(lint::check(&input, &output).is_empty());
         w.state = output.state.clone();
         let is = health(&w, aws);
-        assert!(matches!(is, Health::Healthy | Health::Degraded), "turn {turn}: {is:?}");
-        assert_eq!(w.state.regions[here.at()].0, is, "turn {turn}");
+        assert!(matches!(is, Health::Healthy | Health::Degraded), "turn {round}: {is:?}");
+        assert_eq!(w.state.regions[here.at()].0, is, "turn {round}");
         changes += u32::from(is != was);
         was = is;
     }
@@ -250,19 +253,19 @@ fn who_errs_by_a_third_is_neither_down_nor_unknown() {
 
 /// The probers agree that more than half of the service is down, but the edges' requests still succeed.
 #[test]
-fn edges_whose_requests_get_there_join_the_doubt() {
+fn successful_edge_requests_sustain_the_mass_failure_hold() {
     let lost = ["aws/eu-central-1", "azure/germanywest"];
     for (failing, held) in [(0, true), (490, true), (500, false), (ALL, false)] {
         let mut w = World::settled(two_services());
         w.dead = lost.iter().map(|p| region(&w.fleet, p)).collect();
-        let traffic: Vec<Traffic> = lost.iter().map(|p| row(&w.fleet, "edge-de", p, [failing; 3])).collect();
-        let mut doubt = false;
+        let traffic: Vec<TrafficStats> = lost.iter().map(|p| row(&w.fleet, "edge-de", p, [failing; 3])).collect();
+        let mut on_hold = false;
         for _ in 0..6 {
             let out = tick(&mut w, 500, &traffic);
-            doubt |= out.report.alarms.contains(&Alarm::Doubt { service: ServiceIx(0) });
+            on_hold |= out.report.alarms.contains(&Alarm::MassFailureHold { service: ServiceIx(0) });
         }
         let down = lost.iter().filter(|p| health(&w, p) == Health::Down).count();
-        assert_eq!((down, doubt), if held { (0, true) } else { (2, false) }, "{failing} per mille");
+        assert_eq!((down, on_hold), if held { (0, true) } else { (2, false) }, "{failing} per mille");
         // Once edges stop sending there, they no longer contradict the probers.
         for _ in 0..6 {
             tick(&mut w, 500, &[]);
@@ -274,11 +277,11 @@ fn edges_whose_requests_get_there_join_the_doubt() {
 /// Two of three equal regions fail every request. Passive checks alone make neither Down, and both are drained in
 /// steps.
 #[test]
-fn most_of_a_service_is_never_taken_at_once_by_the_edges_word() {
+fn passive_checks_never_remove_most_of_a_service_at_once() {
     let mut w = World::settled(two_services());
     w.run(30_000);
-    let (one, two, well) = ("aws/eu-central-1", "azure/germanywest", "gcp/europe-west3");
-    let traffic = [(one, ALL), (two, ALL), (well, 0)].map(|(p, e)| row(&w.fleet, "edge-de", p, [e; 3]));
+    let (one, two, healthy) = ("aws/eu-central-1", "azure/germanywest", "gcp/europe-west3");
+    let traffic = [(one, ALL), (two, ALL), (healthy, 0)].map(|(p, e)| row(&w.fleet, "edge-de", p, [e; 3]));
     let on = |w: &World| w.share("a/eu", "edge-de", one) + w.share("a/eu", "edge-de", two);
     let (cap, start, mut was) = (w.fleet.rules.share_cap.get(), w.clock, on(&w));
     assert!(was > cap);
@@ -319,7 +322,7 @@ fn six_to_four() -> World {
 /// All probes succeed. Whether all requests fail or only an eighth, the first step is immediate and the second follows
 /// after the settle time.
 #[test]
-fn a_place_with_most_of_a_service_is_left_by_steps() {
+fn region_with_most_of_a_service_is_drained_in_steps() {
     for per_mille in [ALL, 600, 120] {
         let mut w = six_to_four();
         let bad = [row(&w.fleet, "edge-de", AWS, [per_mille; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
@@ -332,7 +335,7 @@ fn a_place_with_most_of_a_service_is_left_by_steps() {
             assert!(out.report.alarms.is_empty(), "{per_mille} per mille: {:?}", out.report.alarms);
             if is != was {
                 assert_eq!(out.report.moves[0].kind, MoveKind::Voluntary);
-                let why = why::sentence(&out.report.moves[0].cause, &w.fleet);
+                let why = why::reason_message(&out.report.moves[0].cause, &w.fleet);
                 assert!(why.starts_with("3 of 3 edges see "), "{why}");
                 steps.push((w.clock - start, is));
             }
@@ -343,7 +346,7 @@ fn a_place_with_most_of_a_service_is_left_by_steps() {
 
 /// Like the previous test, until a strong probe vote also finds it failing. The remaining traffic then moves at once.
 #[test]
-fn probers_beyond_doubt_take_the_rest_of_it() {
+fn strong_probe_vote_moves_the_remaining_traffic_at_once() {
     let mut w = six_to_four();
     let bad = [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
     tick(&mut w, 500, &bad);
@@ -357,24 +360,24 @@ fn probers_beyond_doubt_take_the_rest_of_it() {
 
 /// After the first step, the receiver shows similar errors, so there is no second step.
 #[test]
-fn most_of_a_service_is_not_left_for_what_fails_as_well() {
+fn drain_stops_when_the_receiver_fails_too() {
     let mut w = six_to_four();
     let at =
         |w: &World, azure: u64| [row(&w.fleet, "edge-de", AWS, [ALL; 3]), row(&w.fleet, "edge-de", AZURE, [azure; 3])];
     let first = at(&w, 0);
     tick(&mut w, 500, &first);
     assert_eq!(w.share("payroll/eu", "edge-de", AWS), 2_600);
-    let (follows, mut said) = (at(&w, 600), false);
+    let (follows, mut reported) = (at(&w, 600), false);
     for _ in 0..60 {
         let out = tick(&mut w, 500, &follows);
         assert!(w.share("payroll/eu", "edge-de", AWS) >= 2_600, "{:?}", out.report.moves);
-        said |= out.report.alarms.contains(&Alarm::Followed { service: ServiceIx(0) });
+        reported |= out.report.alarms.contains(&Alarm::FailureFollowed { service: ServiceIx(0) });
     }
-    assert!(said, "an alarm is raised");
+    assert!(reported, "an alarm is raised");
 }
 
 #[test]
-fn gray_is_left_by_steps_and_nothing_goes_there() {
+fn gray_region_is_drained_in_steps_and_gains_nothing() {
     let mut w = World::settled(payroll());
     w.run(30_000);
     let cap = w.fleet.rules.share_cap.get();
@@ -389,7 +392,7 @@ fn gray_is_left_by_steps_and_nothing_goes_there() {
         if is < was {
             let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
             assert_eq!(m.kind, MoveKind::Voluntary);
-            assert_eq!(why::sentence(&m.cause, &w.fleet), "3 of 3 edges see 12 % of their requests fail there");
+            assert_eq!(why::reason_message(&m.cause, &w.fleet), "3 of 3 edges see 12 % of their requests fail there");
         }
         was = is;
         assert!(w.clock - start <= 12_000, "{was} left");
@@ -402,17 +405,18 @@ fn gray_is_left_by_steps_and_nothing_goes_there() {
 }
 
 #[test]
-fn the_switch_for_safety_holds_what_leaves_a_gray_place() {
+fn safety_pause_stops_draining_a_gray_region() {
     let mut w = World::settled(payroll());
     w.run(30_000);
     let bad = [row(&w.fleet, "edge-de", AWS, [120; 3]), row(&w.fleet, "edge-de", AZURE, [0; 3])];
     let was = w.share("payroll/eu", "edge-de", AWS);
-    w.intents.automation.safety = Switch::Paused { reason: "test".to_owned(), by: Subject::default(), until: None };
+    w.intents.automation.safety =
+        AutomationSwitch::Paused { reason: "test".to_owned(), by: Principal::default(), until: None };
     for _ in 0..40 {
         let out = tick(&mut w, 500, &bad);
         assert_eq!(w.share("payroll/eu", "edge-de", AWS), was, "{:?}", out.report.moves);
     }
-    w.intents.automation.safety = Switch::On;
+    w.intents.automation.safety = AutomationSwitch::On;
     for _ in 0..40 {
         tick(&mut w, 500, &bad);
     }
@@ -420,7 +424,7 @@ fn the_switch_for_safety_holds_what_leaves_a_gray_place() {
 }
 
 /// Statistics with these per-mille error rates in the AWS region, the Azure region and all others.
-fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<Traffic> {
+fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<TrafficStats> {
     let at = |p: &str| match p {
         AWS => aws,
         AZURE => azure,
@@ -431,11 +435,11 @@ fn everywhere(w: &World, aws: u64, azure: u64, others: u64) -> Vec<Traffic> {
 
 /// A world in which the AWS region has 12% errors and has just lost its first step. Also returns the class's earlier
 /// share there, and the current time.
-fn after_a_first_step(usual: u64) -> (World, u16, u64) {
+fn after_a_first_step(baseline: u64) -> (World, u16, u64) {
     let mut w = World::settled(payroll());
     w.run(30_000);
     let start = w.share("payroll/eu", "edge-de", AWS);
-    let (gray, began) = (everywhere(&w, 120, usual, usual), w.clock);
+    let (gray, began) = (everywhere(&w, 120, baseline, baseline), w.clock);
     while w.share("payroll/eu", "edge-de", AWS) == start {
         tick(&mut w, 500, &gray);
         assert!(w.clock < began + 30_000, "no first step");
@@ -446,20 +450,20 @@ fn after_a_first_step(usual: u64) -> (World, u16, u64) {
 }
 
 #[test]
-fn no_step_goes_where_half_as_much_fails() {
+fn no_step_goes_to_a_receiver_with_half_the_error_rate() {
     let mut w = World::settled(payroll());
     w.run(30_000);
     let start = w.share("payroll/eu", "edge-de", AWS);
     // The error rate elsewhere is below the failure threshold, but is half of the rate here.
     let alike = everywhere(&w, 90, 49, 49);
-    let mut said = false;
+    let mut reported = false;
     for _ in 0..40 {
         let out = tick(&mut w, 500, &alike);
         assert_eq!(w.share("payroll/eu", "edge-de", AWS), start);
         let follows = |r: &Reason| matches!(r, Reason::Assertion { rule } if rule.contains("follows the traffic"));
-        said |= out.report.splits.iter().any(|s| s.waits.iter().any(follows));
+        reported |= out.report.splits.iter().any(|s| s.waits.iter().any(follows));
     }
-    assert!(said);
+    assert!(reported);
     let less = everywhere(&w, 90, 40, 40);
     for _ in 0..4 {
         tick(&mut w, 500, &less);
@@ -468,12 +472,12 @@ fn no_step_goes_where_half_as_much_fails() {
 }
 
 #[test]
-fn what_follows_the_traffic_goes_back_in_steps_and_pages() {
+fn followed_failure_moves_traffic_back_in_steps_and_alarms() {
     let (mut w, start, from) = after_a_first_step(0);
     let (cap, mut was) = (w.fleet.rules.share_cap.get(), w.share("payroll/eu", "edge-de", AWS));
     // Every receiver shows half of the origin's error rate.
     let follows = everywhere(&w, 120, 60, 60);
-    let mut said = None;
+    let mut reported = None;
     while was < start {
         let out = tick(&mut w, 500, &follows);
         let is = w.share("payroll/eu", "edge-de", AWS);
@@ -482,17 +486,17 @@ fn what_follows_the_traffic_goes_back_in_steps_and_pages() {
         if is > was {
             let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
             assert_eq!(m.kind, MoveKind::Voluntary);
-            said = Some(why::sentence(&m.cause, &w.fleet));
+            reported = Some(why::reason_message(&m.cause, &w.fleet));
         }
-        let followed = !w.state.followed.is_empty();
-        assert_eq!(out.report.alarms.contains(&Alarm::Followed { service: ServiceIx(0) }), followed);
+        let followed = !w.state.followed_failures.is_empty();
+        assert_eq!(out.report.alarms.contains(&Alarm::FailureFollowed { service: ServiceIx(0) }), followed);
         was = is;
     }
-    let said = said.unwrap();
-    assert!(said.starts_with("the failures in aws/eu-central-1 followed the traffic to "), "{said}");
+    let reported = reported.unwrap();
+    assert!(reported.starts_with("the failures in aws/eu-central-1 followed the traffic to "), "{reported}");
     println!("back {} ms after the first step", w.clock - from);
     let found = why::findings(&w.state, &w.fleet).into_iter().find(|f| f.kind == "service").unwrap();
-    assert_eq!((found.name.as_str(), found.word), ("payroll", "followed by its problem"));
+    assert_eq!((found.name.as_str(), found.status), ("payroll", "followed by its problem"));
     assert!(found.evidence.contains("12 % of the requests failed in aws/eu-central-1"), "{}", found.evidence);
     // While that continues, no region is drained for it.
     for _ in 0..400 {
@@ -501,15 +505,17 @@ fn what_follows_the_traffic_goes_back_in_steps_and_pages() {
         assert!(w.state.endpoints.iter().all(|e| e.health == Health::Healthy));
     }
     // Once it ends, its state is dropped.
-    let well = everywhere(&w, 0, 0, 0);
+    let healthy = everywhere(&w, 0, 0, 0);
     for _ in 0..600 {
-        tick(&mut w, 500, &well);
+        tick(&mut w, 500, &healthy);
     }
-    assert!(w.state.followed.is_empty() && w.state.received.is_empty() && w.state.blamed.is_empty());
+    assert!(
+        w.state.followed_failures.is_empty() && w.state.diversions.is_empty() && w.state.passive_failures.is_empty()
+    );
 }
 
 #[test]
-fn what_receivers_show_is_held_against_the_excess() {
+fn receivers_are_compared_by_excess_over_baseline() {
     // (baseline everywhere, Azure's rate afterwards, the others' rate afterwards, whether the move continues,
     // description)
     let rows = [
@@ -519,20 +525,20 @@ fn what_receivers_show_is_held_against_the_excess() {
         (45, 100, 100, false, "most of the excess over the baseline"),
         (0, 120, 120, false, "all of it"),
     ];
-    for (usual, azure, others, goes_on, what) in rows {
-        let (mut w, start, from) = after_a_first_step(usual);
+    for (baseline, azure, others, goes_on, what) in rows {
+        let (mut w, start, from) = after_a_first_step(baseline);
         let traffic = everywhere(&w, 120, azure, others);
         while w.clock < from + 40_000 {
             tick(&mut w, 500, &traffic);
         }
         let is = w.share("payroll/eu", "edge-de", AWS);
         assert_eq!(is, if goes_on { 0 } else { start }, "{what}");
-        assert_eq!(w.state.followed.is_empty(), goes_on, "{what}");
+        assert_eq!(w.state.followed_failures.is_empty(), goes_on, "{what}");
     }
 }
 
 #[test]
-fn a_receiver_is_not_blamed_before_it_could_show_itself() {
+fn new_receiver_has_a_grace_period() {
     let (mut w, _, from) = after_a_first_step(0);
     let hot = everywhere(&w, 120, 900, 0);
     let azure = |w: &World| health(w, AZURE);
@@ -545,38 +551,38 @@ fn a_receiver_is_not_blamed_before_it_could_show_itself() {
 
 /// 80% of requests fail, so the region is Down and all traffic moves at once. The receivers then fail at the same rate.
 #[test]
-fn what_follows_a_safety_move_spreads_no_further() {
+fn failure_that_follows_a_safety_move_spreads_no_further() {
     let mut w = World::settled(payroll());
     w.run(30_000);
     let start = w.share("payroll/eu", "edge-de", AWS);
     let bad = everywhere(&w, 800, 0, 0);
     tick(&mut w, 500, &bad);
     assert_eq!((health(&w, AWS), w.share("payroll/eu", "edge-de", AWS)), (Health::Down, 0));
-    let took: Vec<RegionIx> = w.state.received.iter().map(|r| r.to).collect();
+    let took: Vec<RegionIx> = w.state.diversions.iter().map(|r| r.to).collect();
     let began = w.clock;
     // A region that received nothing is healthy, and would be the next destination.
-    let places: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).filter(|p| p != AWS).collect();
+    let locations: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).filter(|p| p != AWS).collect();
     let rate = |p: &str| if took.contains(&region(&w.fleet, p)) { 800 } else { 0 };
-    let follows: Vec<Traffic> = places.iter().map(|p| row(&w.fleet, "edge-de", p, [rate(p); 3])).collect();
+    let follows: Vec<TrafficStats> = locations.iter().map(|p| row(&w.fleet, "edge-de", p, [rate(p); 3])).collect();
     assert!(follows.iter().any(|t| t.errors == 0) && follows.iter().any(|t| t.errors > 0));
     let mut paged = false;
     while w.share("payroll/eu", "edge-de", AWS) < start {
         let out = tick(&mut w, 500, &follows);
-        paged |= out.report.alarms.contains(&Alarm::Followed { service: ServiceIx(0) });
+        paged |= out.report.alarms.contains(&Alarm::FailureFollowed { service: ServiceIx(0) });
         let others =
             w.fleet.endpoints.iter().zip(&w.state.endpoints).filter(|(e, _)| e.region != region(&w.fleet, AWS));
         assert!(others.clone().all(|(_, h)| h.health == Health::Healthy), "after {} ms", w.clock - began);
-        assert!(w.clock - began <= 60_000 + w.fleet.rules.min_residency.0 + 60_000);
+        assert!(w.clock - began <= 60_000 + w.fleet.rules.min_dwell.0 + 60_000);
     }
     assert!(paged);
     println!("all back {} ms after the safety move", w.clock - began);
 }
 
 #[test]
-fn the_origin_that_is_well_again_ends_it() {
+fn followed_failure_ends_when_the_origin_is_healthy() {
     let (mut w, start, from) = after_a_first_step(0);
     let follows = everywhere(&w, 120, 120, 120);
-    while w.state.followed.is_empty() {
+    while w.state.followed_failures.is_empty() {
         tick(&mut w, 500, &follows);
         assert!(w.clock <= from + 10_000);
     }
@@ -585,7 +591,7 @@ fn the_origin_that_is_well_again_ends_it() {
     for _ in 0..10 {
         tick(&mut w, 500, &own);
     }
-    assert!(w.state.followed.is_empty());
+    assert!(w.state.followed_failures.is_empty());
     assert_eq!(health(&w, AZURE), Health::Degraded);
     while w.clock < from + 90_000 {
         tick(&mut w, 500, &own);
@@ -594,16 +600,16 @@ fn the_origin_that_is_well_again_ends_it() {
 }
 
 #[test]
-fn slow_by_the_probers_is_gray_too_and_half_of_a_service_stays() {
+fn slow_probes_drain_at_most_half_of_a_service() {
     let fleet = two_services();
     let mut w = World::settled(fleet);
     w.run(30_000);
-    let well = region(&w.fleet, "gcp/europe-west3");
+    let healthy = region(&w.fleet, "gcp/europe-west3");
     let before: Vec<RegionIx> = w.plan().splits.iter().flat_map(|s| s.weights.iter().map(|x| x.region)).collect();
     for _ in 0..80 {
         w.clock += 500;
         let mut input = w.input();
-        let sees = |_, e: EndpointIx| match w.fleet.endpoints[e.at()].region == well {
+        let sees = |_, e: EndpointIx| match w.fleet.endpoints[e.at()].region == healthy {
             true => TargetState::Ok,
             false => TargetState::Slow,
         };
@@ -617,7 +623,7 @@ fn slow_by_the_probers_is_gray_too_and_half_of_a_service_stays() {
     let slow = [region(&w.fleet, "aws/eu-central-1"), region(&w.fleet, "azure/germanywest")];
     assert!(before.iter().any(|r| slow.contains(r)), "there was something to leave");
     let left = slow.iter().filter(|r| before.contains(r) && !carries(**r)).count();
-    assert_eq!((left, carries(well)), (1, true));
+    assert_eq!((left, carries(healthy)), (1, true));
 }
 
 /// Regions with the per-mille error rates at their edges, 20 s after the previous view.
@@ -627,7 +633,7 @@ type Rows = &'static [(usize, [u64; 3])];
 /// move in the same cycle. A class that stayed in a gray region for lack of healthy receivers must move there in that
 /// cycle too, not only in the next.
 #[test]
-fn a_place_that_needs_no_ramp_any_more_takes_at_once_though_others_move() {
+fn recovered_region_receives_traffic_in_the_same_cycle() {
     // (views, the region that is drained, the region that takes the last step)
     let found: [([Rows; 5], usize, usize); 2] = [
         (
@@ -655,12 +661,13 @@ fn a_place_that_needs_no_ramp_any_more_takes_at_once_though_others_move() {
     ];
     for (views, left, taker) in found {
         let mut w = World::settled(payroll());
-        let places: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).collect();
-        let on = |w: &World, place: usize| w.share("payroll/open", "edge-de", &places[place]);
+        let locations: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).collect();
+        let on = |w: &World, location: usize| w.share("payroll/open", "edge-de", &locations[location]);
         let mut before = (0, 0);
         for view in views {
             before = (on(&w, left), on(&w, taker));
-            let traffic: Vec<Traffic> = view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &places[*r], *e)).collect();
+            let traffic: Vec<TrafficStats> =
+                view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &locations[*r], *e)).collect();
             // Each view is evaluated twice, and the second time must change nothing.
             tick(&mut w, 20_000, &traffic);
         }
@@ -670,9 +677,9 @@ fn a_place_that_needs_no_ramp_any_more_takes_at_once_though_others_move() {
 }
 
 /// Uses the given number of cases unless PROPTEST_CASES is set.
-fn cases(usual: u32) -> ProptestConfig {
+fn cases(baseline: u32) -> ProptestConfig {
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
-    if std::env::var_os("PROPTEST_CASES").is_some() { config } else { ProptestConfig { cases: usual, ..config } }
+    if std::env::var_os("PROPTEST_CASES").is_some() { config } else { ProptestConfig { cases: baseline, ..config } }
 }
 
 proptest! {
@@ -691,32 +698,32 @@ proptest! {
         let mut w = World::settled(payroll());
         for rows in rows {
             let name = |r: u16| w.fleet.regions[usize::from(r)].name.to_string();
-            let traffic: Vec<Traffic> = rows.iter().map(|((r, g), e)| {
+            let traffic: Vec<TrafficStats> = rows.iter().map(|((r, g), e)| {
                 row(&w.fleet, ["edge-de", "edge-us"][usize::from(*g)], &name(*r), [e[0], e[1], e[2]])
             }).collect();
-            let before = w.state.blamed.clone();
+            let before = w.state.passive_failures.clone();
             tick(&mut w, gap, &traffic);
-            let mut by: BTreeMap<RegionIx, Vec<&Traffic>> = BTreeMap::new();
+            let mut by: BTreeMap<RegionIx, Vec<&TrafficStats>> = BTreeMap::new();
             for t in &traffic {
                 by.entry(t.region).or_default().push(t);
             }
-            let rate = |ts: &[&Traffic]| ts.iter().map(|t| t.errors).sum::<u64>() * 10_000 / ts.iter().map(|t| t.issued).sum::<u64>();
-            for b in w.state.blamed.iter().filter(|b| !before.iter().any(|o| (o.region, o.health) == (b.region, b.health))) {
+            let rate = |ts: &[&TrafficStats]| ts.iter().map(|t| t.errors).sum::<u64>() * 10_000 / ts.iter().map(|t| t.issued).sum::<u64>();
+            for b in w.state.passive_failures.iter().filter(|b| !before.iter().any(|o| (o.region, o.health) == (b.region, b.health))) {
                 if b.health == Health::Healthy {
                     continue;
                 }
                 let own = &by[&b.region];
-                let say = |t: &Traffic| t.failing + if b.health == Health::Down { 0 } else { t.erring };
+                let say = |t: &TrafficStats| t.failing + if b.health == Health::Down { 0 } else { t.degraded };
                 let (n, of) = (own.iter().map(|t| say(t)).sum::<u32>(), own.iter().map(|t| t.edges).sum::<u32>());
                 // A group that sees it healthy must do so by chance: less than four standard deviations below the
                 // others' error rate.
                 let (issued, errors) = own.iter().fold((0, 0), |sum, t| (sum.0 + t.issued, sum.1 + t.errors));
-                let by_chance = |t: &Traffic| {
+                let by_chance = |t: &TrafficStats| {
                     let expected = (errors - t.errors) * t.issued / (issued - t.issued).max(1);
                     let under = expected.saturating_sub(t.errors);
                     under * under <= 16 * expected
                 };
-                let spoken_for = own.iter().any(|t| (t.erring + t.failing) * 2 <= t.edges && !by_chance(t));
+                let spoken_for = own.iter().any(|t| (t.degraded + t.failing) * 2 <= t.edges && !by_chance(t));
                 prop_assert!(n * 2 > of && of >= 2 && !spoken_for, "{b:?}");
                 prop_assert!(rate(own) >= if b.health == Health::Down { 5_000 } else { 500 }, "{b:?}");
                 let mut others = by.iter().filter(|(r, _)| **r != b.region).peekable();

@@ -18,33 +18,33 @@ fn tick(w: &mut World, ms: u64, gray: impl Fn(&Endpoint) -> bool) -> CycleOutput
     });
     input.view.reports = seen.reports;
     let output = cycle(&input);
-    let faults = lint::check(&input, &output);
-    assert!(faults.is_empty(), "{faults:#?}");
+    let violations = lint::check(&input, &output);
+    assert!(violations.is_empty(), "{violations:#?}");
     w.state = output.state.clone();
     output
 }
 
 fn is_down(w: &World) -> bool {
-    let places = w.state.regions.iter().chain(&w.state.providers).any(|h| h.0 == Health::Down);
-    places || w.state.endpoints.iter().any(|e| e.health == Health::Down)
+    let locations = w.state.regions.iter().chain(&w.state.providers).any(|h| h.0 == Health::Down);
+    locations || w.state.endpoints.iter().any(|e| e.health == Health::Down)
 }
 
 #[test]
-fn it_is_left_by_steps_and_says_why() {
+fn failing_user_path_drains_the_region_in_steps_with_a_reason() {
     let mut w = World::settled(payroll());
     w.run(30_000);
-    let (place, cap) = (region(&w.fleet, AWS), w.fleet.rules.share_cap.get());
+    let (location, cap) = (region(&w.fleet, AWS), w.fleet.rules.share_cap.get());
     let (mut was, start) = (w.share("payroll/eu", "edge-de", AWS), w.clock);
     assert!(was > cap, "more than a step");
     while was > 0 {
-        let out = tick(&mut w, 500, |e| e.region == place);
+        let out = tick(&mut w, 500, |e| e.region == location);
         let is = w.share("payroll/eu", "edge-de", AWS);
         assert!(is <= was && was - is <= cap && !is_down(&w), "{was} to {is}");
         if is < was {
             let m = out.report.moves.iter().find(|m| w.fleet.class_name(m.class) == "payroll/eu").unwrap();
             assert_eq!(m.kind, MoveKind::Voluntary);
-            let said = "the health check passes but the user path fails or is slow at 7 of 7 vantages";
-            assert_eq!(why::sentence(&m.cause, &w.fleet), said);
+            let expected = "the health check passes but the user path fails or is slow at 7 of 7 vantages";
+            assert_eq!(why::reason_message(&m.cause, &w.fleet), expected);
         }
         was = is;
         assert!(w.clock - start <= 12_000, "{was} left");
@@ -53,17 +53,17 @@ fn it_is_left_by_steps_and_says_why() {
 
 /// If the region as a whole is healthy, the reason comes from the affected service's endpoints.
 #[test]
-fn one_service_of_two_says_it_for_itself() {
+fn user_path_reason_applies_only_to_the_affected_service() {
     let mut w = World::settled(two_services());
-    let place = region(&w.fleet, AWS);
-    let out = tick(&mut w, 500, |e| e.region == place && e.service == ServiceIx(0));
-    assert_eq!(w.state.regions[place.at()].0, Health::Healthy);
+    let location = region(&w.fleet, AWS);
+    let out = tick(&mut w, 500, |e| e.region == location && e.service == ServiceIx(0));
+    assert_eq!(w.state.regions[location.at()].0, Health::Healthy);
     let reasons = |service: ServiceIx| {
         let split = out.report.splits.iter().find(|s| w.fleet.classes[s.class.at()].service == service).unwrap();
-        split.regions.iter().find(|r| r.region == place).unwrap().reasons.to_vec()
+        split.regions.iter().find(|r| r.region == location).unwrap().reasons.to_vec()
     };
     assert!(
-        matches!(reasons(ServiceIx(0))[0], Reason::UserPath { against: 4, eligible: 4 }),
+        matches!(reasons(ServiceIx(0))[0], Reason::UserPath { affected: 4, eligible: 4 }),
         "{:?}",
         reasons(ServiceIx(0))
     );
@@ -72,7 +72,7 @@ fn one_service_of_two_says_it_for_itself() {
 
 /// A mistyped path, or a page that is broken everywhere, moves nothing, because no region is better.
 #[test]
-fn a_wrong_path_empties_nothing() {
+fn user_path_failing_everywhere_moves_nothing() {
     let mut w = World::settled(payroll());
     w.run(30_000);
     let before = w.plan().splits.clone();

@@ -1,6 +1,6 @@
 //! The storage under the embedded database: files in a directory, or a test's simulated disk.
 
-use crate::error::{Reason, StoreError};
+use crate::error::{StoreError, UnavailableReason};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 use std::fmt;
@@ -52,12 +52,12 @@ pub trait Medium: fmt::Debug + Send {
     fn reserve_len(&self) -> u64;
     /// Records the latest revision outside the database, so that a restored old copy can be recognised. Best effort: it
     /// may lag by some writes, and failures are ignored.
-    fn remember(&mut self, revision: u64);
+    fn record_revision(&mut self, revision: u64);
     /// Returns the last recorded revision, or 0 if there is none.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] when the record is unreadable, because an old copy could then go unnoticed.
-    fn remembered(&self) -> Result<u64, StoreError>;
+    fn recorded_revision(&self) -> Result<u64, StoreError>;
 }
 
 /// A redb backend of any kind.
@@ -116,9 +116,9 @@ impl Files {
     pub(crate) fn lock(dir: &Path) -> Result<Self, StoreError> {
         let path = dir.join("lock");
         let at = |e: &io::Error| StoreError::Unavailable {
-            reason: Reason::Disk,
+            reason: UnavailableReason::Disk,
             why: format!("{}: {e}", path.display()),
-            changed: crate::error::Changed::No,
+            changed: crate::error::WriteEffect::No,
         };
         std::fs::create_dir_all(dir).map_err(|e| at(&e))?;
         let mut options = OpenOptions::new();
@@ -170,7 +170,7 @@ impl Medium for Files {
             (false, true) => Err(StoreError::Corrupt {
                 file: self.name(),
                 what: "the file is gone, its reserve is still there".to_owned(),
-                mend: "bring the file back from a copy, or remove `reserve` beside it to begin with an empty store",
+                hint: "bring the file back from a copy, or remove `reserve` beside it to begin with an empty store",
             }),
         }
     }
@@ -213,16 +213,16 @@ impl Medium for Files {
     fn reserve_len(&self) -> u64 {
         std::fs::metadata(self.reserve()).map_or(0, |m| m.len())
     }
-    fn remember(&mut self, revision: u64) {
+    fn record_revision(&mut self, revision: u64) {
         // A failure is not fatal. It only means that an old copy is detected by the edges alone.
         let _ = replace(&self.newest(), format!("{revision}\n").as_bytes());
     }
-    fn remembered(&self) -> Result<u64, StoreError> {
+    fn recorded_revision(&self) -> Result<u64, StoreError> {
         let path = self.newest();
         let unreadable = |what: String| StoreError::Corrupt {
             file: path.display().to_string(),
             what,
-            mend: "it is used to detect an old copy of the store: if none was put back, remove it and start again; otherwise restore that copy into a new store with `xds-server --restore`",
+            hint: "it is used to detect an old copy of the store: if none was put back, remove it and start again; otherwise restore that copy into a new store with `xds-server --restore`",
         };
         match std::fs::read_to_string(&path) {
             Ok(text) => text.trim().parse().map_err(|_| unreadable("it names no revision".to_owned())),
@@ -247,31 +247,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn how_far_the_store_has_come_is_never_lost_halfway() {
+    fn recorded_revision_is_replaced_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let mut files = Files::lock(&dir.path().join("store")).unwrap();
-        assert_eq!(files.remembered(), Ok(0));
-        files.remember(7);
-        assert_eq!(files.remembered(), Ok(7));
+        assert_eq!(files.recorded_revision(), Ok(0));
+        files.record_revision(7);
+        assert_eq!(files.recorded_revision(), Ok(7));
         // If the next revision cannot be written, the previous one remains.
         let draft = dir.path().join("store.newest.new");
         std::fs::create_dir(&draft).unwrap();
-        files.remember(8);
-        assert_eq!(files.remembered(), Ok(7));
+        files.record_revision(8);
+        assert_eq!(files.recorded_revision(), Ok(7));
         std::fs::remove_dir(&draft).unwrap();
-        files.remember(9);
-        assert_eq!(files.remembered(), Ok(9));
+        files.record_revision(9);
+        assert_eq!(files.recorded_revision(), Ok(9));
         // An empty file, as a power cut during an in-place write would leave it.
         std::fs::write(dir.path().join("store.newest"), "").unwrap();
-        let said = files.remembered().unwrap_err().to_string();
+        let message = files.recorded_revision().unwrap_err().to_string();
         assert!(
-            said.contains("store.newest is damaged (it names no revision)") && said.contains("remove it"),
-            "{said}"
+            message.contains("store.newest is damaged (it names no revision)") && message.contains("remove it"),
+            "{message}"
         );
     }
 
     #[test]
-    fn a_reserve_is_cut_and_filled_again_without_letting_go_of_the_rest() {
+    fn reserve_shrinks_and_refills_without_freeing_the_rest() {
         let dir = tempfile::tempdir().unwrap();
         let mut files = Files::lock(dir.path()).unwrap();
         files.fill_reserve(300_000).unwrap();

@@ -9,11 +9,11 @@ pub use medium::{Backend, Medium};
 
 use crate::Clock;
 use crate::api::{HealthMode, LeaseId, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys};
-use crate::error::{Changed, Reason, StoreError};
+use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{BlobHash, Row};
 use crate::watch::Watch;
 use medium::Files;
-use owner::Owner;
+use owner::DatabaseOwner;
 use std::fmt;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -57,7 +57,7 @@ impl Options {
     }
 }
 
-type Request = Box<dyn FnOnce(&mut Owner) + Send>;
+type Request = Box<dyn FnOnce(&mut DatabaseOwner) + Send>;
 
 /// A store in one directory. Dropping it waits for the thread to close the file.
 pub struct Embedded {
@@ -99,7 +99,7 @@ impl Embedded {
         let (requests, queue) = sync_channel::<Request>(REQUESTS);
         let (opened, answer) = sync_channel(1);
         let shared = Arc::clone(&health);
-        let body = move || match Owner::open(medium, options, clock, shared) {
+        let body = move || match DatabaseOwner::open(medium, options, clock, shared) {
             Ok(owner) => {
                 let _ = opened.send(Ok(()));
                 serve(owner, &queue);
@@ -109,7 +109,8 @@ impl Embedded {
             }
         };
         let spawned = std::thread::Builder::new().name("tidegate-store".to_owned()).spawn(body);
-        let thread = spawned.map_err(|e| StoreError::unavailable(Reason::Closed, e.to_string(), Changed::No))?;
+        let thread =
+            spawned.map_err(|e| StoreError::unavailable(UnavailableReason::Closed, e.to_string(), WriteEffect::No))?;
         match answer.recv() {
             Ok(Ok(())) => Ok(Self { requests: Some(requests), health, thread: Some(thread) }),
             Ok(Err(e)) => {
@@ -117,14 +118,14 @@ impl Embedded {
                 let _ = thread.join();
                 Err(e)
             }
-            Err(_) => Err(gone(Changed::No)),
+            Err(_) => Err(gone(WriteEffect::No)),
         }
     }
 
-    fn ask<T, F>(&self, request: F) -> Result<T, StoreError>
+    fn call<T, F>(&self, request: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
-        F: FnOnce(&mut Owner) -> Result<T, StoreError> + Send + 'static,
+        F: FnOnce(&mut DatabaseOwner) -> Result<T, StoreError> + Send + 'static,
     {
         let (send, answer) = sync_channel(1);
         let work: Request = Box::new(move |owner| {
@@ -133,23 +134,23 @@ impl Embedded {
             owner.report();
             let _ = send.send(answer);
         });
-        let requests = self.requests.as_ref().ok_or_else(|| gone(Changed::No))?;
-        requests.send(work).map_err(|_| gone(Changed::No))?;
-        answer.recv().unwrap_or_else(|_| Err(gone(Changed::Perhaps)))
+        let requests = self.requests.as_ref().ok_or_else(|| gone(WriteEffect::No))?;
+        requests.send(work).map_err(|_| gone(WriteEffect::No))?;
+        answer.recv().unwrap_or_else(|_| Err(gone(WriteEffect::Perhaps)))
     }
 }
 
-fn gone(changed: Changed) -> StoreError {
-    StoreError::unavailable(Reason::Closed, "the store's thread has ended", changed)
+fn gone(changed: WriteEffect) -> StoreError {
+    StoreError::unavailable(UnavailableReason::Closed, "the store's thread has ended", changed)
 }
 
-fn serve(mut owner: Owner, queue: &Receiver<Request>) {
+fn serve(mut owner: DatabaseOwner, queue: &Receiver<Request>) {
     loop {
         let request = match queue.recv_timeout(TICK) {
             Ok(request) => Some(request),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
-                owner.remember();
+                owner.record_revision();
                 return;
             }
         };
@@ -172,52 +173,52 @@ impl Drop for Embedded {
 
 impl Store for Embedded {
     fn revision(&self) -> Result<u64, StoreError> {
-        self.ask(Owner::revision)
+        self.call(DatabaseOwner::revision)
     }
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError> {
         let key = key.to_owned();
-        self.ask(move |owner| owner.read(|txn| tables::get(txn, &key)))
+        self.call(move |owner| owner.read(|txn| tables::get(txn, &key)))
     }
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError> {
         check_keys(keys)?;
         let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
-        self.ask(move |owner| owner.read(|txn| keys.iter().map(|key| tables::get(txn, key)).collect()))
+        self.call(move |owner| owner.read(|txn| keys.iter().map(|key| tables::get(txn, key)).collect()))
     }
     fn range(&self, prefix: &str) -> Result<(u64, Vec<(String, Row)>), StoreError> {
         let prefix = prefix.to_owned();
-        self.ask(move |owner| owner.range(&prefix))
+        self.call(move |owner| owner.range(&prefix))
     }
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         txn.check()?;
-        self.ask(move |owner| owner.txn(&txn))
+        self.call(move |owner| owner.txn(&txn))
     }
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
         let prefix = prefix.to_owned();
-        self.ask(move |owner| owner.watch(&prefix, from))
+        self.call(move |owner| owner.watch(&prefix, from))
     }
     fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        self.ask(move |owner| owner.grant(ttl))
+        self.call(move |owner| owner.grant(ttl))
     }
     fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        self.ask(move |owner| owner.keep_alive(lease))
+        self.call(move |owner| owner.keep_alive(lease))
     }
     fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        self.ask(move |owner| owner.revoke(lease))
+        self.call(move |owner| owner.revoke(lease))
     }
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         check_blob(bytes)?;
         let (hash, bytes) = (BlobHash::of(bytes), bytes.to_vec());
-        self.ask(move |owner| owner.put_blob(hash, &bytes, urgency)).map(|()| hash)
+        self.call(move |owner| owner.put_blob(hash, &bytes, urgency)).map(|()| hash)
     }
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
-        self.ask(move |owner| owner.get_blob(hash))
+        self.call(move |owner| owner.get_blob(hash))
     }
     fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError> {
         let hashes = hashes.to_vec();
-        self.ask(move |owner| owner.remove_blobs(&hashes))
+        self.call(move |owner| owner.remove_blobs(&hashes))
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
-        self.ask(|owner| owner.snapshot().map(|still| Box::new(still) as Box<dyn Snapshot>))
+        self.call(|owner| owner.snapshot().map(|snapshot| Box::new(snapshot) as Box<dyn Snapshot>))
     }
     fn health(&self) -> StoreHealth {
         self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()

@@ -2,13 +2,13 @@
 
 use super::Options;
 use super::medium::Medium;
-use super::still::Still;
-use super::tables::{self, Fail, HistoryLimits};
+use super::still::EmbeddedSnapshot;
+use super::tables::{self, HistoryLimits, TableError};
 use crate::Clock;
 use crate::api::{HealthMode, LeaseId, StoreHealth, Txn, TxnOutcome, Urgency};
-use crate::error::{Changed, Reason, StoreError};
+use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{Batch, BlobHash, Row};
-use crate::watch::{Hub, Watch};
+use crate::watch::{Watch, WatchHub};
 use redb::{Database, Durability, ReadTransaction, ReadableDatabase, WriteTransaction};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -17,30 +17,31 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_domain::{Millis, Mono};
 
 /// Retry interval for a full or failing disk.
-const TRY_AGAIN: Millis = Millis(5_000);
+const DISK_RETRY: Millis = Millis(5_000);
 /// Bytes of reserve released when a safety write finds no space, doubling on each retry of the write. Whatever filled
 /// the disk takes freed space immediately, so the reserve is released in small steps.
-const SLICE: u64 = 256 * 1024;
+const RESERVE_STEP: u64 = 256 * 1024;
 /// Minimum interval between recordings of the latest revision. Each one syncs, and a restored copy would be older than
 /// this anyway.
-const REMEMBER: Millis = Millis(1_000);
+const RECORD_INTERVAL: Millis = Millis(1_000);
 /// Free space needed beyond a full reserve to leave full mode. An intact reserve alone proves nothing.
-const ROOM: u64 = 1024 * 1024;
-const MEND: &str = "stop the server, keep the file aside, and restore a backup; Tidegate will not guess what was in it";
+const RECOVERY_HEADROOM: u64 = 1024 * 1024;
+const CORRUPT_HINT: &str =
+    "stop the server, keep the file aside, and restore a backup; Tidegate will not guess what was in it";
 
 /// Builds the error for a damaged file.
 pub(crate) fn damaged(file: &str, what: String) -> StoreError {
-    StoreError::Corrupt { file: file.to_owned(), what, mend: MEND }
+    StoreError::Corrupt { file: file.to_owned(), what, hint: CORRUPT_HINT }
 }
 
-pub(crate) struct Owner {
+pub(crate) struct DatabaseOwner {
     medium: Box<dyn Medium>,
     db: Option<Database>,
     mode: HealthMode,
     clock: Clock,
     options: Options,
     leases: BTreeMap<LeaseId, (Millis, Mono)>,
-    hub: Hub,
+    hub: WatchHub,
     try_again: Mono,
     last_error: Option<String>,
     health: Arc<Mutex<StoreHealth>>,
@@ -49,7 +50,7 @@ pub(crate) struct Owner {
     /// The latest revision, and the one last recorded on the medium.
     newest: (u64, u64),
     /// Earliest time of the next recording.
-    remember_at: Mono,
+    record_at: Mono,
 }
 
 /// How thoroughly to check a database on opening.
@@ -61,7 +62,7 @@ enum Check {
     AsRepaired,
 }
 
-impl Owner {
+impl DatabaseOwner {
     pub(crate) fn open(
         medium: Box<dyn Medium>,
         options: Options,
@@ -76,20 +77,20 @@ impl Owner {
             clock,
             options,
             leases: BTreeMap::new(),
-            hub: Hub::default(),
+            hub: WatchHub::default(),
             try_again,
             last_error: None,
             health,
             opened: Arc::default(),
             newest: (0, 0),
-            remember_at: try_again,
+            record_at: try_again,
         };
         if !owner.medium.exists()? {
             owner.create()?;
-            owner.medium.remember(0);
+            owner.medium.record_revision(0);
         }
         owner.load_with_reserve(Check::Whole)?;
-        owner.is_the_newest()?;
+        owner.check_not_rolled_back()?;
         if owner.mode == HealthMode::Good {
             owner.refill();
         }
@@ -98,8 +99,8 @@ impl Owner {
     }
 
     /// Rejects a restored old copy, which would serve edges older state than they already have.
-    fn is_the_newest(&mut self) -> Result<(), StoreError> {
-        let (found, known) = (self.revision()?, self.medium.remembered()?);
+    fn check_not_rolled_back(&mut self) -> Result<(), StoreError> {
+        let (found, known) = (self.revision()?, self.medium.recorded_revision()?);
         self.newest = (found, known);
         if found < known {
             return Err(StoreError::Older { file: self.medium.name(), found, known });
@@ -107,22 +108,22 @@ impl Owner {
         Ok(())
     }
     /// Records the latest revision on the medium.
-    pub(crate) fn remember(&mut self) {
-        let (newest, told) = self.newest;
-        if newest > told {
-            self.medium.remember(newest);
+    pub(crate) fn record_revision(&mut self) {
+        let (newest, recorded) = self.newest;
+        if newest > recorded {
+            self.medium.record_revision(newest);
             self.newest.1 = newest;
         }
     }
-    pub(crate) fn snapshot(&mut self) -> Result<Still, StoreError> {
+    pub(crate) fn snapshot(&mut self) -> Result<EmbeddedSnapshot, StoreError> {
         let Some(db) = &self.db else { return Err(self.down()) };
-        let begun = db.begin_read().map_err(Fail::from).and_then(|txn| {
+        let begun = db.begin_read().map_err(TableError::from).and_then(|txn| {
             let revision = tables::meta(&txn, "revision")?.unwrap_or(0);
             Ok((txn, revision))
         });
-        let (txn, revision) = begun.map_err(|f| self.explain(f, Changed::No))?;
+        let (txn, revision) = begun.map_err(|f| self.explain(f, WriteEffect::No))?;
         let opened = (Arc::clone(&self.opened), self.opened.load(Ordering::SeqCst));
-        Ok(Still { txn, revision, file: self.medium.name(), opened })
+        Ok(EmbeddedSnapshot { txn, revision, file: self.medium.name(), opened })
     }
 
     fn limits(&self) -> HistoryLimits {
@@ -130,7 +131,7 @@ impl Owner {
     }
 
     fn create(&mut self) -> Result<(), StoreError> {
-        let step = |owner: &mut Self| -> Result<(), Fail> {
+        let step = |owner: &mut Self| -> Result<(), TableError> {
             let backend = owner.medium.scratch().map_err(io_fail)?;
             let db = owner.options.builder().create_with_backend(backend)?;
             let txn = db.begin_write()?;
@@ -139,19 +140,19 @@ impl Owner {
             drop(db);
             owner.medium.publish().map_err(io_fail)
         };
-        step(self).map_err(|f| self.explain(f, Changed::No))
+        step(self).map_err(|f| self.explain(f, WriteEffect::No))
     }
 
     /// Opens and checks the database, and loads the leases with their full TTL.
     fn load(&mut self, check: Check) -> Result<(), StoreError> {
         let name = self.medium.name();
         let corrupt = |what: String| damaged(&name, what);
-        let len = self.medium.size().map_err(|e| self.explain(io_fail(e), Changed::No))?;
+        let len = self.medium.size().map_err(|e| self.explain(io_fail(e), WriteEffect::No))?;
         // redb would initialise an empty file as a new database.
         if len == 0 {
             return Err(corrupt("the file is empty".to_owned()));
         }
-        let backend = self.medium.open().map_err(|e| self.explain(io_fail(e), Changed::No))?;
+        let backend = self.medium.open().map_err(|e| self.explain(io_fail(e), WriteEffect::No))?;
         let builder = self.options.builder();
         // redb panics on an inconsistent file.
         let opened = std::panic::catch_unwind(AssertUnwindSafe(|| {
@@ -163,19 +164,19 @@ impl Owner {
         }));
         let db = match opened {
             Err(_) => return Err(corrupt("the file contradicts itself".to_owned())),
-            Ok(Err(e)) => return Err(self.explain(e.into(), Changed::No)),
+            Ok(Err(e)) => return Err(self.explain(e.into(), WriteEffect::No)),
             Ok(Ok(db)) => db,
         };
-        let read = |db: &Database| -> Result<_, Fail> {
+        let read = |db: &Database| -> Result<_, TableError> {
             let txn = db.begin_read()?;
             Ok((tables::meta(&txn, "format")?, tables::leases(&txn)?))
         };
         let (format, leases) = match read(&db) {
             Ok(read) => read,
-            Err(Fail::Disk(redb::Error::TableDoesNotExist(what))) => {
+            Err(TableError::Disk(redb::Error::TableDoesNotExist(what))) => {
                 return Err(corrupt(format!("it has no table `{what}`")));
             }
-            Err(f) => return Err(self.explain(f, Changed::No)),
+            Err(f) => return Err(self.explain(f, WriteEffect::No)),
         };
         match format {
             Some(tables::FORMAT) => {}
@@ -194,7 +195,7 @@ impl Owner {
 
     /// Opening after a crash or failed commit needs to write, so release reserve if the disk is full.
     fn load_with_reserve(&mut self, check: Check) -> Result<(), StoreError> {
-        let mut slice = SLICE;
+        let mut slice = RESERVE_STEP;
         loop {
             match self.load(check) {
                 Err(StoreError::Full { .. }) if self.release(slice) => self.disk_full("no space to open"),
@@ -205,23 +206,25 @@ impl Owner {
     }
 
     /// Converts a failure into the caller's error.
-    fn explain(&self, fail: Fail, changed: Changed) -> StoreError {
+    fn explain(&self, fail: TableError, changed: WriteEffect) -> StoreError {
         let corrupt = |what: String| damaged(&self.medium.name(), what);
         match fail {
-            Fail::Refused(e) => e,
-            Fail::Record(e) => corrupt(e.to_string()),
-            Fail::Disk(e) if no_space(&e) => self.full(),
-            Fail::Disk(redb::Error::DatabaseAlreadyOpen) => {
+            TableError::Refused(e) => e,
+            TableError::Record(e) => corrupt(e.to_string()),
+            TableError::Disk(e) if no_space(&e) => self.full(),
+            TableError::Disk(redb::Error::DatabaseAlreadyOpen) => {
                 StoreError::Locked { file: self.medium.name(), by: "another process".to_owned() }
             }
-            Fail::Disk(redb::Error::Io(e)) if e.kind() == std::io::ErrorKind::InvalidData => corrupt(e.to_string()),
-            Fail::Disk(redb::Error::Io(e)) if e.kind() == std::io::ErrorKind::UnexpectedEof => {
+            TableError::Disk(redb::Error::Io(e)) if e.kind() == std::io::ErrorKind::InvalidData => {
+                corrupt(e.to_string())
+            }
+            TableError::Disk(redb::Error::Io(e)) if e.kind() == std::io::ErrorKind::UnexpectedEof => {
                 corrupt(format!("it ends too early: {e}"))
             }
-            Fail::Disk(
+            TableError::Disk(
                 e @ (redb::Error::Corrupted(_) | redb::Error::UpgradeRequired(_) | redb::Error::RepairAborted),
             ) => corrupt(e.to_string()),
-            Fail::Disk(e) => StoreError::unavailable(Reason::Disk, e.to_string(), changed),
+            TableError::Disk(e) => StoreError::unavailable(UnavailableReason::Disk, e.to_string(), changed),
         }
     }
 
@@ -237,7 +240,7 @@ impl Owner {
     fn disk_full(&mut self, why: &str) {
         self.last_error = Some(why.to_owned());
         self.mode = HealthMode::Full;
-        self.try_again = (self.clock)() + TRY_AGAIN;
+        self.try_again = (self.clock)() + DISK_RETRY;
     }
 
     /// Frees up to `slice` bytes of the reserve. Returns whether any were freed.
@@ -255,9 +258,9 @@ impl Owner {
 
     /// Refills the reserve and, if that succeeds, returns to normal mode.
     fn refill(&mut self) {
-        self.try_again = (self.clock)() + TRY_AGAIN;
+        self.try_again = (self.clock)() + DISK_RETRY;
         let wanted = self.options.reserve_bytes;
-        let beside = if self.mode == HealthMode::Good { 0 } else { ROOM };
+        let beside = if self.mode == HealthMode::Good { 0 } else { RECOVERY_HEADROOM };
         let filled = self.medium.fill_reserve(wanted + beside);
         let given_back = if self.medium.reserve_len() > wanted { self.medium.cut_reserve(wanted) } else { Ok(()) };
         match filled.and(given_back) {
@@ -275,32 +278,35 @@ impl Owner {
         let opened = self.load_with_reserve(Check::AsRepaired);
         if opened.is_err() {
             self.mode = HealthMode::Down;
-            self.try_again = (self.clock)() + TRY_AGAIN;
+            self.try_again = (self.clock)() + DISK_RETRY;
         }
         opened
     }
 
-    pub(crate) fn read<T>(&mut self, step: impl FnOnce(&ReadTransaction) -> Result<T, Fail>) -> Result<T, StoreError> {
+    pub(crate) fn read<T>(
+        &mut self,
+        step: impl FnOnce(&ReadTransaction) -> Result<T, TableError>,
+    ) -> Result<T, StoreError> {
         let Some(db) = &self.db else { return Err(self.down()) };
-        let result = db.begin_read().map_err(Fail::from).and_then(|txn| step(&txn));
-        result.map_err(|f| self.explain(f, Changed::No))
+        let result = db.begin_read().map_err(TableError::from).and_then(|txn| step(&txn));
+        result.map_err(|f| self.explain(f, WriteEffect::No))
     }
 
     fn down(&self) -> StoreError {
         let why = self.last_error.clone().unwrap_or_else(|| "it is not open".to_owned());
-        StoreError::unavailable(Reason::Disk, why, Changed::No)
+        StoreError::unavailable(UnavailableReason::Disk, why, WriteEffect::No)
     }
 
     /// Performs one durable write. After a failed commit, the file is read to find out whether it took effect.
     fn write<T>(
         &mut self,
         urgency: Urgency,
-        step: impl Fn(&WriteTransaction) -> Result<(T, Option<Batch>), Fail>,
+        step: impl Fn(&WriteTransaction) -> Result<(T, Option<Batch>), TableError>,
     ) -> Result<T, StoreError> {
         if self.mode == HealthMode::Full && urgency == Urgency::Ordinary {
             return Err(self.full());
         }
-        let mut slice = SLICE;
+        let mut slice = RESERVE_STEP;
         loop {
             match self.attempt(&step) {
                 Err(StoreError::Full { .. }) if urgency == Urgency::Safety && self.release(slice) => slice *= 2,
@@ -311,11 +317,11 @@ impl Owner {
 
     fn attempt<T>(
         &mut self,
-        step: &impl Fn(&WriteTransaction) -> Result<(T, Option<Batch>), Fail>,
+        step: &impl Fn(&WriteTransaction) -> Result<(T, Option<Batch>), TableError>,
     ) -> Result<T, StoreError> {
         let Some(db) = &self.db else { return Err(self.down()) };
         let mut written = None;
-        let mut run = || -> Result<(), Fail> {
+        let mut run = || -> Result<(), TableError> {
             let mut txn = db.begin_write()?;
             // Heads must be on disk before anyone acts on them.
             let _ = txn.set_durability(Durability::Immediate);
@@ -327,9 +333,9 @@ impl Owner {
         let fail = match run() {
             Ok(()) => None,
             // The transaction was dropped before its commit, so nothing changed and the database is healthy.
-            Err(Fail::Refused(e)) => return Err(e),
-            Err(Fail::Record(e)) => return Err(self.explain(Fail::Record(e), Changed::No)),
-            Err(Fail::Disk(e)) => Some(e),
+            Err(TableError::Refused(e)) => return Err(e),
+            Err(TableError::Record(e)) => return Err(self.explain(TableError::Record(e), WriteEffect::No)),
+            Err(TableError::Disk(e)) => Some(e),
         };
         if let Some(error) = fail {
             let why = error.to_string();
@@ -338,12 +344,12 @@ impl Owner {
                 self.disk_full(&why);
             }
             if let Err(e) = self.reopen(why) {
-                let changed = if written.is_some() { Changed::Perhaps } else { Changed::No };
-                return Err(StoreError::unavailable(Reason::Disk, e.to_string(), changed));
+                let changed = if written.is_some() { WriteEffect::Perhaps } else { WriteEffect::No };
+                return Err(StoreError::unavailable(UnavailableReason::Disk, e.to_string(), changed));
             }
             let serial = self.read(|txn| tables::meta(txn, "serial"))?;
             if written.as_ref().is_none_or(|(expected, _, _)| serial != Some(*expected)) {
-                return Err(if full { self.full() } else { self.explain(Fail::Disk(error), Changed::No) });
+                return Err(if full { self.full() } else { self.explain(TableError::Disk(error), WriteEffect::No) });
             }
         }
         match written {
@@ -425,9 +431,9 @@ impl Owner {
     /// response shows a key whose lease has expired.
     pub(crate) fn tick(&mut self) {
         let now = (self.clock)();
-        if now >= self.remember_at {
-            self.remember_at = now + REMEMBER;
-            self.remember();
+        if now >= self.record_at {
+            self.record_at = now + RECORD_INTERVAL;
+            self.record_revision();
         }
         if self.mode != HealthMode::Good && now >= self.try_again {
             if self.db.is_none() {
@@ -462,8 +468,8 @@ impl Owner {
     }
 }
 
-fn io_fail(e: std::io::Error) -> Fail {
-    Fail::Disk(redb::Error::Io(e))
+fn io_fail(e: std::io::Error) -> TableError {
+    TableError::Disk(redb::Error::Io(e))
 }
 fn no_space(e: &redb::Error) -> bool {
     use std::io::ErrorKind::{QuotaExceeded, StorageFull};

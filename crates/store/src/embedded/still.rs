@@ -1,15 +1,15 @@
 //! A snapshot of the embedded store at one revision, read outside the store's thread.
 
-use super::tables::{self, Fail};
+use super::tables::{self, TableError};
 use crate::api::Snapshot;
-use crate::error::{Changed, Reason, StoreError};
+use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{BlobHash, Row};
 use redb::ReadTransaction;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Holds a read transaction. Later writes go to other pages.
-pub(crate) struct Still {
+pub(crate) struct EmbeddedSnapshot {
     pub(crate) txn: ReadTransaction,
     pub(crate) revision: u64,
     pub(crate) file: String,
@@ -17,23 +17,23 @@ pub(crate) struct Still {
     pub(crate) opened: (Arc<AtomicU64>, u64),
 }
 
-impl Still {
-    fn read<T>(&self, step: impl FnOnce(&ReadTransaction) -> Result<T, Fail>) -> Result<T, StoreError> {
+impl EmbeddedSnapshot {
+    fn read<T>(&self, step: impl FnOnce(&ReadTransaction) -> Result<T, TableError>) -> Result<T, StoreError> {
         let read = step(&self.txn);
         // A database reopened after a disk failure does not know of this reader and may overwrite its pages.
         if self.opened.0.load(Ordering::SeqCst) != self.opened.1 {
             let why = "the disk failed while the store was being read";
-            return Err(StoreError::unavailable(Reason::Disk, why, Changed::No));
+            return Err(StoreError::unavailable(UnavailableReason::Disk, why, WriteEffect::No));
         }
         read.map_err(|fail| match fail {
-            Fail::Refused(e) => e,
-            Fail::Record(e) => super::owner::damaged(&self.file, e.to_string()),
-            Fail::Disk(e) => StoreError::unavailable(Reason::Disk, e.to_string(), Changed::No),
+            TableError::Refused(e) => e,
+            TableError::Record(e) => super::owner::damaged(&self.file, e.to_string()),
+            TableError::Disk(e) => StoreError::unavailable(UnavailableReason::Disk, e.to_string(), WriteEffect::No),
         })
     }
 }
 
-impl Snapshot for Still {
+impl Snapshot for EmbeddedSnapshot {
     fn revision(&self) -> u64 {
         self.revision
     }

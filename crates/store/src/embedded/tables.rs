@@ -29,24 +29,24 @@ pub(crate) struct HistoryLimits {
 
 /// A failed table operation.
 #[derive(Debug)]
-pub(crate) enum Fail {
+pub(crate) enum TableError {
     Disk(redb::Error),
     Record(RecordError),
     Refused(StoreError),
 }
-impl From<RecordError> for Fail {
+impl From<RecordError> for TableError {
     fn from(e: RecordError) -> Self {
         Self::Record(e)
     }
 }
-impl From<StoreError> for Fail {
+impl From<StoreError> for TableError {
     fn from(e: StoreError) -> Self {
         Self::Refused(e)
     }
 }
 macro_rules! disk {
     ($($error:ty),*) => {$(
-        impl From<$error> for Fail {
+        impl From<$error> for TableError {
             fn from(e: $error) -> Self {
                 Self::Disk(e.into())
             }
@@ -54,7 +54,7 @@ macro_rules! disk {
     )*};
 }
 disk!(redb::StorageError, redb::TableError, redb::TransactionError, redb::CommitError, redb::DatabaseError);
-type Step<T> = Result<T, Fail>;
+type Step<T> = Result<T, TableError>;
 
 /// Makes every table, so that readers find them, and sets the format.
 pub(crate) fn create(txn: &WriteTransaction) -> Step<()> {
@@ -187,7 +187,7 @@ pub(crate) fn end_lease(txn: &WriteTransaction, lease: LeaseId, limits: HistoryL
 }
 
 /// Compares and writes.
-pub(crate) fn apply(txn: &WriteTransaction, wish: &Txn, limits: HistoryLimits) -> Step<(TxnOutcome, Option<Batch>)> {
+pub(crate) fn apply(txn: &WriteTransaction, request: &Txn, limits: HistoryLimits) -> Step<(TxnOutcome, Option<Batch>)> {
     let revision = meta_of(txn, "revision")?;
     let mut changes = Vec::new();
     {
@@ -196,13 +196,13 @@ pub(crate) fn apply(txn: &WriteTransaction, wish: &Txn, limits: HistoryLimits) -
             let bytes = keys.get(key)?.map(|v| v.value().to_vec());
             Ok(bytes.map(|b| decode_row(&b)).transpose()?)
         };
-        for compare in &wish.compares {
+        for compare in &request.compares {
             if !compare.condition.holds(row(&compare.key)?.as_ref()) {
                 return Ok((TxnOutcome { revision, succeeded: false }, None));
             }
         }
         let leases = txn.open_table(LEASES)?;
-        for op in &wish.ops {
+        for op in &request.ops {
             let old = row(op.key())?;
             match op {
                 Op::Put { key, value, lease } => {
@@ -250,12 +250,12 @@ fn write_batch(
         }
     }
     set_meta(txn, "revision", batch.revision)?;
-    remember(txn, &batch, limits)?;
+    append_history(txn, &batch, limits)?;
     Ok((batch.revision, Some(batch)))
 }
 
 /// Appends to the history and compacts it to the limits. The newest batch always stays.
-fn remember(txn: &WriteTransaction, batch: &Batch, limits: HistoryLimits) -> Step<()> {
+fn append_history(txn: &WriteTransaction, batch: &Batch, limits: HistoryLimits) -> Step<()> {
     let bytes = encode_batch(batch);
     let mut held = meta_of(txn, "history_bytes")? + bytes.len() as u64;
     let mut compacted = meta_of(txn, "compacted")?;

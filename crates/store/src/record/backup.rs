@@ -9,7 +9,7 @@ use ring::digest::{Context, SHA256};
 use std::io::{self, Read, Write};
 use tidegate_domain::Wall;
 
-const FIRST: &[u8] = b"tidegate backup ";
+const MAGIC: &[u8] = b"tidegate backup ";
 const FORMAT: &[u8] = b"1\n";
 /// Maximum frame size. A frame holds at most one transaction's worth of keys.
 const FRAME_MAX: usize = 4 * 1024 * 1024;
@@ -25,7 +25,7 @@ pub enum BackupError {
     Newer,
     /// The file is truncated.
     #[error("it is cut short: make it again, or take an older one")]
-    Short,
+    Truncated,
     /// The contents are corrupt.
     #[error("it is damaged ({0}): take another copy")]
     Damaged(&'static str),
@@ -36,7 +36,7 @@ pub enum BackupError {
 
 /// A backup's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BackupHead {
+pub struct BackupHeader {
     /// When it was made.
     pub at: Wall,
     /// Version of the program that made it.
@@ -67,9 +67,9 @@ impl<W: Write> BackupWriter<W> {
     ///
     /// # Errors
     /// Those of `out`.
-    pub fn begin(out: W, head: &BackupHead) -> io::Result<Self> {
+    pub fn begin(out: W, head: &BackupHeader) -> io::Result<Self> {
         let mut writer = Self { out, hash: Context::new(&SHA256) };
-        writer.bytes(FIRST)?;
+        writer.bytes(MAGIC)?;
         writer.bytes(FORMAT)?;
         writer.frame(b'H', &[&head.at.0.to_be_bytes(), head.version.as_bytes()].concat())?;
         Ok(writer)
@@ -126,7 +126,7 @@ fn length(bytes: &[u8]) -> io::Result<[u8; 4]> {
 pub struct BackupReader<R> {
     input: R,
     hash: Context,
-    head: BackupHead,
+    head: BackupHeader,
     ended: bool,
 }
 impl<R> std::fmt::Debug for BackupReader<R> {
@@ -141,33 +141,33 @@ impl<R: Read> BackupReader<R> {
     /// # Errors
     /// When the input is not a backup, or has another format.
     pub fn begin(mut input: R) -> Result<Self, BackupError> {
-        let mut first = [0; FIRST.len() + FORMAT.len()];
+        let mut first = [0; MAGIC.len() + FORMAT.len()];
         let read = fill(&mut input, &mut first)?;
-        let format = first[..read].strip_prefix(FIRST).ok_or(BackupError::Foreign)?;
+        let format = first[..read].strip_prefix(MAGIC).ok_or(BackupError::Foreign)?;
         match format {
             FORMAT => {}
-            _ if read < first.len() => return Err(BackupError::Short),
+            _ if read < first.len() => return Err(BackupError::Truncated),
             _ => return Err(BackupError::Newer),
         }
         let mut hash = Context::new(&SHA256);
         hash.update(&first);
-        let mut reader = Self { input, hash, head: BackupHead { at: Wall(0), version: String::new() }, ended: false };
+        let mut reader = Self { input, hash, head: BackupHeader { at: Wall(0), version: String::new() }, ended: false };
         let (kind, body) = reader.frame()?;
         let (at, version) =
             body.split_first_chunk::<8>().filter(|_| kind == b'H').ok_or(BackupError::Damaged("its head"))?;
         let version = String::from_utf8(version.to_vec()).map_err(|_| BackupError::Damaged("its head"))?;
-        reader.head = BackupHead { at: Wall(i64::from_be_bytes(*at)), version };
+        reader.head = BackupHeader { at: Wall(i64::from_be_bytes(*at)), version };
         Ok(reader)
     }
     /// Returns the header.
     #[must_use]
-    pub fn head(&self) -> &BackupHead {
+    pub fn head(&self) -> &BackupHeader {
         &self.head
     }
     fn frame(&mut self) -> Result<(u8, Vec<u8>), BackupError> {
         let mut begin = [0; 5];
         if fill(&mut self.input, &mut begin)? < begin.len() {
-            return Err(BackupError::Short);
+            return Err(BackupError::Truncated);
         }
         let [kind, length @ ..] = begin;
         let length = u32::from_be_bytes(length) as usize;
@@ -176,7 +176,7 @@ impl<R: Read> BackupReader<R> {
         }
         let mut body = vec![0; length];
         if fill(&mut self.input, &mut body)? < length {
-            return Err(BackupError::Short);
+            return Err(BackupError::Truncated);
         }
         if kind != b'E' {
             self.hash.update(&begin);
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     fn backup() -> Vec<u8> {
-        let head = BackupHead { at: Wall(1_700_000_000_000), version: "0.1.0".to_owned() };
+        let head = BackupHeader { at: Wall(1_700_000_000_000), version: "0.1.0".to_owned() };
         let mut out = BackupWriter::begin(Vec::new(), &head).unwrap();
         for part in parts() {
             out.part(&part).unwrap();
@@ -266,16 +266,16 @@ mod tests {
     }
 
     #[test]
-    fn the_format_keeps_its_bytes() {
+    fn format_matches_golden_bytes() {
         let hex: String = backup().iter().map(|b| format!("{b:02x}")).collect();
         assert_eq!(hex, include_str!("../../tests/store/record/golden_backup.txt").trim());
     }
     #[test]
-    fn what_was_written_is_read() {
+    fn backup_round_trips() {
         assert_eq!(read(&backup()).unwrap(), parts());
     }
     #[test]
-    fn any_cut_and_any_change_is_found() {
+    fn any_truncation_or_corruption_is_detected() {
         let whole = backup();
         for cut in 0..whole.len() {
             assert!(read(&whole[..cut]).is_err(), "cut at {cut}");

@@ -61,10 +61,7 @@ pub enum BlobError {
     Damaged(BlobHash),
     /// The bytes are not a valid blob. Nothing was changed; do not retry.
     #[error("blob {hash} cannot be read: {error}")]
-    Unreadable {
-        hash: BlobHash,
-        error: RecordError,
-    },
+    Unreadable { hash: BlobHash, error: RecordError },
     /// The value is larger than [`VALUE_MAX`]. Nothing was changed; do not retry.
     #[error("a value of {0} bytes is larger than blobs may hold")]
     TooLarge(u64),

@@ -63,13 +63,13 @@ pub(crate) trait Sealed: Wire {
     fn unwrap(body: w::record::Body) -> Option<Self::Msg>;
 }
 
-pub(crate) fn all<T: Wire>(values: &[T]) -> Vec<T::Msg> {
+pub(crate) fn to_wire_all<T: Wire>(values: &[T]) -> Vec<T::Msg> {
     values.iter().map(Wire::to_wire).collect()
 }
-pub(crate) fn all_back<T: Wire>(msgs: Vec<T::Msg>) -> Result<Vec<T>, RecordError> {
+pub(crate) fn from_wire_all<T: Wire>(msgs: Vec<T::Msg>) -> Result<Vec<T>, RecordError> {
     msgs.into_iter().map(T::from_wire).collect()
 }
-pub(crate) fn need<T: Wire>(field: &'static str, msg: Option<T::Msg>) -> Result<T, RecordError> {
+pub(crate) fn required<T: Wire>(field: &'static str, msg: Option<T::Msg>) -> Result<T, RecordError> {
     T::from_wire(msg.ok_or_else(|| missing(field))?)
 }
 pub(crate) fn narrow<T: TryFrom<u32>>(field: &'static str, value: u32) -> Result<T, RecordError> {

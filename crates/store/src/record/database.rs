@@ -1,10 +1,11 @@
 //! Encodes a database's record: which member may write, and the failover phase.
 
-use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
+use crate::record::codec::{RecordError, Wire, bad, from_wire_all, missing, narrow, record, required, to_wire_all};
 use crate::record::scalars::{health, health_out, jurisdiction};
 use tidegate_domain::{
-    Choice, Epoch, FencedBy, Incarnation, Loss, LossBound, Lsn, MemberId, Members, MilliRps, Millis, Obstacle, Phase,
-    Position, Proof, Record, Refusal, Roster, Sample, Stamp, SyncMode, Wall,
+    CandidateRejection, DataLoss, DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverBlocker,
+    FailoverPhase, FenceProof, FencedBy, Incarnation, LossBound, Lsn, MemberId, MemberSet, MilliRps, Millis,
+    PrimarySample, PromotionDecision, SyncMode, WalPosition, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -21,7 +22,7 @@ pub fn database_key(name: &str) -> String {
 }
 
 record! {
-    encode_database, decode_database, Record, Database, "database";
+    encode_database, decode_database, DatabaseRecord, Database, "database";
 }
 
 fn member(field: &'static str, number: u32) -> Result<MemberId, RecordError> {
@@ -29,13 +30,25 @@ fn member(field: &'static str, number: u32) -> Result<MemberId, RecordError> {
     if known < 64 { Ok(MemberId(known)) } else { Err(bad(field, number)) }
 }
 
-impl Wire for Record {
+impl Wire for DatabaseRecord {
     type Msg = w::Database;
     fn to_wire(&self) -> w::Database {
-        let Self { stamp, phase, primary, tried, roster, sample, sync, fenced_by, glass, heir, choice, peak_rate } =
-            self;
-        let Roster { members, acknowledged, leaving } = roster;
-        let SyncMode { quorum, of } = sync;
+        let Self {
+            stamp,
+            phase,
+            primary,
+            tried,
+            membership,
+            sample,
+            sync,
+            fenced_by,
+            accepted_loss,
+            switchover_target,
+            last_promotion,
+            peak_rate,
+        } = self;
+        let DatabaseMembership { members, acknowledged, leaving } = membership;
+        let SyncMode { quorum, standbys } = sync;
         w::Database {
             stamp: Some(stamp.to_wire()),
             phase: Some(phase.to_wire()),
@@ -46,11 +59,11 @@ impl Wire for Record {
             leaving: leaving.bits(),
             sample: sample.as_ref().map(Wire::to_wire),
             sync_quorum: u32::from(*quorum),
-            sync_of: of.bits(),
+            sync_of: standbys.bits(),
             fenced_by_routes: *fenced_by == FencedBy::Routes,
-            glass: glass.as_ref().map(Wire::to_wire),
-            heir: heir.map(|m| u32::from(m.0)),
-            choice: choice.as_ref().map(Wire::to_wire),
+            glass: accepted_loss.as_ref().map(Wire::to_wire),
+            heir: switchover_target.map(|m| u32::from(m.0)),
+            choice: last_promotion.as_ref().map(Wire::to_wire),
             peak_rate: *peak_rate,
         }
     }
@@ -67,33 +80,36 @@ impl Wire for Record {
             sync_quorum,
             sync_of,
             fenced_by_routes,
-            glass,
-            heir,
-            choice,
+            glass: accepted_loss,
+            heir: switchover_target,
+            choice: last_promotion,
             peak_rate,
         } = msg;
         Ok(Self {
-            stamp: need("database.stamp", stamp)?,
-            phase: need("database.phase", phase)?,
+            stamp: required("database.stamp", stamp)?,
+            phase: required("database.phase", phase)?,
             primary: primary.map(|m| member("database.primary", m)).transpose()?,
-            tried: Members::of_bits(tried),
-            roster: Roster {
-                members: Members::of_bits(members),
-                acknowledged: Members::of_bits(acknowledged),
-                leaving: Members::of_bits(leaving),
+            tried: MemberSet::from_bits(tried),
+            membership: DatabaseMembership {
+                members: MemberSet::from_bits(members),
+                acknowledged: MemberSet::from_bits(acknowledged),
+                leaving: MemberSet::from_bits(leaving),
             },
             sample: sample.map(Wire::from_wire).transpose()?,
-            sync: SyncMode { quorum: narrow("database.sync_quorum", sync_quorum)?, of: Members::of_bits(sync_of) },
+            sync: SyncMode {
+                quorum: narrow("database.sync_quorum", sync_quorum)?,
+                standbys: MemberSet::from_bits(sync_of),
+            },
             fenced_by: if fenced_by_routes { FencedBy::Routes } else { FencedBy::Lease },
-            glass: glass.map(Wire::from_wire).transpose()?,
-            heir: heir.map(|m| member("database.heir", m)).transpose()?,
-            choice: choice.map(Wire::from_wire).transpose()?,
+            accepted_loss: accepted_loss.map(Wire::from_wire).transpose()?,
+            switchover_target: switchover_target.map(|m| member("database.heir", m)).transpose()?,
+            last_promotion: last_promotion.map(Wire::from_wire).transpose()?,
             peak_rate,
         })
     }
 }
 
-impl Wire for Choice {
+impl Wire for PromotionDecision {
     type Msg = w::Promotion;
     fn to_wire(&self) -> w::Promotion {
         use w::promotion::{Loss as L, Proof as P};
@@ -104,18 +120,18 @@ impl Wire for Choice {
             to: u32::from(to.0),
             planned: *planned,
             proof: Some(match proof {
-                Proof::ConfirmedStop => P::ConfirmedStop(w::Nothing {}),
-                Proof::LeaseWaitedOut => P::LeaseWaitedOut(w::Nothing {}),
-                Proof::RoutesCut => P::RoutesCut(w::Nothing {}),
+                FenceProof::ConfirmedStop => P::ConfirmedStop(w::Nothing {}),
+                FenceProof::LeaseWaitedOut => P::LeaseWaitedOut(w::Nothing {}),
+                FenceProof::RoutesCut => P::RoutesCut(w::Nothing {}),
             }),
             loss: Some(match *loss {
-                Loss::Nothing => L::Nothing(w::Nothing {}),
-                Loss::Bounded { safe_until, span, bytes } => {
+                DataLoss::Nothing => L::Nothing(w::Nothing {}),
+                DataLoss::Bounded { safe_until, span, bytes } => {
                     L::Bounded(w::BoundedLoss { safe_until: safe_until.0, span_ms: span.0, bytes })
                 }
-                Loss::Unknown => L::Unknown(w::Nothing {}),
+                DataLoss::Unknown => L::Unknown(w::Nothing {}),
             }),
-            passed_over: all(passed_over),
+            passed_over: to_wire_all(passed_over),
         }
     }
     fn from_wire(msg: w::Promotion) -> Result<Self, RecordError> {
@@ -127,35 +143,35 @@ impl Wire for Choice {
             to: member("promotion.to", to)?,
             planned,
             proof: match proof.ok_or_else(|| missing("promotion.proof"))? {
-                P::ConfirmedStop(w::Nothing {}) => Proof::ConfirmedStop,
-                P::LeaseWaitedOut(w::Nothing {}) => Proof::LeaseWaitedOut,
-                P::RoutesCut(w::Nothing {}) => Proof::RoutesCut,
+                P::ConfirmedStop(w::Nothing {}) => FenceProof::ConfirmedStop,
+                P::LeaseWaitedOut(w::Nothing {}) => FenceProof::LeaseWaitedOut,
+                P::RoutesCut(w::Nothing {}) => FenceProof::RoutesCut,
             },
             loss: match loss.ok_or_else(|| missing("promotion.loss"))? {
-                L::Nothing(w::Nothing {}) => Loss::Nothing,
+                L::Nothing(w::Nothing {}) => DataLoss::Nothing,
                 L::Bounded(w::BoundedLoss { safe_until, span_ms, bytes }) => {
-                    Loss::Bounded { safe_until: Wall(safe_until), span: Millis(span_ms), bytes }
+                    DataLoss::Bounded { safe_until: Wall(safe_until), span: Millis(span_ms), bytes }
                 }
-                L::Unknown(w::Nothing {}) => Loss::Unknown,
+                L::Unknown(w::Nothing {}) => DataLoss::Unknown,
             },
-            passed_over: all_back(passed_over)?,
+            passed_over: from_wire_all(passed_over)?,
         })
     }
 }
 
-impl Wire for (MemberId, Vec<Refusal>) {
+impl Wire for (MemberId, Vec<CandidateRejection>) {
     type Msg = w::Judged;
     fn to_wire(&self) -> w::Judged {
         let (member, against) = self;
-        w::Judged { member: u32::from(member.0), against: all(against) }
+        w::Judged { member: u32::from(member.0), against: to_wire_all(against) }
     }
     fn from_wire(msg: w::Judged) -> Result<Self, RecordError> {
         let w::Judged { member: number, against } = msg;
-        Ok((member("judged.member", number)?, all_back(against)?))
+        Ok((member("judged.member", number)?, from_wire_all(against)?))
     }
 }
 
-impl Wire for Stamp {
+impl Wire for EpochStamp {
     type Msg = w::Stamp;
     fn to_wire(&self) -> w::Stamp {
         let Self { incarnation, epoch } = self;
@@ -167,7 +183,7 @@ impl Wire for Stamp {
     }
 }
 
-impl Wire for Phase {
+impl Wire for FailoverPhase {
     type Msg = w::database::Phase;
     fn to_wire(&self) -> Self::Msg {
         use w::database::Phase as P;
@@ -188,20 +204,20 @@ impl Wire for Phase {
             P::Promoting(number) => Self::Promoting(member("database.promoting", number)?),
             P::Routing(w::Nothing {}) => Self::Routing,
             P::Rebuilding(w::Nothing {}) => Self::Rebuilding,
-            P::Blocked(why) => Self::Blocked(Obstacle::from_wire(why)?),
+            P::Blocked(why) => Self::Blocked(FailoverBlocker::from_wire(why)?),
         })
     }
 }
 
-impl Wire for Sample {
+impl Wire for PrimarySample {
     type Msg = w::Sample;
     fn to_wire(&self) -> w::Sample {
-        let Self { position: Position { timeline, lsn }, system, taken } = self;
-        w::Sample { timeline: *timeline, lsn: lsn.0, system: *system, taken: taken.0 }
+        let Self { position: WalPosition { timeline, lsn }, system_id, taken_at } = self;
+        w::Sample { timeline: *timeline, lsn: lsn.0, system: *system_id, taken: taken_at.0 }
     }
     fn from_wire(msg: w::Sample) -> Result<Self, RecordError> {
-        let w::Sample { timeline, lsn, system, taken } = msg;
-        Ok(Self { position: Position { timeline, lsn: Lsn(lsn) }, system, taken: Wall(taken) })
+        let w::Sample { timeline, lsn, system: system_id, taken: taken_at } = msg;
+        Ok(Self { position: WalPosition { timeline, lsn: Lsn(lsn) }, system_id, taken_at: Wall(taken_at) })
     }
 }
 
@@ -211,7 +227,7 @@ impl Wire for LossBound {
         use w::loss_bound::Bound as B;
         let bound = match self {
             Self::UpTo(bound) => B::UpToMs(bound.0),
-            Self::Whatever => B::Whatever(w::Nothing {}),
+            Self::Unbounded => B::Whatever(w::Nothing {}),
         };
         w::LossBound { bound: Some(bound) }
     }
@@ -219,64 +235,66 @@ impl Wire for LossBound {
         use w::loss_bound::Bound as B;
         match msg.bound.ok_or_else(|| missing("loss_bound"))? {
             B::UpToMs(bound) => Ok(Self::UpTo(Millis(bound))),
-            B::Whatever(w::Nothing {}) => Ok(Self::Whatever),
+            B::Whatever(w::Nothing {}) => Ok(Self::Unbounded),
         }
     }
 }
 
-impl Wire for Obstacle {
+impl Wire for FailoverBlocker {
     type Msg = w::Obstacle;
     fn to_wire(&self) -> w::Obstacle {
         use w::obstacle::Kind as K;
         let kind = match self {
-            Self::Unheard(silent) => K::Unheard(silent.bits()),
-            Self::Uncut(proxies) => K::Uncut(*proxies),
-            Self::TooFewRead { read, needed, silent } => {
+            Self::MembersUnreachable(silent) => K::Unheard(silent.bits()),
+            Self::ProxiesUnconfirmed(proxies) => K::Uncut(*proxies),
+            Self::TooFewPositions { read, needed, silent } => {
                 K::TooFewRead(w::TooFewRead { read: *read, needed: *needed, silent: silent.bits() })
             }
-            Self::NoCandidate(judged) => K::NoCandidate(w::NoCandidate { judged: all(judged) }),
+            Self::NoCandidate(judged) => K::NoCandidate(w::NoCandidate { judged: to_wire_all(judged) }),
         };
         w::Obstacle { kind: Some(kind) }
     }
     fn from_wire(msg: w::Obstacle) -> Result<Self, RecordError> {
         use w::obstacle::Kind as K;
         Ok(match msg.kind.ok_or_else(|| missing("obstacle"))? {
-            K::Unheard(silent) => Self::Unheard(Members::of_bits(silent)),
-            K::Uncut(proxies) => Self::Uncut(proxies),
+            K::Unheard(silent) => Self::MembersUnreachable(MemberSet::from_bits(silent)),
+            K::Uncut(proxies) => Self::ProxiesUnconfirmed(proxies),
             K::TooFewRead(w::TooFewRead { read, needed, silent }) => {
-                Self::TooFewRead { read, needed, silent: Members::of_bits(silent) }
+                Self::TooFewPositions { read, needed, silent: MemberSet::from_bits(silent) }
             }
-            K::NoCandidate(w::NoCandidate { judged }) => Self::NoCandidate(all_back(judged)?),
+            K::NoCandidate(w::NoCandidate { judged }) => Self::NoCandidate(from_wire_all(judged)?),
         })
     }
 }
 
-impl Wire for Refusal {
+impl Wire for CandidateRejection {
     type Msg = w::Against;
     fn to_wire(&self) -> w::Against {
         use w::against::Kind as K;
         let nothing = w::Nothing {};
-        let differs = |has: u64, wants: u64| w::Differs { has, wants };
+        let differs = |actual: u64, expected: u64| w::Differs { has: actual, wants: expected };
         let kind = match self {
             Self::Forbidden(place) => K::Forbidden(place.to_string()),
-            Self::Unwell(health) => K::Unwell(health_out(*health)),
+            Self::Unhealthy(health) => K::Unwell(health_out(*health)),
             Self::Unacknowledged => K::Unacknowledged(nothing),
-            Self::Silent => K::Silent(nothing),
+            Self::Unresponsive => K::Silent(nothing),
             Self::Promised => K::Promised(nothing),
             Self::NoPosition => K::NoPosition(nothing),
-            Self::OtherSystem { has, wants } => K::OtherSystem(differs(*has, *wants)),
-            Self::OtherTimeline { has, wants } => K::OtherTimeline(differs(u64::from(*has), u64::from(*wants))),
+            Self::OtherSystem { actual, expected } => K::OtherSystem(differs(*actual, *expected)),
+            Self::OtherTimeline { actual, expected } => {
+                K::OtherTimeline(differs(u64::from(*actual), u64::from(*expected)))
+            }
             Self::NothingRecorded => K::NothingRecorded(nothing),
-            Self::RecordedTooEarly { age, limit } => {
+            Self::RecordTooOld { age, limit } => {
                 K::RecordedTooEarly(w::Exceeds { ms: age.0, limit_ms: limit.0, bytes: 0 })
             }
             Self::LagUnknown => K::LagUnknown(nothing),
             Self::Lagging { lag, limit, bytes } => {
                 K::Lagging(w::Exceeds { ms: lag.0, limit_ms: limit.0, bytes: *bytes })
             }
-            Self::Behind { of, bytes } => K::Behind(w::Behind { of: u32::from(of.0), bytes: *bytes }),
+            Self::Behind { of: standbys, bytes } => K::Behind(w::Behind { of: u32::from(standbys.0), bytes: *bytes }),
             Self::CapacityUnknown => K::CapacityUnknown(nothing),
-            Self::TooSmall { has, needs } => K::TooSmall(differs(has.0, needs.0)),
+            Self::TooSmall { has: actual, needs } => K::TooSmall(differs(actual.0, needs.0)),
         };
         w::Against { kind: Some(kind) }
     }
@@ -285,26 +303,30 @@ impl Wire for Refusal {
         let timeline = |number: u64| u32::try_from(number).map_err(|_| bad("against.other_timeline", number));
         Ok(match msg.kind.ok_or_else(|| missing("against"))? {
             K::Forbidden(place) => Self::Forbidden(jurisdiction("against.forbidden", &place)?),
-            K::Unwell(number) => Self::Unwell(health("against.unwell", number)?),
+            K::Unwell(number) => Self::Unhealthy(health("against.unwell", number)?),
             K::Unacknowledged(w::Nothing {}) => Self::Unacknowledged,
-            K::Silent(w::Nothing {}) => Self::Silent,
+            K::Silent(w::Nothing {}) => Self::Unresponsive,
             K::Promised(w::Nothing {}) => Self::Promised,
             K::NoPosition(w::Nothing {}) => Self::NoPosition,
-            K::OtherSystem(w::Differs { has, wants }) => Self::OtherSystem { has, wants },
-            K::OtherTimeline(w::Differs { has, wants }) => {
-                Self::OtherTimeline { has: timeline(has)?, wants: timeline(wants)? }
+            K::OtherSystem(w::Differs { has: actual, wants: expected }) => Self::OtherSystem { actual, expected },
+            K::OtherTimeline(w::Differs { has: actual, wants: expected }) => {
+                Self::OtherTimeline { actual: timeline(actual)?, expected: timeline(expected)? }
             }
             K::NothingRecorded(w::Nothing {}) => Self::NothingRecorded,
             K::RecordedTooEarly(w::Exceeds { ms, limit_ms, bytes: _ }) => {
-                Self::RecordedTooEarly { age: Millis(ms), limit: Millis(limit_ms) }
+                Self::RecordTooOld { age: Millis(ms), limit: Millis(limit_ms) }
             }
             K::LagUnknown(w::Nothing {}) => Self::LagUnknown,
             K::Lagging(w::Exceeds { ms, limit_ms, bytes }) => {
                 Self::Lagging { lag: Millis(ms), limit: Millis(limit_ms), bytes }
             }
-            K::Behind(w::Behind { of, bytes }) => Self::Behind { of: member("against.behind", of)?, bytes },
+            K::Behind(w::Behind { of: standbys, bytes }) => {
+                Self::Behind { of: member("against.behind", standbys)?, bytes }
+            }
             K::CapacityUnknown(w::Nothing {}) => Self::CapacityUnknown,
-            K::TooSmall(w::Differs { has, wants }) => Self::TooSmall { has: MilliRps(has), needs: MilliRps(wants) },
+            K::TooSmall(w::Differs { has: actual, wants: expected }) => {
+                Self::TooSmall { has: MilliRps(actual), needs: MilliRps(expected) }
+            }
         })
     }
 }

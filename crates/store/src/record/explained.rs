@@ -1,29 +1,34 @@
 //! Encodes the planner's report: reasons, moves and alarms.
 
-use crate::record::codec::{RecordError, Wire, all, all_back, missing, narrow, need, record};
+use crate::record::codec::{RecordError, Wire, from_wire_all, missing, narrow, record, required, to_wire_all};
 use crate::record::scalars::{bps, bps_out, health, health_out, jurisdiction, kind, kind_out};
 use tidegate_domain::{
-    Alarm, ClassIx, Disposition, GroupIx, MilliRps, Millis, Move, ProviderIx, Reason, RegionIx, RegionReport, Report,
-    ServiceIx, SplitReport, VantageIx,
+    Alarm, ClassIx, CycleReport, Disposition, GroupIx, MilliRps, Millis, Move, ProviderIx, Reason, RegionIx,
+    RegionReport, ServiceIx, SplitReport, VantageIx,
 };
 use tidegate_proto::record as w;
 
 record! {
-    encode_report, decode_report, Report, Report, "report";
+    encode_report, decode_report, CycleReport, Report, "report";
 }
 
-impl Wire for Report {
+impl Wire for CycleReport {
     type Msg = w::Report;
     fn to_wire(&self) -> w::Report {
         let Self { splits, moves, alarms, pools } = self;
-        w::Report { splits: all(splits), moves: all(moves), alarms: all(alarms), pools: all(pools) }
+        w::Report {
+            splits: to_wire_all(splits),
+            moves: to_wire_all(moves),
+            alarms: to_wire_all(alarms),
+            pools: to_wire_all(pools),
+        }
     }
     fn from_wire(w::Report { splits, moves, alarms, pools }: w::Report) -> Result<Self, RecordError> {
         Ok(Self {
-            splits: all_back(splits)?,
-            moves: all_back(moves)?,
-            alarms: all_back(alarms)?,
-            pools: all_back(pools)?,
+            splits: from_wire_all(splits)?,
+            moves: from_wire_all(moves)?,
+            alarms: from_wire_all(alarms)?,
+            pools: from_wire_all(pools)?,
         })
     }
 }
@@ -32,14 +37,19 @@ impl Wire for SplitReport {
     type Msg = w::SplitReport;
     fn to_wire(&self) -> w::SplitReport {
         let Self { class, group, regions, waits } = self;
-        w::SplitReport { class: class.0, group: u32::from(group.0), regions: all(regions), waits: all(waits) }
+        w::SplitReport {
+            class: class.0,
+            group: u32::from(group.0),
+            regions: to_wire_all(regions),
+            waits: to_wire_all(waits),
+        }
     }
     fn from_wire(w::SplitReport { class, group, regions, waits }: w::SplitReport) -> Result<Self, RecordError> {
         Ok(Self {
             class: ClassIx(class),
             group: GroupIx(narrow("report.group", group)?),
-            regions: all_back(regions)?,
-            waits: all_back(waits)?,
+            regions: from_wire_all(regions)?,
+            waits: from_wire_all(waits)?,
         })
     }
 }
@@ -53,7 +63,7 @@ impl Wire for RegionReport {
             Disposition::Idle => w::region_report::Disposition::Idle(w::Nothing {}),
             Disposition::Excluded => w::region_report::Disposition::Excluded(w::Nothing {}),
         };
-        w::RegionReport { region: u32::from(region.0), disposition: Some(disposition), reasons: all(reasons) }
+        w::RegionReport { region: u32::from(region.0), disposition: Some(disposition), reasons: to_wire_all(reasons) }
     }
     fn from_wire(w::RegionReport { region, disposition, reasons }: w::RegionReport) -> Result<Self, RecordError> {
         let disposition = match disposition.ok_or_else(|| missing("report.disposition"))? {
@@ -64,7 +74,7 @@ impl Wire for RegionReport {
         Ok(Self {
             region: RegionIx(narrow("report.region", region)?),
             disposition,
-            reasons: all_back::<Reason>(reasons)?.into(),
+            reasons: from_wire_all::<Reason>(reasons)?.into(),
         })
     }
 }
@@ -81,13 +91,13 @@ impl Wire for Move {
             cause: Some(cause.to_wire()),
         }
     }
-    fn from_wire(w::Move { class, group, kind: of, share_bps, cause }: w::Move) -> Result<Self, RecordError> {
+    fn from_wire(w::Move { class, group, kind: total, share_bps, cause }: w::Move) -> Result<Self, RecordError> {
         Ok(Self {
             class: ClassIx(class),
             group: GroupIx(narrow("move.group", group)?),
-            kind: kind("move.kind", of)?,
+            kind: kind("move.kind", total)?,
             share: bps("move.share", share_bps)?,
-            cause: need("move.cause", cause)?,
+            cause: required("move.cause", cause)?,
         })
     }
 }
@@ -103,45 +113,45 @@ impl Wire for Reason {
             Self::DeniedByPolicy { kind, reason } => {
                 Kind::DeniedByPolicy(w::PolicyDenial { kind: kind_out(*kind), reason: reason.clone() })
             }
-            Self::Unfit { accused, health } => {
-                Kind::Unfit(w::Unfit { accused: Some(accused.to_wire()), health: health_out(*health) })
+            Self::Unfit { subject, health } => {
+                Kind::Unfit(w::Unfit { accused: Some(subject.to_wire()), health: health_out(*health) })
             }
-            Self::NotReached { failing, near, well, elsewhere } => Kind::NotReached(w::NotReached {
+            Self::Unreachable { failing, near, healthy, elsewhere } => Kind::NotReached(w::NotReached {
                 failing: u32::from(*failing),
                 near: u32::from(*near),
-                well: u32::from(*well),
+                well: u32::from(*healthy),
                 elsewhere: u32::from(*elsewhere),
             }),
-            Self::Erring { against, edges, rate } => {
-                Kind::Erring(w::Erring { against: *against, edges: *edges, rate_bps: bps_out(*rate) })
+            Self::RequestErrors { affected, edges, rate } => {
+                Kind::Erring(w::Erring { against: *affected, edges: *edges, rate_bps: bps_out(*rate) })
             }
-            Self::Slow { against, edges, slowness } => {
-                Kind::Slow(w::Slow { against: *against, edges: *edges, slowness: Some(slowness.to_wire()) })
+            Self::Slow { affected, edges, slowness } => {
+                Kind::Slow(w::Slow { against: *affected, edges: *edges, slowness: Some(slowness.to_wire()) })
             }
-            Self::UserPath { against, eligible } => {
-                Kind::UserPath(w::AtUserPath { against: u32::from(*against), eligible: u32::from(*eligible) })
+            Self::UserPath { affected, eligible } => {
+                Kind::UserPath(w::AtUserPath { against: u32::from(*affected), eligible: u32::from(*eligible) })
             }
-            Self::ComingUp { left } => Kind::ComingUpMs(left.0),
+            Self::Recovering { left } => Kind::ComingUpMs(left.0),
             Self::Drained { id } => Kind::Drained(*id),
             Self::NoEndpoint => Kind::NoEndpoint(N),
             Self::Full { limit } => Kind::FullMrps(limit.0),
             Self::FartherRing { ring } => Kind::FartherRing(u32::from(*ring)),
-            Self::Dearer => Kind::Dearer(N),
+            Self::MoreExpensive => Kind::Dearer(N),
             Self::ProviderShare { max } => Kind::ProviderShareBps(bps_out(*max)),
             Self::ShareCap { cap, left } => Kind::ShareCap(w::ShareCap { cap_bps: bps_out(*cap), left_ms: left.0 }),
-            Self::MinResidency { left } => Kind::MinResidencyMs(left.0),
+            Self::DwellTime { left } => Kind::MinResidencyMs(left.0),
             Self::Frozen { reason } => Kind::Frozen(reason.clone()),
-            Self::ApiTrouble { provider } => Kind::ApiTrouble(u32::from(provider.0)),
+            Self::ApiImpaired { provider } => Kind::ApiTrouble(u32::from(provider.0)),
             Self::AutomationPaused { kind } => Kind::AutomationPaused(kind_out(*kind)),
             Self::RampHeld => Kind::RampHeld(N),
-            Self::NotWorthIt { margin } => Kind::NotWorthItBps(bps_out(*margin)),
-            Self::Weighed(ruling) => Kind::Weighed(Box::new(ruling.to_wire())),
-            Self::Evicted { endpoints, of } => Kind::Evicted(w::Evicted { endpoints: *endpoints, of: *of }),
-            Self::Doubted => Kind::Doubted(N),
+            Self::BelowMargin { margin } => Kind::NotWorthItBps(bps_out(*margin)),
+            Self::Cost(decision) => Kind::Weighed(Box::new(decision.to_wire())),
+            Self::Evicted { endpoints, total } => Kind::Evicted(w::Evicted { endpoints: *endpoints, of: *total }),
+            Self::MassFailureHold => Kind::Doubted(N),
             Self::AllDownHeld => Kind::AllDownHeld(N),
             Self::SafetyFirst => Kind::SafetyFirst(N),
             Self::Unsettled { left } => Kind::UnsettledMs(left.0),
-            Self::Followed { from, to } => {
+            Self::FailureFollowed { from, to } => {
                 Kind::Followed(w::FollowedTo { from: u32::from(from.0), to: u32::from(to.0) })
             }
             Self::ReadyPods { region, ready } => {
@@ -152,56 +162,58 @@ impl Wire for Reason {
         };
         w::Reason { kind: Some(kind) }
     }
-    fn from_wire(w::Reason { kind: of }: w::Reason) -> Result<Self, RecordError> {
+    fn from_wire(w::Reason { kind: total }: w::Reason) -> Result<Self, RecordError> {
         use w::reason::Kind;
-        Ok(match of.ok_or_else(|| missing("reason"))? {
+        Ok(match total.ok_or_else(|| missing("reason"))? {
             Kind::Chosen(w::Nothing {}) => Self::Chosen,
-            Kind::NotPermitted(law) => Self::NotPermitted { jurisdiction: jurisdiction("reason.not_permitted", &law)? },
-            Kind::DeniedByPolicy(w::PolicyDenial { kind: of, reason }) => {
-                Self::DeniedByPolicy { kind: kind("reason.denied", of)?, reason }
+            Kind::NotPermitted(country) => {
+                Self::NotPermitted { jurisdiction: jurisdiction("reason.not_permitted", &country)? }
             }
-            Kind::Unfit(w::Unfit { accused, health: h }) => {
-                Self::Unfit { accused: need("reason.accused", accused)?, health: health("reason.health", h)? }
+            Kind::DeniedByPolicy(w::PolicyDenial { kind: total, reason }) => {
+                Self::DeniedByPolicy { kind: kind("reason.denied", total)?, reason }
             }
-            Kind::NotReached(w::NotReached { failing, near, well, elsewhere }) => Self::NotReached {
+            Kind::Unfit(w::Unfit { accused: subject, health: h }) => {
+                Self::Unfit { subject: required("reason.accused", subject)?, health: health("reason.health", h)? }
+            }
+            Kind::NotReached(w::NotReached { failing, near, well: healthy, elsewhere }) => Self::Unreachable {
                 failing: narrow("reason.failing", failing)?,
                 near: narrow("reason.near", near)?,
-                well: narrow("reason.well", well)?,
+                healthy: narrow("reason.well", healthy)?,
                 elsewhere: narrow("reason.elsewhere", elsewhere)?,
             },
-            Kind::Erring(w::Erring { against, edges, rate_bps }) => {
-                Self::Erring { against, edges, rate: bps("reason.rate", rate_bps)? }
+            Kind::Erring(w::Erring { against: affected, edges, rate_bps }) => {
+                Self::RequestErrors { affected, edges, rate: bps("reason.rate", rate_bps)? }
             }
-            Kind::Slow(w::Slow { against, edges, slowness }) => {
-                Self::Slow { against, edges, slowness: need("reason.slowness", slowness)? }
+            Kind::Slow(w::Slow { against: affected, edges, slowness }) => {
+                Self::Slow { affected, edges, slowness: required("reason.slowness", slowness)? }
             }
-            Kind::UserPath(w::AtUserPath { against, eligible }) => Self::UserPath {
-                against: narrow("reason.against", against)?,
+            Kind::UserPath(w::AtUserPath { against: affected, eligible }) => Self::UserPath {
+                affected: narrow("reason.against", affected)?,
                 eligible: narrow("reason.eligible", eligible)?,
             },
-            Kind::ComingUpMs(left) => Self::ComingUp { left: Millis(left) },
+            Kind::ComingUpMs(left) => Self::Recovering { left: Millis(left) },
             Kind::Drained(id) => Self::Drained { id },
             Kind::NoEndpoint(w::Nothing {}) => Self::NoEndpoint,
             Kind::FullMrps(limit) => Self::Full { limit: MilliRps(limit) },
             Kind::FartherRing(ring) => Self::FartherRing { ring: narrow("reason.ring", ring)? },
-            Kind::Dearer(w::Nothing {}) => Self::Dearer,
+            Kind::Dearer(w::Nothing {}) => Self::MoreExpensive,
             Kind::ProviderShareBps(max) => Self::ProviderShare { max: bps("reason.provider_share", max)? },
             Kind::ShareCap(w::ShareCap { cap_bps, left_ms }) => {
                 Self::ShareCap { cap: bps("reason.share_cap", cap_bps)?, left: Millis(left_ms) }
             }
-            Kind::MinResidencyMs(left) => Self::MinResidency { left: Millis(left) },
+            Kind::MinResidencyMs(left) => Self::DwellTime { left: Millis(left) },
             Kind::Frozen(reason) => Self::Frozen { reason },
-            Kind::ApiTrouble(of) => Self::ApiTrouble { provider: ProviderIx(narrow("reason.api_trouble", of)?) },
-            Kind::AutomationPaused(of) => Self::AutomationPaused { kind: kind("reason.paused", of)? },
+            Kind::ApiTrouble(total) => Self::ApiImpaired { provider: ProviderIx(narrow("reason.api_trouble", total)?) },
+            Kind::AutomationPaused(total) => Self::AutomationPaused { kind: kind("reason.paused", total)? },
             Kind::RampHeld(w::Nothing {}) => Self::RampHeld,
-            Kind::NotWorthItBps(margin) => Self::NotWorthIt { margin: bps("reason.margin", margin)? },
-            Kind::Weighed(ruling) => Self::Weighed(Box::new(Wire::from_wire(*ruling)?)),
-            Kind::Evicted(w::Evicted { endpoints, of }) => Self::Evicted { endpoints, of },
-            Kind::Doubted(w::Nothing {}) => Self::Doubted,
+            Kind::NotWorthItBps(margin) => Self::BelowMargin { margin: bps("reason.margin", margin)? },
+            Kind::Weighed(decision) => Self::Cost(Box::new(Wire::from_wire(*decision)?)),
+            Kind::Evicted(w::Evicted { endpoints, of: total }) => Self::Evicted { endpoints, total },
+            Kind::Doubted(w::Nothing {}) => Self::MassFailureHold,
             Kind::AllDownHeld(w::Nothing {}) => Self::AllDownHeld,
             Kind::SafetyFirst(w::Nothing {}) => Self::SafetyFirst,
             Kind::UnsettledMs(left) => Self::Unsettled { left: Millis(left) },
-            Kind::Followed(w::FollowedTo { from, to }) => Self::Followed {
+            Kind::Followed(w::FollowedTo { from, to }) => Self::FailureFollowed {
                 from: RegionIx(narrow("reason.followed.from", from)?),
                 to: RegionIx(narrow("reason.followed.to", to)?),
             },
@@ -220,16 +232,16 @@ impl Wire for Alarm {
         use w::alarm::Kind;
         let kind = match self {
             Self::AllDown { class } => Kind::AllDown(class.0),
-            Self::NoPlace { class } => Kind::NoPlace(class.0),
-            Self::Doubt { service } => Kind::Doubt(service.0),
+            Self::NoRegion { class } => Kind::NoPlace(class.0),
+            Self::MassFailureHold { service } => Kind::Doubt(service.0),
             Self::Shedding { class, group, shed } => {
                 Kind::Shedding(w::Shedding { class: class.0, group: u32::from(group.0), shed_bps: bps_out(*shed) })
             }
             Self::LongUnknown { region } => Kind::LongUnknown(u32::from(region.0)),
             Self::CutOff { vantage } => Kind::CutOff(u32::from(vantage.0)),
-            Self::ApiTrouble { provider } => Kind::ApiTrouble(u32::from(provider.0)),
+            Self::ApiImpaired { provider } => Kind::ApiTrouble(u32::from(provider.0)),
             Self::Partition => Kind::Partition(w::Nothing {}),
-            Self::Followed { service } => Kind::Followed(service.0),
+            Self::FailureFollowed { service } => Kind::Followed(service.0),
             Self::ClusterUnreachable { cluster, api_error } => Kind::ClusterUnreachable(w::ClusterUnreachable {
                 cluster: cluster.to_wire(),
                 api_error: api_error.clone(),
@@ -237,7 +249,7 @@ impl Wire for Alarm {
             Self::Workload { pool, problem } => {
                 Kind::Workload(w::WorkloadAlarm { pool: pool.0, problem: Some(problem.to_wire()) })
             }
-            Self::PlanRefused { fault } => Kind::PlanRefused(fault.clone()),
+            Self::PlanRefused { violation } => Kind::PlanRefused(violation.clone()),
         };
         w::Alarm { kind: Some(kind) }
     }
@@ -245,8 +257,8 @@ impl Wire for Alarm {
         use w::alarm::Kind;
         Ok(match kind.ok_or_else(|| missing("alarm"))? {
             Kind::AllDown(class) => Self::AllDown { class: ClassIx(class) },
-            Kind::NoPlace(class) => Self::NoPlace { class: ClassIx(class) },
-            Kind::Doubt(service) => Self::Doubt { service: ServiceIx(service) },
+            Kind::NoPlace(class) => Self::NoRegion { class: ClassIx(class) },
+            Kind::Doubt(service) => Self::MassFailureHold { service: ServiceIx(service) },
             Kind::Shedding(w::Shedding { class, group, shed_bps }) => Self::Shedding {
                 class: ClassIx(class),
                 group: GroupIx(narrow("alarm.group", group)?),
@@ -254,16 +266,16 @@ impl Wire for Alarm {
             },
             Kind::LongUnknown(region) => Self::LongUnknown { region: RegionIx(narrow("alarm.region", region)?) },
             Kind::CutOff(vantage) => Self::CutOff { vantage: VantageIx(narrow("alarm.cut_off", vantage)?) },
-            Kind::ApiTrouble(of) => Self::ApiTrouble { provider: ProviderIx(narrow("alarm.api_trouble", of)?) },
+            Kind::ApiTrouble(total) => Self::ApiImpaired { provider: ProviderIx(narrow("alarm.api_trouble", total)?) },
             Kind::Partition(w::Nothing {}) => Self::Partition,
-            Kind::Followed(service) => Self::Followed { service: ServiceIx(service) },
+            Kind::Followed(service) => Self::FailureFollowed { service: ServiceIx(service) },
             Kind::ClusterUnreachable(w::ClusterUnreachable { cluster, api_error }) => {
                 Self::ClusterUnreachable { cluster: Wire::from_wire(cluster)?, api_error }
             }
             Kind::Workload(w::WorkloadAlarm { pool, problem }) => {
-                Self::Workload { pool: Wire::from_wire(pool)?, problem: need("alarm.problem", problem)? }
+                Self::Workload { pool: Wire::from_wire(pool)?, problem: required("alarm.problem", problem)? }
             }
-            Kind::PlanRefused(fault) => Self::PlanRefused { fault },
+            Kind::PlanRefused(violation) => Self::PlanRefused { violation },
         })
     }
 }

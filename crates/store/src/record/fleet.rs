@@ -1,13 +1,13 @@
 //! Encodes the fleet.
 
-use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
+use crate::record::codec::{RecordError, Wire, bad, from_wire_all, missing, narrow, record, required, to_wire_all};
 use crate::record::kubernetes::unless_empty;
 use crate::record::scalars::{bps, bps_out, jurisdiction, money, money_out, name, region_name, revision};
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Area, AreaIx, Check, CheckKind, Class, ClassIx, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow,
-    GroupIx, Listener, MilliRps, Millis, Permitted, Provider, ProviderApi, ProviderIx, Reference, Region, RegionIx,
-    Route, Rules, Service, ServiceIx, UserPath, Vantage, Wall,
+    Area, AreaIx, CheckKind, Class, ClassIx, ClassMatch, ClientGroup, Demand, Endpoint, Fleet, FreezeWindow, GroupIx,
+    HealthCheck, Listener, MilliRps, Millis, Permitted, Provider, ProviderApi, ProviderIx, ReferenceHost, Region,
+    RegionIx, Route, SafetyRules, Service, ServiceIx, UserPath, Vantage, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -37,16 +37,16 @@ impl Wire for Fleet {
         w::Fleet {
             revision: revision.0.to_vec(),
             providers: providers.iter().map(|Provider { name }| name.to_string()).collect(),
-            areas: all(areas),
-            regions: all(regions),
-            services: all(services),
-            classes: all(classes),
-            endpoints: all(endpoints),
-            vantages: all(vantages),
-            references: all(references),
-            groups: all(groups),
+            areas: to_wire_all(areas),
+            regions: to_wire_all(regions),
+            services: to_wire_all(services),
+            classes: to_wire_all(classes),
+            endpoints: to_wire_all(endpoints),
+            vantages: to_wire_all(vantages),
+            references: to_wire_all(references),
+            groups: to_wire_all(groups),
             rules: Some(rules.to_wire()),
-            apis: all(apis),
+            apis: to_wire_all(apis),
             economics: economics.to_wire(),
             kubernetes: unless_empty(kubernetes),
         }
@@ -72,16 +72,16 @@ impl Wire for Fleet {
         Ok(Self {
             revision: revision("fleet.revision", &of)?,
             providers: providers.iter().map(provider).collect::<Result<_, _>>()?,
-            areas: all_back(areas)?,
-            regions: all_back(regions)?,
-            services: all_back(services)?,
-            classes: all_back(classes)?,
-            endpoints: all_back(endpoints)?,
-            vantages: all_back(vantages)?,
-            references: all_back(references)?,
-            groups: all_back(groups)?,
-            rules: need("fleet.rules", rules)?,
-            apis: all_back(apis)?,
+            areas: from_wire_all(areas)?,
+            regions: from_wire_all(regions)?,
+            services: from_wire_all(services)?,
+            classes: from_wire_all(classes)?,
+            endpoints: from_wire_all(endpoints)?,
+            vantages: from_wire_all(vantages)?,
+            references: from_wire_all(references)?,
+            groups: from_wire_all(groups)?,
+            rules: required("fleet.rules", rules)?,
+            apis: from_wire_all(apis)?,
             economics: Wire::from_wire(economics)?,
             kubernetes: Option::from_wire(kubernetes)?.unwrap_or_default(),
         })
@@ -100,7 +100,7 @@ impl Wire for ProviderApi {
             provider: ProviderIx(narrow("api.provider", provider)?),
             host,
             port: narrow("api.port", port)?,
-            check: need("api.check", check)?,
+            check: required("api.check", check)?,
         })
     }
 }
@@ -150,7 +150,7 @@ impl Wire for Region {
         let w::Region {
             name: text,
             provider,
-            jurisdiction: law,
+            jurisdiction: country,
             area,
             zone,
             capacity_mrps,
@@ -161,7 +161,7 @@ impl Wire for Region {
         Ok(Self {
             name: region_name("region.name", &text)?,
             provider: ProviderIx(narrow("region.provider", provider)?),
-            jurisdiction: jurisdiction("region.jurisdiction", &law)?,
+            jurisdiction: jurisdiction("region.jurisdiction", &country)?,
             area: AreaIx(narrow("region.area", area)?),
             zone: zone.map(|z| name("region.zone", &z)).transpose()?,
             capacity: MilliRps(capacity_mrps),
@@ -180,7 +180,7 @@ impl Wire for Service {
             name: name.to_string(),
             listener: Some(listener.to_wire()),
             domains: domains.clone(),
-            routes: all(routes),
+            routes: to_wire_all(routes),
             classes: classes.iter().map(|c| c.0).collect(),
             unmatched: unmatched.map(|c| c.0),
             check: Some(check.to_wire()),
@@ -190,12 +190,12 @@ impl Wire for Service {
         let w::Service { name: text, listener, domains, routes, classes, unmatched, check } = msg;
         Ok(Self {
             name: name("service.name", &text)?,
-            listener: need("service.listener", listener)?,
+            listener: required("service.listener", listener)?,
             domains,
-            routes: all_back(routes)?,
+            routes: from_wire_all(routes)?,
             classes: classes.into_iter().map(ClassIx).collect(),
             unmatched: unmatched.map(ClassIx),
-            check: need("service.check", check)?,
+            check: required("service.check", check)?,
         })
     }
 }
@@ -289,8 +289,8 @@ impl Wire for Class {
         let permitted = match permitted.ok_or_else(|| missing("class.permitted"))? {
             w::class::Permitted::Anywhere(w::Nothing {}) => Permitted::Anywhere,
             w::class::Permitted::Only(w::Jurisdictions { countries }) => {
-                let law = |c: &String| jurisdiction("class.permitted", c);
-                let set = countries.iter().map(law).collect::<Result<BTreeSet<_>, _>>()?;
+                let country = |c: &String| jurisdiction("class.permitted", c);
+                let set = countries.iter().map(country).collect::<Result<BTreeSet<_>, _>>()?;
                 // An empty set would read as "nowhere" here and could be taken for "anywhere" elsewhere.
                 if set.is_empty() {
                     return Err(bad("class.permitted", "an empty set"));
@@ -342,7 +342,7 @@ impl Wire for Endpoint {
     }
 }
 
-impl Wire for Check {
+impl Wire for HealthCheck {
     type Msg = w::Check;
     fn to_wire(&self) -> w::Check {
         let Self { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = self;
@@ -419,7 +419,7 @@ impl Wire for Vantage {
     }
 }
 
-impl Wire for Reference {
+impl Wire for ReferenceHost {
     type Msg = w::Reference;
     fn to_wire(&self) -> w::Reference {
         let Self { name, address, network } = self;
@@ -437,25 +437,27 @@ impl Wire for ClientGroup {
         let Self { name, area, jurisdiction } = self;
         w::ClientGroup { name: name.to_string(), area: u32::from(area.0), jurisdiction: jurisdiction.to_string() }
     }
-    fn from_wire(w::ClientGroup { name: text, area, jurisdiction: law }: w::ClientGroup) -> Result<Self, RecordError> {
+    fn from_wire(
+        w::ClientGroup { name: text, area, jurisdiction: country }: w::ClientGroup,
+    ) -> Result<Self, RecordError> {
         Ok(Self {
             name: name("group.name", &text)?,
             area: AreaIx(narrow("group.area", area)?),
-            jurisdiction: jurisdiction("group.jurisdiction", &law)?,
+            jurisdiction: jurisdiction("group.jurisdiction", &country)?,
         })
     }
 }
 
-impl Wire for Rules {
+impl Wire for SafetyRules {
     type Msg = w::Rules;
     fn to_wire(&self) -> w::Rules {
         let Self {
-            min_regions_on,
+            min_serving_regions,
             share_cap,
             settle,
-            min_residency,
-            report_fresh,
-            doubt_window,
+            min_dwell,
+            report_max_age,
+            mass_failure_window,
             unknown_alarm,
             up_after,
             economic_margin,
@@ -467,12 +469,12 @@ impl Wire for Rules {
             reason: reason.clone(),
         };
         w::Rules {
-            min_regions_on: u32::from(*min_regions_on),
+            min_regions_on: u32::from(*min_serving_regions),
             share_cap_bps: bps_out(*share_cap),
             settle_ms: settle.0,
-            min_residency_ms: min_residency.0,
-            report_fresh_ms: report_fresh.0,
-            doubt_window_ms: doubt_window.0,
+            min_residency_ms: min_dwell.0,
+            report_fresh_ms: report_max_age.0,
+            doubt_window_ms: mass_failure_window.0,
             unknown_alarm_ms: unknown_alarm.0,
             up_after_ms: up_after.0,
             economic_margin_bps: bps_out(*economic_margin),
@@ -481,7 +483,7 @@ impl Wire for Rules {
     }
     fn from_wire(msg: w::Rules) -> Result<Self, RecordError> {
         let w::Rules {
-            min_regions_on,
+            min_regions_on: min_serving_regions,
             share_cap_bps,
             settle_ms,
             min_residency_ms,
@@ -495,12 +497,12 @@ impl Wire for Rules {
         let window =
             |w::FreezeWindow { from, until, reason }| FreezeWindow { from: Wall(from), until: Wall(until), reason };
         Ok(Self {
-            min_regions_on: narrow("rules.min_regions_on", min_regions_on)?,
+            min_serving_regions: narrow("rules.min_regions_on", min_serving_regions)?,
             share_cap: bps("rules.share_cap", share_cap_bps)?,
             settle: Millis(settle_ms),
-            min_residency: Millis(min_residency_ms),
-            report_fresh: Millis(report_fresh_ms),
-            doubt_window: Millis(doubt_window_ms),
+            min_dwell: Millis(min_residency_ms),
+            report_max_age: Millis(report_fresh_ms),
+            mass_failure_window: Millis(doubt_window_ms),
             unknown_alarm: Millis(unknown_alarm_ms),
             up_after: Millis(up_after_ms),
             economic_margin: bps("rules.economic_margin", economic_margin_bps)?,

@@ -3,12 +3,12 @@
 //! Inputs stored as one value by older versions are still read, so that their decisions keep replaying.
 
 use crate::record::blob::{BlobError, BlobHash, assemble, chunk};
-use crate::record::codec::{RecordError, Wire, hash, need, record};
+use crate::record::codec::{RecordError, Wire, hash, record, required};
 use crate::record::fleet::{decode_fleet, encode_fleet};
 use crate::record::observed::{decode_mask, encode_mask};
 use crate::record::planned::decode_cycle_input;
 use std::sync::Arc;
-use tidegate_domain::{CycleInput, Mono, State, View};
+use tidegate_domain::{CycleInput, Mono, Observations, PlannerState};
 use tidegate_proto::record as w;
 
 /// A cycle's input, with hashes in place of the fleet and the mask.
@@ -19,9 +19,9 @@ pub struct InputParts {
     /// Root of the mask.
     pub mask: BlobHash,
     /// The planner's state.
-    pub state: State,
+    pub state: PlannerState,
     /// The planner's view.
-    pub view: View,
+    pub view: Observations,
     /// Time of the cycle.
     pub now: Mono,
 }
@@ -46,8 +46,8 @@ impl Wire for InputParts {
         Ok(Self {
             fleet: BlobHash(hash("input.fleet", &fleet)?),
             mask: BlobHash(hash("input.mask", &mask)?),
-            state: need("input.state", state)?,
-            view: need("input.view", view)?,
+            state: required("input.state", state)?,
+            view: required("input.view", view)?,
             now: Mono(now),
         })
     }

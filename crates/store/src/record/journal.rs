@@ -1,11 +1,12 @@
 //! The journal: a hash chain of decisions and events.
 
 use crate::record::blob::{BlobHash, sha256};
-use crate::record::codec::{RecordError, Wire, all, all_back, hash, missing, narrow, need, record};
-use crate::record::named::{Place, place};
+use crate::record::codec::{RecordError, Wire, from_wire_all, hash, missing, narrow, record, required, to_wire_all};
+use crate::record::named::{Location, place};
 use crate::record::scalars::{bps, bps_out, health, health_out, kind, kind_out, name, revision, stage, stage_out};
 use tidegate_domain::{
-    Bps, ClassIx, Displaced, GroupIx, Health, MoveKind, Name, Plan, RegionIx, Revision, RolloutStage, Subject, Wall,
+    Bps, ClassIx, DisplacedShare, GroupIx, Health, MoveKind, Name, Plan, Principal, RegionIx, Revision, RolloutStage,
+    Wall,
 };
 use tidegate_proto::record as w;
 
@@ -31,7 +32,7 @@ pub struct Decision {
     /// SHA-256 of the policy bundle.
     pub policy: [u8; 32],
     /// Version of the planner that made it.
-    pub kernel_version: String,
+    pub planner_version: String,
     /// Seed handed to the cycle; 0 where it takes none.
     pub seed: u64,
     /// SHA-256 of the encoded cycle output.
@@ -74,14 +75,14 @@ pub struct CommittedPlan {
     /// As [`tidegate_domain::State::returning`]: the regions still to refill when the plan was committed.
     pub returning: Vec<RegionIx>,
     /// As [`tidegate_domain::State::displaced`].
-    pub displaced: Vec<Displaced>,
+    pub displaced: Vec<DisplacedShare>,
     /// Ramps in progress. Times are omitted because another process's clock is meaningless, so every wait restarts.
-    pub ramps: Vec<UnderWay>,
+    pub ramps: Vec<CommittedRamp>,
 }
 
 /// A ramp in progress, without its times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UnderWay {
+pub struct CommittedRamp {
     pub class: ClassIx,
     pub group: GroupIx,
     pub kind: MoveKind,
@@ -110,7 +111,7 @@ pub enum EntryBody {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// A token's subject, or the Tidegate component that acted.
-    pub subject: Subject,
+    pub subject: Principal,
     /// The reason given, or empty.
     pub reason: String,
     pub kind: EventKind,
@@ -125,7 +126,7 @@ pub enum EventKind {
     DrainRequested {
         /// Drain id.
         id: u64,
-        place: Place,
+        location: Location,
         /// The service, or `None` for all.
         service: Option<Name>,
         /// Expiry time.
@@ -133,7 +134,7 @@ pub enum EventKind {
     },
     /// A location may receive traffic again.
     Restored {
-        place: Place,
+        location: Location,
         /// The service, or `None` for all.
         service: Option<Name>,
     },
@@ -141,7 +142,7 @@ pub enum EventKind {
     DrainExpired {
         /// Drain id.
         id: u64,
-        place: Place,
+        location: Location,
         /// The service, or `None` for all.
         service: Option<Name>,
     },
@@ -181,12 +182,12 @@ pub enum EventKind {
         /// The new stage.
         stage: RolloutStage,
         /// Human-readable reason.
-        words: String,
+        message: String,
     },
     /// A request was refused.
     Refused {
         /// The request as a noun phrase, such as `the drain of aws`.
-        asked: String,
+        request: String,
         /// The reason and the remedy.
         why: String,
     },
@@ -208,7 +209,7 @@ pub enum EventKind {
         resource_type: String,
         version: String,
         /// The subscriber's error message.
-        words: String,
+        message: String,
     },
     /// An alarm began.
     AlarmRaised {
@@ -223,7 +224,7 @@ pub enum EventKind {
     /// A verdict changed.
     VerdictChanged {
         /// `aws`, `aws/us-east-1` or an endpoint.
-        accused: String,
+        subject: String,
         /// Previous health.
         from: Health,
         /// New health.
@@ -242,15 +243,15 @@ pub enum EventKind {
         /// `cut off`.
         finding: String,
         /// Whether the finding is now active.
-        stands: bool,
+        active: bool,
         /// Human-readable evidence.
         evidence: String,
     },
     /// An operator requested a new primary. Written before the command runs, so a rejection may still follow.
-    DatabaseOrdered {
+    DatabaseCommand {
         database: String,
         /// The command as a noun phrase, such as `a switchover of payroll to pg-b`.
-        order: String,
+        command: String,
     },
     /// A join token was given to a new prober.
     ProberInvited {
@@ -267,21 +268,17 @@ pub enum EventKind {
     /// Running ramps were aborted at their current weights.
     RampsAborted,
     /// An operator overrode the probed health of a provider's API.
-    ApiSaid {
+    ApiOverrideSet {
         provider: Name,
         /// `true` for impaired, `false` for healthy.
-        trouble: bool,
+        impaired: bool,
         /// Expiry time.
         until: Wall,
     },
     /// An API override was cleared or expired.
-    ApiWordEnded {
-        provider: Name,
-    },
+    ApiOverrideEnded { provider: Name },
     /// A server became leader in a new term.
-    TermTaken {
-        term: u64,
-    },
+    TermTaken { term: u64 },
     /// A server started.
     Started {
         /// Its version.
@@ -297,7 +294,7 @@ record! {
 
 /// The end of the chain, which the next entry must refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Link {
+pub struct ChainLink {
     /// Sequence of the last entry; 0 before the first.
     pub sequence: u64,
     /// Its hash; zeros before the first.
@@ -307,28 +304,28 @@ pub struct Link {
 impl Entry {
     /// The entry that follows `after`.
     #[must_use]
-    pub fn following(after: &Link, at: Wall, body: EntryBody) -> Self {
+    pub fn following(after: &ChainLink, at: Wall, body: EntryBody) -> Self {
         Self { sequence: after.sequence + 1, at, previous_hash: after.hash, body }
     }
     /// This entry as the end of the chain.
     #[must_use]
-    pub fn link(&self) -> Link {
-        Link { sequence: self.sequence, hash: sha256(&encode_entry(self)) }
+    pub fn link(&self) -> ChainLink {
+        ChainLink { sequence: self.sequence, hash: sha256(&encode_entry(self)) }
     }
 }
 
 /// A break in the hash chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the journal breaks at entry {sequence}: {fault}")]
-pub struct BrokenAt {
+#[error("the journal breaks at entry {sequence}: {kind}")]
+pub struct BrokenChainError {
     /// The first entry that does not follow its predecessor.
     pub sequence: u64,
-    pub fault: Fault,
+    pub kind: ChainBreak,
 }
 
 /// The kind of break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum ChainBreak {
     /// The sequence number is not the next one.
     Gap {
         /// The expected sequence number.
@@ -337,7 +334,7 @@ pub enum Fault {
     /// The entry's `previous_hash` does not match the previous entry.
     Hash,
 }
-impl std::fmt::Display for Fault {
+impl std::fmt::Display for ChainBreak {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Gap { expected } => write!(f, "entry {expected} is missing"),
@@ -350,8 +347,8 @@ impl std::fmt::Display for Fault {
 ///
 /// # Errors
 /// At the first entry that does not follow the one before it.
-pub fn verify_chain<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Result<(), BrokenAt> {
-    verify_chain_from(Link::default(), entries).map(|_| ())
+pub fn verify_chain<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Result<(), BrokenChainError> {
+    verify_chain_from(ChainLink::default(), entries).map(|_| ())
 }
 
 /// Verifies the entries that follow `after` and returns their end. Compare it with the stored end to detect truncation
@@ -359,15 +356,18 @@ pub fn verify_chain<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Result<
 ///
 /// # Errors
 /// At the first entry that does not follow the one before it.
-pub fn verify_chain_from<'a>(after: Link, entries: impl IntoIterator<Item = &'a Entry>) -> Result<Link, BrokenAt> {
+pub fn verify_chain_from<'a>(
+    after: ChainLink,
+    entries: impl IntoIterator<Item = &'a Entry>,
+) -> Result<ChainLink, BrokenChainError> {
     let mut last = after;
     for entry in entries {
         let expected = last.sequence + 1;
         if entry.sequence != expected {
-            return Err(BrokenAt { sequence: entry.sequence, fault: Fault::Gap { expected } });
+            return Err(BrokenChainError { sequence: entry.sequence, kind: ChainBreak::Gap { expected } });
         }
         if entry.previous_hash != last.hash {
-            return Err(BrokenAt { sequence: entry.sequence, fault: Fault::Hash });
+            return Err(BrokenChainError { sequence: entry.sequence, kind: ChainBreak::Hash });
         }
         last = entry.link();
     }
@@ -412,7 +412,7 @@ impl Wire for Decision {
             input_range,
             fleet,
             policy,
-            kernel_version,
+            planner_version,
             seed,
             output_hash,
             moves,
@@ -429,10 +429,10 @@ impl Wire for Decision {
             input_last: input_range.1,
             fleet: fleet.0.to_vec(),
             policy: policy.to_vec(),
-            kernel_version: kernel_version.clone(),
+            kernel_version: planner_version.clone(),
             seed: *seed,
             output_hash: output_hash.to_vec(),
-            moves: all(moves),
+            moves: to_wire_all(moves),
             summary: summary.clone(),
         }
     }
@@ -448,7 +448,7 @@ impl Wire for Decision {
             input_last,
             fleet,
             policy,
-            kernel_version,
+            kernel_version: planner_version,
             seed,
             output_hash,
             moves,
@@ -464,10 +464,10 @@ impl Wire for Decision {
             input_range: (input_first, input_last),
             fleet: revision("decision.fleet", &fleet)?,
             policy: hash("decision.policy", &policy)?,
-            kernel_version,
+            planner_version,
             seed,
             output_hash: hash("decision.output_hash", &output_hash)?,
-            moves: all_back(moves)?,
+            moves: from_wire_all(moves)?,
             summary,
         })
     }
@@ -485,8 +485,8 @@ impl Wire for CommittedPlan {
             plan: Some(plan.to_wire()),
             fleet_blob: fleet_blob.0.to_vec(),
             returning: returning.iter().map(|r| u32::from(r.0)).collect(),
-            displaced: all(displaced),
-            ramps: all(ramps),
+            displaced: to_wire_all(displaced),
+            ramps: to_wire_all(ramps),
         }
     }
     fn from_wire(msg: w::CommittedPlan) -> Result<Self, RecordError> {
@@ -497,16 +497,16 @@ impl Wire for CommittedPlan {
             term,
             fleet: revision("committed.fleet", &fleet)?,
             decision,
-            plan: need("committed.plan", plan)?,
+            plan: required("committed.plan", plan)?,
             fleet_blob: BlobHash(hash("committed.fleet_blob", &fleet_blob)?),
             returning: returning.into_iter().map(region).collect::<Result<_, _>>()?,
-            displaced: all_back(displaced)?,
-            ramps: all_back(ramps)?,
+            displaced: from_wire_all(displaced)?,
+            ramps: from_wire_all(ramps)?,
         })
     }
 }
 
-impl Wire for UnderWay {
+impl Wire for CommittedRamp {
     type Msg = w::UnderWay;
     fn to_wire(&self) -> w::UnderWay {
         let Self { class, group, kind } = self;
@@ -537,10 +537,10 @@ impl Wire for Entry {
     }
 }
 
-fn place_out(place: &Place, service: Option<&Name>) -> w::Place {
-    w::Place { place: place.to_string(), service: service.map(ToString::to_string) }
+fn location_out(location: &Location, service: Option<&Name>) -> w::Place {
+    w::Place { place: location.to_string(), service: service.map(ToString::to_string) }
 }
-fn place_in(msg: Option<w::Place>) -> Result<(Place, Option<Name>), RecordError> {
+fn location_in(msg: Option<w::Place>) -> Result<(Location, Option<Name>), RecordError> {
     let w::Place { place: text, service } = msg.ok_or_else(|| missing("event.place"))?;
     Ok((place("event.place", &text)?, service.map(|s| name("event.service", &s)).transpose()?))
 }
@@ -554,21 +554,21 @@ impl Wire for Event {
     }
     fn from_wire(w::Event { subject, reason, kind, decision }: w::Event) -> Result<Self, RecordError> {
         let kind = event_kind(kind.ok_or_else(|| missing("event.kind"))?)?;
-        Ok(Self { subject: Subject(subject), reason, kind, decision })
+        Ok(Self { subject: Principal(subject), reason, kind, decision })
     }
 }
 
 fn event_kind_out(kind: &EventKind) -> w::event::Kind {
     use w::event::Kind as K;
     match kind {
-        EventKind::DrainRequested { id, place, service, until } => K::DrainRequested(w::DrainRequested {
+        EventKind::DrainRequested { id, location, service, until } => K::DrainRequested(w::DrainRequested {
             id: *id,
-            place: Some(place_out(place, service.as_ref())),
+            place: Some(location_out(location, service.as_ref())),
             until: until.map(|t| t.0),
         }),
-        EventKind::Restored { place, service } => K::Restored(place_out(place, service.as_ref())),
-        EventKind::DrainExpired { id, place, service } => {
-            K::DrainExpired(w::DrainEnded { id: *id, place: Some(place_out(place, service.as_ref())) })
+        EventKind::Restored { location, service } => K::Restored(location_out(location, service.as_ref())),
+        EventKind::DrainExpired { id, location, service } => {
+            K::DrainExpired(w::DrainEnded { id: *id, place: Some(location_out(location, service.as_ref())) })
         }
         EventKind::AutomationPaused { kind, until } => {
             K::AutomationPaused(w::AutomationPaused { kind: kind_out(*kind), until: until.map(|t| t.0) })
@@ -579,50 +579,58 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
             let (yes_remove, accept_gap) = (*yes_remove, *accept_gap);
             K::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps: gaps.clone() })
         }
-        EventKind::Refused { asked, why } => K::Refused(w::Refused { asked: asked.clone(), why: why.clone() }),
+        EventKind::Refused { request, why } => K::Refused(w::Refused { asked: request.clone(), why: why.clone() }),
         EventKind::Acked { node, resource_type, version, generation } => K::Acked(w::Acked {
             node: node.clone(),
             resource_type: resource_type.clone(),
             version: version.clone(),
             generation: *generation,
         }),
-        EventKind::Nacked { node, resource_type, version, words } => K::Nacked(w::Nacked {
+        EventKind::Nacked { node, resource_type, version, message } => K::Nacked(w::Nacked {
             node: node.clone(),
             resource_type: resource_type.clone(),
             version: version.clone(),
-            words: words.clone(),
+            words: message.clone(),
         }),
         EventKind::AlarmRaised { alarm } => K::AlarmRaised(alarm.clone()),
         EventKind::AlarmCleared { alarm } => K::AlarmCleared(alarm.clone()),
-        EventKind::FindingChanged { about, finding, stands, evidence } => K::FindingChanged(w::FindingChanged {
+        EventKind::FindingChanged { about, finding, active, evidence } => K::FindingChanged(w::FindingChanged {
             about: about.clone(),
             finding: finding.clone(),
-            stands: *stands,
+            stands: *active,
             evidence: evidence.clone(),
         }),
-        EventKind::VerdictChanged { accused, from, to, evidence } => K::VerdictChanged(w::VerdictChanged {
-            accused: accused.clone(),
-            from: health_out(*from),
-            to: health_out(*to),
-            evidence: evidence.clone(),
-        }),
+        EventKind::VerdictChanged { subject: subject_name, from, to, evidence } => {
+            K::VerdictChanged(w::VerdictChanged {
+                accused: subject_name.clone(),
+                from: health_out(*from),
+                to: health_out(*to),
+                evidence: evidence.clone(),
+            })
+        }
         EventKind::ProberInvited { vantage, until } => {
             K::ProberInvited(w::ProberInvited { vantage: vantage.to_string(), until: until.0 })
         }
         EventKind::ProberJoined { vantage } => K::ProberJoined(vantage.to_string()),
-        EventKind::DatabaseOrdered { database, order } => {
-            K::DatabaseOrdered(w::DatabaseOrdered { database: database.clone(), order: order.clone() })
+        EventKind::DatabaseCommand { database, command } => {
+            K::DatabaseOrdered(w::DatabaseOrdered { database: database.clone(), order: command.clone() })
         }
         EventKind::RampsPaused => K::RampsPaused(w::Nothing {}),
         EventKind::RampsResumed => K::RampsResumed(w::Nothing {}),
         EventKind::RampsAborted => K::RampsAborted(w::Nothing {}),
-        EventKind::ApiSaid { provider, trouble, until } => {
-            K::ApiSaid(w::ApiSaid { provider: provider.to_string(), trouble: *trouble, until: until.0 })
+        EventKind::ApiOverrideSet { provider, impaired, until } => {
+            K::ApiSaid(w::ApiSaid { provider: provider.to_string(), trouble: *impaired, until: until.0 })
         }
-        EventKind::ApiWordEnded { provider } => K::ApiWordEnded(provider.to_string()),
-        EventKind::RolloutMoved { id, to, edge, stage, words } => {
-            let (edge, words) = (edge.clone(), words.clone());
-            K::RolloutMoved(w::RolloutMoved { id: *id, to: to.0.to_vec(), edge, stage: stage_out(*stage), words })
+        EventKind::ApiOverrideEnded { provider } => K::ApiWordEnded(provider.to_string()),
+        EventKind::RolloutMoved { id, to, edge, stage, message } => {
+            let (edge, message) = (edge.clone(), message.clone());
+            K::RolloutMoved(w::RolloutMoved {
+                id: *id,
+                to: to.0.to_vec(),
+                edge,
+                stage: stage_out(*stage),
+                words: message,
+            })
         }
         EventKind::TermTaken { term } => K::TermTaken(*term),
         EventKind::Started { version } => K::Started(version.clone()),
@@ -632,17 +640,17 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
 fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
     use w::event::Kind as K;
     Ok(match msg {
-        K::DrainRequested(w::DrainRequested { id, place, until }) => {
-            let (place, service) = place_in(place)?;
-            EventKind::DrainRequested { id, place, service, until: until.map(Wall) }
+        K::DrainRequested(w::DrainRequested { id, place: location, until }) => {
+            let (location, service) = location_in(location)?;
+            EventKind::DrainRequested { id, location, service, until: until.map(Wall) }
         }
-        K::Restored(place) => {
-            let (place, service) = place_in(Some(place))?;
-            EventKind::Restored { place, service }
+        K::Restored(location) => {
+            let (location, service) = location_in(Some(location))?;
+            EventKind::Restored { location, service }
         }
-        K::DrainExpired(w::DrainEnded { id, place }) => {
-            let (place, service) = place_in(place)?;
-            EventKind::DrainExpired { id, place, service }
+        K::DrainExpired(w::DrainEnded { id, place: location }) => {
+            let (location, service) = location_in(location)?;
+            EventKind::DrainExpired { id, location, service }
         }
         K::AutomationPaused(w::AutomationPaused { kind: of, until }) => {
             EventKind::AutomationPaused { kind: kind("event.kind", of)?, until: until.map(Wall) }
@@ -652,39 +660,43 @@ fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
             let (from, to) = (revision("event.from", &from)?, revision("event.to", &to)?);
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }
         }
-        K::Refused(w::Refused { asked, why }) => EventKind::Refused { asked, why },
+        K::Refused(w::Refused { asked: request, why }) => EventKind::Refused { request, why },
         K::Acked(w::Acked { node, resource_type, version, generation }) => {
             EventKind::Acked { node, resource_type, version, generation }
         }
-        K::Nacked(w::Nacked { node, resource_type, version, words }) => {
-            EventKind::Nacked { node, resource_type, version, words }
+        K::Nacked(w::Nacked { node, resource_type, version, words: message }) => {
+            EventKind::Nacked { node, resource_type, version, message }
         }
         K::AlarmRaised(alarm) => EventKind::AlarmRaised { alarm },
         K::AlarmCleared(alarm) => EventKind::AlarmCleared { alarm },
-        K::FindingChanged(w::FindingChanged { about, finding, stands, evidence }) => {
-            EventKind::FindingChanged { about, finding, stands, evidence }
+        K::FindingChanged(w::FindingChanged { about, finding, stands: active, evidence }) => {
+            EventKind::FindingChanged { about, finding, active, evidence }
         }
-        K::VerdictChanged(w::VerdictChanged { accused, from, to, evidence }) => EventKind::VerdictChanged {
-            accused,
-            from: health("event.from", from)?,
-            to: health("event.to", to)?,
-            evidence,
-        },
+        K::VerdictChanged(w::VerdictChanged { accused: subject_name, from, to, evidence }) => {
+            EventKind::VerdictChanged {
+                subject: subject_name,
+                from: health("event.from", from)?,
+                to: health("event.to", to)?,
+                evidence,
+            }
+        }
         K::ProberInvited(w::ProberInvited { vantage, until }) => {
             EventKind::ProberInvited { vantage: name("event.vantage", &vantage)?, until: Wall(until) }
         }
         K::ProberJoined(vantage) => EventKind::ProberJoined { vantage: name("event.vantage", &vantage)? },
-        K::DatabaseOrdered(w::DatabaseOrdered { database, order }) => EventKind::DatabaseOrdered { database, order },
+        K::DatabaseOrdered(w::DatabaseOrdered { database, order: command }) => {
+            EventKind::DatabaseCommand { database, command }
+        }
         K::RampsPaused(w::Nothing {}) => EventKind::RampsPaused,
         K::RampsResumed(w::Nothing {}) => EventKind::RampsResumed,
         K::RampsAborted(w::Nothing {}) => EventKind::RampsAborted,
-        K::ApiSaid(w::ApiSaid { provider, trouble, until }) => {
-            EventKind::ApiSaid { provider: name("event.provider", &provider)?, trouble, until: Wall(until) }
+        K::ApiSaid(w::ApiSaid { provider, trouble: impaired, until }) => {
+            EventKind::ApiOverrideSet { provider: name("event.provider", &provider)?, impaired, until: Wall(until) }
         }
-        K::ApiWordEnded(provider) => EventKind::ApiWordEnded { provider: name("event.provider", &provider)? },
-        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage: far, words }) => {
+        K::ApiWordEnded(provider) => EventKind::ApiOverrideEnded { provider: name("event.provider", &provider)? },
+        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage: far, words: message }) => {
             let (to, stage) = (revision("event.to", &to)?, stage("event.stage", far)?);
-            EventKind::RolloutMoved { id, to, edge, stage, words }
+            EventKind::RolloutMoved { id, to, edge, stage, message }
         }
         K::TermTaken(term) => EventKind::TermTaken { term },
         K::Started(version) => EventKind::Started { version },

@@ -1,6 +1,6 @@
 //! Encodes clusters, placements and pod counts.
 
-use crate::record::codec::{RecordError, Wire, bad, missing, narrow, need};
+use crate::record::codec::{RecordError, Wire, bad, missing, narrow, required};
 use crate::record::money::{alike, values};
 use crate::record::scalars::name;
 use tidegate_domain::{
@@ -88,7 +88,7 @@ impl Wire for WorkloadRole {
         use w::workload_role::{Kind, Server, Worker};
         Ok(match kind.ok_or_else(|| missing("placement.role"))? {
             Kind::Server(Server { service, per_pod, standby }) => Self::Server {
-                service: need("placement.service", service)?,
+                service: required("placement.service", service)?,
                 per_pod: Wire::from_wire(per_pod)?,
                 standby: Wire::from_wire(standby)?,
             },

@@ -24,7 +24,7 @@ mod rows;
 mod scalars;
 mod sentence;
 
-pub use backup::{BackupError, BackupHead, BackupPart, BackupReader, BackupWriter};
+pub use backup::{BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter};
 pub use blob::{BLOB_MAX, BlobError, BlobHash, Chunked, VALUE_MAX, assemble, chunk, parts_of, sha256};
 pub use codec::{FORMAT, RecordError};
 pub use database::{DATABASES, INCARNATION, database_key, decode_database, encode_database};
@@ -34,13 +34,13 @@ pub use input::{
     ChunkedInput, InputError, InputParts, chunk_input, decode_input_parts, encode_input_parts, read_input,
 };
 pub use journal::{
-    BrokenAt, CommittedPlan, Decision, Entry, EntryBody, Event, EventKind, Fault, Link, MoveSummary, UnderWay,
-    decode_committed_plan, decode_decision, decode_entry, encode_committed_plan, encode_decision, encode_entry,
-    verify_chain, verify_chain_from,
+    BrokenChainError, ChainBreak, ChainLink, CommittedPlan, CommittedRamp, Decision, Entry, EntryBody, Event,
+    EventKind, MoveSummary, decode_committed_plan, decode_decision, decode_entry, encode_committed_plan,
+    encode_decision, encode_entry, verify_chain, verify_chain_from,
 };
-pub use money::{KeptBooks, decode_kept_books, encode_kept_books};
+pub use money::{SavedCostState, decode_kept_books, encode_kept_books};
 pub use named::{
-    NamedApiWord, NamedDrain, NamedIntents, NamedRestore, Place, decode_named_intents, encode_named_intents,
+    Location, NamedApiOverride, NamedDrain, NamedIntents, NamedRestore, decode_named_intents, encode_named_intents,
 };
 pub use observed::{decode_intents, decode_mask, decode_view, encode_intents, encode_mask, encode_view};
 pub use planned::{
@@ -50,6 +50,6 @@ pub use planned::{
 pub use replay::{ReplayError, ReplayOutcome, output_hash, replay};
 pub use rollout::{Rollout, decode_rollout, encode_rollout};
 pub use rows::{
-    Batch, Driver, LeaseRow, Row, decode_batch, decode_driver, decode_lease, decode_row, encode_batch, encode_driver,
-    encode_lease, encode_row,
+    Batch, LeaderRow, LeaseRow, Row, decode_batch, decode_driver, decode_lease, decode_row, encode_batch,
+    encode_driver, encode_lease, encode_row,
 };

@@ -1,27 +1,28 @@
 //! Encodes economics, cost decisions and cost state. Their messages mirror the domain types, so macros generate the
 //! conversions.
 
-use crate::record::codec::{RecordError, Wire, all, all_back, bad, missing, narrow, need, record};
+use crate::record::codec::{RecordError, Wire, bad, from_wire_all, missing, narrow, record, required, to_wire_all};
 use crate::record::scalars::{basis, basis_out, bps, bps_out, method, method_out, money, money_out};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tidegate_domain::{
-    Account, Basis, Books, Bps, Budget, CarbonMethod, ClassIx, Economics, EndpointIx, Evidence, Fleet, GroupIx, Layout,
-    Left, MilliRps, Millis, PicoDollars, Pool, ProviderIx, RegionIx, Ruling, ServiceIx, Spells, Spent, Stay, Tally,
-    Tariff, Tier, Totals, Trail, Wall, Weighed, Weight, Workload,
+    Bps, Budget, CarbonMethod, ClassIx, CostAccount, CostDecision, CostEvaluation, CostState, CostTotals, Departure,
+    Economics, EndpointIx, EventTally, Fleet, GroupIx, InstancePool, Layout, MilliRps, Millis, MonthlySpend, MoveBasis,
+    MoveEvidence, MoveHistory, PicoDollars, PriceTier, ProviderIx, RegionIx, ServiceIx, SpotHistory, StayReason,
+    Tariff, Wall, Weight, Workload,
 };
 use tidegate_proto::record as w;
 
 /// Cost state that a server saves across restarts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeptBooks {
+pub struct SavedCostState {
     /// The fleet that the state's indexes refer to.
     pub fleet: Arc<Fleet>,
-    pub books: Arc<Books>,
+    pub cost_state: Arc<CostState>,
 }
 
 record! {
-    encode_kept_books, decode_kept_books, KeptBooks, KeptBooks, "cost state";
+    encode_kept_books, decode_kept_books, SavedCostState, KeptBooks, "cost state";
 }
 
 /// Implements `Wire` for structs whose message has the same fields. Fields after `;` are required messages.
@@ -34,7 +35,7 @@ macro_rules! alike {
                 w::$name { $($field: $field.to_wire(),)* $($($inner: Some($inner.to_wire()),)*)? }
             }
             fn from_wire(w::$name { $($field,)* $($($inner,)*)? }: w::$name) -> Result<Self, RecordError> {
-                Ok(Self { $($field: Wire::from_wire($field)?,)* $($($inner: need(stringify!($inner), $inner)?,)*)? })
+                Ok(Self { $($field: Wire::from_wire($field)?,)* $($($inner: required(stringify!($inner), $inner)?,)*)? })
             }
         }
     )*};
@@ -42,26 +43,26 @@ macro_rules! alike {
 pub(crate) use alike;
 alike! {
     Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets }
-    Pool { region, list_price, spot_share, spare, watts, carbon }
-    Tier { from_gb, per_gb }
+    InstancePool { region, list_price, spot_share, spare, watts, carbon }
+    PriceTier { from_gb, per_gb }
     Tariff { provider, internet, base_gb, same_area, other_area, nat_per_gb, nat_hourly, dns_per_million,
         address_hourly, snapshot_per_gb }
-    Workload { class, per_machine, one_site, response_bytes, nat_bytes, behind_nat, dns_share, addresses, volume,
+    Workload { class, per_instance, single_site, response_bytes, nat_bytes, behind_nat, dns_share, addresses, volume,
         replication_bytes, replicas, replication_cpu, overlap, latency_price, rtt_max, rtt_mean_max }
     Budget { service, moves, total }
-    Evidence { basis, has, needs, regret, cost, saving, horizon }
-    Ruling { class, group, goal, evidence, stay, until }
-    Weighed { rulings, cheapest, evicted }
-    Books { clock, month, spent, spells, pooled, accounts }
-    Spent { moves, running }
-    Tally { seen, chance }
-    Spells { up, age, past, changes; usual }
-    Left { region, at }
-    Trail { flaps, left }
-    Layout { weights, work, best, wanted; trail }
-    Totals { booked, paid, moving, best, floor, shadow, allowance, move_max, tick_max, forgone, carbon, moves }
-    Account { class, group, layouts, at, shadow, tracking, overflow, rebate; trail, totals }
-    KeptBooks { ; fleet, books }
+    MoveEvidence { basis, accumulated, required, regret, cost, saving, horizon }
+    CostDecision { class, group, goal, evidence, stay, until }
+    CostEvaluation { decisions, cheapest, evicted }
+    CostState { clock, month, spent, spot_history, pooled, accounts }
+    MonthlySpend { moves, running }
+    EventTally { observed, expected }
+    SpotHistory { up, age, recent, changes; baseline }
+    Departure { region, at }
+    MoveHistory { flaps, departures }
+    Layout { weights, work, best, last_used; history }
+    CostTotals { elapsed, paid, moving, best, floor, shadow, allowance, move_max, tick_max, forgone, carbon, moves }
+    CostAccount { class, group, layouts, active, shadow, tracking, overflow, rebate; history, totals }
+    SavedCostState { ; fleet, cost_state }
 }
 
 /// Implements `Wire` for a value, given its wire type and both conversions.
@@ -97,7 +98,7 @@ values! {
     GroupIx => u32, |v| v.0.into(), narrow("group", v).map(Self);
     RegionIx => u32, |v| v.0.into(), narrow("region", v).map(Self);
     ProviderIx => u32, |v| v.0.into(), narrow("provider", v).map(Self);
-    Basis => i32, |v| basis_out(*v), basis("evidence.basis", v);
+    MoveBasis => i32, |v| basis_out(*v), basis("evidence.basis", v);
     CarbonMethod => i32, |v| method_out(*v), method("economics.carbon_method", v);
     Weight => w::Weight, |v| w::Weight { region: v.region.to_wire(), share_bps: v.share.to_wire() },
         Ok(Self { region: Wire::from_wire(v.region)?, share: Wire::from_wire(v.share_bps)? });
@@ -106,10 +107,10 @@ values! {
 impl<T: Wire> Wire for Vec<T> {
     type Msg = Vec<T::Msg>;
     fn to_wire(&self) -> Self::Msg {
-        all(self)
+        to_wire_all(self)
     }
     fn from_wire(msg: Self::Msg) -> Result<Self, RecordError> {
-        all_back(msg)
+        from_wire_all(msg)
     }
 }
 impl<T: Wire> Wire for Option<T> {
@@ -131,7 +132,7 @@ impl<T: Wire> Wire for Arc<T> {
     }
 }
 
-impl Wire for Stay {
+impl Wire for StayReason {
     type Msg = w::Stay;
     fn to_wire(&self) -> w::Stay {
         use w::stay::Kind;
@@ -140,10 +141,10 @@ impl Wire for Stay {
             Self::Evidence => Kind::Evidence(w::Nothing {}),
             Self::Regret(least) => Kind::Regret(least.to_wire()),
             Self::ReturnBudget(left) => Kind::ReturnBudget(left.0),
-            Self::Residency(stood) => Kind::Residency(stood.0),
+            Self::DwellTime(dwell) => Kind::Residency(dwell.0),
             Self::Budget(left) => Kind::Budget(left.to_wire()),
             Self::Stale(region) => Kind::Stale(region.to_wire()),
-            Self::Held(words) => Kind::Held(words.clone()),
+            Self::Held(message) => Kind::Held(message.clone()),
         };
         w::Stay { kind: Some(kind) }
     }
@@ -154,10 +155,10 @@ impl Wire for Stay {
             Kind::Evidence(w::Nothing {}) => Self::Evidence,
             Kind::Regret(least) => Self::Regret(Wire::from_wire(least)?),
             Kind::ReturnBudget(left) => Self::ReturnBudget(Millis(left)),
-            Kind::Residency(stood) => Self::Residency(Millis(stood)),
+            Kind::Residency(dwell) => Self::DwellTime(Millis(dwell)),
             Kind::Budget(left) => Self::Budget(Wire::from_wire(left)?),
             Kind::Stale(region) => Self::Stale(Wire::from_wire(region)?),
-            Kind::Held(words) => Self::Held(words),
+            Kind::Held(message) => Self::Held(message),
         })
     }
 }

@@ -1,9 +1,10 @@
 //! Stores active intents by name, so that they survive fleet changes that reassign indexes.
 
-use crate::record::codec::{RecordError, Wire, need, record};
+use crate::record::codec::{RecordError, Wire, record, required};
 use crate::record::scalars::name;
 use tidegate_domain::{
-    ApiWord, Automation, Drain, Fleet, Intents, Millis, Name, RegionName, Restore, Scope, ServiceIx, Subject, Wall,
+    ApiOverride, Automation, Drain, Fleet, Intents, Millis, Name, Principal, RegionName, Restore, Scope, ServiceIx,
+    Wall,
 };
 use tidegate_proto::record as w;
 
@@ -18,19 +19,19 @@ pub struct NamedIntents {
     /// As [`Intents::ramps_aborted_until`].
     pub ramps_aborted_until: Option<Wall>,
     /// Overrides of provider API health.
-    pub api_words: Vec<NamedApiWord>,
+    pub api_overrides: Vec<NamedApiOverride>,
 }
-/// An [`ApiWord`] by name.
+/// An [`ApiOverride`] by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NamedApiWord {
+pub struct NamedApiOverride {
     pub provider: Name,
-    /// As [`ApiWord::trouble`].
-    pub trouble: bool,
-    /// As [`ApiWord::reason`].
+    /// As [`ApiOverride::impaired`].
+    pub impaired: bool,
+    /// As [`ApiOverride::reason`].
     pub reason: String,
-    /// As [`ApiWord::by`].
-    pub by: Subject,
-    /// As [`ApiWord::until`].
+    /// As [`ApiOverride::by`].
+    pub by: Principal,
+    /// As [`ApiOverride::until`].
     pub until: Wall,
 }
 /// A [`Drain`] by name.
@@ -39,7 +40,7 @@ pub struct NamedDrain {
     /// As [`Drain::id`].
     pub id: u64,
     /// Provider or region.
-    pub place: Place,
+    pub location: Location,
     /// The service, or `None` for all.
     pub service: Option<Name>,
     /// As [`Drain::until`].
@@ -49,7 +50,7 @@ pub struct NamedDrain {
     /// As [`Drain::reason`].
     pub reason: String,
     /// As [`Drain::by`].
-    pub by: Subject,
+    pub by: Principal,
     /// As [`Drain::at`].
     pub at: Wall,
 }
@@ -57,7 +58,7 @@ pub struct NamedDrain {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedRestore {
     /// Provider or region.
-    pub place: Place,
+    pub location: Location,
     /// The service, or `None` for all.
     pub service: Option<Name>,
     /// As [`Restore::at`].
@@ -65,13 +66,13 @@ pub struct NamedRestore {
 }
 /// A provider or a region by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum Location {
     /// `aws`.
     Provider(Name),
     /// `aws/us-east-1`.
     Region(RegionName),
 }
-impl Place {
+impl Location {
     /// Reads `aws` or `aws/us-east-1`.
     ///
     /// # Errors
@@ -80,7 +81,7 @@ impl Place {
         if text.contains('/') { RegionName::new(text).map(Self::Region) } else { Name::new(text).map(Self::Provider) }
     }
 }
-impl std::fmt::Display for Place {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Provider(name) => name.fmt(f),
@@ -97,15 +98,15 @@ impl NamedIntents {
     /// Converts the indexes in `intents` to names, dropping any that `fleet` does not have.
     #[must_use]
     pub fn of(intents: &Intents, fleet: &Fleet) -> Self {
-        let Intents { drains, restores, automation, ramps_paused, ramps_aborted_until, api_words } = intents;
-        let word = |ApiWord { provider, trouble, reason, by, until }: &ApiWord| {
+        let Intents { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = intents;
+        let api_override = |ApiOverride { provider, impaired, reason, by, until }: &ApiOverride| {
             let provider = fleet.providers.get(provider.at())?.name.clone();
             let (reason, by) = (reason.clone(), by.clone());
-            Some(NamedApiWord { provider, trouble: *trouble, reason, by, until: *until })
+            Some(NamedApiOverride { provider, impaired: *impaired, reason, by, until: *until })
         };
-        let place = |scope: &Scope| match scope {
-            Scope::Provider(p) => fleet.providers.get(p.at()).map(|p| Place::Provider(p.name.clone())),
-            Scope::Region(r) => fleet.regions.get(r.at()).map(|r| Place::Region(r.name.clone())),
+        let location = |scope: &Scope| match scope {
+            Scope::Provider(p) => fleet.providers.get(p.at()).map(|p| Location::Provider(p.name.clone())),
+            Scope::Region(r) => fleet.regions.get(r.at()).map(|r| Location::Region(r.name.clone())),
         };
         let service = |ix: Option<ServiceIx>| match ix {
             None => Some(None),
@@ -114,7 +115,7 @@ impl NamedIntents {
         let drain = |Drain { id, scope, service: of, until, grace, reason, by, at }: &Drain| {
             Some(NamedDrain {
                 id: *id,
-                place: place(scope)?,
+                location: location(scope)?,
                 service: service(*of)?,
                 until: *until,
                 grace: *grace,
@@ -124,7 +125,7 @@ impl NamedIntents {
             })
         };
         let restore = |Restore { scope, service: of, at }: &Restore| {
-            Some(NamedRestore { place: place(scope)?, service: service(*of)?, at: *at })
+            Some(NamedRestore { location: location(scope)?, service: service(*of)?, at: *at })
         };
         Self {
             drains: drains.iter().filter_map(drain).collect(),
@@ -132,7 +133,7 @@ impl NamedIntents {
             automation: automation.clone(),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: *ramps_aborted_until,
-            api_words: api_words.iter().filter_map(word).collect(),
+            api_overrides: api_overrides.iter().filter_map(api_override).collect(),
         }
     }
 
@@ -140,10 +141,10 @@ impl NamedIntents {
     /// exists.
     #[must_use]
     pub fn resolve(&self, fleet: &Fleet) -> (Intents, Vec<u64>) {
-        let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_words } = self;
-        let scope = |place: &Place| match place {
-            Place::Provider(name) => fleet.provider(name).map(Scope::Provider),
-            Place::Region(name) => fleet.region(name).map(Scope::Region),
+        let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
+        let scope = |location: &Location| match location {
+            Location::Provider(name) => fleet.provider(name).map(Scope::Provider),
+            Location::Region(name) => fleet.region(name).map(Scope::Region),
         };
         let service = |of: &Option<Name>| match of {
             None => Some(None),
@@ -151,8 +152,8 @@ impl NamedIntents {
         };
         let mut gone = Vec::new();
         let mut kept = Vec::new();
-        for NamedDrain { id, place, service: of, until, grace, reason, by, at } in drains {
-            match (scope(place), service(of)) {
+        for NamedDrain { id, location, service: of, until, grace, reason, by, at } in drains {
+            match (scope(location), service(of)) {
                 (Some(scope), Some(service)) => kept.push(Drain {
                     id: *id,
                     scope,
@@ -166,22 +167,22 @@ impl NamedIntents {
                 _ => gone.push(*id),
             }
         }
-        let restore = |NamedRestore { place, service: of, at }: &NamedRestore| {
-            Some(Restore { scope: scope(place)?, service: service(of)?, at: *at })
+        let restore = |NamedRestore { location, service: of, at }: &NamedRestore| {
+            Some(Restore { scope: scope(location)?, service: service(of)?, at: *at })
         };
-        let word = |NamedApiWord { provider, trouble, reason, by, until }: &NamedApiWord| {
+        let api_override = |NamedApiOverride { provider, impaired, reason, by, until }: &NamedApiOverride| {
             let (provider, reason, by) = (fleet.provider(provider)?, reason.clone(), by.clone());
-            Some(ApiWord { provider, trouble: *trouble, reason, by, until: *until })
+            Some(ApiOverride { provider, impaired: *impaired, reason, by, until: *until })
         };
-        let mut api_words: Vec<ApiWord> = api_words.iter().filter_map(word).collect();
-        api_words.sort_by_key(|w| w.provider);
+        let mut api_overrides: Vec<ApiOverride> = api_overrides.iter().filter_map(api_override).collect();
+        api_overrides.sort_by_key(|w| w.provider);
         let intents = Intents {
             drains: kept,
             restores: restores.iter().filter_map(restore).collect(),
             automation: automation.clone(),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: *ramps_aborted_until,
-            api_words,
+            api_overrides,
         };
         (intents, gone)
     }
@@ -190,18 +191,19 @@ impl NamedIntents {
 impl Wire for NamedIntents {
     type Msg = w::NamedIntents;
     fn to_wire(&self) -> w::NamedIntents {
-        let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_words } = self;
-        let word = |NamedApiWord { provider, trouble, reason, by, until }: &NamedApiWord| w::NamedApiWord {
-            provider: provider.to_string(),
-            trouble: *trouble,
-            reason: reason.clone(),
-            by: by.0.clone(),
-            until: until.0,
-        };
+        let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
+        let api_override =
+            |NamedApiOverride { provider, impaired, reason, by, until }: &NamedApiOverride| w::NamedApiWord {
+                provider: provider.to_string(),
+                trouble: *impaired,
+                reason: reason.clone(),
+                by: by.0.clone(),
+                until: until.0,
+            };
         let Automation { safety, economic } = automation;
-        let drain = |NamedDrain { id, place, service, until, grace, reason, by, at }: &NamedDrain| w::NamedDrain {
+        let drain = |NamedDrain { id, location, service, until, grace, reason, by, at }: &NamedDrain| w::NamedDrain {
             id: *id,
-            place: place.to_string(),
+            place: location.to_string(),
             service: service.as_ref().map(ToString::to_string),
             until: until.map(|t| t.0),
             grace_ms: grace.0,
@@ -209,8 +211,8 @@ impl Wire for NamedIntents {
             by: by.0.clone(),
             at: at.0,
         };
-        let restore = |NamedRestore { place, service, at }: &NamedRestore| w::NamedRestore {
-            place: place.to_string(),
+        let restore = |NamedRestore { location, service, at }: &NamedRestore| w::NamedRestore {
+            place: location.to_string(),
             service: service.as_ref().map(ToString::to_string),
             at: at.0,
         };
@@ -221,45 +223,53 @@ impl Wire for NamedIntents {
             economic: Some(economic.to_wire()),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(|t| t.0),
-            api_words: api_words.iter().map(word).collect(),
+            api_words: api_overrides.iter().map(api_override).collect(),
         }
     }
     fn from_wire(msg: w::NamedIntents) -> Result<Self, RecordError> {
-        let w::NamedIntents { drains, restores, safety, economic, ramps_paused, ramps_aborted_until, api_words } = msg;
-        let word = |w::NamedApiWord { provider, trouble, reason, by, until }| {
+        let w::NamedIntents {
+            drains,
+            restores,
+            safety,
+            economic,
+            ramps_paused,
+            ramps_aborted_until,
+            api_words: api_overrides,
+        } = msg;
+        let api_override = |w::NamedApiWord { provider, trouble: impaired, reason, by, until }| {
             let provider = name("intents.api_words", &provider)?;
-            Ok(NamedApiWord { provider, trouble, reason, by: Subject(by), until: Wall(until) })
+            Ok(NamedApiOverride { provider, impaired, reason, by: Principal(by), until: Wall(until) })
         };
         let service = |of: Option<String>| of.map(|s| name("intents.service", &s)).transpose();
         let drain = |w::NamedDrain { id, place: p, service: of, until, grace_ms, reason, by, at }| {
             Ok(NamedDrain {
                 id,
-                place: place("intents.place", &p)?,
+                location: place("intents.place", &p)?,
                 service: service(of)?,
                 until: until.map(Wall),
                 grace: Millis(grace_ms),
                 reason,
-                by: Subject(by),
+                by: Principal(by),
                 at: Wall(at),
             })
         };
         let restore = |w::NamedRestore { place: p, service: of, at }| {
-            Ok(NamedRestore { place: place("intents.place", &p)?, service: service(of)?, at: Wall(at) })
+            Ok(NamedRestore { location: place("intents.place", &p)?, service: service(of)?, at: Wall(at) })
         };
         Ok(Self {
             drains: drains.into_iter().map(drain).collect::<Result<_, RecordError>>()?,
             restores: restores.into_iter().map(restore).collect::<Result<_, RecordError>>()?,
             automation: Automation {
-                safety: need("intents.safety", safety)?,
-                economic: need("intents.economic", economic)?,
+                safety: required("intents.safety", safety)?,
+                economic: required("intents.economic", economic)?,
             },
             ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(Wall),
-            api_words: api_words.into_iter().map(word).collect::<Result<_, RecordError>>()?,
+            api_overrides: api_overrides.into_iter().map(api_override).collect::<Result<_, RecordError>>()?,
         })
     }
 }
 
-pub(crate) fn place(field: &'static str, text: &str) -> Result<Place, RecordError> {
-    Place::new(text).map_err(|e| crate::record::codec::bad(field, e))
+pub(crate) fn place(field: &'static str, text: &str) -> Result<Location, RecordError> {
+    Location::new(text).map_err(|e| crate::record::codec::bad(field, e))
 }

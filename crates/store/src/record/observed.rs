@@ -1,25 +1,28 @@
 //! Encodes the planner's inputs: the policy mask, the view and active intents.
 
-use crate::record::codec::{RecordError, Wire, all, all_back, bad, hash, missing, narrow, need, record};
+use crate::record::codec::{
+    RecordError, Wire, bad, from_wire_all, hash, missing, narrow, record, required, to_wire_all,
+};
 use crate::record::kubernetes::unless_empty;
 use crate::record::scalars::{jurisdiction, kind, kind_out, revision};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiWord, Automation, Cause, ClassIx, Drain, EndpointIx, EndpointTraffic, GroupIx, Intents, LostMember, Mask,
-    MilliRps, Millis, Mono, PolicyAnswer, ProviderIx, RegionIx, Restore, RttClass, Scope, ServiceIx, Subject, Switch,
-    TargetState, Traffic, VantageIx, VantageReport, VantageSelf, View, Wall,
+    ApiOverride, Automation, AutomationSwitch, ClassIx, Drain, EndpointIx, EndpointTraffic, GroupIx, Intents,
+    LostMember, MilliRps, Millis, Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, ProviderIx,
+    RegionIx, Restore, RttClass, Scope, ServiceIx, TargetState, TrafficStats, VantageHealth, VantageIx, VantageReport,
+    Wall,
 };
 use tidegate_proto::record as w;
 
 record! {
-    encode_mask, decode_mask, Mask, Mask, "mask";
-    encode_view, decode_view, View, View, "view";
+    encode_mask, decode_mask, PolicyMask, Mask, "mask";
+    encode_view, decode_view, Observations, View, "view";
     /// Locations are stored as indexes. Use [`crate::record::NamedIntents`] for intents that must survive a fleet
     /// change.
     encode_intents, decode_intents, Intents, Intents, "set of intents";
 }
 
-impl Wire for Mask {
+impl Wire for PolicyMask {
     type Msg = w::Mask;
     fn to_wire(&self) -> w::Mask {
         let Self { bundle, answers } = self;
@@ -38,8 +41,8 @@ impl Wire for Mask {
     }
     fn from_wire(w::Mask { bundle, answers }: w::Mask) -> Result<Self, RecordError> {
         let mut map = BTreeMap::new();
-        for w::PolicyAnswer { class, jurisdiction: law, kind: of, allow, reason } in answers {
-            let key = (ClassIx(class), jurisdiction("mask.jurisdiction", &law)?, kind("mask.kind", of)?);
+        for w::PolicyAnswer { class, jurisdiction: country, kind: of, allow, reason } in answers {
+            let key = (ClassIx(class), jurisdiction("mask.jurisdiction", &country)?, kind("mask.kind", of)?);
             if map.insert(key, PolicyAnswer { allow, reason }).is_some() {
                 return Err(bad("mask.answers", "two answers to one question"));
             }
@@ -48,7 +51,7 @@ impl Wire for Mask {
     }
 }
 
-impl Wire for View {
+impl Wire for Observations {
     type Msg = w::View;
     fn to_wire(&self) -> w::View {
         let Self {
@@ -58,7 +61,7 @@ impl Wire for View {
             endpoints,
             lost_members,
             held_receivers,
-            weighed,
+            cost,
             pods,
             intents,
             wall,
@@ -72,8 +75,8 @@ impl Wire for View {
         w::View {
             reports: reports.iter().map(report).collect(),
             measured_demand: measured_demand.iter().map(demand).collect(),
-            traffic: all(traffic),
-            endpoints: all(endpoints),
+            traffic: to_wire_all(traffic),
+            endpoints: to_wire_all(endpoints),
             lost_members: lost_members.iter().map(|m| u32::from(m.vantage.0)).collect(),
             // Older records have no times, and must re-encode to the same bytes.
             lost_since: match lost_members.iter().all(|m| m.since == Mono(0)) {
@@ -81,7 +84,7 @@ impl Wire for View {
                 false => lost_members.iter().map(|m| m.since.0).collect(),
             },
             held_receivers: held_receivers.iter().map(|r| u32::from(r.0)).collect(),
-            weighed: unless_empty(weighed),
+            weighed: unless_empty(cost),
             pods: unless_empty(pods),
             intents: Some(intents.to_wire()),
             wall: wall.0,
@@ -96,7 +99,7 @@ impl Wire for View {
             lost_members,
             mut lost_since,
             held_receivers,
-            weighed,
+            weighed: cost,
             pods,
             intents,
             wall,
@@ -117,19 +120,19 @@ impl Wire for View {
         Ok(Self {
             reports: reports.into_iter().map(report).collect::<Result<_, _>>()?,
             measured_demand: measured_demand.into_iter().map(demand).collect::<Result<_, RecordError>>()?,
-            traffic: all_back(traffic)?,
-            endpoints: all_back(endpoints)?,
+            traffic: from_wire_all(traffic)?,
+            endpoints: from_wire_all(endpoints)?,
             lost_members: lost_members.into_iter().zip(lost_since).map(lost).collect::<Result<_, RecordError>>()?,
             held_receivers: held_receivers.into_iter().map(held).collect::<Result<_, RecordError>>()?,
-            weighed: Option::from_wire(weighed)?.unwrap_or_default(),
+            cost: Option::from_wire(cost)?.unwrap_or_default(),
             pods: Option::from_wire(pods)?.unwrap_or_default(),
-            intents: need("view.intents", intents)?,
+            intents: required("view.intents", intents)?,
             wall: Wall(wall),
         })
     }
 }
 
-impl Wire for Traffic {
+impl Wire for TrafficStats {
     type Msg = w::Traffic;
     fn to_wire(&self) -> w::Traffic {
         let Self {
@@ -137,15 +140,15 @@ impl Wire for Traffic {
             region,
             group,
             edges,
-            erring,
+            degraded,
             failing,
-            answered,
+            succeeding,
             issued,
             errors,
             slow,
             slow_requests,
-            slow_took: Millis(slow_ms),
-            slow_usual: Millis(usual_ms),
+            slow_duration: Millis(slow_ms),
+            slow_baseline: Millis(usual_ms),
         } = *self;
         let (service, region, group) = (service.0, u32::from(region.0), u32::from(group.0));
         w::Traffic {
@@ -153,9 +156,9 @@ impl Wire for Traffic {
             region,
             group,
             edges,
-            erring,
+            erring: degraded,
             failing,
-            answered,
+            answered: succeeding,
             issued,
             errors,
             slow,
@@ -170,9 +173,9 @@ impl Wire for Traffic {
             region,
             group,
             edges,
-            erring,
+            erring: degraded,
             failing,
-            answered,
+            answered: succeeding,
             issued,
             errors,
             slow,
@@ -185,15 +188,15 @@ impl Wire for Traffic {
             region: RegionIx(narrow("traffic.region", region)?),
             group: GroupIx(narrow("traffic.group", group)?),
             edges,
-            erring,
+            degraded,
             failing,
-            answered,
+            succeeding,
             issued,
             errors,
             slow,
             slow_requests,
-            slow_took: Millis(slow_ms),
-            slow_usual: Millis(usual_ms),
+            slow_duration: Millis(slow_ms),
+            slow_baseline: Millis(usual_ms),
         })
     }
 }
@@ -205,15 +208,15 @@ impl Wire for EndpointTraffic {
         w::EndpointTraffic { endpoint: endpoint.0, traffic: Some(traffic.to_wire()) }
     }
     fn from_wire(w::EndpointTraffic { endpoint, traffic }: w::EndpointTraffic) -> Result<Self, RecordError> {
-        Ok(Self { endpoint: EndpointIx(endpoint), traffic: need("endpoint_traffic.traffic", traffic)? })
+        Ok(Self { endpoint: EndpointIx(endpoint), traffic: required("endpoint_traffic.traffic", traffic)? })
     }
 }
 
 impl Wire for VantageReport {
     type Msg = w::VantageReport;
     fn to_wire(&self) -> w::VantageReport {
-        let Self { vantage, incarnation, sequence, revision, arrived, own, targets, rtt, causes } = self;
-        let VantageSelf { references_reached, reference_networks, self_doubt } = own;
+        let Self { vantage, incarnation, sequence, revision, arrived, local_health, targets, rtt, causes } = self;
+        let VantageHealth { references_reached, reference_networks, unreliable } = local_health;
         let state = |t: &TargetState| match t {
             TargetState::Unseen => 0,
             TargetState::Ok => 1,
@@ -229,7 +232,7 @@ impl Wire for VantageReport {
             arrived: arrived.0,
             references_reached: u32::from(*references_reached),
             reference_networks: u32::from(*reference_networks),
-            self_doubt: *self_doubt,
+            self_doubt: *unreliable,
             targets: targets.iter().map(state).collect(),
             rtt: rtt.iter().map(|r| r.0).collect(),
             cause_targets: causes.iter().map(|c| c.0).collect(),
@@ -245,7 +248,7 @@ impl Wire for VantageReport {
             arrived,
             references_reached,
             reference_networks,
-            self_doubt,
+            self_doubt: unreliable,
             targets,
             rtt,
             cause_targets,
@@ -254,7 +257,7 @@ impl Wire for VantageReport {
         if cause_targets.len() != causes.len() || !cause_targets.is_sorted_by(|a, b| a < b) {
             return Err(bad("report.cause_targets", "not one rising index for each of report.causes"));
         }
-        let cause = |(at, code)| Ok((at, Cause::of_code(code).ok_or_else(|| bad("report.causes", code))?));
+        let cause = |(at, code)| Ok((at, ProbeFailure::from_code(code).ok_or_else(|| bad("report.causes", code))?));
         let state = |byte: u8| match byte {
             0 => Ok(TargetState::Unseen),
             1 => Ok(TargetState::Ok),
@@ -269,10 +272,10 @@ impl Wire for VantageReport {
             sequence,
             revision: revision("report.revision", &of)?,
             arrived: Mono(arrived),
-            own: VantageSelf {
+            local_health: VantageHealth {
                 references_reached: narrow("report.references_reached", references_reached)?,
                 reference_networks: narrow("report.reference_networks", reference_networks)?,
-                self_doubt,
+                unreliable,
             },
             targets: targets.into_iter().map(state).collect::<Result<_, _>>()?,
             rtt: rtt.into_iter().map(RttClass).collect(),
@@ -284,44 +287,54 @@ impl Wire for VantageReport {
 impl Wire for Intents {
     type Msg = w::Intents;
     fn to_wire(&self) -> w::Intents {
-        let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_words } = self;
+        let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
         let Automation { safety, economic } = automation;
         w::Intents {
-            drains: all(drains),
-            restores: all(restores),
+            drains: to_wire_all(drains),
+            restores: to_wire_all(restores),
             safety: Some(safety.to_wire()),
             economic: Some(economic.to_wire()),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(|t| t.0),
-            api_words: all(api_words),
+            api_words: to_wire_all(api_overrides),
         }
     }
     fn from_wire(msg: w::Intents) -> Result<Self, RecordError> {
-        let w::Intents { drains, restores, safety, economic, ramps_paused, ramps_aborted_until, api_words } = msg;
+        let w::Intents {
+            drains,
+            restores,
+            safety,
+            economic,
+            ramps_paused,
+            ramps_aborted_until,
+            api_words: api_overrides,
+        } = msg;
         Ok(Self {
-            drains: all_back(drains)?,
-            restores: all_back(restores)?,
+            drains: from_wire_all(drains)?,
+            restores: from_wire_all(restores)?,
             automation: Automation {
-                safety: need("intents.safety", safety)?,
-                economic: need("intents.economic", economic)?,
+                safety: required("intents.safety", safety)?,
+                economic: required("intents.economic", economic)?,
             },
             ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(Wall),
-            api_words: all_back(api_words)?,
+            api_overrides: from_wire_all(api_overrides)?,
         })
     }
 }
 
-impl Wire for ApiWord {
+impl Wire for ApiOverride {
     type Msg = w::ApiWord;
     fn to_wire(&self) -> w::ApiWord {
-        let Self { provider, trouble, reason, by, until } = self;
+        let Self { provider, impaired, reason, by, until } = self;
         let (reason, by) = (reason.clone(), by.0.clone());
-        w::ApiWord { provider: u32::from(provider.0), trouble: *trouble, reason, by, until: until.0 }
+        w::ApiWord { provider: u32::from(provider.0), trouble: *impaired, reason, by, until: until.0 }
     }
-    fn from_wire(w::ApiWord { provider, trouble, reason, by, until }: w::ApiWord) -> Result<Self, RecordError> {
+    fn from_wire(
+        w::ApiWord { provider, trouble: impaired, reason, by, until }: w::ApiWord,
+    ) -> Result<Self, RecordError> {
         let provider = ProviderIx(narrow("api_word.provider", provider)?);
-        Ok(Self { provider, trouble, reason, by: Subject(by), until: Wall(until) })
+        Ok(Self { provider, impaired, reason, by: Principal(by), until: Wall(until) })
     }
 }
 
@@ -361,12 +374,12 @@ impl Wire for Drain {
         let w::Drain { id, scope, service, until, grace_ms, reason, by, at } = msg;
         Ok(Self {
             id,
-            scope: need("drain.scope", scope)?,
+            scope: required("drain.scope", scope)?,
             service: service.map(ServiceIx),
             until: until.map(Wall),
             grace: Millis(grace_ms),
             reason,
-            by: Subject(by),
+            by: Principal(by),
             at: Wall(at),
         })
     }
@@ -379,11 +392,11 @@ impl Wire for Restore {
         w::Restore { scope: Some(scope.to_wire()), service: service.map(|s| s.0), at: at.0 }
     }
     fn from_wire(w::Restore { scope, service, at }: w::Restore) -> Result<Self, RecordError> {
-        Ok(Self { scope: need("restore.scope", scope)?, service: service.map(ServiceIx), at: Wall(at) })
+        Ok(Self { scope: required("restore.scope", scope)?, service: service.map(ServiceIx), at: Wall(at) })
     }
 }
 
-impl Wire for Switch {
+impl Wire for AutomationSwitch {
     type Msg = w::Switch;
     fn to_wire(&self) -> w::Switch {
         let kind = match self {
@@ -400,7 +413,7 @@ impl Wire for Switch {
         Ok(match kind.ok_or_else(|| missing("switch"))? {
             w::switch::Kind::On(w::Nothing {}) => Self::On,
             w::switch::Kind::Paused(w::Paused { reason, by, until }) => {
-                Self::Paused { reason, by: Subject(by), until: until.map(Wall) }
+                Self::Paused { reason, by: Principal(by), until: until.map(Wall) }
             }
         })
     }

@@ -1,20 +1,20 @@
 //! Encodes plans, planner state, verdicts, and a cycle's whole input and output.
 
-use crate::record::codec::{RecordError, Wire, all, all_back, missing, narrow, need, record};
+use crate::record::codec::{RecordError, Wire, from_wire_all, missing, narrow, record, required, to_wire_all};
 use crate::record::scalars::{
     bps, bps_out, health, health_out, kind, kind_out, phase, phase_out, revision, vote, vote_out,
 };
 use tidegate_domain::{
-    ApiCause, ApiTrouble, Blame, ClassIx, ClassSplit, CutOff, CutOffCause, CycleInput, CycleOutput, Displaced,
-    EndpointHealth, EndpointIx, Followed, GroupIx, Health, Millis, Mono, Outlier, Partition, PathFailure, PathFrom,
-    Pid, Plan, ProviderIx, Ramp, Received, RegionIx, ServiceIx, Serving, Slowness, State, SuspectedPath, Unheard,
-    VantageIx, Verdict, Vote, Weight, WeightSnapshot,
+    ApiCause, ApiImpairment, ClassIx, ClassSplit, CutOffCause, CutOffProber, CycleInput, CycleOutput, DisplacedShare,
+    Diversion, EndpointHealth, EndpointIx, FollowedFailure, GroupIx, Health, LowVisibility, Millis, Mono, Outlier,
+    Partition, PassiveFailure, PathFailure, PathFrom, PidState, Plan, PlannerState, ProviderIx, Ramp, RegionIx,
+    ServiceIx, Serving, Slowness, SuspectedPath, VantageIx, Verdict, Vote, Weight, WeightSnapshot,
 };
 use tidegate_proto::record as w;
 
 record! {
     encode_plan, decode_plan, Plan, Plan, "plan";
-    encode_state, decode_state, State, State, "planner state";
+    encode_state, decode_state, PlannerState, State, "planner state";
     encode_verdict, decode_verdict, Verdict, Verdict, "verdict";
     encode_cycle_input, decode_cycle_input, CycleInput, CycleInput, "cycle's input";
     encode_cycle_output, decode_cycle_output, CycleOutput, CycleOutput, "cycle's output";
@@ -23,20 +23,22 @@ record! {
 impl Wire for Plan {
     type Msg = w::Plan;
     fn to_wire(&self) -> w::Plan {
-        let Self { fleet, splits, endpoints_out, replicas } = self;
+        let Self { fleet, splits, excluded_endpoints, replicas } = self;
         w::Plan {
             fleet: fleet.0.to_vec(),
-            splits: all(splits),
-            endpoints_out: endpoints_out.iter().map(|e| e.0).collect(),
-            replicas: all(replicas),
+            splits: to_wire_all(splits),
+            endpoints_out: excluded_endpoints.iter().map(|e| e.0).collect(),
+            replicas: to_wire_all(replicas),
         }
     }
-    fn from_wire(w::Plan { fleet, splits, endpoints_out, replicas }: w::Plan) -> Result<Self, RecordError> {
+    fn from_wire(
+        w::Plan { fleet, splits, endpoints_out: excluded_endpoints, replicas }: w::Plan,
+    ) -> Result<Self, RecordError> {
         Ok(Self {
             fleet: revision("plan.fleet", &fleet)?,
-            splits: all_back(splits)?,
-            endpoints_out: endpoints_out.into_iter().map(EndpointIx).collect(),
-            replicas: all_back(replicas)?,
+            splits: from_wire_all(splits)?,
+            excluded_endpoints: excluded_endpoints.into_iter().map(EndpointIx).collect(),
+            replicas: from_wire_all(replicas)?,
         })
     }
 }
@@ -48,7 +50,7 @@ impl Wire for ClassSplit {
         let serving = match serving {
             Serving::Routed { shed } => w::class_split::Serving::RoutedShedBps(bps_out(*shed)),
             Serving::WrongJurisdiction => w::class_split::Serving::WrongJurisdiction(w::Nothing {}),
-            Serving::NoPlace => w::class_split::Serving::NoPlace(w::Nothing {}),
+            Serving::NoRegion => w::class_split::Serving::NoPlace(w::Nothing {}),
         };
         let weight =
             |Weight { region, share }: &Weight| w::Weight { region: u32::from(region.0), share_bps: bps_out(*share) };
@@ -66,7 +68,7 @@ impl Wire for ClassSplit {
         let serving = match serving.ok_or_else(|| missing("split.serving"))? {
             w::class_split::Serving::RoutedShedBps(shed) => Serving::Routed { shed: bps("split.shed", shed)? },
             w::class_split::Serving::WrongJurisdiction(w::Nothing {}) => Serving::WrongJurisdiction,
-            w::class_split::Serving::NoPlace(w::Nothing {}) => Serving::NoPlace,
+            w::class_split::Serving::NoPlace(w::Nothing {}) => Serving::NoRegion,
         };
         let region = |r| Ok::<_, RecordError>(RegionIx(narrow("split.region", r)?));
         let weight = |w::Weight { region: r, share_bps }| {
@@ -90,7 +92,7 @@ fn since(w::HealthSince { health: h, since }: w::HealthSince) -> Result<(Health,
     Ok((health("state.health", h)?, Mono(since)))
 }
 
-impl Wire for State {
+impl Wire for PlannerState {
     type Msg = w::State;
     fn to_wire(&self) -> w::State {
         let Self {
@@ -107,41 +109,41 @@ impl Wire for State {
             displaced,
             cut_off,
             paths,
-            blamed,
+            passive_failures,
             outliers,
             apis,
             partition,
             suspected_paths,
-            unheard,
-            received,
-            followed,
+            low_visibility: unreachable,
+            diversions,
+            followed_failures,
             pools,
         } = self;
         let moments = |each: &[Option<Mono>]| each.iter().map(|at| w::MaybeMono { at: at.map(|m| m.0) }).collect();
         let down = |(e, at): &(EndpointIx, Mono)| w::RecentDown { endpoint: e.0, at: at.0 };
         w::State {
-            endpoints: all(endpoints),
+            endpoints: to_wire_all(endpoints),
             regions: regions.iter().map(since_out).collect(),
             providers: providers.iter().map(since_out).collect(),
             recent_downs: recent_downs.iter().map(down).collect(),
             plan: plan.as_ref().map(Wire::to_wire),
-            before_downs: all(before_downs),
-            ramps: all(ramps),
+            before_downs: to_wire_all(before_downs),
+            ramps: to_wire_all(ramps),
             moved: moments(moved),
             returning: returning.iter().map(|r| u32::from(r.0)).collect(),
             forced: moments(forced),
-            displaced: all(displaced),
-            cut_off: all(cut_off),
-            paths: all(paths),
-            blamed: all(blamed),
-            outliers: all(outliers),
-            apis: all(apis),
+            displaced: to_wire_all(displaced),
+            cut_off: to_wire_all(cut_off),
+            paths: to_wire_all(paths),
+            blamed: to_wire_all(passive_failures),
+            outliers: to_wire_all(outliers),
+            apis: to_wire_all(apis),
             partition: partition.as_ref().map(Wire::to_wire),
-            suspected_paths: all(suspected_paths),
-            unheard: all(unheard),
-            received: all(received),
-            followed: all(followed),
-            pools: all(pools),
+            suspected_paths: to_wire_all(suspected_paths),
+            unheard: to_wire_all(unreachable),
+            received: to_wire_all(diversions),
+            followed: to_wire_all(followed_failures),
+            pools: to_wire_all(pools),
         }
     }
     fn from_wire(msg: w::State) -> Result<Self, RecordError> {
@@ -159,20 +161,20 @@ impl Wire for State {
             displaced,
             cut_off,
             paths,
-            blamed,
+            blamed: passive_failures,
             outliers,
             apis,
             partition,
             suspected_paths,
-            unheard,
-            received,
-            followed,
+            unheard: unreachable,
+            received: diversions,
+            followed: followed_failures,
             pools,
         } = msg;
         let moments = |each: Vec<w::MaybeMono>| each.into_iter().map(|w::MaybeMono { at }| at.map(Mono)).collect();
         let region = |r| Ok::<_, RecordError>(RegionIx(narrow("state.returning", r)?));
         Ok(Self {
-            endpoints: all_back(endpoints)?,
+            endpoints: from_wire_all(endpoints)?,
             regions: regions.into_iter().map(since).collect::<Result<_, _>>()?,
             providers: providers.into_iter().map(since).collect::<Result<_, _>>()?,
             recent_downs: recent_downs
@@ -180,32 +182,32 @@ impl Wire for State {
                 .map(|w::RecentDown { endpoint, at }| (EndpointIx(endpoint), Mono(at)))
                 .collect(),
             plan: plan.map(Plan::from_wire).transpose()?,
-            before_downs: all_back(before_downs)?,
-            ramps: all_back(ramps)?,
+            before_downs: from_wire_all(before_downs)?,
+            ramps: from_wire_all(ramps)?,
             moved: moments(moved),
             forced: moments(forced),
             returning: returning.into_iter().map(region).collect::<Result<_, _>>()?,
-            displaced: all_back(displaced)?,
-            cut_off: all_back(cut_off)?,
-            paths: all_back(paths)?,
-            blamed: all_back(blamed)?,
-            outliers: all_back(outliers)?,
-            apis: all_back(apis)?,
+            displaced: from_wire_all(displaced)?,
+            cut_off: from_wire_all(cut_off)?,
+            paths: from_wire_all(paths)?,
+            passive_failures: from_wire_all(passive_failures)?,
+            outliers: from_wire_all(outliers)?,
+            apis: from_wire_all(apis)?,
             partition: partition.map(Partition::from_wire).transpose()?,
-            suspected_paths: all_back(suspected_paths)?,
-            unheard: all_back(unheard)?,
-            received: all_back(received)?,
-            followed: all_back(followed)?,
-            pools: all_back(pools)?,
+            suspected_paths: from_wire_all(suspected_paths)?,
+            low_visibility: from_wire_all(unreachable)?,
+            diversions: from_wire_all(diversions)?,
+            followed_failures: from_wire_all(followed_failures)?,
+            pools: from_wire_all(pools)?,
         })
     }
 }
 
-impl Wire for CutOff {
+impl Wire for CutOffProber {
     type Msg = w::CutOff;
     fn to_wire(&self) -> w::CutOff {
         use w::cut_off::Cause;
-        let Self { vantage, since, cause, well_since } = self;
+        let Self { vantage, since, cause, healthy_since } = self;
         let cause = match cause {
             CutOffCause::References { reached } => Cause::ReferencesReached(u32::from(*reached)),
             CutOffCause::Contradicted { failing, targets, providers, others } => {
@@ -217,10 +219,12 @@ impl Wire for CutOff {
             vantage: u32::from(vantage.0),
             since: since.0,
             cause: Some(cause),
-            well_since: well_since.map(|m| m.0),
+            well_since: healthy_since.map(|m| m.0),
         }
     }
-    fn from_wire(w::CutOff { vantage, since, cause, well_since }: w::CutOff) -> Result<Self, RecordError> {
+    fn from_wire(
+        w::CutOff { vantage, since, cause, well_since: healthy_since }: w::CutOff,
+    ) -> Result<Self, RecordError> {
         use w::cut_off::Cause;
         let cause = match cause.ok_or_else(|| missing("state.cut_off"))? {
             Cause::ReferencesReached(reached) => {
@@ -237,7 +241,7 @@ impl Wire for CutOff {
             vantage: VantageIx(narrow("cut_off.vantage", vantage)?),
             since: Mono(since),
             cause,
-            well_since: well_since.map(Mono),
+            healthy_since: healthy_since.map(Mono),
         })
     }
 }
@@ -254,64 +258,77 @@ impl Wire for Partition {
     }
 }
 
-impl Wire for ApiTrouble {
+impl Wire for ApiImpairment {
     type Msg = w::ApiTrouble;
     fn to_wire(&self) -> w::ApiTrouble {
         use w::api_trouble::Cause;
         let Self { provider, since, cause } = self;
         let cause = match cause {
-            ApiCause::Probed { well_since, failing, eligible, electorate } => Cause::Probed(w::ApiProbed {
-                well_since: well_since.map(|m| m.0),
+            ApiCause::Probed { healthy_since, failing, eligible, voters } => Cause::Probed(w::ApiProbed {
+                well_since: healthy_since.map(|m| m.0),
                 failing: u32::from(*failing),
                 eligible: u32::from(*eligible),
-                electorate: u32::from(*electorate),
+                electorate: u32::from(*voters),
             }),
-            ApiCause::Told { by, reason } => Cause::Told(w::ApiTold { by: by.clone(), reason: reason.clone() }),
+            ApiCause::Override { by, reason } => Cause::Told(w::ApiTold { by: by.clone(), reason: reason.clone() }),
         };
         w::ApiTrouble { provider: u32::from(provider.0), since: since.0, cause: Some(cause) }
     }
     fn from_wire(w::ApiTrouble { provider, since, cause }: w::ApiTrouble) -> Result<Self, RecordError> {
         use w::api_trouble::Cause;
         let cause = match cause.ok_or_else(|| missing("state.apis"))? {
-            Cause::Probed(w::ApiProbed { well_since, failing, eligible, electorate }) => ApiCause::Probed {
-                well_since: well_since.map(Mono),
-                failing: narrow("api.failing", failing)?,
-                eligible: narrow("api.eligible", eligible)?,
-                electorate: narrow("api.electorate", electorate)?,
-            },
-            Cause::Told(w::ApiTold { by, reason }) => ApiCause::Told { by, reason },
+            Cause::Probed(w::ApiProbed { well_since: healthy_since, failing, eligible, electorate: voters }) => {
+                ApiCause::Probed {
+                    healthy_since: healthy_since.map(Mono),
+                    failing: narrow("api.failing", failing)?,
+                    eligible: narrow("api.eligible", eligible)?,
+                    voters: narrow("api.electorate", voters)?,
+                }
+            }
+            Cause::Told(w::ApiTold { by, reason }) => ApiCause::Override { by, reason },
         };
         Ok(Self { provider: ProviderIx(narrow("api.provider", provider)?), since: Mono(since), cause })
     }
 }
 
-impl Wire for Blame {
+impl Wire for PassiveFailure {
     type Msg = w::Blame;
     fn to_wire(&self) -> w::Blame {
-        let Self { service, region, health, since, seen, relapses, against, edges, rate, slowness } = *self;
+        let Self { service, region, health, since, last_seen, relapses, affected, edges, rate, slowness } = *self;
         w::Blame {
             service: service.0,
             region: u32::from(region.0),
             health: health_out(health),
             since: since.0,
-            seen: seen.0,
+            seen: last_seen.0,
             relapses: u32::from(relapses),
-            against,
+            against: affected,
             edges,
             rate_bps: bps_out(rate),
             slowness: slowness.map(|s| s.to_wire()),
         }
     }
     fn from_wire(msg: w::Blame) -> Result<Self, RecordError> {
-        let w::Blame { service, region, health: of, since, seen, relapses, against, edges, rate_bps, slowness } = msg;
+        let w::Blame {
+            service,
+            region,
+            health: of,
+            since,
+            seen: last_seen,
+            relapses,
+            against: affected,
+            edges,
+            rate_bps,
+            slowness,
+        } = msg;
         Ok(Self {
             service: ServiceIx(service),
             region: RegionIx(narrow("blame.region", region)?),
             health: health("blame.health", of)?,
             since: Mono(since),
-            seen: Mono(seen),
+            last_seen: Mono(last_seen),
             relapses: narrow("blame.relapses", relapses)?,
-            against,
+            affected,
             edges,
             rate: bps("blame.rate", rate_bps)?,
             slowness: slowness.map(Slowness::from_wire).transpose()?,
@@ -322,11 +339,11 @@ impl Wire for Blame {
 impl Wire for Slowness {
     type Msg = w::Slowness;
     fn to_wire(&self) -> w::Slowness {
-        let Self { took: Millis(took_ms), usual: Millis(usual_ms) } = *self;
+        let Self { mean: Millis(took_ms), baseline: Millis(usual_ms) } = *self;
         w::Slowness { took_ms, usual_ms }
     }
     fn from_wire(w::Slowness { took_ms, usual_ms }: w::Slowness) -> Result<Self, RecordError> {
-        Ok(Self { took: Millis(took_ms), usual: Millis(usual_ms) })
+        Ok(Self { mean: Millis(took_ms), baseline: Millis(usual_ms) })
     }
 }
 
@@ -334,7 +351,7 @@ impl Wire for PathFailure {
     type Msg = w::PathFailure;
     fn to_wire(&self) -> w::PathFailure {
         use w::path_failure::From;
-        let Self { from, to, since, well_since, failing, near, well, elsewhere } = self;
+        let Self { from, to, since, healthy_since, failing, near, healthy, elsewhere } = self;
         let from = match from {
             PathFrom::Group(g) => From::Group(u32::from(g.0)),
             PathFrom::Provider(p) => From::Provider(u32::from(p.0)),
@@ -343,16 +360,17 @@ impl Wire for PathFailure {
             from: Some(from),
             to: u32::from(to.0),
             since: since.0,
-            well_since: well_since.map(|m| m.0),
+            well_since: healthy_since.map(|m| m.0),
             failing: u32::from(*failing),
             near: u32::from(*near),
-            well: u32::from(*well),
+            well: u32::from(*healthy),
             elsewhere: u32::from(*elsewhere),
         }
     }
     fn from_wire(msg: w::PathFailure) -> Result<Self, RecordError> {
         use w::path_failure::From;
-        let w::PathFailure { from, to, since, well_since, failing, near, well, elsewhere } = msg;
+        let w::PathFailure { from, to, since, well_since: healthy_since, failing, near, well: healthy, elsewhere } =
+            msg;
         let from = match from.ok_or_else(|| missing("path.from"))? {
             From::Group(g) => PathFrom::Group(GroupIx(narrow("path.group", g)?)),
             From::Provider(p) => PathFrom::Provider(ProviderIx(narrow("path.provider", p)?)),
@@ -361,10 +379,10 @@ impl Wire for PathFailure {
             from,
             to: RegionIx(narrow("path.to", to)?),
             since: Mono(since),
-            well_since: well_since.map(Mono),
+            healthy_since: healthy_since.map(Mono),
             failing: narrow("path.failing", failing)?,
             near: narrow("path.near", near)?,
-            well: narrow("path.well", well)?,
+            healthy: narrow("path.well", healthy)?,
             elsewhere: narrow("path.elsewhere", elsewhere)?,
         })
     }
@@ -394,20 +412,20 @@ impl Wire for SuspectedPath {
 impl Wire for Outlier {
     type Msg = w::Outlier;
     fn to_wire(&self) -> w::Outlier {
-        let Self { endpoint, blame } = self;
-        w::Outlier { endpoint: endpoint.0, blame: Some(blame.to_wire()) }
+        let Self { endpoint, failure } = self;
+        w::Outlier { endpoint: endpoint.0, blame: Some(failure.to_wire()) }
     }
-    fn from_wire(w::Outlier { endpoint, blame }: w::Outlier) -> Result<Self, RecordError> {
-        Ok(Self { endpoint: EndpointIx(endpoint), blame: need("outlier.blame", blame)? })
+    fn from_wire(w::Outlier { endpoint, blame: failure }: w::Outlier) -> Result<Self, RecordError> {
+        Ok(Self { endpoint: EndpointIx(endpoint), failure: required("outlier.blame", failure)? })
     }
 }
 
-impl Wire for Received {
+impl Wire for Diversion {
     type Msg = w::Received;
     fn to_wire(&self) -> w::Received {
-        let Self { service, from, to, since, at, usual } = *self;
+        let Self { service, from, to, since, at, baseline } = *self;
         let (from, to) = (u32::from(from.0), u32::from(to.0));
-        w::Received { service: service.0, from, to, since: since.0, at: at.0, usual_bps: bps_out(usual) }
+        w::Received { service: service.0, from, to, since: since.0, at: at.0, usual_bps: bps_out(baseline) }
     }
     fn from_wire(w::Received { service, from, to, since, at, usual_bps }: w::Received) -> Result<Self, RecordError> {
         Ok(Self {
@@ -416,22 +434,22 @@ impl Wire for Received {
             to: RegionIx(narrow("received.to", to)?),
             since: Mono(since),
             at: Mono(at),
-            usual: bps("received.usual", usual_bps)?,
+            baseline: bps("received.usual", usual_bps)?,
         })
     }
 }
 
-impl Wire for Followed {
+impl Wire for FollowedFailure {
     type Msg = w::Followed;
     fn to_wire(&self) -> w::Followed {
-        let Self { service, from, to, since, until, origin, rate, slow } = *self;
+        let Self { service, from, to, since, until, origin_rate, rate, slow } = *self;
         w::Followed {
             service: service.0,
             from: u32::from(from.0),
             to: u32::from(to.0),
             since: since.0,
             until: until.0,
-            origin_bps: bps_out(origin),
+            origin_bps: bps_out(origin_rate),
             rate_bps: bps_out(rate),
             slow,
         }
@@ -444,14 +462,14 @@ impl Wire for Followed {
             to: RegionIx(narrow("followed.to", to)?),
             since: Mono(since),
             until: Mono(until),
-            origin: bps("followed.origin", origin_bps)?,
+            origin_rate: bps("followed.origin", origin_bps)?,
             rate: bps("followed.rate", rate_bps)?,
             slow,
         })
     }
 }
 
-impl Wire for Unheard {
+impl Wire for LowVisibility {
     type Msg = w::Unheard;
     fn to_wire(&self) -> w::Unheard {
         let Self { provider, until } = self;
@@ -462,7 +480,7 @@ impl Wire for Unheard {
     }
 }
 
-impl Wire for Displaced {
+impl Wire for DisplacedShare {
     type Msg = w::Displaced;
     fn to_wire(&self) -> w::Displaced {
         let Self { class, group, region, share } = self;
@@ -482,11 +500,13 @@ impl Wire for Displaced {
 impl Wire for EndpointHealth {
     type Msg = w::EndpointHealth;
     fn to_wire(&self) -> w::EndpointHealth {
-        let Self { health, since, well_since } = self;
-        w::EndpointHealth { health: health_out(*health), since: since.0, well_since: well_since.map(|m| m.0) }
+        let Self { health, since, healthy_since } = self;
+        w::EndpointHealth { health: health_out(*health), since: since.0, well_since: healthy_since.map(|m| m.0) }
     }
-    fn from_wire(w::EndpointHealth { health: h, since, well_since }: w::EndpointHealth) -> Result<Self, RecordError> {
-        Ok(Self { health: health("state.endpoints", h)?, since: Mono(since), well_since: well_since.map(Mono) })
+    fn from_wire(
+        w::EndpointHealth { health: h, since, well_since: healthy_since }: w::EndpointHealth,
+    ) -> Result<Self, RecordError> {
+        Ok(Self { health: health("state.endpoints", h)?, since: Mono(since), healthy_since: healthy_since.map(Mono) })
     }
 }
 
@@ -497,14 +517,14 @@ impl Wire for WeightSnapshot {
         w::WeightSnapshot { at: at.0, plan: Some(plan.to_wire()) }
     }
     fn from_wire(w::WeightSnapshot { at, plan }: w::WeightSnapshot) -> Result<Self, RecordError> {
-        Ok(Self { at: Mono(at), plan: need("state.before_downs", plan)? })
+        Ok(Self { at: Mono(at), plan: required("state.before_downs", plan)? })
     }
 }
 
 impl Wire for Ramp {
     type Msg = w::Ramp;
     fn to_wire(&self) -> w::Ramp {
-        let Self { class, group, kind, started, stepped, phase, pid: Pid { error, integral } } = self;
+        let Self { class, group, kind, started, stepped, phase, pid: PidState { error, integral } } = self;
         w::Ramp {
             class: class.0,
             group: u32::from(group.0),
@@ -525,7 +545,7 @@ impl Wire for Ramp {
             started: Mono(started),
             stepped: Mono(stepped),
             phase: phase("ramp.phase", now)?,
-            pid: Pid { error, integral },
+            pid: PidState { error, integral },
         })
     }
 }
@@ -545,29 +565,38 @@ impl Wire for Vote {
 impl Wire for Verdict {
     type Msg = w::Verdict;
     fn to_wire(&self) -> w::Verdict {
-        let Self { accused, health, since, electorate, eligible, agreeing, agreeing_providers, votes } = self;
+        let Self { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes } = self;
         w::Verdict {
-            accused: Some(accused.to_wire()),
+            accused: Some(subject.to_wire()),
             health: health_out(*health),
             since: since.0,
-            electorate: u32::from(*electorate),
+            electorate: u32::from(*voters),
             eligible: u32::from(*eligible),
             agreeing: u32::from(*agreeing),
             agreeing_providers: u32::from(*agreeing_providers),
-            votes: all(votes),
+            votes: to_wire_all(votes),
         }
     }
     fn from_wire(msg: w::Verdict) -> Result<Self, RecordError> {
-        let w::Verdict { accused, health: h, since, electorate, eligible, agreeing, agreeing_providers, votes } = msg;
+        let w::Verdict {
+            accused: subject,
+            health: h,
+            since,
+            electorate: voters,
+            eligible,
+            agreeing,
+            agreeing_providers,
+            votes,
+        } = msg;
         Ok(Self {
-            accused: need("verdict.accused", accused)?,
+            subject: required("verdict.accused", subject)?,
             health: health("verdict.health", h)?,
             since: Mono(since),
-            electorate: narrow("verdict.electorate", electorate)?,
+            voters: narrow("verdict.electorate", voters)?,
             eligible: narrow("verdict.eligible", eligible)?,
             agreeing: narrow("verdict.agreeing", agreeing)?,
             agreeing_providers: narrow("verdict.agreeing_providers", agreeing_providers)?,
-            votes: all_back(votes)?,
+            votes: from_wire_all(votes)?,
         })
     }
 }
@@ -586,10 +615,10 @@ impl Wire for CycleInput {
     }
     fn from_wire(w::CycleInput { fleet, mask, state, view, now }: w::CycleInput) -> Result<Self, RecordError> {
         Ok(Self {
-            fleet: std::sync::Arc::new(need("input.fleet", fleet)?),
-            mask: std::sync::Arc::new(need("input.mask", mask)?),
-            state: need("input.state", state)?,
-            view: need("input.view", view)?,
+            fleet: std::sync::Arc::new(required("input.fleet", fleet)?),
+            mask: std::sync::Arc::new(required("input.mask", mask)?),
+            state: required("input.state", state)?,
+            view: required("input.view", view)?,
             now: Mono(now),
         })
     }
@@ -601,16 +630,16 @@ impl Wire for CycleOutput {
         let Self { state, verdicts, report, wake } = self;
         w::CycleOutput {
             state: Some(state.to_wire()),
-            verdicts: all(verdicts),
+            verdicts: to_wire_all(verdicts),
             report: Some(report.to_wire()),
             wake: wake.map(|m| m.0),
         }
     }
     fn from_wire(w::CycleOutput { state, verdicts, report, wake }: w::CycleOutput) -> Result<Self, RecordError> {
         Ok(Self {
-            state: need("output.state", state)?,
-            verdicts: all_back(verdicts)?,
-            report: need("output.report", report)?,
+            state: required("output.state", state)?,
+            verdicts: from_wire_all(verdicts)?,
+            report: required("output.report", report)?,
             wake: wake.map(Mono),
         })
     }

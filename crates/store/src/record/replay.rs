@@ -17,7 +17,7 @@ pub struct ReplayOutcome {
     /// SHA-256 of the replayed output.
     pub got_hash: [u8; 32],
     /// The planner version that made the decision, if it differs from this one. A mismatch then proves nothing.
-    pub other_kernel: Option<String>,
+    pub other_planner: Option<String>,
     /// The replayed output.
     pub output: CycleOutput,
 }
@@ -79,6 +79,6 @@ pub fn replay(
     let output = run(&input);
     let got_hash = output_hash(&output);
     let expected_hash = decision.output_hash;
-    let other_kernel = (decision.kernel_version != version).then(|| decision.kernel_version.clone());
-    Ok(ReplayOutcome { same: got_hash == expected_hash, expected_hash, got_hash, other_kernel, output })
+    let other_planner = (decision.planner_version != version).then(|| decision.planner_version.clone());
+    Ok(ReplayOutcome { same: got_hash == expected_hash, expected_hash, got_hash, other_planner, output })
 }

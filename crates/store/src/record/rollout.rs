@@ -3,7 +3,7 @@
 use crate::record::blob::BlobHash;
 use crate::record::codec::{RecordError, Wire, hash, record};
 use crate::record::scalars::{revision, stage, stage_out};
-use tidegate_domain::{Revision, RolloutStage, Subject, Wall};
+use tidegate_domain::{Principal, Revision, RolloutStage, Wall};
 use tidegate_proto::record as w;
 
 /// One configuration's rollout, in progress or finished.
@@ -14,7 +14,7 @@ pub struct Rollout {
     /// When it was sent.
     pub at: Wall,
     /// The submitter.
-    pub by: Subject,
+    pub by: Principal,
     /// The submitter's reason.
     pub reason: String,
     /// The previous fleet revision. Zeros for the first.
@@ -92,7 +92,7 @@ impl Wire for Rollout {
         Ok(Self {
             id,
             at: Wall(at),
-            by: Subject(by),
+            by: Principal(by),
             reason,
             from: revision("rollout.from", &from)?,
             to: revision("rollout.to", &to)?,

@@ -37,22 +37,22 @@ pub struct LeaseRow {
 
 /// The leader row of servers that share a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Driver {
+pub struct LeaderRow {
     /// The leader's term, which increases with every takeover.
     pub term: u64,
     /// Changes with every heartbeat. The value has no other meaning.
-    pub beat: u64,
+    pub heartbeat: u64,
     /// The leader's name.
     pub name: String,
     /// Its operator API, as a URL.
     pub api: String,
     /// Set when the leader gets too few prober reports to see an outage. A server that gets them should take over
     /// immediately.
-    pub yields: bool,
+    pub stepping_down: bool,
 }
 
 record! {
-    encode_driver, decode_driver, Driver, Driver, "driver";
+    encode_driver, decode_driver, LeaderRow, Driver, "driver";
     encode_row, decode_row, Row, Row, "store row";
     encode_batch, decode_batch, Batch, Batch, "batch of changes";
     encode_lease, decode_lease, LeaseRow, Lease, "lease";
@@ -96,13 +96,15 @@ impl Wire for LeaseRow {
     }
 }
 
-impl Wire for Driver {
+impl Wire for LeaderRow {
     type Msg = w::Driver;
     fn to_wire(&self) -> w::Driver {
-        let Self { term, beat, name, api, yields } = self;
-        w::Driver { term: *term, beat: *beat, name: name.clone(), api: api.clone(), yields: *yields }
+        let Self { term, heartbeat, name, api, stepping_down } = self;
+        w::Driver { term: *term, beat: *heartbeat, name: name.clone(), api: api.clone(), yields: *stepping_down }
     }
-    fn from_wire(w::Driver { term, beat, name, api, yields }: w::Driver) -> Result<Self, RecordError> {
-        Ok(Self { term, beat, name, api, yields })
+    fn from_wire(
+        w::Driver { term, beat: heartbeat, name, api, yields: stepping_down }: w::Driver,
+    ) -> Result<Self, RecordError> {
+        Ok(Self { term, heartbeat, name, api, stepping_down })
     }
 }

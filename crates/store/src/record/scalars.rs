@@ -2,8 +2,8 @@
 
 use crate::record::codec::{RecordError, Wire, bad, hash, missing};
 use tidegate_domain::{
-    Accused, Basis, Bps, CarbonMethod, EndpointIx, Health, Jurisdiction, MoveKind, Name, PicoDollars, ProviderIx,
-    RampPhase, RegionIx, RegionName, Revision, RolloutStage, VoteKind,
+    Bps, CarbonMethod, EndpointIx, Health, Jurisdiction, MoveBasis, MoveKind, Name, PicoDollars, ProviderIx, RampPhase,
+    RegionIx, RegionName, Revision, RolloutStage, Subject, VoteKind,
 };
 use tidegate_proto::record as w;
 
@@ -51,15 +51,15 @@ numbers! {
     health_out, health, Health, Health { Healthy, Degraded, Down, Unknown };
     kind_out, kind, MoveKind, MoveKind { Safety, Voluntary, Economic };
     vote_out, vote, VoteKind, VoteKind {
-        Up, Slow, Down, Unseen, Stale, CutOff, SelfDoubt, OtherRevision, UserPath
+        Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath
     };
-    basis_out, basis, Basis, Basis { Advice, Overflow, Guard, Free, Limits };
+    basis_out, basis, MoveBasis, MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits };
     method_out, method, CarbonMethod, CarbonMethod { AverageLifecycle, AverageDirect, Marginal };
     phase_out, phase, RampPhase, RampPhase { Settling, Held };
-    stage_out, stage, RolloutStage, RolloutStage { Trying, Watched, Taken, Back };
+    stage_out, stage, RolloutStage, RolloutStage { CanarySent, CanaryRunning, Complete, RolledBack };
 }
 
-impl Wire for Accused {
+impl Wire for Subject {
     type Msg = w::Accused;
     fn to_wire(&self) -> w::Accused {
         use w::accused::Kind;

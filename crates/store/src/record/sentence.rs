@@ -1,7 +1,7 @@
 //! Renders each journal entry as one sentence, for the log, the CLI and the console.
 
 use crate::record::journal::{Decision, Entry, EntryBody, Event, EventKind};
-use crate::record::named::Place;
+use crate::record::named::Location;
 use tidegate_domain::{Health, Name, Revision, RolloutStage, Wall};
 
 /// `2026-03-01 08:00:00 UTC`, by the civil calendar.
@@ -23,18 +23,20 @@ fn moment(at: Wall) -> String {
 fn until(at: Option<Wall>) -> String {
     at.map_or_else(String::new, |at| format!(" until {}", moment(at)))
 }
-fn of(place: &Place, service: Option<&Name>) -> String {
-    service.map_or_else(|| place.to_string(), |s| format!("{place} for {s}"))
+fn of(location: &Location, service: Option<&Name>) -> String {
+    service.map_or_else(|| location.to_string(), |s| format!("{location} for {s}"))
 }
-fn rollout(who: &str, id: u64, to: &Revision, edge: &str, stage: RolloutStage, words: &str) -> String {
+fn rollout(who: &str, id: u64, to: &Revision, edge: &str, stage: RolloutStage, message: &str) -> String {
     match stage {
-        RolloutStage::Trying => format!("{who} lets edge {edge} try configuration {to} first (rollout {id})"),
-        RolloutStage::Watched => format!("Edge {edge} has taken configuration {to} of rollout {id}: {words}"),
-        RolloutStage::Taken => format!("Configuration {to} of rollout {id} is taken by all: {words}"),
-        RolloutStage::Back => format!("Configuration {to} of rollout {id} was rolled back at edge {edge}: {words}"),
+        RolloutStage::CanarySent => format!("{who} lets edge {edge} try configuration {to} first (rollout {id})"),
+        RolloutStage::CanaryRunning => format!("Edge {edge} has taken configuration {to} of rollout {id}: {message}"),
+        RolloutStage::Complete => format!("Configuration {to} of rollout {id} is taken by all: {message}"),
+        RolloutStage::RolledBack => {
+            format!("Configuration {to} of rollout {id} was rolled back at edge {edge}: {message}")
+        }
     }
 }
-fn word(health: Health) -> &'static str {
+fn health_label(health: Health) -> &'static str {
     match health {
         Health::Healthy => "healthy",
         Health::Degraded => "degraded",
@@ -67,7 +69,7 @@ impl Decision {
                     1 => " and 1 more move".to_owned(),
                     n => format!(" and {n} more moves"),
                 };
-                let (class, group, kind, share, why) = (&m.class, &m.group, m.kind.word(), m.share, &m.why);
+                let (class, group, kind, share, why) = (&m.class, &m.group, m.kind.as_str(), m.share, &m.why);
                 format!(
                     "Decision {id} committed generation {generation}: {share} of {class} at {group} moved ({kind}: \
                      {why}){more}."
@@ -84,17 +86,17 @@ impl Event {
         let who = &self.subject.0;
         let because = if self.reason.is_empty() { String::new() } else { format!(": {}", self.reason) };
         let what = match &self.kind {
-            EventKind::DrainRequested { id, place, service, until: end } => {
-                format!("{who} asked to drain {}{} (drain {id})", of(place, service.as_ref()), until(*end))
+            EventKind::DrainRequested { id, location, service, until: end } => {
+                format!("{who} asked to drain {}{} (drain {id})", of(location, service.as_ref()), until(*end))
             }
-            EventKind::Restored { place, service } => format!("{who} restored {}", of(place, service.as_ref())),
-            EventKind::DrainExpired { id, place, service } => {
-                format!("Drain {id} of {} reached its end", of(place, service.as_ref()))
+            EventKind::Restored { location, service } => format!("{who} restored {}", of(location, service.as_ref())),
+            EventKind::DrainExpired { id, location, service } => {
+                format!("Drain {id} of {} reached its end", of(location, service.as_ref()))
             }
             EventKind::AutomationPaused { kind, until: end } => {
-                format!("{who} paused {} moves{}", kind.word(), until(*end))
+                format!("{who} paused {} moves{}", kind.as_str(), until(*end))
             }
-            EventKind::AutomationResumed { kind } => format!("{who} resumed {} moves", kind.word()),
+            EventKind::AutomationResumed { kind } => format!("{who} resumed {} moves", kind.as_str()),
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
                 let leave = if *yes_remove { ", with --yes-remove" } else { "" };
                 let gap = if *accept_gap { ", with --accept-gap" } else { "" };
@@ -102,46 +104,46 @@ impl Event {
                     if gaps.is_empty() { String::new() } else { format!(" (not protected: {})", gaps.join("; ")) };
                 format!("{who} replaced configuration {from} by {to}{leave}{gap}{open}")
             }
-            EventKind::RolloutMoved { id, to, edge, stage, words } => rollout(who, *id, to, edge, *stage, words),
-            EventKind::Refused { asked, why } if self.reason.is_empty() => {
-                return format!("{who} was refused {asked}: {why}.");
+            EventKind::RolloutMoved { id, to, edge, stage, message } => rollout(who, *id, to, edge, *stage, message),
+            EventKind::Refused { request, why } if self.reason.is_empty() => {
+                return format!("{who} was refused {request}: {why}.");
             }
-            EventKind::Refused { asked, why } => {
-                return format!("{who} was refused {asked} (asked for because: {}): {why}.", self.reason);
+            EventKind::Refused { request, why } => {
+                return format!("{who} was refused {request} (asked for because: {}): {why}.", self.reason);
             }
             EventKind::Acked { node, resource_type, version, generation } => {
                 format!("{node} took {resource_type} version {version} of generation {generation}")
             }
-            EventKind::Nacked { node, resource_type, version, words } => {
-                format!("{node} refused {resource_type} version {version}, saying \"{words}\"")
+            EventKind::Nacked { node, resource_type, version, message } => {
+                format!("{node} refused {resource_type} version {version}, saying \"{message}\"")
             }
             EventKind::AlarmRaised { alarm } => format!("Alarm: {alarm}"),
             EventKind::AlarmCleared { alarm } => format!("Alarm over: {alarm}"),
-            EventKind::VerdictChanged { accused, from, to, evidence } if from == to => {
-                format!("{accused} is {} ({evidence})", word(*to))
+            EventKind::VerdictChanged { subject, from, to, evidence } if from == to => {
+                format!("{subject} is {} ({evidence})", health_label(*to))
             }
-            EventKind::VerdictChanged { accused, from, to, evidence } => {
-                format!("{accused} went from {} to {} ({evidence})", word(*from), word(*to))
+            EventKind::VerdictChanged { subject, from, to, evidence } => {
+                format!("{subject} went from {} to {} ({evidence})", health_label(*from), health_label(*to))
             }
-            EventKind::FindingChanged { about, finding, stands: true, evidence } => {
+            EventKind::FindingChanged { about, finding, active: true, evidence } => {
                 format!("{about} is {finding} ({evidence})")
             }
-            EventKind::FindingChanged { about, finding, stands: false, .. } => {
+            EventKind::FindingChanged { about, finding, active: false, .. } => {
                 format!("{about} is no longer {finding}")
             }
             EventKind::ProberInvited { vantage, until: end } => {
                 format!("{who} made a join token for vantage {vantage}{}", until(Some(*end)))
             }
             EventKind::ProberJoined { vantage } => format!("vantage {vantage} was let in by its join token"),
-            EventKind::DatabaseOrdered { database: _, order } => format!("{who} ordered {order}"),
+            EventKind::DatabaseCommand { database: _, command } => format!("{who} ordered {command}"),
             EventKind::RampsPaused => format!("{who} paused the ramps"),
             EventKind::RampsResumed => format!("{who} resumed the ramps"),
             EventKind::RampsAborted => format!("{who} aborted the running ramps"),
-            EventKind::ApiSaid { provider, trouble, until: end } => {
-                let word = if *trouble { "in trouble" } else { "well" };
+            EventKind::ApiOverrideSet { provider, impaired, until: end } => {
+                let word = if *impaired { "in trouble" } else { "well" };
                 format!("{who} said that the API of {provider} is {word}{}", until(Some(*end)))
             }
-            EventKind::ApiWordEnded { provider } => {
+            EventKind::ApiOverrideEnded { provider } => {
                 format!("{who} ended the override for the API of {provider}; probes determine its health again")
             }
             EventKind::TermTaken { term } => format!("{who} became leader in term {term}"),

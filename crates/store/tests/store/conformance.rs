@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use std::sync::Arc;
 use tidegate_domain::Millis;
-use tidegate_store::conformance::{CHECKS, Hand};
+use tidegate_store::conformance::{CHECKS, ManualClock};
 use tidegate_store::{Condition, Embedded, LeaseId, Memory, Op, Options, Store, Txn, Urgency, off_runtime};
 
 fn options() -> Options {
@@ -14,8 +14,8 @@ fn options() -> Options {
 fn memory_conforms() {
     for (name, check) in CHECKS {
         println!("{name}");
-        let hand = Hand::default();
-        check(&Memory::new(hand.clock(), 32), &hand);
+        let clock = ManualClock::default();
+        check(&Memory::new(clock.clock(), 32), &clock);
     }
 }
 
@@ -23,16 +23,16 @@ fn memory_conforms() {
 fn embedded_conforms() {
     for (name, check) in CHECKS {
         println!("{name}");
-        let (dir, hand) = (tempfile::tempdir().unwrap(), Hand::default());
-        check(&Embedded::open(&dir.path().join("store"), options(), hand.clock()).unwrap(), &hand);
+        let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
+        check(&Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap(), &clock);
     }
 }
 
 #[test]
-fn a_store_of_ones_own_counts_every_change_from_one() {
-    let (dir, hand) = (tempfile::tempdir().unwrap(), Hand::default());
+fn unshared_store_numbers_revisions_from_one() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
     let own: [&dyn Store; 2] =
-        [&Embedded::open(&dir.path().join("store"), options(), hand.clock()).unwrap(), &Memory::new(hand.clock(), 8)];
+        [&Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap(), &Memory::new(clock.clock(), 8)];
     for store in own {
         assert_eq!(store.revision().unwrap(), 0);
         store.put_blob(b"body", Urgency::Ordinary).unwrap();
@@ -45,41 +45,41 @@ fn a_store_of_ones_own_counts_every_change_from_one() {
 }
 
 #[test]
-fn what_was_written_is_there_after_a_restart() {
-    let (dir, hand) = (tempfile::tempdir().unwrap(), Hand::default());
-    let store = Embedded::open(&dir.path().join("store"), options(), hand.clock()).unwrap();
+fn writes_survive_a_restart() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
+    let store = Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap();
     let lease = store.grant(Millis(1000)).unwrap();
     let op = Op::Put { key: "l".into(), value: b"x".to_vec(), lease: Some(lease) };
     store.txn(Txn::of(vec![op, Op::put("a", "1")])).unwrap();
     let blob = store.put_blob(b"body", Urgency::Ordinary).unwrap();
-    hand.pass(Millis(900));
+    clock.advance(Millis(900));
     drop(store);
-    let store = Embedded::open(&dir.path().join("store"), options(), hand.clock()).unwrap();
+    let store = Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap();
     assert_eq!(store.revision().unwrap(), 1);
     assert_eq!(store.get_blob(blob).unwrap(), Some(b"body".to_vec()));
     assert_eq!(store.watch("", 1).unwrap().try_next().unwrap().unwrap().changes.len(), 2, "history outlives a restart");
-    hand.pass(Millis(999));
+    clock.advance(Millis(999));
     assert!(store.get("l").unwrap().is_some(), "the TTL restarts in full");
-    hand.pass(Millis(1));
+    clock.advance(Millis(1));
     assert!(store.get("l").unwrap().is_none());
     assert!(store.get("a").unwrap().is_some());
 }
 
 #[test]
-fn leases_end_without_anyone_asking() {
-    let (dir, hand) = (tempfile::tempdir().unwrap(), Hand::default());
-    let store = Embedded::open(&dir.path().join("store"), options(), hand.clock()).unwrap();
+fn leases_expire_without_requests() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
+    let store = Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap();
     let lease = store.grant(Millis(1000)).unwrap();
     store.txn(Txn::of(vec![Op::Put { key: "l".into(), value: vec![], lease: Some(lease) }])).unwrap();
     let mut watch = store.watch("", 2).unwrap();
-    hand.pass(Millis(1000));
+    clock.advance(Millis(1000));
     assert_eq!(watch.blocking_next().unwrap().changes, [("l".to_owned(), None)]);
 }
 
 #[test]
-fn async_code_goes_around_the_runtime() {
+fn off_runtime_runs_blocking_calls() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let store: Arc<dyn Store> = Arc::new(Memory::new(Hand::default().clock(), 8));
+    let store: Arc<dyn Store> = Arc::new(Memory::new(ManualClock::default().clock(), 8));
     let done = runtime.block_on(off_runtime(Arc::clone(&store), |s| s.txn(Txn::of(vec![Op::put("a", "1")]))));
     assert_eq!(done.unwrap().revision, 1);
 }
@@ -138,13 +138,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn embedded_and_the_model_cannot_be_told_apart(steps in prop::collection::vec(step(), 1..40)) {
-        let (dir, hand) = (tempfile::tempdir().unwrap(), Hand::default());
+        let (dir, hand) = (tempfile::tempdir().unwrap(), ManualClock::default());
         let model = Memory::new(hand.clock(), 8);
         let options = Options { history_revisions: 8, ..options() };
         let store = Embedded::open(&dir.path().join("store"), options, hand.clock()).unwrap();
         for step in &steps {
             if let Step::Pass(time) = step {
-                hand.pass(Millis(*time));
+                hand.advance(Millis(*time));
             }
             prop_assert_eq!(take(&store, step), take(&model, step));
         }

@@ -3,7 +3,7 @@
 
 use crate::disk::{Disk, Tear};
 use tidegate_domain::Millis;
-use tidegate_store::conformance::Hand;
+use tidegate_store::conformance::ManualClock;
 use tidegate_store::{BlobHash, Condition, Embedded, HealthMode, Op, Options, Store, StoreError, Txn, Urgency};
 
 const STEPS: u64 = 5;
@@ -11,14 +11,14 @@ const STEPS: u64 = 5;
 fn options() -> Options {
     Options { reserve_bytes: 256 * 1024, history_revisions: 3, cache_bytes: 1 << 20, ..Options::default() }
 }
-fn open(disk: &Disk, hand: &Hand) -> Result<Embedded, StoreError> {
-    Embedded::open_on(Box::new(disk.clone()), options(), hand.clock())
+fn open(disk: &Disk, clock: &ManualClock) -> Result<Embedded, StoreError> {
+    Embedded::open_on(Box::new(disk.clone()), options(), clock.clock())
 }
 fn body(step: u64) -> Vec<u8> {
     vec![step as u8; 9000]
 }
 /// Step `n` takes the store from revision n-1 to n, and stores a blob.
-fn take(store: &Embedded, step: u64) -> Result<(), StoreError> {
+fn run_step(store: &Embedded, step: u64) -> Result<(), StoreError> {
     store.put_blob(&body(step), Urgency::Ordinary)?;
     let value = step.to_string();
     let mut ops = vec![Op::put("head", value.as_bytes()), Op::put("tail", vec![step as u8; 3000])];
@@ -31,7 +31,7 @@ fn take(store: &Embedded, step: u64) -> Result<(), StoreError> {
     Ok(())
 }
 /// Panics unless the store is exactly as step `n` left it, for the `n` that it returns.
-fn whole(store: &Embedded) -> u64 {
+fn assert_consistent(store: &Embedded) -> u64 {
     let (step, rows) = store.range("").unwrap();
     assert_eq!(store.revision().unwrap(), step);
     let mut expected = Vec::new();
@@ -55,8 +55,8 @@ fn whole(store: &Embedded) -> u64 {
 }
 /// Runs steps on `disk` until they end or the power is cut. Returns the last acknowledged step.
 fn work(disk: &Disk, from: u64) -> u64 {
-    let Ok(store) = open(disk, &Hand::default()) else { return from };
-    (from + 1..=STEPS).take_while(|step| take(&store, *step).is_ok()).last().unwrap_or(from)
+    let Ok(store) = open(disk, &ManualClock::default()) else { return from };
+    (from + 1..=STEPS).take_while(|step| run_step(&store, *step).is_ok()).last().unwrap_or(from)
 }
 
 /// Returns the number of cuts, and how many disks that lied about a sync were rejected.
@@ -81,7 +81,7 @@ fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
             let acknowledged = work(&disk, from);
             let later = disk.after_power_cut();
             cuts += 1;
-            let store = match open(&later, &Hand::default()) {
+            let store = match open(&later, &ManualClock::default()) {
                 Ok(store) => store,
                 // If writes are reordered across a sync, integrity cannot be guaranteed, so the store must report
                 // damage.
@@ -91,7 +91,7 @@ fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
                 }
                 Err(e) => panic!("cut {at}, {tear:?}: {e}"),
             };
-            let found = whole(&store);
+            let found = assert_consistent(&store);
             // A disk that lies about one sync may lose that one acknowledged step, but never leaves a half one.
             let least = if matches!(tear, Tear::Lied(_) | Tear::Forgot) {
                 acknowledged.saturating_sub(1)
@@ -100,9 +100,9 @@ fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
             };
             assert!((least..=acknowledged + 1).contains(&found), "cut {at}, {tear:?}: {found}, had {acknowledged}");
             for step in found + 1..=STEPS {
-                take(&store, step).unwrap();
+                run_step(&store, step).unwrap();
             }
-            assert_eq!(whole(&store), STEPS, "it goes on from there");
+            assert_eq!(assert_consistent(&store), STEPS, "it goes on from there");
         }
     }
     (cuts, refused)
@@ -112,9 +112,9 @@ fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
 fn power_cut_at_every_boundary_leaves_old_or_new() {
     let base = Disk::default();
     {
-        let store = open(&base, &Hand::default()).unwrap();
-        take(&store, 1).unwrap();
-        take(&store, 2).unwrap();
+        let store = open(&base, &ManualClock::default()).unwrap();
+        run_step(&store, 1).unwrap();
+        run_step(&store, 2).unwrap();
     }
     let (cuts, refused) = cut_everywhere(&base.after_power_cut(), 2);
     println!("{cuts} cuts of a running store; {refused} disks that lied about a sync were refused as damaged");
@@ -128,19 +128,19 @@ fn power_cut_while_the_store_is_made() {
 }
 
 #[test]
-fn the_check_of_a_whole_state_can_fail() {
+fn consistency_check_can_fail() {
     let disk = Disk::default();
-    let store = open(&disk, &Hand::default()).unwrap();
-    take(&store, 1).unwrap();
+    let store = open(&disk, &ManualClock::default()).unwrap();
+    run_step(&store, 1).unwrap();
     store.txn(Txn::of(vec![Op::put("head", "2")])).unwrap();
-    assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| whole(&store))).is_err());
+    assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_consistent(&store))).is_err());
 }
 
 #[test]
 fn a_full_disk_takes_safety_moves_only_and_recovers() {
-    let (disk, hand) = (Disk::default(), Hand::default());
-    let store = open(&disk, &hand).unwrap();
-    disk.set_room(disk.used() + 200 * 1024);
+    let (disk, clock) = (Disk::default(), ManualClock::default());
+    let store = open(&disk, &clock).unwrap();
+    disk.set_capacity(disk.used() + 200 * 1024);
     let mut written = 0_u64;
     let refusal = loop {
         match store.txn(Txn::of(vec![Op::put(format!("k/{written:05}"), vec![1; 2000])])) {
@@ -153,7 +153,7 @@ fn a_full_disk_takes_safety_moves_only_and_recovers() {
     println!("{written} ordinary writes, then: {refusal}");
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written, "reads go on, nothing half is there");
     assert_eq!((store.health().mode, store.health().reserve_bytes), (HealthMode::Full, 256 * 1024));
-    hand.pass(Millis(5000));
+    clock.advance(Millis(5000));
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
     assert_eq!(store.health().mode, HealthMode::Full, "an intact reserve does not prove that there is free space");
     // An hour of moves, one in ten seconds.
@@ -168,21 +168,21 @@ fn a_full_disk_takes_safety_moves_only_and_recovers() {
     assert!(matches!(store.put_blob(&[1], Urgency::Ordinary), Err(StoreError::Full { .. })));
     assert!(store.put_blob(&[2], Urgency::Safety).is_ok());
     store.grant(Millis(1000)).unwrap();
-    disk.set_room(disk.used() + 4 * 1024 * 1024);
-    hand.pass(Millis(5000));
+    disk.set_capacity(disk.used() + 4 * 1024 * 1024);
+    clock.advance(Millis(5000));
     store.txn(Txn::of(vec![Op::put("x", "")])).unwrap();
     assert_eq!((store.health().mode, store.health().reserve_bytes), (HealthMode::Good, 256 * 1024));
     drop(store);
-    let store = open(&disk.after_power_cut(), &hand).unwrap();
+    let store = open(&disk.after_power_cut(), &clock).unwrap();
     assert_eq!(store.get("plan").unwrap().unwrap().value, vec![103; 400]);
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
 }
 
 #[test]
 fn a_spent_reserve_refuses_and_loses_nothing() {
-    let (disk, hand) = (Disk::default(), Hand::default());
-    let store = open(&disk, &hand).unwrap();
-    disk.set_room(disk.used() + 64 * 1024);
+    let (disk, clock) = (Disk::default(), ManualClock::default());
+    let store = open(&disk, &clock).unwrap();
+    disk.set_capacity(disk.used() + 64 * 1024);
     let mut written = 0_u64;
     let refusal = loop {
         match store.txn(Txn::of(vec![Op::put(format!("k/{written:05}"), vec![1; 20_000])]).urgent()) {
@@ -193,11 +193,11 @@ fn a_spent_reserve_refuses_and_loses_nothing() {
     };
     println!("{written} writes, then: {refusal}");
     assert_eq!(store.range("k/").map(|r| r.1.len() as u64), Ok(written));
-    disk.set_room(disk.used() + 4 * 1024 * 1024);
-    hand.pass(Millis(5000));
+    disk.set_capacity(disk.used() + 4 * 1024 * 1024);
+    clock.advance(Millis(5000));
     store.txn(Txn::of(vec![Op::put("x", "")])).unwrap();
     drop(store);
-    let store = open(&disk.after_power_cut(), &hand).unwrap();
+    let store = open(&disk.after_power_cut(), &clock).unwrap();
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
 }
 
@@ -214,12 +214,12 @@ fn fill(store: &Embedded) -> u64 {
 }
 
 #[test]
-fn who_takes_all_that_is_free_does_not_take_the_reserve() {
+fn competing_writer_cannot_take_the_reserve() {
     const RESERVE: u64 = 16 * 1024 * 1024;
-    let (disk, hand) = (Disk::default(), Hand::default());
+    let (disk, clock) = (Disk::default(), ManualClock::default());
     let options = Options { reserve_bytes: RESERVE, ..options() };
-    let store = Embedded::open_on(Box::new(disk.clone()), options, hand.clock()).unwrap();
-    disk.set_room(disk.used() + 200 * 1024);
+    let store = Embedded::open_on(Box::new(disk.clone()), options, clock.clock()).unwrap();
+    disk.set_capacity(disk.used() + 200 * 1024);
     let written = fill(&store);
     disk.compete();
     assert_eq!(store.health().reserve_bytes, RESERVE, "the disk is full, and nothing of the reserve is let go yet");
@@ -232,38 +232,38 @@ fn who_takes_all_that_is_free_does_not_take_the_reserve() {
             Ok(_) => moves += 1,
             Err(e) => break e,
         }
-        hand.pass(Millis(5000));
+        clock.advance(Millis(5000));
         assert!(moves < 250, "the reserve never ended");
     };
     println!("{moves} moves beside somebody who takes all that is free, then: {refusal}");
     assert!(matches!(refusal, StoreError::Full { .. }) && moves >= 16, "{moves}: {refusal}");
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
     drop(store);
-    let store = open(&disk.after_power_cut(), &hand).unwrap();
+    let store = open(&disk.after_power_cut(), &clock).unwrap();
     assert_eq!(store.get("plan").unwrap().unwrap().value, vec![moves - 1; 400]);
 }
 
 #[test]
 fn a_failed_commit_does_not_check_every_page_again() {
-    let (disk, hand) = (Disk::default(), Hand::default());
-    let store = open(&disk, &hand).unwrap();
+    let (disk, clock) = (Disk::default(), ManualClock::default());
+    let store = open(&disk, &clock).unwrap();
     for i in 0..40 {
         store.put_blob(&vec![i; 200_000], Urgency::Ordinary).unwrap();
     }
-    disk.set_room(disk.used());
+    disk.set_capacity(disk.used());
     let before = disk.bytes_read();
     fill(&store);
     let again = disk.bytes_read() - before;
     drop(store);
     let later = disk.after_power_cut();
-    drop(open(&later, &hand).unwrap());
+    drop(open(&later, &clock).unwrap());
     let start = later.bytes_read();
     println!("{again} bytes read after a failed commit, {start} at the start");
     assert!(again * 3 < start * 2, "{again} of {start}");
 }
 
 #[test]
-fn a_truncated_or_changed_file_is_refused_or_whole() {
+fn truncated_or_changed_file_is_rejected_or_consistent() {
     let base = Disk::default();
     assert_eq!(work(&base, 0), STEPS);
     let size = base.durable_len();
@@ -272,7 +272,7 @@ fn a_truncated_or_changed_file_is_refused_or_whole() {
     for cut in cuts {
         let disk = base.after_power_cut();
         disk.damage(|bytes| bytes.truncate(cut));
-        match open(&disk, &Hand::default()) {
+        match open(&disk, &ManualClock::default()) {
             Err(e @ StoreError::Corrupt { .. }) => {
                 assert!(!e.retry());
                 refused += 1;
@@ -286,11 +286,11 @@ fn a_truncated_or_changed_file_is_refused_or_whole() {
     for i in 0..200 {
         let disk = base.after_power_cut();
         disk.damage(|bytes| bytes[size * i / 200 + 7] ^= 0x55);
-        match open(&disk, &Hand::default()) {
+        match open(&disk, &ManualClock::default()) {
             Err(StoreError::Corrupt { .. } | StoreError::Newer { .. }) => refused += 1,
             Err(e) => panic!("byte {i}/200 changed: {e}"),
             Ok(store) => {
-                let found = whole(&store);
+                let found = assert_consistent(&store);
                 assert!(found + 1 >= STEPS, "byte {i}/200 changed: back at {found}");
                 intact += 1;
             }

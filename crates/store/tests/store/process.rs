@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use tidegate_store::conformance::Hand;
+use tidegate_store::conformance::ManualClock;
 use tidegate_store::{BlobHash, Embedded, Op, Options, Store, StoreError, Txn, Urgency};
 
 const KILLS: u64 = 100;
@@ -22,7 +22,7 @@ fn without_forks() -> MutexGuard<'static, ()> {
 
 fn open(dir: &Path) -> Result<Embedded, StoreError> {
     let options = Options { reserve_bytes: 64 * 1024, history_revisions: 64, ..Options::default() };
-    Embedded::open(&dir.join("store"), options, Hand::default().clock())
+    Embedded::open(&dir.join("store"), options, ManualClock::default().clock())
 }
 
 /// The child process, which runs until killed. Each step stores a blob, commits one multi-key transaction, and prints

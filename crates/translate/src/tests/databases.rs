@@ -33,19 +33,20 @@ fn neither_a_group_nor_a_member_outside_the_permitted_set_is_routed() {
     assert_eq!(members(&readers.translate(&fleet, EDGE_DE).unwrap().0), 1);
     let abroad = route(Role::Writer(Epoch(1)), &["gcp/us-east4"]);
     assert_eq!(members(&abroad.translate(&fleet, EDGE_DE).unwrap().0), 0);
-    assert!(abroad.fault(&fleet).unwrap().contains("is in gcp/us-east4, where payroll/eu is not permitted"));
+    assert!(abroad.problem(&fleet).unwrap().contains("is in gcp/us-east4, where payroll/eu is not permitted"));
 }
 
 #[test]
 fn a_route_takes_no_port_from_a_service_and_needs_its_class() {
     let (fleet, good) = (fleet(), route(Role::Reader, &["azure/westeurope"]));
-    assert_eq!(good.fault(&fleet), None);
+    assert_eq!(good.problem(&fleet), None);
     let clashing = DatabaseRoute { listen: "0.0.0.0:18080".parse().unwrap(), ..good.clone() };
     let classless = DatabaseRoute { class: "payroll/none".to_owned(), ..good };
-    for (route, words) in [(clashing, "service payroll listens at port 18080"), (classless, "no class `payroll/none`")]
+    for (route, fragment) in
+        [(clashing, "service payroll listens at port 18080"), (classless, "no class `payroll/none`")]
     {
         assert_eq!(route.translate(&fleet, EDGE_DE), None);
-        assert!(route.fault(&fleet).unwrap().contains(words));
+        assert!(route.problem(&fleet).unwrap().contains(fragment));
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EU, GCP_BE, fleet, plan};
 use super::socket;
-use crate::endpoints::{Places, assignment};
-use crate::{Encoder, Resolved};
+use crate::endpoints::{EndpointsByRegion, assignment};
+use crate::{Encoder, ResolvedHosts};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tidegate_domain::*;
@@ -52,7 +52,7 @@ fn discovered(fleet: &Fleet, ready: u32) -> Discovered {
 
 /// The discovered hosts of a split, with their weights.
 fn hosts(fleet: &Fleet, plan: &Plan, split: usize) -> Vec<(String, Option<u32>)> {
-    let places = Places::of(fleet, plan, &Resolved::new(), &discovered(fleet, 14), |_| true).unwrap();
+    let places = EndpointsByRegion::of(fleet, plan, &ResolvedHosts::new(), &discovered(fleet, 14), |_| true).unwrap();
     let all = assignment(fleet, &plan.splits[split], &places).endpoints.into_iter().flat_map(|l| l.lb_endpoints);
     let weighted = all.map(|host| (socket(&host), host.load_balancing_weight.map(|weight| weight.value)));
     weighted.filter(|(address, _)| address.starts_with("10.")).collect()
@@ -80,7 +80,7 @@ fn gateway_that_is_also_listed_appears_once() {
 fn pool_that_the_plan_takes_out_is_not_listed() {
     let fleet = with_clusters();
     let mut plan = plan(&fleet);
-    plan.endpoints_out.extend(fleet.kubernetes.pools[1].endpoint);
+    plan.excluded_endpoints.extend(fleet.kubernetes.pools[1].endpoint);
     assert!(hosts(&fleet, &plan, 0).iter().map(|host| &host.0).eq(["10.0.0.1:80", "10.0.0.2:80"]));
 }
 
@@ -89,7 +89,7 @@ fn pod_change_encodes_only_the_assignments_of_its_class() {
     let (fleet, mut encoder) = (with_clusters(), Encoder::default());
     let mut encode = |ready: u32| {
         encoder.discovered = discovered(&fleet, ready);
-        encoder.encode(&fleet, &plan(&fleet), &Resolved::new()).unwrap();
+        encoder.encode(&fleet, &plan(&fleet), &ResolvedHosts::new()).unwrap();
         encoder.encoded()
     };
     assert!(encode(14) > 2);

@@ -1,9 +1,9 @@
 //! Tests a draining location against a running Envoy: it gets no new requests, keeps its open streams and is still
 //! reported. Skipped, with a message, if Envoy is not installed.
 
-use super::envoy::{at, params, present};
+use super::envoy::{at, envoy_installed, params};
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EU, PER_REGION, fleet, plan, routed};
-use super::live::{Running, ask, launch, until};
+use super::live::{EnvoyProcess, http_request, launch, until};
 use crate::bootstrap::{Source, envoy, files};
 use crate::translate;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::EdsClusterConfig;
@@ -29,13 +29,13 @@ const HOST: &str = "host: payroll.example\r\nx-residency: eu\r\n";
 
 /// A region's backend. Counts requests, holds `/stream` open until `end`, and drops all connections when `dead`.
 #[derive(Default)]
-struct Place {
+struct RegionBackend {
     requests: AtomicUsize,
     end: AtomicBool,
     dead: AtomicBool,
 }
 
-impl Place {
+impl RegionBackend {
     fn start(self: &Arc<Self>, region: usize) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("bound").port();
@@ -92,9 +92,9 @@ impl LoadReportingService for Reports {
     ) -> Result<Response<Self::StreamLoadStatsStream>, Status> {
         let (out, answers) = tokio::sync::mpsc::channel(1);
         let every = WireDuration { seconds: 0, nanos: 100_000_000 };
-        let wish =
+        let settings =
             LoadStatsResponse { send_all_clusters: true, load_reporting_interval: Some(every), ..Default::default() };
-        out.try_send(Ok(wish)).map_err(|_| Status::internal("full"))?;
+        out.try_send(Ok(settings)).map_err(|_| Status::internal("full"))?;
         let (mut requests, reports) = (request.into_inner(), self.clone());
         tokio::spawn(async move {
             while let Ok(Some(report)) = requests.message().await {
@@ -134,7 +134,7 @@ fn serve_reports() -> (tokio::runtime::Runtime, Reports, SocketAddr) {
     (runtime, reports, address)
 }
 
-fn place_file(dir: &Path, name: &str, all: Vec<Any>) {
+fn write_resource_file(dir: &Path, name: &str, all: Vec<Any>) {
     let type_url = all[0].type_url.clone();
     let of =
         DiscoveryResponse { version_info: "1".to_owned(), resources: all, type_url, ..DiscoveryResponse::default() };
@@ -153,11 +153,11 @@ fn publish(dir: &Path, fleet: &Fleet, eu: ClassSplit) {
     plan.splits[0] = eu;
     for (i, (_, assignment)) in translate(fleet, &plan).expect("translates")[EDGE_DE.at()].endpoints.iter().enumerate()
     {
-        place_file(dir, &format!("eds-{i}.pb"), vec![any(assignment)]);
+        write_resource_file(dir, &format!("eds-{i}.pb"), vec![any(assignment)]);
     }
 }
 
-fn start(dir: &Path, fleet: &Fleet, load: SocketAddr) -> (Running, SocketAddr, SocketAddr) {
+fn start(dir: &Path, fleet: &Fleet, load: SocketAddr) -> (EnvoyProcess, SocketAddr, SocketAddr) {
     let resources = &translate(fleet, &plan(fleet)).expect("translates")[EDGE_DE.at()];
     for (name, content) in files(resources) {
         std::fs::write(dir.join(name), content).expect("written");
@@ -178,27 +178,27 @@ fn start(dir: &Path, fleet: &Fleet, load: SocketAddr) -> (Running, SocketAddr, S
         cluster.eds_cluster_config = Some(by_file(i));
         any(&cluster)
     });
-    place_file(dir, crate::bootstrap::CLUSTERS_FILE, clusters.collect());
+    write_resource_file(dir, crate::bootstrap::CLUSTERS_FILE, clusters.collect());
     let mut config = envoy(&params(Source::Servers { servers: vec![at("127.0.0.1", load.port())], tls: None }));
     config["dynamic_resources"] = envoy(&params(Source::Files(dir.display().to_string())))["dynamic_resources"].take();
     launch(dir, &config)
 }
 
 /// Health flags of the hosts at a port, from Envoy's admin page.
-fn told(admin: SocketAddr, port: u16) -> Option<String> {
-    let (_, body) = ask(admin, "GET", "/clusters", "host: admin\r\n")?;
+fn health_flags(admin: SocketAddr, port: u16) -> Option<String> {
+    let (_, body) = http_request(admin, "GET", "/clusters", "host: admin\r\n")?;
     let line = format!("payroll/eu::127.0.0.1:{port}::health_flags::");
     body.lines().find_map(|l| l.strip_prefix(&line).map(str::to_owned))
 }
 
 #[test]
-fn a_draining_place_gets_nothing_new_keeps_its_streams_and_is_reported() {
-    if !present() {
+fn draining_location_gets_no_new_requests_but_keeps_and_reports_streams() {
+    if !envoy_installed() {
         return;
     }
     let mut fleet = fleet();
     fleet.services[0].listener.port = 0;
-    let places: Vec<Arc<Place>> = (0..fleet.regions.len()).map(|_| Arc::default()).collect();
+    let places: Vec<Arc<RegionBackend>> = (0..fleet.regions.len()).map(|_| Arc::default()).collect();
     let ports: Vec<u16> = places.iter().enumerate().map(|(i, p)| p.start(i)).collect();
     for (i, endpoint) in fleet.endpoints.iter_mut().enumerate() {
         (endpoint.host, endpoint.port) = ("127.0.0.1".to_owned(), ports[i / PER_REGION]);
@@ -214,10 +214,10 @@ fn a_draining_place_gets_nothing_new_keeps_its_streams_and_is_reported() {
     let mut streams: Vec<TcpStream> = (0..8).map(|_| open(edge)).collect();
     let there = until("streams at both", || Some(reports.next("aws/eu-central-1").1).filter(|n| *n > 0));
     publish(dir.path(), &fleet, routed(EU, EDGE_DE, &[(AZURE_NL, 10_000)], vec![]));
-    until("Envoy drains it", || told(admin, ports[0]).filter(|flags| flags.contains("eds")));
+    until("Envoy drains it", || health_flags(admin, ports[0]).filter(|flags| flags.contains("eds")));
     let before = count();
     for method in ["GET", "POST"].repeat(50) {
-        let (head, body) = ask(edge, method, "/", HOST).expect("an answer");
+        let (head, body) = http_request(edge, method, "/", HOST).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200") && body == "1", "{head} {body}");
     }
     assert_eq!(reports.next("aws/eu-central-1"), (0, there), "the open streams are still reported, and nothing new");
@@ -228,7 +228,7 @@ fn a_draining_place_gets_nothing_new_keeps_its_streams_and_is_reported() {
     }
     assert!(azure.requests.load(Ordering::SeqCst) > 53, "100 answered and those that died there");
     publish(dir.path(), &fleet, routed(EU, EDGE_DE, &[], vec![]));
-    until("Envoy drains both", || told(admin, ports[1]).filter(|flags| flags.contains("eds")));
+    until("Envoy drains both", || health_flags(admin, ports[1]).filter(|flags| flags.contains("eds")));
     for method in ["GET", "POST"].repeat(10) {
         assert_eq!(status(edge, method), "HTTP/1.1 503 Service Unavailable", "{method}");
     }
@@ -239,7 +239,9 @@ fn a_draining_place_gets_nothing_new_keeps_its_streams_and_is_reported() {
     until("nothing open is reported", || Some(()).filter(|()| reports.next("aws/eu-central-1") == (0, 0)));
     // Control: a restored location must get traffic, or the counts above prove nothing.
     publish(dir.path(), &fleet, both);
-    until("traffic to the restored location", || Some(()).filter(|()| ask(edge, "GET", "/", HOST).is_some_and(|a| a.1 == "0")));
+    until("traffic to the restored location", || {
+        Some(()).filter(|()| http_request(edge, "GET", "/", HOST).is_some_and(|a| a.1 == "0"))
+    });
     assert!(count() > before);
 }
 

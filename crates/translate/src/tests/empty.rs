@@ -1,11 +1,11 @@
 //! A running Envoy whose group has no cluster, served by the real engine. Skipped, with a message, if Envoy is not
 //! installed.
 
-use super::envoy::{at, params, present};
+use super::envoy::{at, envoy_installed, params};
 use super::fixture::{EDGE_US, EU, OPEN, US_CA, fleet, plan};
-use super::live::{ask, launch};
+use super::live::{http_request, launch};
 use crate::bootstrap::{Source, envoy};
-use crate::{Encoder, Resolved};
+use crate::{Encoder, ResolvedHosts};
 use std::sync::Arc;
 use tidegate_domain::{GroupIx, Serving};
 use tidegate_xds::server::{AdmitAll, Engine, EngineConfig, Limits, NoObserver, Snapshot, TokioClock, Variant};
@@ -34,8 +34,8 @@ fn serve(runtime: &tokio::runtime::Runtime, all: &[crate::EncodedGroup], group: 
 
 /// Envoy opens its listener and explains the refusal, instead of waiting for clusters forever.
 #[test]
-fn an_envoy_without_any_cluster_refuses_in_words() {
-    if !present() {
+fn envoy_without_clusters_responds_with_a_refusal() {
+    if !envoy_installed() {
         return;
     }
     let mut fleet = fleet();
@@ -45,13 +45,14 @@ fn an_envoy_without_any_cluster_refuses_in_words() {
         assert!([EU, US_CA, OPEN].contains(&split.class));
         (split.serving, split.weights) = (Serving::WrongJurisdiction, Vec::new());
     }
-    let all = Encoder::default().encode(&fleet, &plan, &Resolved::new()).expect("encodes");
+    let all = Encoder::default().encode(&fleet, &plan, &ResolvedHosts::new()).expect("encodes");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("starts");
     let (engine, port) = serve(&runtime, &all, EDGE_US);
     let dir = tempfile::tempdir().expect("a directory");
     let by_ads = envoy(&params(Source::Servers { servers: vec![at("127.0.0.1", port)], tls: None }));
     let (_running, _, edge) = launch(dir.path(), &by_ads);
-    let (head, _) = ask(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").expect("an answer");
+    let (head, _) =
+        http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").expect("an answer");
     assert!(head.starts_with("HTTP/1.1 451") && head.contains("x-tidegate-refusal: jurisdiction"), "{head}");
     assert!(engine.acked_by_all(1).is_complete(), "{:?}", engine.nodes());
 }

@@ -2,7 +2,7 @@
 
 use super::any_plan;
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EDGE_US, EU, OPEN, fleet, plan, routed};
-use crate::{EncodedGroup, Encoder, Resolved, translate_resolved};
+use crate::{EncodedGroup, Encoder, ResolvedHosts, translate_resolved};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,13 +10,13 @@ use tidegate_domain::{ClassIx, EndpointIx, Fleet, GroupIx, Plan, RegionIx, Servi
 use tidegate_xds::server::Resource;
 
 /// Type, name and version of everything, per group.
-type Told = Vec<Vec<(String, String, String)>>;
+type ResourceKeys = Vec<Vec<(String, String, String)>>;
 
 fn key(of: &Resource) -> (String, String, String) {
     (of.type_url().short().to_owned(), of.name().to_string(), of.version().to_string())
 }
 
-fn told(all: &[EncodedGroup]) -> Told {
+fn resource_keys(all: &[EncodedGroup]) -> ResourceKeys {
     let group = |g: &EncodedGroup| {
         let mut keys: Vec<_> = g.resources.iter().map(|r| key(r)).collect();
         keys.sort();
@@ -25,7 +25,7 @@ fn told(all: &[EncodedGroup]) -> Told {
     all.iter().map(group).collect()
 }
 
-fn anew(fleet: &Fleet, plan: &Plan, resolved: &Resolved) -> Vec<Vec<Resource>> {
+fn uncached(fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) -> Vec<Vec<Resource>> {
     let groups = translate_resolved(fleet, plan, resolved).expect("translates");
     groups
         .into_iter()
@@ -39,23 +39,23 @@ fn anew(fleet: &Fleet, plan: &Plan, resolved: &Resolved) -> Vec<Vec<Resource>> {
         .collect()
 }
 
-fn told_anew(fleet: &Fleet, plan: &Plan, resolved: &Resolved) -> Told {
+fn uncached_keys(fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) -> ResourceKeys {
     let keys = |all: &Vec<Resource>| {
         let mut keys: Vec<_> = all.iter().map(key).collect();
         keys.sort();
         keys
     };
-    anew(fleet, plan, resolved).iter().map(keys).collect()
+    uncached(fleet, plan, resolved).iter().map(keys).collect()
 }
 
 proptest! {
     #[test]
     fn plans_one_after_the_other_give_what_each_gives_alone(plans in prop::collection::vec(any_plan(), 1..8)) {
-        let (fleet, none) = (fleet(), Resolved::new());
+        let (fleet, none) = (fleet(), ResolvedHosts::new());
         let mut encoder = Encoder::default();
         for plan in &plans {
             let got = encoder.encode(&fleet, plan, &none).expect("encodes");
-            prop_assert_eq!(told(&got), told_anew(&fleet, plan, &none));
+            prop_assert_eq!(resource_keys(&got), uncached_keys(&fleet, plan, &none));
             encoder.encode(&fleet, plan, &none).expect("encodes");
             prop_assert_eq!(encoder.encoded(), 0, "the same again");
         }
@@ -64,16 +64,16 @@ proptest! {
 
 #[test]
 fn only_what_changed_is_encoded() {
-    let (mut fleet, mut resolved) = (fleet(), Resolved::new());
+    let (mut fleet, mut resolved) = (fleet(), ResolvedHosts::new());
     fleet.endpoints[0].host = "Pay.example".to_owned();
     let mut plan = plan(&fleet);
     let mut encoder = Encoder::default();
     assert!(encoder.encode(&fleet, &plan, &resolved).is_err(), "a name without an address");
     resolved.insert("pay.example".to_owned(), vec!["10.0.0.1".parse().expect("ip")]);
     let mut steps = Vec::new();
-    let mut step = |encoder: &mut Encoder, plan: &Plan, resolved: &Resolved| {
+    let mut step = |encoder: &mut Encoder, plan: &Plan, resolved: &ResolvedHosts| {
         let got = encoder.encode(&fleet, plan, resolved).expect("encodes");
-        assert_eq!(told(&got), told_anew(&fleet, plan, resolved));
+        assert_eq!(resource_keys(&got), uncached_keys(&fleet, plan, resolved));
         steps.push(encoder.encoded());
     };
     step(&mut encoder, &plan, &resolved);
@@ -84,7 +84,7 @@ fn only_what_changed_is_encoded() {
     assert_eq!(plan.splits[5].class, OPEN);
     step(&mut encoder, &plan, &resolved);
     // An endpoint that comes back, and an address that changes, touch the assignments of their service.
-    plan.endpoints_out = vec![EndpointIx(2)];
+    plan.excluded_endpoints = vec![EndpointIx(2)];
     step(&mut encoder, &plan, &resolved);
     resolved.insert("pay.example".to_owned(), vec!["10.0.0.2".parse().expect("ip")]);
     step(&mut encoder, &plan, &resolved);
@@ -93,16 +93,16 @@ fn only_what_changed_is_encoded() {
 }
 
 #[test]
-fn another_fleet_starts_anew() {
+fn new_fleet_revision_resets_the_cache() {
     let mut encoder = Encoder::default();
-    let (one, none) = (fleet(), Resolved::new());
+    let (one, none) = (fleet(), ResolvedHosts::new());
     encoder.encode(&one, &plan(&one), &none).expect("encodes");
     let mut two = fleet();
     two.revision.0[0] = 7;
     two.endpoints[0].port = 1;
     let plan = plan(&two);
     let got = encoder.encode(&two, &plan, &none).expect("encodes");
-    assert_eq!(told(&got), told_anew(&two, &plan, &none));
+    assert_eq!(resource_keys(&got), uncached_keys(&two, &plan, &none));
 }
 
 /// `count` services of one class each, across the fixture's regions, routed for both groups.
@@ -133,14 +133,14 @@ fn large(count: usize) -> (Fleet, Plan) {
             ));
         }
     }
-    let plan = Plan { fleet: fleet.revision, splits, endpoints_out: Vec::new(), replicas: Vec::new() };
+    let plan = Plan { fleet: fleet.revision, splits, excluded_endpoints: Vec::new(), replicas: Vec::new() };
     (fleet, plan)
 }
 
 /// Reweights one class among a thousand services for two groups, and compares cached with uncached encoding time.
 #[test]
 fn a_reweight_among_a_thousand_services_is_cheap() {
-    let ((fleet, mut plan), none) = (large(1_000), Resolved::new());
+    let ((fleet, mut plan), none) = (large(1_000), ResolvedHosts::new());
     let mut encoder = Encoder::default();
     let first = encoder.encode(&fleet, &plan, &none).expect("encodes");
     assert_eq!(first.len(), 2);
@@ -155,7 +155,7 @@ fn a_reweight_among_a_thousand_services_is_cheap() {
         kept = kept.min(began.elapsed());
         assert_eq!(encoder.encoded(), 1, "both groups share it");
         let began = Instant::now();
-        let all = anew(&fleet, &plan, &none);
+        let all = uncached(&fleet, &plan, &none);
         whole = whole.min(began.elapsed());
         assert_eq!(all.iter().map(Vec::len).sum::<usize>(), got.iter().map(|g| g.resources.len()).sum::<usize>());
         let shared =

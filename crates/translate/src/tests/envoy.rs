@@ -1,7 +1,7 @@
 //! Validates the generated configuration with a real Envoy. Skipped, with a message, if Envoy is not installed.
 
 use super::fixture::{EDGE_DE, fleet, plan};
-use crate::bootstrap::{CLUSTERS_FILE, HostPort, LISTENERS_FILE, Params, Source, envoy, files};
+use crate::bootstrap::{BootstrapParams, CLUSTERS_FILE, HostPort, LISTENERS_FILE, Source, envoy, files};
 use crate::{GroupResources, translate};
 use envoy_types::pb::envoy::config::bootstrap::v3::{Bootstrap, bootstrap};
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
@@ -16,8 +16,8 @@ pub(super) fn at(host: &str, port: u16) -> HostPort {
     HostPort { host: host.to_owned(), port }
 }
 
-pub(super) fn params(source: Source) -> Params {
-    Params {
+pub(super) fn params(source: Source) -> BootstrapParams {
+    BootstrapParams {
         node_id: "edge-de-1".to_owned(),
         node_cluster: "tidegate".to_owned(),
         group: "edge-de".to_owned(),
@@ -26,7 +26,7 @@ pub(super) fn params(source: Source) -> Params {
     }
 }
 
-pub(super) fn present() -> bool {
+pub(super) fn envoy_installed() -> bool {
     let found = Command::new("envoy").arg("--version").output().is_ok_and(|o| o.status.success());
     if !found {
         // `cargo xtask test` requires all real dependencies to be present.
@@ -77,7 +77,7 @@ fn check(name: &str, config: &Bootstrap) -> Result<(), String> {
 /// Clusters by EDS and listeners by RDS, exactly as ADS sends them.
 #[test]
 fn envoy_accepts_the_resources_as_sent() {
-    if !present() {
+    if !envoy_installed() {
         return;
     }
     let of = resources();
@@ -112,7 +112,7 @@ fn ads_part() -> Bootstrap {
 /// Envoy accepts the files, with assignments and routes inline, and detects an injected error.
 #[test]
 fn envoy_accepts_the_files_and_not_a_broken_one() {
-    if !present() {
+    if !envoy_installed() {
         return;
     }
     let of = files(&resources());
@@ -120,8 +120,8 @@ fn envoy_accepts_the_files_and_not_a_broken_one() {
     let listeners: Vec<Listener> = unpack(&of[1].1);
     assert_eq!(check("files", &static_bootstrap(clusters.clone(), listeners.clone())), Ok(()));
     // Control: a route to a missing cluster must be rejected, or the check proves nothing.
-    let fault = check("broken", &static_bootstrap(clusters[..1].to_vec(), listeners)).expect_err("one cluster is gone");
-    assert!(fault.contains("payroll/open"), "{fault}");
+    let error = check("broken", &static_bootstrap(clusters[..1].to_vec(), listeners)).expect_err("one cluster is gone");
+    assert!(error.contains("payroll/open"), "{error}");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn envoy_accepts_the_bootstraps() {
         assert_eq!(text.contains("load_stats_config"), i < 2, "load is reported to servers only: {text}");
         let path = dir.path().join(format!("bootstrap-{i}.json"));
         std::fs::write(&path, text).expect("written");
-        if present() {
+        if envoy_installed() {
             assert_eq!(validate(&path), Ok(()));
         }
     }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Area, AreaIx, Bps, Check, CheckKind, Class, ClassIx, ClassMatch, ClassSplit, ClientGroup, Demand, Endpoint,
-    EndpointIx, Fleet, GroupIx, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars, Plan, Provider,
-    ProviderIx, Region, RegionIx, RegionName, Route, Service, ServiceIx, Serving, Weight,
+    Area, AreaIx, Bps, CheckKind, Class, ClassIx, ClassMatch, ClassSplit, ClientGroup, Demand, Endpoint, EndpointIx,
+    Fleet, GroupIx, HealthCheck, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars, Plan,
+    Provider, ProviderIx, Region, RegionIx, RegionName, Route, Service, ServiceIx, Serving, Weight,
 };
 
 pub(crate) const EU: ClassIx = ClassIx(0);
@@ -76,7 +76,7 @@ fn service() -> Service {
         routes: vec![route("/stream", 0, 0, 0), route("/", 2000, 250, 2)],
         classes: vec![EU, US_CA, OPEN],
         unmatched: None,
-        check: Check {
+        check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: Millis(500),
             timeout: Millis(250),
@@ -147,9 +147,9 @@ pub(crate) fn plan(fleet: &Fleet) -> Plan {
             refused(US_CA, EDGE_DE, Serving::WrongJurisdiction),
             routed(US_CA, EDGE_US, &[(GCP_US, 10_000)], vec![]),
             routed(OPEN, EDGE_DE, &[(GCP_BE, 10_000)], vec![vec![AWS_DE, AZURE_NL], vec![GCP_US]]),
-            refused(OPEN, EDGE_US, Serving::NoPlace),
+            refused(OPEN, EDGE_US, Serving::NoRegion),
         ],
-        endpoints_out: vec![EndpointIx(1)],
+        excluded_endpoints: vec![EndpointIx(1)],
         replicas: Vec::new(),
     }
 }

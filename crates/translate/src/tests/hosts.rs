@@ -2,23 +2,26 @@
 
 use super::fixture::fleet;
 use super::{fixture, read_assignment};
-use crate::hosts::{judge, known, lost};
-use crate::names::Addresses;
-use crate::{Resolved, translate_resolved};
+use crate::hosts::{known, unresolved_locations, validate};
+use crate::names::EndpointAddressIndex;
+use crate::{ResolvedHosts, translate_resolved};
 
 #[test]
-fn a_place_without_any_address_is_named() {
+fn location_without_any_address_is_reported() {
     let mut fleet = fleet();
-    assert!(lost(&fleet, &Resolved::new()).is_empty());
+    assert!(unresolved_locations(&fleet, &ResolvedHosts::new()).is_empty());
     let at = fleet.endpoints[0].region;
     for (i, endpoint) in fleet.endpoints.iter_mut().filter(|e| e.region == at).enumerate() {
         endpoint.host = format!("Host-{i}.example");
     }
     let region = fleet.regions[at.at()].name.to_string();
-    let words = lost(&fleet, &known(&fleet, &Resolved::new()));
-    assert!(words.len() == 1 && words[0].contains(&region) && words[0].contains("host-0.example"), "{words:?}");
-    let one: Resolved = [("host-0.example".to_owned(), vec![[192, 0, 2, 1].into()])].into();
-    assert!(lost(&fleet, &known(&fleet, &one)).is_empty(), "one address is enough");
+    let messages = unresolved_locations(&fleet, &known(&fleet, &ResolvedHosts::new()));
+    assert!(
+        messages.len() == 1 && messages[0].contains(&region) && messages[0].contains("host-0.example"),
+        "{messages:?}"
+    );
+    let one: ResolvedHosts = [("host-0.example".to_owned(), vec![[192, 0, 2, 1].into()])].into();
+    assert!(unresolved_locations(&fleet, &known(&fleet, &one)).is_empty(), "one address is enough");
 }
 
 #[test]
@@ -32,7 +35,7 @@ fn a_name_with_both_kinds_of_address_is_one_endpoint() {
         (&["2001:db8::1"][..], "[2001:db8::1:19000]"),
     ] {
         let found = found.iter().map(|ip| ip.parse().expect("an address")).collect();
-        let resolved = Resolved::from([("pay.example".to_owned(), found)]);
+        let resolved = ResolvedHosts::from([("pay.example".to_owned(), found)]);
         let groups = translate_resolved(&fleet, &plan, &resolved).expect("translates");
         let place = &read_assignment(&groups[fixture::EDGE_DE.at()].endpoints[0].1)[0];
         assert!(place.ends_with(listed), "{place}");
@@ -40,36 +43,36 @@ fn a_name_with_both_kinds_of_address_is_one_endpoint() {
 }
 
 #[test]
-fn who_sends_a_configuration_learns_which_names_lead_nowhere() {
+fn validation_reports_unresolved_host_names() {
     let old = fleet();
     let mut new = old.clone();
     new.endpoints[0].host = "Typo.example".to_owned();
-    let none = Resolved::new();
-    assert_eq!(judge(&old, &old, &none), Ok(None));
-    let note = judge(&old, &new, &none).expect("others are left").expect("a note");
+    let none = ResolvedHosts::new();
+    assert_eq!(validate(&old, &old, &none), Ok(None));
+    let note = validate(&old, &new, &none).expect("others are left").expect("a note");
     assert!(note.ends_with(": typo.example"), "{note}");
-    let found: Resolved = [("typo.example".to_owned(), vec![[192, 0, 2, 1].into()])].into();
-    assert_eq!(judge(&old, &new, &found), Ok(None));
+    let found: ResolvedHosts = [("typo.example".to_owned(), vec![[192, 0, 2, 1].into()])].into();
+    assert_eq!(validate(&old, &new, &found), Ok(None));
     for (i, endpoint) in new.endpoints.iter_mut().enumerate() {
         endpoint.host = format!("host-{i}.example");
     }
-    let faults = judge(&old, &new, &none).expect_err("nothing is left of the service");
-    assert_eq!(faults.len(), 1, "{faults:?}");
-    assert!(faults[0].starts_with("payroll") && faults[0].contains("host-7.example"), "{faults:?}");
+    let errors = validate(&old, &new, &none).expect_err("nothing is left of the service");
+    assert_eq!(errors.len(), 1, "{errors:?}");
+    assert!(errors[0].starts_with("payroll") && errors[0].contains("host-7.example"), "{errors:?}");
     // The service already has no address, so other changes must not be blocked on DNS.
-    assert!(judge(&new, &new, &none).is_ok_and(|note| note.is_some()));
+    assert!(validate(&new, &new, &none).is_ok_and(|note| note.is_some()));
 }
 
 #[test]
-fn what_listens_at_an_address_is_known_by_it() {
+fn endpoint_is_found_by_address() {
     let mut fleet = fleet();
     let service = fleet.services[0].name.to_string();
     fleet.endpoints[0].host = "One.example".to_owned();
     fleet.endpoints[1].host = "192.0.2.1".to_owned();
     let port = fleet.endpoints[0].port;
-    let resolved = |last: u8| -> Resolved { [("one.example".to_owned(), vec![[192, 0, 2, last].into()])].into() };
-    let find = |resolved: &Resolved, cluster: &str, last: u8| {
-        let found = Addresses::of(&fleet, resolved).endpoint(cluster, ([192, 0, 2, last], port).into());
+    let resolved = |last: u8| -> ResolvedHosts { [("one.example".to_owned(), vec![[192, 0, 2, last].into()])].into() };
+    let find = |resolved: &ResolvedHosts, cluster: &str, last: u8| {
+        let found = EndpointAddressIndex::of(&fleet, resolved).endpoint(cluster, ([192, 0, 2, last], port).into());
         found.map(tidegate_domain::EndpointIx::at)
     };
     let cluster = format!("{service}/any");

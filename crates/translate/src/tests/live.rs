@@ -1,6 +1,6 @@
 //! A running Envoy on loopback, configured from files. Skipped, with a message, if Envoy is not installed.
 
-use super::envoy::{params, present};
+use super::envoy::{envoy_installed, params};
 use super::fixture::{EDGE_DE, EDGE_US, PER_REGION, fleet, plan};
 use crate::bootstrap::{Source, envoy, files};
 use crate::translate;
@@ -12,8 +12,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// Kills the process on drop.
-pub(super) struct Running(Child);
-impl Drop for Running {
+pub(super) struct EnvoyProcess(Child);
+impl Drop for EnvoyProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -62,7 +62,7 @@ fn serve(mut stream: TcpStream, region: usize) {
 }
 
 /// Status, headers and body of one request.
-pub(super) fn ask(to: SocketAddr, method: &str, path: &str, headers: &str) -> Option<(String, String)> {
+pub(super) fn http_request(to: SocketAddr, method: &str, path: &str, headers: &str) -> Option<(String, String)> {
     let mut stream = TcpStream::connect(to).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
     let request = format!("{method} {path} HTTP/1.1\r\n{headers}connection: close\r\ncontent-length: 0\r\n\r\n");
@@ -74,7 +74,7 @@ pub(super) fn ask(to: SocketAddr, method: &str, path: &str, headers: &str) -> Op
 }
 
 /// The process, its admin page and its listener.
-pub(super) fn launch(dir: &Path, bootstrap: &serde_json::Value) -> (Running, SocketAddr, SocketAddr) {
+pub(super) fn launch(dir: &Path, bootstrap: &serde_json::Value) -> (EnvoyProcess, SocketAddr, SocketAddr) {
     let config = dir.join("bootstrap.json");
     std::fs::write(&config, bootstrap.to_string()).expect("written");
     let admin_at = dir.join("admin");
@@ -88,13 +88,13 @@ pub(super) fn launch(dir: &Path, bootstrap: &serde_json::Value) -> (Running, Soc
         .stderr(Stdio::null())
         .spawn()
         .expect("starts");
-    let running = Running(child);
+    let running = EnvoyProcess(child);
     let admin: SocketAddr = until("an admin address", || std::fs::read_to_string(&admin_at).ok()?.trim().parse().ok());
     // A listener is listed as soon as it is known: it is served once the workers run.
     let edge = until("a listener that takes requests", || {
-        let (_, body) = ask(admin, "GET", "/listeners", "host: admin\r\n")?;
+        let (_, body) = http_request(admin, "GET", "/listeners", "host: admin\r\n")?;
         let edge = body.lines().find_map(|line| line.strip_prefix("edge::")?.trim().parse().ok())?;
-        ask(edge, "GET", "/", "host: nobody.example\r\n").map(|_| edge)
+        http_request(edge, "GET", "/", "host: nobody.example\r\n").map(|_| edge)
     });
     (running, admin, edge)
 }
@@ -103,7 +103,7 @@ pub(super) fn launch(dir: &Path, bootstrap: &serde_json::Value) -> (Running, Soc
 /// traffic, and no later ring or forbidden location sees a request.
 #[test]
 fn a_running_envoy_follows_the_plan_and_its_spill_order() {
-    if !present() {
+    if !envoy_installed() {
         return;
     }
     let mut fleet = fleet();
@@ -127,7 +127,7 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
     let eu = "host: payroll.example:8080\r\nx-residency: eu\r\n";
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for _ in 0..100 {
-        let (head, body) = ask(edge, "GET", "/", eu).expect("an answer");
+        let (head, body) = http_request(edge, "GET", "/", eu).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
         *seen.entry(body).or_default() += 1;
     }
@@ -139,24 +139,24 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
     // Priority 0 of `open` is only Belgium. Some requests fail until both its hosts are ejected; then the spill ring
     // takes over.
     until("the spill ring", || {
-        Some(()).filter(|()| ask(edge, "POST", "/", open).is_some_and(|a| a.0.contains(" 200")))
+        Some(()).filter(|()| http_request(edge, "POST", "/", open).is_some_and(|a| a.0.contains(" 200")))
     });
     for method in ["GET", "POST"].repeat(20) {
-        let (head, body) = ask(edge, method, "/", open).expect("an answer");
+        let (head, body) = http_request(edge, method, "/", open).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200") && (body == "0" || body == "1"), "{head} {body}");
     }
     // Envoy refuses protocol upgrades, except on the route without a timeout, where they reach the backend.
     let change = format!("{eu}connection: upgrade\r\nupgrade: websocket\r\n");
-    let (head, _) = ask(edge, "GET", "/", &change).expect("an answer");
+    let (head, _) = http_request(edge, "GET", "/", &change).expect("an answer");
     assert!(head.starts_with("HTTP/1.1 403"), "{head}");
-    let (head, _) = ask(edge, "GET", "/stream", &change).expect("an answer");
+    let (head, _) = http_request(edge, "GET", "/stream", &change).expect("an answer");
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-    let refused = ask(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").expect("an answer");
+    let refused = http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").expect("an answer");
     assert!(
         refused.0.starts_with("HTTP/1.1 451") && refused.0.contains("x-tidegate-refusal: jurisdiction"),
         "{refused:?}"
     );
-    let nobody = ask(edge, "GET", "/", "host: payroll.example\r\nx-residency: eu\r\nx-residency: us-ca\r\n");
+    let nobody = http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: eu\r\nx-residency: us-ca\r\n");
     assert!(nobody.as_ref().is_some_and(|a| a.0.contains("x-tidegate-refusal: no-class")), "two classes: {nobody:?}");
     assert_eq!(resources[EDGE_US.at()].clusters.len(), 1);
 }

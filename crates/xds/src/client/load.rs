@@ -37,7 +37,7 @@ const ENDPOINTS_MAX: usize = 20_000;
 
 /// Request counts for one cluster in one locality since process start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PlaceTotals {
+pub struct LocalityTotals {
     /// `locality.region`
     pub region: String,
     /// `locality.zone`
@@ -88,7 +88,7 @@ pub struct ClusterTotals {
     /// Cluster name.
     pub cluster: String,
     /// One entry per locality.
-    pub places: Vec<PlaceTotals>,
+    pub localities: Vec<LocalityTotals>,
     /// Total requests dropped (shed, or over a limit).
     pub dropped: u64,
 }
@@ -101,21 +101,21 @@ pub trait LoadSource: Send + Sync + 'static {
 
 /// Totals as of the last report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Reported {
+struct ReportedTotals {
     issued: u64,
     successful: u64,
     errors: u64,
     metrics: Vec<MetricTotals>,
     /// The last reported row was non-zero.
     busy: bool,
-    endpoints: BTreeMap<SocketAddr, Reported>,
+    endpoints: BTreeMap<SocketAddr, ReportedTotals>,
 }
 
 /// State machine that turns running totals into LRS messages. Does no I/O.
 #[derive(Debug)]
-pub struct LoadMachine {
+pub struct LoadReportState {
     node: NodeIdentity,
-    rows: BTreeMap<(String, String, String), Reported>,
+    rows: BTreeMap<(String, String, String), ReportedTotals>,
     dropped: BTreeMap<String, u64>,
     /// Clusters the server requested. `None` means all.
     wanted: Option<BTreeSet<String>>,
@@ -128,7 +128,7 @@ fn since(now: u64, before: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
 
-impl LoadMachine {
+impl LoadReportState {
     /// Creates a state machine that has reported nothing yet.
     #[must_use]
     pub fn new(node: NodeIdentity) -> Self {
@@ -145,13 +145,13 @@ impl LoadMachine {
     pub fn on_response(&mut self, response: LoadStatsResponse) -> Duration {
         self.by_endpoint = response.report_endpoint_granularity;
         self.wanted = (!response.send_all_clusters).then(|| response.clusters.into_iter().collect());
-        let asked = response.load_reporting_interval.and_then(|d| {
+        let requested = response.load_reporting_interval.and_then(|d| {
             Some(Duration::new(
                 u64::try_from(d.seconds).ok()?,
                 u32::try_from(d.nanos).ok().filter(|n| *n < 1_000_000_000)?,
             ))
         });
-        asked.filter(|d| !d.is_zero()).unwrap_or(INTERVAL).clamp(INTERVAL_MIN, INTERVAL_MAX)
+        requested.filter(|d| !d.is_zero()).unwrap_or(INTERVAL).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
     /// Builds a report of the deltas over `period`. An idle locality gets one zero row, so the server learns that its
@@ -174,10 +174,11 @@ impl LoadMachine {
                 ..ClusterStats::default()
             };
             self.dropped.insert(of.cluster.clone(), of.dropped);
-            for place in of.places.into_iter().take(left) {
+            for locality_totals in of.localities.into_iter().take(left) {
                 left -= 1;
-                let key = (of.cluster.clone(), place.region.clone(), place.zone.clone());
-                let (row, now) = new(place, rows.remove(&key).unwrap_or_default(), &mut endpoints_left);
+                let key = (of.cluster.clone(), locality_totals.region.clone(), locality_totals.zone.clone());
+                let (row, now) =
+                    locality_row(locality_totals, rows.remove(&key).unwrap_or_default(), &mut endpoints_left);
                 stats.upstream_locality_stats.extend(row);
                 self.rows.insert(key, now);
             }
@@ -191,22 +192,26 @@ impl LoadMachine {
 }
 
 /// The row for a locality, if it has anything to report.
-fn new(place: PlaceTotals, before: Reported, left: &mut usize) -> (Option<UpstreamLocalityStats>, Reported) {
-    let (load_metric_stats, metrics) = measured(place.metrics, &before.metrics);
-    let (upstream_endpoint_stats, endpoints) = by_endpoint(place.endpoints, before.endpoints, left);
+fn locality_row(
+    locality_totals: LocalityTotals,
+    before: ReportedTotals,
+    left: &mut usize,
+) -> (Option<UpstreamLocalityStats>, ReportedTotals) {
+    let (load_metric_stats, metrics) = metric_deltas(locality_totals.metrics, &before.metrics);
+    let (upstream_endpoint_stats, endpoints) = by_endpoint(locality_totals.endpoints, before.endpoints, left);
     let row = UpstreamLocalityStats {
-        total_issued_requests: since(place.issued, before.issued),
-        total_successful_requests: since(place.successful, before.successful),
-        total_error_requests: since(place.errors, before.errors),
-        total_requests_in_progress: place.in_progress,
+        total_issued_requests: since(locality_totals.issued, before.issued),
+        total_successful_requests: since(locality_totals.successful, before.successful),
+        total_error_requests: since(locality_totals.errors, before.errors),
+        total_requests_in_progress: locality_totals.in_progress,
         load_metric_stats,
         upstream_endpoint_stats,
         ..UpstreamLocalityStats::default()
     };
     let busy = row != UpstreamLocalityStats::default();
-    let PlaceTotals { issued, successful, errors, .. } = place;
-    let now = Reported { issued, successful, errors, metrics, busy, endpoints };
-    let locality = Locality { region: place.region, zone: place.zone, sub_zone: String::new() };
+    let LocalityTotals { issued, successful, errors, .. } = locality_totals;
+    let now = ReportedTotals { issued, successful, errors, metrics, busy, endpoints };
+    let locality = Locality { region: locality_totals.region, zone: locality_totals.zone, sub_zone: String::new() };
     ((busy || before.busy).then_some(UpstreamLocalityStats { locality: Some(locality), ..row }), now)
 }
 
@@ -214,9 +219,9 @@ fn new(place: PlaceTotals, before: Reported, left: &mut usize) -> (Option<Upstre
 /// the locality's row. An endpoint over the limit gets no row; its delta is sent later.
 fn by_endpoint(
     now: Vec<EndpointTotals>,
-    mut before: BTreeMap<SocketAddr, Reported>,
+    mut before: BTreeMap<SocketAddr, ReportedTotals>,
     left: &mut usize,
-) -> (Vec<UpstreamEndpointStats>, BTreeMap<SocketAddr, Reported>) {
+) -> (Vec<UpstreamEndpointStats>, BTreeMap<SocketAddr, ReportedTotals>) {
     let (mut rows, mut reported) = (Vec::new(), BTreeMap::new());
     for of in now {
         // A lower count means the counters were reset, so none of it has been reported.
@@ -225,7 +230,7 @@ fn by_endpoint(
             reported.insert(of.address, was);
             continue;
         }
-        let (load_metric_stats, metrics) = measured(of.metrics, &was.metrics);
+        let (load_metric_stats, metrics) = metric_deltas(of.metrics, &was.metrics);
         let row = UpstreamEndpointStats {
             total_issued_requests: since(of.issued, was.issued),
             total_successful_requests: since(of.successful, was.successful),
@@ -238,7 +243,8 @@ fn by_endpoint(
             rows.push(UpstreamEndpointStats { address: Some(address(of.address)), ..row });
         }
         let (issued, successful, errors) = (of.issued, of.successful, of.errors);
-        reported.insert(of.address, Reported { issued, successful, errors, metrics, ..Reported::default() });
+        reported
+            .insert(of.address, ReportedTotals { issued, successful, errors, metrics, ..ReportedTotals::default() });
     }
     (rows, reported)
 }
@@ -251,7 +257,7 @@ fn address(of: SocketAddr) -> Address {
 
 /// Returns each metric's delta and the totals now reported. A sum that grew before its request count did is held until
 /// the count follows.
-fn measured(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<EndpointLoadMetricStats>, Vec<MetricTotals>) {
+fn metric_deltas(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<EndpointLoadMetricStats>, Vec<MetricTotals>) {
     let (mut stats, mut reported) = (Vec::new(), Vec::with_capacity(now.len()));
     for of in now {
         let was = before.iter().find(|b| b.name == of.name).copied().unwrap_or_default();
@@ -276,7 +282,7 @@ fn measured(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<EndpointLoa
 /// and its load. It waits while there is no server, and retries forever.
 pub struct LoadReporter {
     config: ClientConfig,
-    machine: LoadMachine,
+    machine: LoadReportState,
     source: Arc<dyn LoadSource>,
     server: watch::Receiver<Option<String>>,
     reported_at: Instant,
@@ -302,7 +308,7 @@ impl LoadReporter {
         for address in &config.servers {
             endpoint(address, &config)?;
         }
-        let machine = LoadMachine::new(config.node.clone());
+        let machine = LoadReportState::new(config.node.clone());
         let reporter = Self { config, machine, source, server, reported_at: Instant::now() };
         Ok(tokio::spawn(reporter.run()))
     }
@@ -320,7 +326,7 @@ impl LoadReporter {
             let Some(address) = address else { continue };
             let ended = tokio::select! {
                 ended = self.connection(&address) => Some(ended),
-                moved = moved(&mut moves, &address) => match moved {
+                moved = server_changed(&mut moves, &address) => match moved {
                     Ok(()) => None,
                     Err(_) => return,
                 },
@@ -336,7 +342,7 @@ impl LoadReporter {
             let pause = pauses.next().unwrap_or(self.config.backoff_max).min(self.config.backoff_max);
             tokio::select! {
                 () = sleep(pause) => {}
-                moved = moved(&mut moves, &address) => if moved.is_err() { return },
+                moved = server_changed(&mut moves, &address) => if moved.is_err() { return },
             }
         }
     }
@@ -399,7 +405,10 @@ fn ticks(every: Duration) -> tokio::time::Interval {
 }
 
 /// Waits until the caller switches to another server or disconnects.
-async fn moved(server: &mut watch::Receiver<Option<String>>, from: &str) -> Result<(), watch::error::RecvError> {
+async fn server_changed(
+    server: &mut watch::Receiver<Option<String>>,
+    from: &str,
+) -> Result<(), watch::error::RecvError> {
     server.wait_for(|now| now.as_deref() != Some(from)).await.map(|_| ())
 }
 
@@ -408,9 +417,14 @@ mod tests {
     use super::*;
 
     fn totals(issued: u64, in_progress: u64, dropped: u64) -> Vec<ClusterTotals> {
-        let place =
-            PlaceTotals { region: "a".into(), issued, successful: issued / 2, in_progress, ..PlaceTotals::default() };
-        vec![ClusterTotals { cluster: "c".into(), places: vec![place], dropped }]
+        let locality_totals = LocalityTotals {
+            region: "a".into(),
+            issued,
+            successful: issued / 2,
+            in_progress,
+            ..LocalityTotals::default()
+        };
+        vec![ClusterTotals { cluster: "c".into(), localities: vec![locality_totals], dropped }]
     }
 
     /// (issued, successful, in progress, dropped) of the one row.
@@ -427,8 +441,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_is_reported_and_the_end_of_it_once() {
-        let mut machine = LoadMachine::new(NodeIdentity { id: "e".into(), ..NodeIdentity::default() });
+    fn reports_deltas_and_one_idle_row() {
+        let mut machine = LoadReportState::new(NodeIdentity { id: "e".into(), ..NodeIdentity::default() });
         assert_eq!(machine.hello().node.unwrap().id, "e");
         let period = Duration::from_millis(1_500);
         let mut next = |issued, open, dropped| machine.report(totals(issued, open, dropped), period);
@@ -444,12 +458,12 @@ mod tests {
     }
 
     #[test]
-    fn a_measure_is_reported_once_and_its_sum_with_its_request() {
-        let mut machine = LoadMachine::new(NodeIdentity::default());
+    fn metric_sum_is_reported_once_with_its_request_count() {
+        let mut machine = LoadReportState::new(NodeIdentity::default());
         let mut next = |finished, total| {
             let metrics = vec![MetricTotals { name: "ms", finished, total }];
-            let place = PlaceTotals { region: "a".into(), metrics, ..PlaceTotals::default() };
-            let of = ClusterTotals { cluster: "c".into(), places: vec![place], dropped: 0 };
+            let locality_totals = LocalityTotals { region: "a".into(), metrics, ..LocalityTotals::default() };
+            let of = ClusterTotals { cluster: "c".into(), localities: vec![locality_totals], dropped: 0 };
             let report = machine.report(vec![of], INTERVAL);
             let rows = report.cluster_stats.first().map(|c| c.upstream_locality_stats[0].load_metric_stats.clone());
             rows.unwrap_or_default().first().map(|m| (m.num_requests_finished_with_metric, m.total_metric_value))
@@ -462,24 +476,24 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_wish_is_bounded_and_followed() {
-        let mut machine = LoadMachine::new(NodeIdentity::default());
-        let mut wish = |seconds, nanos, clusters: &[&str]| {
+    fn server_settings_are_clamped_and_applied() {
+        let mut machine = LoadReportState::new(NodeIdentity::default());
+        let mut respond = |seconds, nanos, clusters: &[&str]| {
             machine.on_response(LoadStatsResponse {
                 clusters: clusters.iter().map(|c| (*c).to_owned()).collect(),
                 load_reporting_interval: Some(WireDuration { seconds, nanos }),
                 ..LoadStatsResponse::default()
             })
         };
-        assert_eq!(wish(2, 0, &[]), Duration::from_secs(2));
-        assert_eq!([wish(0, 0, &[]), wish(-1, 0, &[]), wish(1, -5, &[])], [INTERVAL; 3]);
-        assert_eq!((wish(0, 1, &[]), wish(i64::MAX, 0, &["d"])), (INTERVAL_MIN, INTERVAL_MAX));
+        assert_eq!(respond(2, 0, &[]), Duration::from_secs(2));
+        assert_eq!([respond(0, 0, &[]), respond(-1, 0, &[]), respond(1, -5, &[])], [INTERVAL; 3]);
+        assert_eq!((respond(0, 1, &[]), respond(i64::MAX, 0, &["d"])), (INTERVAL_MIN, INTERVAL_MAX));
         assert!(machine.report(totals(1, 1, 1), INTERVAL).cluster_stats.is_empty(), "only `d` is asked for");
     }
 
     #[test]
-    fn endpoints_are_told_when_they_are_asked_for_and_once() {
-        let mut machine = LoadMachine::new(NodeIdentity::default());
+    fn endpoint_deltas_are_reported_only_on_request() {
+        let mut machine = LoadReportState::new(NodeIdentity::default());
         let totals = |counts: &[(u64, u64)]| {
             let one = |(i, (issued, errors)): (usize, &(u64, u64))| EndpointTotals {
                 address: SocketAddr::from(([10, 0, 0, u8::try_from(i).unwrap()], 80)),
@@ -490,8 +504,8 @@ mod tests {
             };
             let endpoints = counts.iter().enumerate().map(one).collect();
             let issued = counts.iter().map(|c| c.0).sum();
-            let place = PlaceTotals { region: "a".into(), issued, endpoints, ..PlaceTotals::default() };
-            vec![ClusterTotals { cluster: "c".into(), places: vec![place], dropped: 0 }]
+            let locality_totals = LocalityTotals { region: "a".into(), issued, endpoints, ..LocalityTotals::default() };
+            vec![ClusterTotals { cluster: "c".into(), localities: vec![locality_totals], dropped: 0 }]
         };
         let read = |of: &LoadStatsRequest| -> Vec<(u64, u64)> {
             let rows = of.cluster_stats.iter().flat_map(|c| &c.upstream_locality_stats);
@@ -511,9 +525,14 @@ mod tests {
 
     #[test]
     fn a_report_is_bounded() {
-        let place = |i: usize| PlaceTotals { region: i.to_string(), issued: 1, ..PlaceTotals::default() };
-        let of = ClusterTotals { cluster: "c".into(), places: (0..ROWS_MAX + 9).map(place).collect(), dropped: 0 };
-        let report = LoadMachine::new(NodeIdentity::default()).report(vec![of], INTERVAL);
+        let locality_totals =
+            |i: usize| LocalityTotals { region: i.to_string(), issued: 1, ..LocalityTotals::default() };
+        let of = ClusterTotals {
+            cluster: "c".into(),
+            localities: (0..ROWS_MAX + 9).map(locality_totals).collect(),
+            dropped: 0,
+        };
+        let report = LoadReportState::new(NodeIdentity::default()).report(vec![of], INTERVAL);
         assert_eq!(report.cluster_stats[0].upstream_locality_stats.len(), ROWS_MAX);
     }
 }

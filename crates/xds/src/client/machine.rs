@@ -113,7 +113,7 @@ impl Subscription {
 
 /// State of a delta xDS client.
 #[derive(Debug)]
-pub struct ClientMachine {
+pub struct AdsClientState {
     node: NodeIdentity,
     subscriptions: BTreeMap<TypeUrl, Subscription>,
     connection: u64,
@@ -121,7 +121,7 @@ pub struct ClientMachine {
     node_sent: bool,
 }
 
-impl ClientMachine {
+impl AdsClientState {
     /// Creates a client with no subscriptions.
     #[must_use]
     pub fn new(node: NodeIdentity) -> Self {
@@ -134,7 +134,7 @@ impl ClientMachine {
         self.subscriptions.entry(type_url).or_default().known = known;
     }
 
-    /// Accepted names and versions, for [`ClientMachine::seed`] after a restart.
+    /// Accepted names and versions, for [`AdsClientState::seed`] after a restart.
     #[must_use]
     pub fn known(&self, type_url: TypeUrl) -> Option<&BTreeMap<String, String>> {
         self.subscriptions.get(&type_url).map(|s| &s.known)
@@ -238,29 +238,29 @@ impl ClientMachine {
     pub fn answer(&mut self, token: &UpdateToken, refusal: Option<String>) -> Option<DeltaDiscoveryRequest> {
         let pending = self.take_pending(token)?;
         if refusal.is_none() {
-            self.took(token.type_url, pending, &BTreeSet::new());
+            self.record_accepted(token.type_url, pending, &BTreeSet::new());
         }
         self.answer_request(token, refusal)
     }
 
     /// NACKs the resources in `refused` and accepts the rest. The reason must name each rejected resource. Returns the
-    /// request to send, like [`ClientMachine::answer`].
-    pub fn answer_in_part(
+    /// request to send, like [`AdsClientState::answer`].
+    pub fn nack_partial(
         &mut self,
         token: &UpdateToken,
         refused: &BTreeSet<String>,
-        words: String,
+        reason: String,
     ) -> Option<DeltaDiscoveryRequest> {
         let pending = self.take_pending(token)?;
-        self.took(token.type_url, pending, refused);
-        self.answer_request(token, Some(words))
+        self.record_accepted(token.type_url, pending, refused);
+        self.answer_request(token, Some(reason))
     }
 
     fn take_pending(&mut self, token: &UpdateToken) -> Option<Pending> {
         self.subscriptions.get_mut(&token.type_url)?.pending.take_if(|p| p.token == *token)
     }
 
-    fn took(&mut self, type_url: TypeUrl, pending: Pending, refused: &BTreeSet<String>) {
+    fn record_accepted(&mut self, type_url: TypeUrl, pending: Pending, refused: &BTreeSet<String>) {
         let Some(subscription) = self.subscriptions.get_mut(&type_url) else { return };
         for (name, version) in pending.added {
             if subscription.wants(&name) && !refused.contains(&name) {
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn only_what_was_accepted_is_resumed() {
-        let mut machine = ClientMachine::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
+        let mut machine = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
         assert!(machine.subscribe(TypeUrl::Cds, &["*".into()]).is_none());
         let opening = machine.on_connected();
         assert_eq!(opening[0].node.as_ref().unwrap().id, "n");
@@ -352,7 +352,7 @@ mod tests {
         assert_eq!(nack.error_detail.unwrap().message, "no");
 
         let mixed = machine.on_response(response("3", &[("a", "v3"), ("b", "v3")], &[]), true).unwrap();
-        let nack = machine.answer_in_part(&mixed.token, &["b".to_owned()].into(), "b: no".into()).unwrap();
+        let nack = machine.nack_partial(&mixed.token, &["b".to_owned()].into(), "b: no".into()).unwrap();
         assert_eq!(nack.error_detail.unwrap().message, "b: no");
 
         machine.on_disconnected();
@@ -364,7 +364,7 @@ mod tests {
 
     #[test]
     fn names_change_at_run_time() {
-        let mut machine = ClientMachine::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
+        let mut machine = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
         machine.subscribe(TypeUrl::Eds, &["a".into()]);
         machine.on_connected();
         let more = machine.subscribe(TypeUrl::Eds, &["a".into(), "b".into()]).unwrap();

@@ -1,4 +1,4 @@
-//! The xDS client: a state machine ([`ClientMachine`]), its I/O task ([`AdsClient`]) and the load reporter
+//! The xDS client: a state machine ([`AdsClientState`]), its I/O task ([`AdsClient`]) and the load reporter
 //! ([`LoadReporter`]).
 //!
 //! Handles resuming after a reconnect, failover between servers and subscription changes. It does not interpret
@@ -8,6 +8,8 @@ mod load;
 mod machine;
 mod shell;
 
-pub use load::{ClusterTotals, EndpointTotals, LoadMachine, LoadReporter, LoadSource, MetricTotals, PlaceTotals};
-pub use machine::{AddedResource, ClientMachine, NodeIdentity, Update, UpdateToken};
+pub use load::{
+    ClusterTotals, EndpointTotals, LoadReportState, LoadReporter, LoadSource, LocalityTotals, MetricTotals,
+};
+pub use machine::{AddedResource, AdsClientState, NodeIdentity, Update, UpdateToken};
 pub use shell::{AdsClient, ClientConfig, ClientError, ClientEvent, ClientTask, Connect, Connecting};

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
-use super::machine::{ClientMachine, NodeIdentity, Update, UpdateToken};
+use super::machine::{AdsClientState, NodeIdentity, Update, UpdateToken};
 use crate::TypeUrl;
 
 /// Maximum requests queued for a server that is not reading. Beyond this the connection is treated as dead.
@@ -156,7 +156,7 @@ enum Command {
     Subscribe(TypeUrl, Vec<String>),
     Unsubscribe(TypeUrl, Vec<String>),
     Answer(UpdateToken, Option<String>),
-    AnswerInPart(UpdateToken, BTreeSet<String>, String),
+    NackPartial(UpdateToken, BTreeSet<String>, String),
     Leave(u64, String),
 }
 
@@ -176,14 +176,14 @@ impl AdsClient {
             return Err(ClientError::NoServer);
         }
         if !config.from_first {
-            let first = first_of(&config.node.id, config.servers.len());
+            let first = first_server_index(&config.node.id, config.servers.len());
             config.servers.rotate_left(first);
         }
         shuffle(&config.node.id, &mut config.servers[1..]);
         let endpoints = config.servers.iter().map(|address| endpoint(address, &config)).collect::<Result<_, _>>()?;
         let (commands, commands_rx) = mpsc::channel(64);
         let (events, events_rx) = mpsc::channel(config.events_max.max(1));
-        let mut machine = ClientMachine::new(config.node.clone());
+        let mut machine = AdsClientState::new(config.node.clone());
         for (type_url, known) in &config.known {
             machine.seed(*type_url, known.clone());
         }
@@ -219,7 +219,7 @@ impl AdsClient {
     /// Subscribes to more names (`*` for all) of a type.
     ///
     /// # Errors
-    /// [`ClientError::Ended`].
+    /// [`ClientError::CallerGone`].
     pub async fn subscribe(&self, type_url: TypeUrl, names: Vec<String>) -> Result<(), ClientError> {
         self.send(Command::Subscribe(type_url, names)).await
     }
@@ -227,7 +227,7 @@ impl AdsClient {
     /// Unsubscribes from names of a type.
     ///
     /// # Errors
-    /// [`ClientError::Ended`].
+    /// [`ClientError::CallerGone`].
     pub async fn unsubscribe(&self, type_url: TypeUrl, names: Vec<String>) -> Result<(), ClientError> {
         self.send(Command::Unsubscribe(type_url, names)).await
     }
@@ -235,7 +235,7 @@ impl AdsClient {
     /// Accepts the update.
     ///
     /// # Errors
-    /// [`ClientError::Ended`].
+    /// [`ClientError::CallerGone`].
     pub async fn ack(&self, token: &UpdateToken) -> Result<(), ClientError> {
         self.send(Command::Answer(token.clone(), None)).await
     }
@@ -243,7 +243,7 @@ impl AdsClient {
     /// Rejects the update. The reason is shown to operators.
     ///
     /// # Errors
-    /// [`ClientError::Ended`].
+    /// [`ClientError::CallerGone`].
     pub async fn nack(&self, token: &UpdateToken, reason: &str) -> Result<(), ClientError> {
         self.send(Command::Answer(token.clone(), Some(reason.to_owned()))).await
     }
@@ -251,28 +251,28 @@ impl AdsClient {
     /// Rejects the resources in `refused` and accepts the rest. The reason must name each rejected resource.
     ///
     /// # Errors
-    /// [`ClientError::Ended`].
-    pub async fn nack_in_part(
+    /// [`ClientError::CallerGone`].
+    pub async fn nack_partial(
         &self,
         token: &UpdateToken,
         refused: BTreeSet<String>,
         reason: &str,
     ) -> Result<(), ClientError> {
-        self.send(Command::AnswerInPart(token.clone(), refused, reason.to_owned())).await
+        self.send(Command::NackPartial(token.clone(), refused, reason.to_owned())).await
     }
 
     /// Closes the connection once queued requests are sent, and tries the next server. Use it when nothing from this
     /// server is usable. Counts as a failed attempt, so the backoff grows.
     ///
     /// # Errors
-    /// [`ClientError::Ended`].
+    /// [`ClientError::CallerGone`].
     pub async fn leave(&self, token: &UpdateToken, reason: &str) -> Result<(), ClientError> {
         self.send(Command::Leave(token.connection, reason.to_owned())).await
     }
 }
 
 /// Index of the first server that `node` tries. Stable across restarts.
-fn first_of(node: &str, servers: usize) -> usize {
+fn first_server_index(node: &str, servers: usize) -> usize {
     // FNV-1a's high bits barely depend on the last bytes, which is where edge names differ, so mix further.
     let hash = node.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
     let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
@@ -282,7 +282,7 @@ fn first_of(node: &str, servers: usize) -> usize {
 /// Shuffles the servers per node (Fisher–Yates), so the clients of a failed server spread across all the others.
 fn shuffle(node: &str, servers: &mut [String]) {
     for last in (1..servers.len()).rev() {
-        servers.swap(last, first_of(&format!("{last} {node}"), last + 1));
+        servers.swap(last, first_server_index(&format!("{last} {node}"), last + 1));
     }
 }
 
@@ -299,14 +299,14 @@ pub(super) fn endpoint(address: &str, config: &ClientConfig) -> Result<Endpoint,
 }
 
 /// The caller dropped its handle or its receiver.
-struct Ended;
+struct CallerGone;
 
 /// The client's background task. Start it with [`ClientTask::run`].
 #[derive(Debug)]
 pub struct ClientTask {
     config: ClientConfig,
     endpoints: Vec<Endpoint>,
-    machine: ClientMachine,
+    machine: AdsClientState,
     commands: mpsc::Receiver<Command>,
     events: mpsc::Sender<ClientEvent>,
     /// Events not yet delivered to the caller. While any are queued, nothing is read from the server.
@@ -329,7 +329,7 @@ impl ClientTask {
         loop {
             let served = match self.connection(server).await {
                 Ok(served) => served,
-                Err(Ended) => return,
+                Err(CallerGone) => return,
             };
             server = (server + 1) % self.endpoints.len();
             if served {
@@ -345,7 +345,7 @@ impl ClientTask {
                 // The first delay is `backoff_min` plus up to the same again in jitter.
                 let jitter = pause.saturating_sub(self.config.backoff_min);
                 let pause = if served { jitter * 3 } else { pause.min(self.config.backoff_max) };
-                if self.meanwhile(sleep(pause)).await.is_err() {
+                if self.serve_caller_during(sleep(pause)).await.is_err() {
                     return;
                 }
             }
@@ -353,12 +353,12 @@ impl ClientTask {
     }
 
     /// Runs one connection until it ends. Returns whether it delivered any response.
-    async fn connection(&mut self, server: usize) -> Result<bool, Ended> {
+    async fn connection(&mut self, server: usize) -> Result<bool, CallerGone> {
         let address = self.config.servers[server].clone();
         let endpoint = self.endpoints[server].clone();
         let limit = self.config.connect_timeout;
         let connecting = timeout(limit, self.config.connect.to(endpoint));
-        let channel = match self.meanwhile(connecting).await? {
+        let channel = match self.serve_caller_during(connecting).await? {
             Ok(Ok(channel)) => channel,
             Ok(Err(error)) => return self.disconnected(address, &error).map(|()| false),
             Err(_) => return self.disconnected(address, "time-out while connecting").map(|()| false),
@@ -372,7 +372,7 @@ impl ClientTask {
         let mut rpc =
             AggregatedDiscoveryServiceClient::new(channel).max_decoding_message_size(self.config.response_bytes_max);
         let call = async move { timeout(limit, rpc.delta_aggregated_resources(ReceiverStream::new(outgoing))).await };
-        let (served, reason) = match self.meanwhile(call).await? {
+        let (served, reason) = match self.serve_caller_during(call).await? {
             Err(_) => (false, "time-out while opening the stream".to_owned()),
             Ok(Err(status)) => (false, status_text(&status)),
             Ok(Ok(response)) => self.stream(&address, response.into_inner()).await?,
@@ -387,7 +387,7 @@ impl ClientTask {
         &mut self,
         address: &str,
         mut responses: Streaming<DeltaDiscoveryResponse>,
-    ) -> Result<(bool, String), Ended> {
+    ) -> Result<(bool, String), CallerGone> {
         let connection = self.machine.connection();
         self.queue.push_back(ClientEvent::Connected { server: address.to_owned(), connection });
         let events = self.events.clone();
@@ -401,7 +401,7 @@ impl ClientTask {
                 command = self.commands.recv() => self.command(command)?,
                 () = until(left.as_ref()), if left.is_some() => return Ok((false, left.map(|l| l.0).unwrap_or_default())),
                 permit = events.reserve(), if !self.queue.is_empty() => {
-                    let permit = permit.map_err(|_| Ended)?;
+                    let permit = permit.map_err(|_| CallerGone)?;
                     if let Some(event) = self.queue.pop_front() {
                         permit.send(event);
                     }
@@ -431,18 +431,18 @@ impl ClientTask {
         self.queue.push_back(ClientEvent::Update(update));
     }
 
-    fn disconnected(&mut self, server: String, reason: &str) -> Result<(), Ended> {
+    fn disconnected(&mut self, server: String, reason: &str) -> Result<(), CallerGone> {
         tracing::debug!(server, reason, "xDS stream ended");
         // While the caller is not reading events, keep only the latest failure.
         if matches!(self.queue.back(), Some(ClientEvent::Disconnected { .. })) {
             self.queue.pop_back();
         }
         self.queue.push_back(ClientEvent::Disconnected { server, reason: reason.to_owned() });
-        if self.events.is_closed() { Err(Ended) } else { Ok(()) }
+        if self.events.is_closed() { Err(CallerGone) } else { Ok(()) }
     }
 
     /// Awaits `work` while still handling commands and delivering events.
-    async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Ended> {
+    async fn serve_caller_during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, CallerGone> {
         tokio::pin!(work);
         let events = self.events.clone();
         loop {
@@ -450,7 +450,7 @@ impl ClientTask {
                 done = &mut work => return Ok(done),
                 command = self.commands.recv() => self.command(command)?,
                 permit = events.reserve(), if !self.queue.is_empty() => {
-                    let permit = permit.map_err(|_| Ended)?;
+                    let permit = permit.map_err(|_| CallerGone)?;
                     if let Some(event) = self.queue.pop_front() {
                         permit.send(event);
                     }
@@ -459,12 +459,12 @@ impl ClientTask {
         }
     }
 
-    fn command(&mut self, command: Option<Command>) -> Result<(), Ended> {
-        let request = match command.ok_or(Ended)? {
+    fn command(&mut self, command: Option<Command>) -> Result<(), CallerGone> {
+        let request = match command.ok_or(CallerGone)? {
             Command::Subscribe(type_url, names) => self.machine.subscribe(type_url, &names),
             Command::Unsubscribe(type_url, names) => self.machine.unsubscribe(type_url, &names),
             Command::Answer(token, refusal) => self.machine.answer(&token, refusal),
-            Command::AnswerInPart(token, refused, words) => self.machine.answer_in_part(&token, &refused, words),
+            Command::NackPartial(token, refused, words) => self.machine.nack_partial(&token, &refused, words),
             Command::Leave(connection, reason) => {
                 if connection == self.machine.connection() && self.requests.take().is_some() {
                     self.leaving = Some((reason, Instant::now() + self.config.connect_timeout));

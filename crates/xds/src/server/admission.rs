@@ -69,7 +69,7 @@ impl NodeInfo {
 
 /// Reason a subscriber was rejected. No configuration was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
+pub enum AdmissionError {
     /// The peer's identity is unknown (`UNAUTHENTICATED`).
     #[error("{0}")]
     Unauthenticated(String),
@@ -78,7 +78,7 @@ pub enum Denied {
     Permission(String),
     /// Temporary rejection; the peer may retry (`UNAVAILABLE`).
     #[error("{0}")]
-    NotNow(String),
+    Unavailable(String),
 }
 
 /// Decides whether a subscriber is served, and which variant.
@@ -86,8 +86,8 @@ pub trait Admission: Send + Sync + 'static {
     /// Called once per stream, on its first request, before anything is sent.
     ///
     /// # Errors
-    /// [`Denied`] ends the stream.
-    fn admit(&self, node: &NodeInfo) -> Result<Variant, Denied>;
+    /// [`AdmissionError`] ends the stream.
+    fn admit(&self, node: &NodeInfo) -> Result<Variant, AdmissionError>;
 }
 
 /// Serves one variant to everybody.
@@ -95,7 +95,7 @@ pub trait Admission: Send + Sync + 'static {
 pub struct AdmitAll(pub Variant);
 
 impl Admission for AdmitAll {
-    fn admit(&self, _: &NodeInfo) -> Result<Variant, Denied> {
+    fn admit(&self, _: &NodeInfo) -> Result<Variant, AdmissionError> {
         Ok(self.0.clone())
     }
 }
@@ -135,7 +135,7 @@ pub trait Observer: Send + Sync + 'static {
     /// A stream was admitted.
     fn connected(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
     /// An admitted stream ended.
-    fn gone(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
+    fn disconnected(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
 }
 
 /// Observer that ignores all events.
@@ -154,7 +154,7 @@ pub enum Event {
     /// A stream was admitted.
     Connected(Arc<NodeInfo>, u64),
     /// An admitted stream ended.
-    Gone(Arc<NodeInfo>, u64),
+    Disconnected(Arc<NodeInfo>, u64),
 }
 
 /// Sends events into a bounded channel. When it is full the event is dropped and counted; the state behind it can
@@ -199,7 +199,7 @@ impl Observer for ChannelObserver {
         self.send(Event::Connected(Arc::clone(node), stream));
     }
 
-    fn gone(&self, node: &Arc<NodeInfo>, stream: u64) {
-        self.send(Event::Gone(Arc::clone(node), stream));
+    fn disconnected(&self, node: &Arc<NodeInfo>, stream: u64) {
+        self.send(Event::Disconnected(Arc::clone(node), stream));
     }
 }

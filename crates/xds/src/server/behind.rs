@@ -3,31 +3,37 @@
 //!
 //! The cause does not matter: the store may be unreachable, or the plan unreadable.
 
-use crate::server::Elsewhere;
+use crate::server::PeerGeneration;
 use std::time::Duration;
 
 /// Time allowed for another server's publication to arrive through the store: two regular polls.
-const COMES: Duration = Duration::from_secs(1);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time allowed while it is being read, which covers a distant store.
-const READ: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Tracks how long this server has been behind.
 #[derive(Debug, Default)]
-pub struct Behind {
+pub struct LagDetector {
     /// Start of the current period without progress.
     since: Option<Duration>,
     own: u64,
     lasts: bool,
 }
 
-impl Behind {
+impl LagDetector {
     /// Tells the engine what other servers serve. `own` is this server's generation and `others` are those of reachable
     /// servers. `reads` is true while a newer state is being read from the store.
-    pub fn look(&mut self, own: u64, others: impl IntoIterator<Item = u64>, reads: bool, now: Duration) -> Elsewhere {
+    pub fn update(
+        &mut self,
+        own: u64,
+        others: impl IntoIterator<Item = u64>,
+        reads: bool,
+        now: Duration,
+    ) -> PeerGeneration {
         let tag = others.into_iter().max().unwrap_or(0);
         if tag <= own {
             *self = Self { own, ..Self::default() };
-            return Elsewhere { tag, lasts: false };
+            return PeerGeneration { tag, lag_persists: false };
         }
         if std::mem::replace(&mut self.own, own) != own {
             // Progress restarts the timer. Peers may stay ahead while plans follow each other quickly.
@@ -35,8 +41,8 @@ impl Behind {
         }
         let since = *self.since.get_or_insert(now);
         // Stay behind until caught up, so that a retried read does not bounce edges between servers.
-        self.lasts |= now.saturating_sub(since) >= if reads { READ } else { COMES };
-        Elsewhere { tag, lasts: self.lasts }
+        self.lasts |= now.saturating_sub(since) >= if reads { READ_TIMEOUT } else { PROPAGATION_TIMEOUT };
+        PeerGeneration { tag, lag_persists: self.lasts }
     }
 }
 
@@ -45,11 +51,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_behind_only_where_what_is_newer_does_not_come() {
-        let mut behind = Behind::default();
+    fn server_is_behind_only_if_newer_generation_does_not_arrive() {
+        let mut behind = LagDetector::default();
         let mut look = |ms: u64, own: u64, others: &[u64]| {
-            let Elsewhere { tag, lasts } = behind.look(own, others.iter().copied(), false, Duration::from_millis(ms));
-            (tag, lasts)
+            let PeerGeneration { tag, lag_persists } =
+                behind.update(own, others.iter().copied(), false, Duration::from_millis(ms));
+            (tag, lag_persists)
         };
         assert_eq!(look(0, 7, &[7, 6]), (7, false));
         assert_eq!(look(100, 7, &[8, 6]), (8, false), "it has just been decided");
@@ -62,17 +69,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_being_read_is_on_its_way() {
-        let mut behind = Behind::default();
-        let mut lasts = |ms: u64, own: u64, other: u64, reads: bool| {
-            behind.look(own, [other], reads, Duration::from_millis(ms)).lasts
+    fn read_in_progress_extends_the_timeout() {
+        let mut behind = LagDetector::default();
+        let mut lag_persists = |ms: u64, own: u64, other: u64, reads: bool| {
+            behind.update(own, [other], reads, Duration::from_millis(ms)).lag_persists
         };
         for n in 0..9 {
-            assert!(!lasts(n * 900, 7 + n, 9 + n, false), "plans are committed faster than they arrive");
+            assert!(!lag_persists(n * 900, 7 + n, 9 + n, false), "plans are committed faster than they arrive");
         }
-        assert!(!lasts(9_000, 15, 20, true), "a slow read");
-        assert!(lasts(10_300, 15, 20, true), "the store was lost during the read");
-        assert!(lasts(10_400, 16, 20, true) && lasts(10_500, 16, 20, false), "until it has caught up");
-        assert!(!lasts(10_600, 20, 20, false));
+        assert!(!lag_persists(9_000, 15, 20, true), "a slow read");
+        assert!(lag_persists(10_300, 15, 20, true), "the store was lost during the read");
+        assert!(lag_persists(10_400, 16, 20, true) && lag_persists(10_500, 16, 20, false), "until it has caught up");
+        assert!(!lag_persists(10_600, 20, 20, false));
     }
 }

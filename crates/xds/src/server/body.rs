@@ -22,9 +22,9 @@ use tonic::server::NamedService;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 
 use super::admission::PeerInfo;
-use super::engine::{Shared, Signal};
+use super::engine::{Shared, StreamSignal};
 use super::inbound::Inbound;
-use super::machine::StreamRefusal;
+use super::machine::StreamError;
 use super::session::Session;
 
 /// Requests handled before responses are built. A reconnecting client requests all its types in one burst, and ordering
@@ -32,7 +32,7 @@ use super::session::Session;
 const REQUESTS_PER_POLL: usize = 64;
 
 /// Period over which streams are closed when another server has a newer generation.
-const LEAVING: Duration = Duration::from_millis(500);
+const REDIRECT_SPREAD: Duration = Duration::from_millis(500);
 
 /// `envoy.service.discovery.v3.AggregatedDiscoveryService`.
 #[derive(Clone)]
@@ -117,7 +117,7 @@ impl tower::Service<http::Request<Body>> for AdsService {
 struct DeltaBody {
     session: Session,
     inbound: Inbound,
-    signal: WatchStream<Signal>,
+    signal: WatchStream<StreamSignal>,
     /// Remaining frames of the message being written.
     frames: VecDeque<Bytes>,
     timer: Option<Pin<Box<Sleep>>>,
@@ -130,16 +130,16 @@ struct DeltaBody {
 
 impl DeltaBody {
     /// Returns the period over which this and other streams are to be closed, and the reason. `None` if it stays open.
-    fn ends_over(&self, signal: &Signal) -> Option<(Duration, &'static str)> {
+    fn close_window(&self, signal: &StreamSignal) -> Option<(Duration, &'static str)> {
         let stream = self.session.stream;
         if let Some(spread) = signal.draining {
             return Some((spread, "shutting down; reconnect"));
         }
-        if signal.leaves >= stream {
-            return Some((LEAVING, "another server has a newer configuration; reconnect"));
+        if signal.redirect_up_to >= stream {
+            return Some((REDIRECT_SPREAD, "another server has a newer configuration; reconnect"));
         }
-        let spared = signal.spared.contains(&stream) && !self.session.is_alone();
-        spared.then_some((signal.spared_over, "other servers have fewer subscribers; reconnect"))
+        let spared = signal.rebalanced.contains(&stream) && !self.session.has_override();
+        spared.then_some((signal.rebalance_spread, "other servers have fewer subscribers; reconnect"))
     }
 
     /// Handles all ready input. Returns whether some was left for the next poll.
@@ -147,8 +147,8 @@ impl DeltaBody {
         while let Poll::Ready(Some(signal)) = Pin::new(&mut self.signal).poll_next(cx) {
             self.session.on_signal().map_err(status_of)?;
             // Keep an earlier deadline unless the new one is sooner.
-            self.closes_at = self.ends_over(&signal).map(|(spread, why)| {
-                let at = (Instant::now() + share_of(spread, self.session.stream), why);
+            self.closes_at = self.close_window(&signal).map(|(spread, why)| {
+                let at = (Instant::now() + close_offset(spread, self.session.stream), why);
                 self.closes_at.map_or(at, |before| before.min(at))
             });
         }
@@ -163,15 +163,15 @@ impl DeltaBody {
         Ok(true)
     }
 
-    fn take_time(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
+    fn check_deadlines(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let now = Instant::now();
         if let Some((_, why)) = self.closes_at.filter(|(at, _)| *at <= now) {
             return Err(Status::unavailable(why));
         }
-        if self.session.is_late() {
+        if self.session.first_request_overdue() {
             return Err(Status::deadline_exceeded("no request came on the stream"));
         }
-        if self.session.is_unvouched() {
+        if self.session.freshness_timed_out() {
             return Err(Status::unavailable("this server's configuration may be older than yours; try another server"));
         }
         let machine = self.session.deadline_in_ms().map(|ms| now + Duration::from_millis(ms));
@@ -193,7 +193,7 @@ impl DeltaBody {
             self.frames.extend(response.frames(&self.shared.config.identifier));
             return Ok(());
         }
-        self.take_time(cx)?;
+        self.check_deadlines(cx)?;
         if more {
             cx.waker().wake_by_ref();
         }
@@ -232,19 +232,19 @@ impl http_body::Body for DeltaBody {
     }
 }
 
-fn status_of(refusal: StreamRefusal) -> Status {
+fn status_of(refusal: StreamError) -> Status {
     match refusal {
-        StreamRefusal::InvalidArgument(m) => Status::invalid_argument(m),
-        StreamRefusal::ResourceExhausted(m) => Status::resource_exhausted(m),
-        StreamRefusal::Unavailable(m) => Status::unavailable(m),
-        StreamRefusal::Denied(m) => Status::permission_denied(m),
-        StreamRefusal::Unauthenticated(m) => Status::unauthenticated(m),
+        StreamError::InvalidArgument(m) => Status::invalid_argument(m),
+        StreamError::ResourceExhausted(m) => Status::resource_exhausted(m),
+        StreamError::Unavailable(m) => Status::unavailable(m),
+        StreamError::Denied(m) => Status::permission_denied(m),
+        StreamError::Unauthenticated(m) => Status::unauthenticated(m),
     }
 }
 
 /// Offset of a stream within `spread`. Multiples of the golden ratio are evenly distributed whichever streams remain
 /// open.
-fn share_of(spread: Duration, stream: u64) -> Duration {
+fn close_offset(spread: Duration, stream: u64) -> Duration {
     let part = stream.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
     Duration::from_nanos(((spread.as_nanos() * u128::from(part)) >> 32) as u64)
 }
@@ -258,7 +258,7 @@ mod tests {
         let spread = Duration::from_secs(8);
         let mut tenths = [0; 8];
         for stream in 1..=800 {
-            tenths[share_of(spread, stream).as_secs() as usize] += 1;
+            tenths[close_offset(spread, stream).as_secs() as usize] += 1;
         }
         assert!(tenths.iter().all(|&n| (95..=105).contains(&n)), "{tenths:?}");
     }

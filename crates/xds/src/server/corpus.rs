@@ -6,7 +6,7 @@ use super::fuzzing;
 mod replay;
 
 #[test]
-fn the_corpus_is_taken_or_refused_as_its_names_say() {
+fn corpus_inputs_are_accepted_or_rejected_as_named() {
     replay::replay("xds_inbound", fuzzing::inbound);
     replay::replay("xds_lrs", fuzzing::lrs);
 }

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use super::admission::{Admission, Observer};
 use super::body::AdsService;
 use super::snapshot::{Published, Snapshot};
-use super::status::{NodeStatus, StatusBook};
+use super::status::{NodeStatus, StatusRegistry};
 use crate::TypeUrl;
 
 /// Per-client resource limits. Exceeding one closes only the offending stream.
@@ -39,10 +39,10 @@ pub struct Limits {
     pub streams_max: usize,
     /// Timeout for a new stream's first request, in milliseconds.
     pub first_request_ms: u64,
-    /// How long a stream waits for [`Engine::vouch`], in milliseconds.
-    pub doubt_ms: u64,
+    /// How long a stream waits for [`Engine::confirm_freshness`], in milliseconds.
+    pub freshness_wait_ms: u64,
     /// Maximum disconnected nodes kept in the status list.
-    pub gone_nodes_max: usize,
+    pub disconnected_nodes_max: usize,
 }
 
 impl Default for Limits {
@@ -57,8 +57,8 @@ impl Default for Limits {
             removal_grace_ms: 250,
             streams_max: 20_000,
             first_request_ms: 10_000,
-            doubt_ms: 1_000,
-            gone_nodes_max: 1_024,
+            freshness_wait_ms: 1_000,
+            disconnected_nodes_max: 1_024,
         }
     }
 }
@@ -150,20 +150,20 @@ impl Progress {
 
 /// Interval at which clients that started empty and accepted a stale snapshot are disconnected, so they try another
 /// server.
-const LEFT_MS: u64 = 5_000;
+const REDIRECT_INTERVAL_MS: u64 = 5_000;
 
 /// The generation another server is known to serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Elsewhere {
+pub struct PeerGeneration {
     /// Its generation, or 0 if no other server is known to serve anything.
     pub tag: u64,
     /// It has been ahead of this server for longer than propagation should take.
-    pub lasts: bool,
+    pub lag_persists: bool,
 }
 
 /// Upper bound on the generation that clients may have received from other servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Vouched {
+pub struct FreshnessBound {
     /// The bound applies to streams up to this number.
     pub streams: u64,
     /// No server had published a higher generation when those streams opened.
@@ -171,28 +171,28 @@ pub struct Vouched {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Signal {
+pub(crate) struct StreamSignal {
     pub(crate) seq: u64,
     pub(crate) draining: Option<Duration>,
-    elsewhere: Elsewhere,
+    peer_generation: PeerGeneration,
     /// `None` if this is the only server.
-    vouched: Option<Vouched>,
+    freshness: Option<FreshnessBound>,
     /// Streams up to this number must reconnect to a server with a newer generation. 0 means none.
-    pub(crate) leaves: u64,
+    pub(crate) redirect_up_to: u64,
     /// When that was decided.
-    leaves_ms: u64,
+    redirected_at_ms: u64,
     /// Streams to close for rebalancing, and the period to spread that over.
-    pub(crate) spared: Arc<BTreeSet<u64>>,
-    pub(crate) spared_over: Duration,
+    pub(crate) rebalanced: Arc<BTreeSet<u64>>,
+    pub(crate) rebalance_spread: Duration,
 }
 
 pub(crate) struct Shared {
     pub(crate) config: EngineConfig,
     pub(crate) current: ArcSwapOption<Published>,
-    pub(crate) signal: watch::Sender<Signal>,
-    pub(crate) book: StatusBook,
+    pub(crate) signal: watch::Sender<StreamSignal>,
+    pub(crate) statuses: StatusRegistry,
     /// Notified when a stream is waiting for freshness confirmation.
-    pub(crate) doubt: Notify,
+    pub(crate) freshness_needed: Notify,
     publishing: Mutex<()>,
     streams: AtomicU64,
     /// Streams open now.
@@ -213,13 +213,13 @@ impl Shared {
     }
 
     /// `None` if this is the only server.
-    pub(crate) fn vouched(&self) -> Option<Vouched> {
-        self.signal.borrow().vouched
+    pub(crate) fn freshness(&self) -> Option<FreshnessBound> {
+        self.signal.borrow().freshness
     }
 
     /// Another server's generation, if it is newer than the one published here.
-    pub(crate) fn newer(&self) -> Option<Elsewhere> {
-        let elsewhere = self.signal.borrow().elsewhere;
+    pub(crate) fn newer(&self) -> Option<PeerGeneration> {
+        let elsewhere = self.signal.borrow().peer_generation;
         let own = self.current.load().as_ref().map_or(0, |p| p.tag);
         (elsewhere.tag > own).then_some(elsewhere)
     }
@@ -244,9 +244,9 @@ impl Engine {
         let shared = Shared {
             config,
             current: ArcSwapOption::empty(),
-            signal: watch::Sender::new(Signal::default()),
-            book: StatusBook::default(),
-            doubt: Notify::new(),
+            signal: watch::Sender::new(StreamSignal::default()),
+            statuses: StatusRegistry::default(),
+            freshness_needed: Notify::new(),
             publishing: Mutex::new(()),
             streams: AtomicU64::new(0),
             open: AtomicUsize::new(0),
@@ -305,19 +305,19 @@ impl Engine {
     /// One entry per stream, plus the last known status of disconnected nodes.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeStatus> {
-        self.shared.book.nodes(self.shared.now_ms())
+        self.shared.statuses.nodes(self.shared.now_ms())
     }
 
     /// Counter that increases whenever [`Self::nodes`] changes in anything but ages.
     #[must_use]
     pub fn changes(&self) -> u64 {
-        self.shared.book.changes()
+        self.shared.statuses.changes()
     }
 
     /// Streams now open and admitted.
     #[must_use]
     pub fn connected(&self) -> usize {
-        self.shared.book.live_count()
+        self.shared.statuses.live_count()
     }
 
     /// Counts the connected subscribers that have accepted, for each of their types, the content current at `tag` or
@@ -325,7 +325,7 @@ impl Engine {
     #[must_use]
     pub fn acked_by_all(&self, tag: u64) -> Progress {
         let current = self.published();
-        let (acked, outstanding) = self.shared.book.progress(|(synced_tag, synced_seq)| match &current {
+        let (acked, outstanding) = self.shared.statuses.progress(|(synced_tag, synced_seq)| match &current {
             Some(p) if p.tag == tag => synced_seq >= p.seq,
             _ => synced_tag >= tag,
         });
@@ -337,7 +337,7 @@ impl Engine {
     #[must_use]
     pub fn holders(&self, type_url: TypeUrl, name: &str, seq: u64) -> Progress {
         let current = self.published();
-        let (acked, outstanding) = self.shared.book.holders(type_url, seq, |variant| {
+        let (acked, outstanding) = self.shared.statuses.holders(type_url, seq, |variant| {
             let tables = current.as_ref().and_then(|p| p.snapshot.variants.get(variant));
             tables.is_some_and(|tables| tables[type_url.index()].position(name).is_some())
         });
@@ -347,34 +347,34 @@ impl Engine {
     /// Reports another server's generation. While that is newer than this server's, clients that already have resources
     /// get no responses, since these could roll them back. If the lag persists, open streams are closed and only empty
     /// clients are served, briefly. Call repeatedly while the condition holds.
-    pub fn elsewhere(&self, served: Elsewhere) {
-        let newer = served.lasts && served.tag > self.tag().unwrap_or(0);
+    pub fn set_peer_generation(&self, served: PeerGeneration) {
+        let newer = served.lag_persists && served.tag > self.tag().unwrap_or(0);
         let (opened, now_ms) = (self.shared.streams.load(Ordering::Relaxed), self.shared.now_ms());
         self.shared.signal.send_if_modified(|s| {
             let (leaves, at) = if !newer {
                 (0, 0)
-            } else if s.leaves == 0 || s.leaves_ms + LEFT_MS <= now_ms {
+            } else if s.redirect_up_to == 0 || s.redirected_at_ms + REDIRECT_INTERVAL_MS <= now_ms {
                 (opened, now_ms)
             } else {
-                (s.leaves, s.leaves_ms)
+                (s.redirect_up_to, s.redirected_at_ms)
             };
-            let news = (s.elsewhere, s.leaves) != (served, leaves);
-            (s.elsewhere, s.leaves, s.leaves_ms) = (served, leaves, at);
-            news
+            let modified = (s.peer_generation, s.redirect_up_to) != (served, leaves);
+            (s.peer_generation, s.redirect_up_to, s.redirected_at_ms) = (served, leaves, at);
+            modified
         });
     }
 
     /// Confirms freshness. After the first call, a client that connects with resources gets no response until a
     /// confirmation covers its stream: content hashes are unordered, and Envoy accepts whatever it is sent. After
-    /// [`Limits::doubt_ms`], a client with different content is disconnected, and one that advertises
+    /// [`Limits::freshness_wait_ms`], a client with different content is disconnected, and one that advertises
     /// [`crate::REFUSES_OLDER`] is served.
-    pub fn vouch(&self, vouched: Vouched) {
-        self.shared.signal.send_modify(|s| s.vouched = Some(vouched));
+    pub fn confirm_freshness(&self, bound: FreshnessBound) {
+        self.shared.signal.send_modify(|s| s.freshness = Some(bound));
     }
 
-    /// Resolves when a client is waiting for [`Self::vouch`]. Supports a single caller.
-    pub async fn doubted(&self) {
-        self.shared.doubt.notified().await;
+    /// Resolves when a client is waiting for [`Self::confirm_freshness`]. Supports a single caller.
+    pub async fn freshness_requested(&self) {
+        self.shared.freshness_needed.notified().await;
     }
 
     /// The number of the newest stream.
@@ -386,13 +386,13 @@ impl Engine {
     /// Closes the given streams, spread evenly over `spread`, to rebalance onto servers with fewer. Each call replaces
     /// the previous one, so streams no longer listed stay open. A client that is receiving a canary also stays, because
     /// this server is watching it.
-    pub fn spare(&self, streams: BTreeSet<u64>, spread: Duration) {
+    pub fn rebalance(&self, streams: BTreeSet<u64>, spread: Duration) {
         self.shared.signal.send_if_modified(|s| {
-            let news = *s.spared != streams;
-            if news {
-                (s.spared, s.spared_over) = (Arc::new(streams), spread);
+            let modified = *s.rebalanced != streams;
+            if modified {
+                (s.rebalanced, s.rebalance_spread) = (Arc::new(streams), spread);
             }
-            news
+            modified
         });
     }
 

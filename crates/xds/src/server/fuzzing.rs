@@ -6,7 +6,7 @@ use super::admission::{NodeInfo, PeerInfo};
 use super::engine::Limits;
 use super::inbound::Inbound;
 use super::lrs::{self, LoadLimits, METRICS_MAX};
-use super::machine::StreamMachine;
+use super::machine::DeltaStreamState;
 use super::resource::Resource;
 use super::snapshot::{Published, Snapshot, Variant};
 use crate::TypeUrl;
@@ -72,7 +72,7 @@ pub fn inbound(data: &[u8]) -> bool {
         assert_eq!(status.map(|s| s.message().to_owned()), refused.as_ref().map(|s| s.message().to_owned()));
     }
     let Some(published) = published() else { return false };
-    let Ok(mut machine) = StreamMachine::new(Limits::default(), Variant::new("all"), published, 0) else {
+    let Ok(mut machine) = DeltaStreamState::new(Limits::default(), Variant::new("all"), published, 0) else {
         return false;
     };
     let mut taken = refused.is_none();

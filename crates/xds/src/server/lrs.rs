@@ -26,7 +26,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::admission::{Admission, Denied, NodeInfo};
+use super::admission::{Admission, AdmissionError, NodeInfo};
 use super::body::peer_of;
 use super::resource::NAME_BYTES_MAX;
 
@@ -100,7 +100,7 @@ pub trait LoadObserver: Send + Sync + 'static {
     /// One report: clusters with any count.
     fn reported(&self, node: &Arc<NodeInfo>, stream: u64, clusters: Vec<ClusterLoad>);
     /// An admitted stream ended.
-    fn gone(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
+    fn disconnected(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
 }
 
 /// Per-reporter resource limits. Exceeding one closes only the offending stream.
@@ -191,7 +191,7 @@ impl fmt::Debug for LoadReports {
 struct Slot(Arc<Shared>);
 
 impl Slot {
-    fn take(shared: &Arc<Shared>) -> Result<Self, Status> {
+    fn acquire(shared: &Arc<Shared>) -> Result<Self, Status> {
         let slot = Self(Arc::clone(shared));
         if shared.open.fetch_add(1, Ordering::Relaxed) >= shared.config.limits.streams_max {
             return Err(Status::resource_exhausted("too many load report streams"));
@@ -212,17 +212,17 @@ struct Reporter {
     node: Arc<NodeInfo>,
     stream: u64,
     /// Start of the current one-second window, and the reports received in it.
-    second: (Instant, u32),
+    rate_window: (Instant, u32),
 }
 
 impl Drop for Reporter {
     fn drop(&mut self) {
-        self.slot.0.config.observer.gone(&self.node, self.stream);
+        self.slot.0.config.observer.disconnected(&self.node, self.stream);
     }
 }
 
 impl Reporter {
-    fn take(&mut self, report: LoadStatsRequest) -> Result<(), Status> {
+    fn on_report(&mut self, report: LoadStatsRequest) -> Result<(), Status> {
         let config = &self.slot.0.config;
         if let Some(node) = &report.node
             && !node.id.is_empty()
@@ -230,11 +230,11 @@ impl Reporter {
         {
             return Err(Status::invalid_argument("node.id changed on an open stream"));
         }
-        if self.second.0.elapsed() >= Duration::from_secs(1) {
-            self.second = (Instant::now(), 0);
+        if self.rate_window.0.elapsed() >= Duration::from_secs(1) {
+            self.rate_window = (Instant::now(), 0);
         }
-        self.second.1 += 1;
-        if self.second.1 > config.limits.reports_per_second {
+        self.rate_window.1 += 1;
+        if self.rate_window.1 > config.limits.reports_per_second {
             return Err(Status::resource_exhausted("too many load reports within a second"));
         }
         let clusters = read(report.cluster_stats, &config.limits)?;
@@ -255,8 +255,7 @@ pub(super) fn read(stats: Vec<ClusterStats>, limits: &LoadLimits) -> Result<Vec<
 fn cluster(of: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) -> Result<ClusterLoad, Status> {
     let (count, max) = (of.upstream_locality_stats.len(), limits.localities_max);
     if count > max || of.cluster_name.len() > NAME_BYTES_MAX {
-        let text =
-            format!("cluster exceeds the limits: {count} localities, name of {} bytes", of.cluster_name.len());
+        let text = format!("cluster exceeds the limits: {count} localities, name of {} bytes", of.cluster_name.len());
         return Err(Status::invalid_argument(text));
     }
     let mut by_place: BTreeMap<(String, String), LocalityLoad> = BTreeMap::new();
@@ -318,23 +317,23 @@ fn period(of: WireDuration) -> Duration {
     Duration::from_secs(seconds).saturating_add(Duration::from_nanos(u64::from(nanos)))
 }
 
-fn status(denied: Denied) -> Status {
+fn status(denied: AdmissionError) -> Status {
     match denied {
-        Denied::Unauthenticated(m) => Status::unauthenticated(m),
-        Denied::Permission(m) => Status::permission_denied(m),
-        Denied::NotNow(m) => Status::unavailable(m),
+        AdmissionError::Unauthenticated(m) => Status::unauthenticated(m),
+        AdmissionError::Permission(m) => Status::permission_denied(m),
+        AdmissionError::Unavailable(m) => Status::unavailable(m),
     }
 }
 
 #[tonic::async_trait]
 impl LoadReportingService for LoadReports {
-    type StreamLoadStatsStream = Answers;
+    type StreamLoadStatsStream = LoadResponseStream;
 
     async fn stream_load_stats(
         &self,
         request: Request<Streaming<LoadStatsRequest>>,
     ) -> Result<Response<Self::StreamLoadStatsStream>, Status> {
-        let slot = Slot::take(&self.shared)?;
+        let slot = Slot::acquire(&self.shared)?;
         let peer = peer_of(request.extensions());
         let mut reports = request.into_inner();
         let first = timeout(FIRST_REQUEST, reports.message())
@@ -349,33 +348,33 @@ impl LoadReportingService for LoadReports {
         config.admission.admit(&node).map_err(status)?;
         let stream = self.shared.opened.fetch_add(1, Ordering::Relaxed) as u64 + 1;
         config.observer.opened(&node, stream);
-        let mut reporter = Reporter { slot, node, stream, second: (Instant::now(), 0) };
+        let mut reporter = Reporter { slot, node, stream, rate_window: (Instant::now(), 0) };
         if !first.cluster_stats.is_empty() {
-            reporter.take(first)?;
+            reporter.on_report(first)?;
         }
         let (out, answers) = mpsc::channel(2);
         let nanos = i32::try_from(config.interval.subsec_nanos()).unwrap_or(0);
         let seconds = i64::try_from(config.interval.as_secs()).unwrap_or(i64::MAX);
-        let wish = LoadStatsResponse {
+        let settings = LoadStatsResponse {
             send_all_clusters: true,
             report_endpoint_granularity: true,
             load_reporting_interval: Some(WireDuration { seconds, nanos }),
             ..LoadStatsResponse::default()
         };
-        let _ = out.try_send(Ok(wish));
+        let _ = out.try_send(Ok(settings));
         let listening = tokio::spawn(listen(reporter, reports, out)).abort_handle();
-        Ok(Response::new(Answers { answers: ReceiverStream::new(answers), listening }))
+        Ok(Response::new(LoadResponseStream { answers: ReceiverStream::new(answers), listening }))
     }
 }
 
 /// Response side of a stream. Dropping it aborts the task that reads the reports.
 #[derive(Debug)]
-pub struct Answers {
+pub struct LoadResponseStream {
     answers: ReceiverStream<Result<LoadStatsResponse, Status>>,
     listening: AbortHandle,
 }
 
-impl Stream for Answers {
+impl Stream for LoadResponseStream {
     type Item = Result<LoadStatsResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -383,7 +382,7 @@ impl Stream for Answers {
     }
 }
 
-impl Drop for Answers {
+impl Drop for LoadResponseStream {
     fn drop(&mut self) {
         self.listening.abort();
     }
@@ -398,7 +397,7 @@ async fn listen(
     loop {
         let taken = match reports.message().await {
             Ok(None) => return,
-            Ok(Some(report)) => reporter.take(report),
+            Ok(Some(report)) => reporter.on_report(report),
             Err(status) => Err(status),
         };
         if let Err(status) = taken {
@@ -415,7 +414,7 @@ mod tests {
 
     /// Edges of other versions send these bytes. The edge's own tests check its output against the same files.
     #[test]
-    fn what_an_edge_reports_is_read_as_ever() {
+    fn decodes_golden_edge_reports() {
         let took = || vec![MetricLoad { name: "tidegate.response_ms".to_owned(), finished: 2, total: 430.0 }];
         let address = SocketAddr::from(([192, 0, 2, 7], 8080));
         let endpoint = EndpointLoad { address, issued: 5, errors: 1, metrics: took() };
@@ -423,8 +422,8 @@ mod tests {
             (&include_bytes!("../../../../edge-proxy/golden/load-report")[..], Vec::new()),
             (&include_bytes!("../../../../edge-proxy/golden/load-report-endpoints")[..], vec![endpoint]),
         ];
-        for (kept, endpoints) in files {
-            let report = LoadStatsRequest::decode(kept).unwrap();
+        for (golden, endpoints) in files {
+            let report = LoadStatsRequest::decode(golden).unwrap();
             let place = LocalityLoad {
                 region: "aws/eu-central-1".to_owned(),
                 zone: "a".to_owned(),

@@ -24,7 +24,7 @@ use crate::TypeUrl;
 
 /// Reason a stream must be closed. The engine's state is unchanged, and the client may reconnect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StreamRefusal {
+pub enum StreamError {
     /// The request breaks the protocol or a limit; the same request will be refused again.
     #[error("{0}")]
     InvalidArgument(String),
@@ -44,7 +44,7 @@ pub enum StreamRefusal {
 
 /// The client's ACK or NACK of an outstanding response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum ClientReply {
     /// The client accepted it.
     Acked {
         /// Resource type.
@@ -76,7 +76,7 @@ const FRAMES_MAX: usize = 3;
 
 /// One delta ADS stream.
 #[derive(Debug)]
-pub struct StreamMachine {
+pub struct DeltaStreamState {
     limits: Limits,
     variant: Variant,
     published: Arc<Published>,
@@ -89,17 +89,12 @@ pub struct StreamMachine {
     tokens_at_ms: u64,
 }
 
-impl StreamMachine {
+impl DeltaStreamState {
     /// Creates a stream, opened at `now_ms`, that serves `variant` of `published`.
     ///
     /// # Errors
-    /// [`StreamRefusal::Unavailable`] when the publication lacks the variant.
-    pub fn new(
-        limits: Limits,
-        variant: Variant,
-        published: Arc<Published>,
-        now_ms: u64,
-    ) -> Result<Self, StreamRefusal> {
+    /// [`StreamError::Unavailable`] when the publication lacks the variant.
+    pub fn new(limits: Limits, variant: Variant, published: Arc<Published>, now_ms: u64) -> Result<Self, StreamError> {
         if !published.snapshot.variants.contains_key(&variant) {
             return Err(no_variant(&variant));
         }
@@ -125,9 +120,9 @@ impl StreamMachine {
     /// resource that changed twice since the last response is sent once, in its latest form.
     ///
     /// # Errors
-    /// [`StreamRefusal::Unavailable`] when the publication lacks the variant. The client keeps its configuration and
+    /// [`StreamError::Unavailable`] when the publication lacks the variant. The client keeps its configuration and
     /// reconnects to be admitted again; it is never sent a removal of everything.
-    pub fn on_published(&mut self, published: &Arc<Published>, variant: &Variant) -> Result<(), StreamRefusal> {
+    pub fn on_published(&mut self, published: &Arc<Published>, variant: &Variant) -> Result<(), StreamError> {
         if published.seq <= self.published.seq {
             return Ok(());
         }
@@ -151,14 +146,14 @@ impl StreamMachine {
     /// Handles a client request.
     ///
     /// # Errors
-    /// [`StreamRefusal`] when a limit is exceeded; the stream must be closed.
+    /// [`StreamError`] when a limit is exceeded; the stream must be closed.
     pub fn on_request(
         &mut self,
         request: &DeltaDiscoveryRequest,
         now_ms: u64,
-    ) -> Result<Option<Answer>, StreamRefusal> {
+    ) -> Result<Option<ClientReply>, StreamError> {
         self.spend_token(now_ms)?;
-        check_shape(request, &self.limits)?;
+        check_request_limits(request, &self.limits)?;
         // An unsupported type gets no response and does not close the stream.
         let Some(type_url) = TypeUrl::parse(&request.type_url) else { return Ok(None) };
         let index = type_url.index();
@@ -180,12 +175,12 @@ impl StreamMachine {
             }
         }
         // A plain ACK must not close the stream, even if it acknowledges many removals.
-        let asks = first || !request.resource_names_subscribe.is_empty();
-        if asks && subscription.unknown_len() > self.limits.unknown_names_max {
+        let subscribes = first || !request.resource_names_subscribe.is_empty();
+        if subscribes && subscription.unknown_len() > self.limits.unknown_names_max {
             let max = self.limits.unknown_names_max;
-            return Err(StreamRefusal::InvalidArgument(format!("more than {max} names of {type_url} do not exist")));
+            return Err(StreamError::InvalidArgument(format!("more than {max} names of {type_url} do not exist")));
         }
-        Ok(self.take_answer(type_url, request))
+        Ok(self.take_reply(type_url, request))
     }
 
     /// Sequence number of the publication being served.
@@ -201,7 +196,7 @@ impl StreamMachine {
         held.any(|(name, version)| table.position(name).is_none_or(|at| !table.resources[at].is_version(version)))
     }
 
-    fn spend_token(&mut self, now_ms: u64) -> Result<(), StreamRefusal> {
+    fn spend_token(&mut self, now_ms: u64) -> Result<(), StreamError> {
         let limits = &self.limits;
         let earned = now_ms.saturating_sub(self.tokens_at_ms).saturating_mul(u64::from(limits.requests_per_second));
         self.tokens_at_ms = self.tokens_at_ms.max(now_ms);
@@ -209,14 +204,14 @@ impl StreamMachine {
         self.tokens_milli = self.tokens_milli.saturating_add(earned).min(cap);
         self.tokens_milli = self.tokens_milli.checked_sub(1000).ok_or_else(|| {
             let rate = limits.requests_per_second;
-            StreamRefusal::ResourceExhausted(format!("more than {rate} requests a second on one stream"))
+            StreamError::ResourceExhausted(format!("more than {rate} requests a second on one stream"))
         })?;
         Ok(())
     }
 
     /// Extracts the ACK or NACK from a request. A stale nonce is ignored, though the request's subscription changes
     /// still apply.
-    fn take_answer(&mut self, type_url: TypeUrl, request: &DeltaDiscoveryRequest) -> Option<Answer> {
+    fn take_reply(&mut self, type_url: TypeUrl, request: &DeltaDiscoveryRequest) -> Option<ClientReply> {
         let index = type_url.index();
         let subscription = self.subscriptions[index].as_mut()?;
         let nonce = subscription.outstanding.as_ref()?.nonce;
@@ -230,7 +225,7 @@ impl StreamMachine {
             // error in an assignment or route configuration makes it skip the ones that follow.
             subscription.reject(&outstanding, &error.message, matches!(type_url, TypeUrl::Eds | TypeUrl::Rds));
             let resources = outstanding.entries.iter().take(NACK_RESOURCES_MAX);
-            return Some(Answer::Nacked {
+            return Some(ClientReply::Nacked {
                 type_url,
                 tag,
                 message: clip(&error.message, MESSAGE_BYTES_MAX).to_owned(),
@@ -242,7 +237,7 @@ impl StreamMachine {
         if outstanding.complete && clean {
             self.synced[index] = Some((tag, outstanding.seq));
         }
-        Some(Answer::Acked { type_url, tag, clean })
+        Some(ClientReply::Acked { type_url, tag, clean })
     }
 
     /// The next response that may go out now, if any. Call until `None`.
@@ -253,13 +248,13 @@ impl StreamMachine {
             if subscription.outstanding.is_some() {
                 continue;
             }
-            let maker = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds);
+            let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds);
             let allowed = Allowed {
-                adds: maker || self.dependencies_ready(),
-                removals: !maker || self.dependants_done(now_ms),
+                adds: is_dependency || self.dependencies_ready(),
+                removals: !is_dependency || self.dependants_done(now_ms),
                 bytes_max: self.limits.response_bytes_max,
             };
-            let refused = if maker { Vec::new() } else { self.refused_clusters() };
+            let refused = if is_dependency { Vec::new() } else { self.refused_clusters() };
             let subscription = self.subscriptions[index].as_mut()?;
             let difference = subscription.difference(allowed, |resource| uses_any(resource, &refused));
             // A client waits for its first CDS response, even an empty one, which delta xDS allows. Envoy opens no
@@ -336,7 +331,7 @@ impl StreamMachine {
         self.started_ms + self.limits.removal_grace_ms
     }
 
-    /// When [`StreamMachine::next_response`] must next be called even without new input, in milliseconds.
+    /// When [`DeltaStreamState::next_response`] must next be called even without new input, in milliseconds.
     #[must_use]
     pub fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
         let at = self.removals_at_ms();
@@ -362,8 +357,8 @@ impl StreamMachine {
     }
 }
 
-fn no_variant(variant: &Variant) -> StreamRefusal {
-    StreamRefusal::Unavailable(format!("nothing is published for {variant:?}", variant = variant.as_str()))
+fn no_variant(variant: &Variant) -> StreamError {
+    StreamError::Unavailable(format!("nothing is published for {variant:?}", variant = variant.as_str()))
 }
 
 /// Searches the encoded bytes: the resource is opaque, but any reference to a cluster contains its name.
@@ -380,8 +375,8 @@ fn clip(text: &str, max: usize) -> &str {
 }
 
 /// Checks a request against the limits before any of it is stored.
-pub(crate) fn check_shape(request: &DeltaDiscoveryRequest, limits: &Limits) -> Result<(), StreamRefusal> {
-    let refuse = |text: String| Err(StreamRefusal::InvalidArgument(text));
+pub(crate) fn check_request_limits(request: &DeltaDiscoveryRequest, limits: &Limits) -> Result<(), StreamError> {
+    let refuse = |text: String| Err(StreamError::InvalidArgument(text));
     if request.type_url.is_empty() {
         return refuse("type_url is empty".into());
     }

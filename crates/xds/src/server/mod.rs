@@ -1,4 +1,4 @@
-//! The xDS server: turns snapshots into delta responses. [`StreamMachine`] is the per-stream state machine, [`Engine`]
+//! The xDS server: turns snapshots into delta responses. [`DeltaStreamState`] is the per-stream state machine, [`Engine`]
 //! holds the shared state, and [`AdsService`] does the I/O. State-of-the-world xDS is not supported; it would need a
 //! second state machine over the same tables, status registry and body.
 
@@ -23,13 +23,16 @@ mod wire;
 mod corpus;
 
 pub use admission::{
-    AckEvent, Admission, AdmitAll, ChannelObserver, Denied, Event, NackEvent, NoObserver, NodeInfo, Observer, PeerInfo,
+    AckEvent, Admission, AdmissionError, AdmitAll, ChannelObserver, Event, NackEvent, NoObserver, NodeInfo, Observer,
+    PeerInfo,
 };
-pub use behind::Behind;
+pub use behind::LagDetector;
 pub use body::AdsService;
-pub use engine::{Clock, Elsewhere, Engine, EngineConfig, Limits, Progress, PublishError, TokioClock, Vouched};
-pub use machine::{Answer, StreamMachine, StreamRefusal};
+pub use engine::{
+    Clock, Engine, EngineConfig, FreshnessBound, Limits, PeerGeneration, Progress, PublishError, TokioClock,
+};
+pub use machine::{ClientReply, DeltaStreamState, StreamError};
 pub use resource::{Resource, ResourceError};
 pub use snapshot::{Published, Snapshot, SnapshotBuilder, Variant};
-pub use status::{Mark, NackStatus, NodeStatus, TypeStatus};
+pub use status::{GenerationAge, NackStatus, NodeStatus, TypeStatus};
 pub use wire::Response;

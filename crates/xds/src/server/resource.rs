@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_cannot_be_names_are_refused() {
+    fn invalid_names_are_rejected() {
         for name in ["", "*", &"n".repeat(1025)] {
             assert!(matches!(Resource::from_any_bytes(TypeUrl::Cds, name, b""), Err(ResourceError::BadName(_))));
         }

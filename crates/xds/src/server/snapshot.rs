@@ -110,7 +110,7 @@ pub(crate) type Tables = [Arc<Table>; 4];
 pub struct Snapshot {
     pub(crate) variants: BTreeMap<Variant, Tables>,
     /// Nodes that are served another variant than the one they were admitted to.
-    alone: BTreeMap<Arc<str>, Variant>,
+    overrides: BTreeMap<Arc<str>, Variant>,
 }
 
 impl Snapshot {
@@ -123,7 +123,7 @@ impl Snapshot {
     /// The variant served to `node`: its override, or else `admitted`.
     #[must_use]
     pub fn served<'a>(&'a self, node: &str, admitted: &'a Variant) -> &'a Variant {
-        self.alone.get(node).unwrap_or(admitted)
+        self.overrides.get(node).unwrap_or(admitted)
     }
 
     /// The variants that it holds.
@@ -155,8 +155,8 @@ impl Snapshot {
                 done.push((Arc::clone(table), Arc::clone(was), Arc::clone(&reconciled)));
                 *table = reconciled;
                 if !Arc::ptr_eq(table, was) {
-                    let news = table.resources.iter().filter(|r| was.content(r.name()) != Some(r.content()));
-                    changed += news.count();
+                    let updated = table.resources.iter().filter(|r| was.content(r.name()) != Some(r.content()));
+                    changed += updated.count();
                     removed += was.names.iter().filter(|n| table.position(n).is_none()).count();
                 }
             }
@@ -175,7 +175,7 @@ type ByName = BTreeMap<Arc<str>, Arc<Resource>>;
 #[derive(Debug, Default)]
 pub struct SnapshotBuilder {
     variants: BTreeMap<Variant, [ByName; 4]>,
-    alone: BTreeMap<Arc<str>, Variant>,
+    override_node: BTreeMap<Arc<str>, Variant>,
     interned: BTreeMap<(TypeUrl, Arc<str>, Arc<str>), Arc<Resource>>,
 }
 
@@ -187,8 +187,8 @@ impl SnapshotBuilder {
     }
 
     /// Serves `node` this variant instead of the one it was admitted to, while this snapshot is active.
-    pub fn alone(&mut self, node: &str, variant: &Variant) -> &mut Self {
-        self.alone.insert(node.into(), variant.clone());
+    pub fn override_node(&mut self, node: &str, variant: &Variant) -> &mut Self {
+        self.override_node.insert(node.into(), variant.clone());
         self.variant(variant)
     }
 
@@ -224,7 +224,7 @@ impl SnapshotBuilder {
             });
             variants.insert(variant, tables);
         }
-        Snapshot { variants, alone: self.alone }
+        Snapshot { variants, overrides: self.override_node }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::TypeUrl;
 
 /// A generation, and how long ago it was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mark {
+pub struct GenerationAge {
     /// The generation.
     pub tag: u64,
     /// Milliseconds since, by the engine's clock.
@@ -22,7 +22,7 @@ pub struct Mark {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NackStatus {
     /// The generation and age of the refused response.
-    pub mark: Mark,
+    pub mark: GenerationAge,
     /// The client's error message, at most 1,024 bytes.
     pub message: String,
     /// (name, version) of what was in the refused response, at most 16.
@@ -37,9 +37,9 @@ pub struct TypeStatus {
     /// Subscribed to everything, or by names.
     pub wildcard: bool,
     /// The newest response.
-    pub sent: Option<Mark>,
+    pub sent: Option<GenerationAge>,
     /// The newest accepted response.
-    pub acked: Option<Mark>,
+    pub acked: Option<GenerationAge>,
     /// The newest generation whose whole content (as far as it is subscribed) the client accepted.
     pub synced_tag: Option<u64>,
     /// The unresolved NACK, if any. A later ACK clears it.
@@ -70,43 +70,43 @@ pub struct NodeStatus {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct At {
+struct GenerationStamp {
     tag: u64,
     at_ms: u64,
 }
 
-impl At {
-    fn mark(self, now_ms: u64) -> Mark {
-        Mark { tag: self.tag, age_ms: now_ms.saturating_sub(self.at_ms) }
+impl GenerationStamp {
+    fn mark(self, now_ms: u64) -> GenerationAge {
+        GenerationAge { tag: self.tag, age_ms: now_ms.saturating_sub(self.at_ms) }
     }
 }
 
 #[derive(Debug)]
 struct Nack {
-    at: At,
+    at: GenerationStamp,
     message: String,
     resources: Vec<(Arc<str>, Arc<str>)>,
 }
 
 /// A session's status record for one resource type.
 #[derive(Debug, Default)]
-pub(crate) struct TypeBook {
+pub(crate) struct TypeRecord {
     wildcard: Option<bool>,
-    sent: Option<At>,
-    acked: Option<At>,
+    sent: Option<GenerationStamp>,
+    acked: Option<GenerationStamp>,
     synced: Option<(u64, u64)>,
     nacked: Option<Box<Nack>>,
     counts: [u64; 3],
 }
 
-impl TypeBook {
+impl TypeRecord {
     pub(crate) fn sent(&mut self, tag: u64, at_ms: u64) {
-        self.sent = Some(At { tag, at_ms });
+        self.sent = Some(GenerationStamp { tag, at_ms });
         self.counts[0] += 1;
     }
 
     pub(crate) fn acked(&mut self, tag: u64, at_ms: u64, clean: bool) {
-        self.acked = Some(At { tag, at_ms });
+        self.acked = Some(GenerationStamp { tag, at_ms });
         self.counts[1] += 1;
         if clean {
             self.nacked = None;
@@ -114,12 +114,12 @@ impl TypeBook {
     }
 
     pub(crate) fn nacked(&mut self, tag: u64, at_ms: u64, message: String, resources: Vec<(Arc<str>, Arc<str>)>) {
-        self.nacked = Some(Box::new(Nack { at: At { tag, at_ms }, message, resources }));
+        self.nacked = Some(Box::new(Nack { at: GenerationStamp { tag, at_ms }, message, resources }));
         self.counts[2] += 1;
     }
 
     /// Updates the subscription state and returns whether it changed.
-    pub(crate) fn state(&mut self, wildcard: Option<bool>, synced: Option<(u64, u64)>) -> bool {
+    pub(crate) fn update_state(&mut self, wildcard: Option<bool>, synced: Option<(u64, u64)>) -> bool {
         let before = (self.wildcard, self.synced);
         (self.wildcard, self.synced) = (wildcard, synced);
         before != (wildcard, synced)
@@ -146,16 +146,16 @@ impl TypeBook {
 
 /// One admitted stream.
 #[derive(Debug)]
-pub(crate) struct StreamBook {
+pub(crate) struct StreamRecord {
     pub(crate) node: Arc<NodeInfo>,
     pub(crate) stream: u64,
     variant: Mutex<Variant>,
     since_ms: u64,
-    types: Mutex<[TypeBook; 4]>,
+    types: Mutex<[TypeRecord; 4]>,
 }
 
-impl StreamBook {
-    pub(crate) fn types(&self) -> MutexGuard<'_, [TypeBook; 4]> {
+impl StreamRecord {
+    pub(crate) fn types(&self) -> MutexGuard<'_, [TypeRecord; 4]> {
         self.types.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -184,22 +184,22 @@ impl StreamBook {
 }
 
 #[derive(Debug, Default)]
-struct Books {
-    live: BTreeMap<u64, Arc<StreamBook>>,
+struct StreamRecords {
+    live: BTreeMap<u64, Arc<StreamRecord>>,
     /// (final record, disconnect time)
-    gone: VecDeque<(Arc<StreamBook>, u64)>,
+    disconnected: VecDeque<(Arc<StreamRecord>, u64)>,
 }
 
 /// All streams.
 #[derive(Debug, Default)]
-pub(crate) struct StatusBook {
-    books: Mutex<Books>,
+pub(crate) struct StatusRegistry {
+    records: Mutex<StreamRecords>,
     changes: AtomicU64,
 }
 
-impl StatusBook {
-    fn books(&self) -> MutexGuard<'_, Books> {
-        self.books.lock().unwrap_or_else(PoisonError::into_inner)
+impl StatusRegistry {
+    fn records(&self) -> MutexGuard<'_, StreamRecords> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that something other than an age changed.
@@ -212,38 +212,39 @@ impl StatusBook {
     }
 
     /// Notes an admitted stream.
-    pub(crate) fn open(&self, node: Arc<NodeInfo>, stream: u64, variant: Variant, now_ms: u64) -> Arc<StreamBook> {
-        let mut books = self.books();
-        books.gone.retain(|(b, _)| b.node.id != node.id);
-        let book = StreamBook { node, stream, variant: Mutex::new(variant), since_ms: now_ms, types: Mutex::default() };
-        let book = Arc::new(book);
-        books.live.insert(stream, Arc::clone(&book));
+    pub(crate) fn open(&self, node: Arc<NodeInfo>, stream: u64, variant: Variant, now_ms: u64) -> Arc<StreamRecord> {
+        let mut records = self.records();
+        records.disconnected.retain(|(b, _)| b.node.id != node.id);
+        let record =
+            StreamRecord { node, stream, variant: Mutex::new(variant), since_ms: now_ms, types: Mutex::default() };
+        let record = Arc::new(record);
+        records.live.insert(stream, Arc::clone(&record));
         self.changed();
-        book
+        record
     }
 
     pub(crate) fn close(&self, stream: u64, now_ms: u64, gone_max: usize) {
-        let mut books = self.books();
-        let Some(book) = books.live.remove(&stream) else { return };
+        let mut records = self.records();
+        let Some(record) = records.live.remove(&stream) else { return };
         self.changed();
-        if books.live.values().any(|b| b.node.id == book.node.id) {
+        if records.live.values().any(|b| b.node.id == record.node.id) {
             return;
         }
-        books.gone.retain(|(b, _)| b.node.id != book.node.id);
-        books.gone.push_back((book, now_ms));
-        while books.gone.len() > gone_max {
-            books.gone.pop_front();
+        records.disconnected.retain(|(b, _)| b.node.id != record.node.id);
+        records.disconnected.push_back((record, now_ms));
+        while records.disconnected.len() > gone_max {
+            records.disconnected.pop_front();
         }
     }
 
     pub(crate) fn live_count(&self) -> usize {
-        self.books().live.len()
+        self.records().live.len()
     }
 
     pub(crate) fn nodes(&self, now_ms: u64) -> Vec<NodeStatus> {
-        let books = self.books();
-        let live = books.live.values().map(|b| b.status(now_ms));
-        let gone = books.gone.iter().map(|(b, at_ms)| NodeStatus {
+        let records = self.records();
+        let live = records.live.values().map(|b| b.status(now_ms));
+        let gone = records.disconnected.iter().map(|(b, at_ms)| NodeStatus {
             connected: false,
             age_ms: now_ms.saturating_sub(*at_ms),
             ..b.status(now_ms)
@@ -257,16 +258,16 @@ impl StatusBook {
     /// the ids of the rest.
     pub(crate) fn holders(&self, of: TypeUrl, seq: u64, counts: impl Fn(&Variant) -> bool) -> (usize, Vec<String>) {
         let (mut acked, mut outstanding) = (0, Vec::new());
-        for book in self.books().live.values() {
-            let variant = book.variant.lock().unwrap_or_else(PoisonError::into_inner);
-            let held = &book.types()[of.index()];
+        for record in self.records().live.values() {
+            let variant = record.variant.lock().unwrap_or_else(PoisonError::into_inner);
+            let held = &record.types()[of.index()];
             if held.wildcard.is_none() || !counts(&variant) {
                 continue;
             }
             if held.synced.is_some_and(|(_, synced)| synced >= seq) {
                 acked += 1;
             } else {
-                outstanding.push(book.node.id.clone());
+                outstanding.push(record.node.id.clone());
             }
         }
         (acked, outstanding)
@@ -276,8 +277,8 @@ impl StatusBook {
     pub(crate) fn progress(&self, is_synced: impl Fn((u64, u64)) -> bool) -> (usize, Vec<String>) {
         let mut outstanding = Vec::new();
         let mut acked = 0;
-        for book in self.books().live.values() {
-            let types = book.types();
+        for record in self.records().live.values() {
+            let types = record.types();
             let mut subscribed = types.iter().filter(|t| t.wildcard.is_some()).peekable();
             if subscribed.peek().is_none() {
                 continue;
@@ -285,7 +286,7 @@ impl StatusBook {
             if subscribed.all(|t| t.synced.is_some_and(&is_synced)) {
                 acked += 1;
             } else {
-                outstanding.push(book.node.id.clone());
+                outstanding.push(record.node.id.clone());
             }
         }
         outstanding.sort();

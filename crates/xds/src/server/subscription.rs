@@ -1,5 +1,5 @@
 //! State of one resource type on one stream: what is subscribed, sent and rejected, and the difference from a table.
-//! Ordering between types is handled by [`super::StreamMachine`].
+//! Ordering between types is handled by [`super::DeltaStreamState`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use super::resource::Resource;
 use super::snapshot::Table;
 
 /// Content marker for a resource that the client holds at an unknown version.
-const OTHER: u64 = 1;
+const UNKNOWN_VERSION: u64 = 1;
 
 /// A set of positions.
 #[derive(Debug, Default, Clone)]
@@ -32,7 +32,7 @@ impl Bits {
 
 /// State of a name that is not in the table. Kept only while one of the first three fields is true.
 #[derive(Debug, Default, Clone, Copy)]
-struct Outside {
+struct MissingName {
     /// Subscribed by name.
     named: bool,
     /// The client may hold it.
@@ -97,7 +97,7 @@ pub(crate) struct Subscription {
     named: Bits,
     resend: Bits,
     wildcard: bool,
-    outside: BTreeMap<Arc<str>, Outside>,
+    missing: BTreeMap<Arc<str>, MissingName>,
     rejected: BTreeMap<Arc<str>, Rejected>,
     /// The last NACK named specific resources, so an ACK of others does not clear it.
     rejected_by_name: bool,
@@ -117,7 +117,7 @@ impl Subscription {
             named: Bits::new(len),
             resend: Bits::new(len),
             wildcard: false,
-            outside: BTreeMap::new(),
+            missing: BTreeMap::new(),
             rejected: BTreeMap::new(),
             rejected_by_name: false,
             unanswered: false,
@@ -138,7 +138,7 @@ impl Subscription {
     /// without bound. Held names are excluded: they are due for removal, and the request limit bounds how many can be
     /// claimed.
     pub(crate) fn unknown_len(&self) -> usize {
-        self.outside.values().filter(|o| !o.held).count()
+        self.missing.values().filter(|o| !o.held).count()
     }
 
     pub(crate) fn subscribe(&mut self, name: &str) {
@@ -152,7 +152,7 @@ impl Subscription {
             self.resend.set(at, again);
             self.named.set(at, true);
         } else {
-            let entry = self.outside.entry(name.into()).or_default();
+            let entry = self.missing.entry(name.into()).or_default();
             (entry.named, entry.owed) = (true, true);
         }
         self.adopt_outstanding();
@@ -163,9 +163,11 @@ impl Subscription {
         let Some(outstanding) = &self.outstanding else { return };
         for entry in &outstanding.entries {
             match self.table.position(&entry.name) {
-                Some(at) if (self.wildcard || self.named.get(at)) && self.held[at] == 0 => self.held[at] = OTHER,
-                None if self.wildcard || self.outside.get(&entry.name).is_some_and(|o| o.named) => {
-                    self.outside.entry(Arc::clone(&entry.name)).or_default().held = true;
+                Some(at) if (self.wildcard || self.named.get(at)) && self.held[at] == 0 => {
+                    self.held[at] = UNKNOWN_VERSION
+                }
+                None if self.wildcard || self.missing.get(&entry.name).is_some_and(|o| o.named) => {
+                    self.missing.entry(Arc::clone(&entry.name)).or_default().held = true;
                 }
                 _ => {}
             }
@@ -179,7 +181,7 @@ impl Subscription {
             for at in 0..self.held.len() {
                 self.forget_unwanted(at);
             }
-            self.outside.retain(|_, o| o.named);
+            self.missing.retain(|_, o| o.named);
         } else if let Some(at) = self.table.position(name) {
             let was = self.named.get(at);
             self.named.set(at, false);
@@ -188,12 +190,12 @@ impl Subscription {
                 self.resend.set(at, true);
             }
             self.forget_unwanted(at);
-        } else if let Some(entry) = self.outside.get_mut(name) {
+        } else if let Some(entry) = self.missing.get_mut(name) {
             let was = std::mem::replace(&mut entry.named, false);
             // Under a wildcard, a name that was requested still needs a response, and a pending removal is still sent.
             entry.owed = was && self.wildcard;
             if !self.wildcard || (!entry.owed && !entry.held) {
-                self.outside.remove(name);
+                self.missing.remove(name);
             }
         }
     }
@@ -211,12 +213,12 @@ impl Subscription {
         if let Some(at) = self.table.position(name) {
             if self.wanted(at) {
                 let resource = &self.table.resources[at];
-                self.held[at] = if resource.is_version(version) { resource.content() } else { OTHER };
+                self.held[at] = if resource.is_version(version) { resource.content() } else { UNKNOWN_VERSION };
             }
-        } else if let Some(entry) = self.outside.get_mut(name) {
+        } else if let Some(entry) = self.missing.get_mut(name) {
             entry.held = true;
         } else if self.wildcard {
-            self.outside.insert(name.into(), Outside { held: true, ..Outside::default() });
+            self.missing.insert(name.into(), MissingName { held: true, ..MissingName::default() });
         }
     }
 
@@ -227,22 +229,22 @@ impl Subscription {
         }
         self.dirty = true;
         let old = std::mem::replace(&mut self.table, Arc::clone(table));
-        for entry in self.outside.values_mut() {
+        for entry in self.missing.values_mut() {
             entry.refused = false;
         }
         if !Arc::ptr_eq(&old.names, &table.names) {
-            self.rename(&old);
+            self.reindex(&old);
         }
         // A refused resource that was never accepted stays remembered as such while newer versions are tried.
         self.rejected.retain(|name, r| table.content(name).is_some_and(|c| r.fresh || c == r.content));
     }
 
     /// Rejections that apply to the table's current content.
-    fn standing(&self) -> impl Iterator<Item = (&Arc<str>, &Rejected)> {
+    fn current_rejections(&self) -> impl Iterator<Item = (&Arc<str>, &Rejected)> {
         self.rejected.iter().filter(|(name, r)| self.table.content(name) == Some(r.content))
     }
 
-    fn rename(&mut self, old: &Table) {
+    fn reindex(&mut self, old: &Table) {
         let len = self.table.names.len();
         let held = std::mem::replace(&mut self.held, vec![0; len]);
         let named = std::mem::replace(&mut self.named, Bits::new(len));
@@ -254,17 +256,17 @@ impl Subscription {
                 self.resend.set(at, resend.get(was));
             } else if named.get(was) || held[was] != 0 {
                 let (named, held) = (named.get(was), held[was] != 0);
-                self.outside.insert(Arc::clone(name), Outside { named, held, owed: !held, refused: false });
+                self.missing.insert(Arc::clone(name), MissingName { named, held, owed: !held, refused: false });
             }
         }
         let table = &self.table;
         let (all_held, all_named) = (&mut self.held, &mut self.named);
-        self.outside.retain(|name, entry| match table.position(name) {
+        self.missing.retain(|name, entry| match table.position(name) {
             None => true,
             Some(at) => {
                 all_named.set(at, entry.named);
                 // The client may still hold what was there before; it is sent the new one in any case.
-                all_held[at] = if entry.held { OTHER } else { 0 };
+                all_held[at] = if entry.held { UNKNOWN_VERSION } else { 0 };
                 false
             }
         });
@@ -292,11 +294,11 @@ impl Subscription {
 
     /// Whether a removal of something that the client holds waits to be sent.
     pub(crate) fn removals_pending(&self) -> bool {
-        self.dirty && self.outside.values().any(|o| o.held && !o.refused)
+        self.dirty && self.missing.values().any(|o| o.held && !o.refused)
     }
 
     fn answers_pending(&self) -> bool {
-        self.dirty && self.outside.values().any(|o| o.owed && !o.held)
+        self.dirty && self.missing.values().any(|o| o.owed && !o.held)
     }
 
     /// Whether anything is waiting to be sent. Caches a negative result.
@@ -312,12 +314,12 @@ impl Subscription {
     }
 
     pub(crate) fn has_rejected(&self) -> bool {
-        self.standing().next().is_some() || self.outside.values().any(|o| o.refused)
+        self.current_rejections().next().is_some() || self.missing.values().any(|o| o.refused)
     }
 
     /// Names that the client refused and of which it has no earlier version.
     pub(crate) fn rejected_fresh(&self) -> Vec<Arc<str>> {
-        self.standing().filter(|(_, r)| r.fresh).map(|(n, _)| Arc::clone(n)).collect()
+        self.current_rejections().filter(|(_, r)| r.fresh).map(|(n, _)| Arc::clone(n)).collect()
     }
 
     /// Computes what can go into a response now. `waits` holds a resource back.
@@ -327,7 +329,7 @@ impl Subscription {
             return found;
         }
         let mut bytes = 0;
-        for (name, entry) in &self.outside {
+        for (name, entry) in &self.missing {
             if entry.refused {
                 found.complete = false;
                 continue;
@@ -363,13 +365,13 @@ impl Subscription {
         let mut removed = Vec::new();
         self.unanswered = false;
         for name in &difference.removed {
-            if let Some(entry) = self.outside.get_mut(name) {
+            if let Some(entry) = self.missing.get_mut(name) {
                 if entry.held {
                     removed.push(Arc::clone(name));
                 }
                 (entry.held, entry.owed) = (false, false);
                 if !entry.named {
-                    self.outside.remove(name);
+                    self.missing.remove(name);
                 }
             }
         }
@@ -410,12 +412,12 @@ impl Subscription {
     ///
     /// With `again`, the resources it does not name are resent without the rejected ones, because the client may have
     /// stopped at the first error. This terminates, since each NACK leaves fewer.
-    pub(crate) fn reject(&mut self, outstanding: &Outstanding, words: &str, again: bool) {
+    pub(crate) fn reject(&mut self, outstanding: &Outstanding, message: &str, again: bool) {
         let (entries, removed) = (&outstanding.entries, &outstanding.removed);
         let names = entries.iter().map(|e| &e.name).chain(removed);
-        let by_name = names.into_iter().any(|name| mentions(words, name));
+        let by_name = names.into_iter().any(|name| mentions(message, name));
         self.rejected_by_name = by_name;
-        let meant = |name: &str| !by_name || mentions(words, name);
+        let meant = |name: &str| !by_name || mentions(message, name);
         for entry in entries.iter().filter(|e| meant(&e.name)) {
             // If newer content is already pending, it gets its own ACK or NACK.
             if self.table.content(&entry.name) == Some(entry.content) {
@@ -427,9 +429,9 @@ impl Subscription {
             self.resend_held(&entry.name);
         }
         for name in removed.iter().filter(|name| meant(name)) {
-            let named = self.outside.get(name).is_some_and(|o| o.named);
+            let named = self.missing.get(name).is_some_and(|o| o.named);
             if self.table.position(name).is_none() && (self.wildcard || named) {
-                let entry = self.outside.entry(Arc::clone(name)).or_default();
+                let entry = self.missing.entry(Arc::clone(name)).or_default();
                 (entry.held, entry.refused) = (true, true);
             }
         }
@@ -437,11 +439,11 @@ impl Subscription {
 }
 
 /// Whether the error message contains `name` as a whole word.
-fn mentions(words: &str, name: &str) -> bool {
+fn mentions(message: &str, name: &str) -> bool {
     let part = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '-' || c == '_' || c == '/');
-    words
+    message
         .match_indices(name)
-        .any(|(at, _)| !part(words[..at].chars().next_back()) && !part(words[at + name.len()..].chars().next()))
+        .any(|(at, _)| !part(message[..at].chars().next_back()) && !part(message[at + name.len()..].chars().next()))
 }
 
 #[cfg(test)]
@@ -456,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_keep_their_places() {
+    fn bit_set_handles_word_boundaries() {
         let mut bits = Bits::new(130);
         for at in [0, 63, 64, 129] {
             bits.set(at, true);

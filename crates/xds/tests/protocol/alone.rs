@@ -36,20 +36,20 @@ async fn update(events: &mut Events, within: Duration) -> Option<Update> {
 }
 
 /// The shared variant, plus a canary for node `two` with different content for `b`.
-fn with_trial(items: &[Item<'_>], b: &str) -> Snapshot {
-    let (all, alone) = (variant(), Variant::new("all/trial"));
+fn with_canary(items: &[Item<'_>], b: &str) -> Snapshot {
+    let (all, canary) = (variant(), Variant::new("all/trial"));
     let mut builder = Snapshot::builder();
     for (type_url, name, content) in items {
         let resource = |content: &str| Resource::from_any_bytes(*type_url, name, content.as_bytes()).unwrap();
         builder.insert(&all, resource(content));
-        builder.insert(&alone, resource(if *name == "b" { b } else { content }));
+        builder.insert(&canary, resource(if *name == "b" { b } else { content }));
     }
-    builder.alone("two", &alone);
+    builder.override_node("two", &canary);
     builder.build()
 }
 
 #[tokio::test]
-async fn one_node_is_served_alone_under_the_same_tag_and_comes_back() {
+async fn override_is_served_to_one_node_under_the_same_tag_and_reverts() {
     let items = [(Cds, "a", "ca"), (Cds, "b", "cb")];
     let server = server(&items).await;
     let ((one, mut at_one), (two, mut at_two)) = (edge(&server, "one"), edge(&server, "two"));
@@ -64,13 +64,13 @@ async fn one_node_is_served_alone_under_the_same_tag_and_comes_back() {
         node.variant.as_str() == name && node.types.iter().all(|t| t.synced_tag == Some(1))
     };
 
-    server.engine.publish(with_trial(&items, "other"), 1).unwrap();
-    let tried = update(&mut at_two, SOON).await.expect("the difference");
+    server.engine.publish(with_canary(&items, "other"), 1).unwrap();
+    let canary_update = update(&mut at_two, SOON).await.expect("the difference");
     let names = |u: &Update| u.added.iter().map(|r| (r.name.clone(), r.value.to_vec())).collect::<Vec<_>>();
-    assert_eq!((names(&tried), tried.tag), (vec![("b".to_owned(), b"other".to_vec())], Some(1)));
+    assert_eq!((names(&canary_update), canary_update.tag), (vec![("b".to_owned(), b"other".to_vec())], Some(1)));
     assert!(!synced("all/trial"), "the canary is not ACKed yet; earlier ACKs were for another variant");
     assert!(update(&mut at_one, QUIET).await.is_none(), "other nodes get no update");
-    two.ack(&tried.token).await.unwrap();
+    two.ack(&canary_update.token).await.unwrap();
     until("the canary is fully ACKed", || synced("all/trial")).await;
 
     server.engine.publish(snapshot(&items), 1).unwrap();
@@ -82,14 +82,14 @@ async fn one_node_is_served_alone_under_the_same_tag_and_comes_back() {
 }
 
 #[tokio::test]
-async fn who_refuses_what_it_alone_is_served_does_not_hold_up_its_return() {
+async fn nacked_override_does_not_block_the_revert() {
     let items = [(Cds, "a", "ca"), (Cds, "b", "cb")];
     let server = server(&items).await;
     let (two, mut events) = edge(&server, "two");
     let all = update(&mut events, SOON).await.expect("all of it");
     two.ack(&all.token).await.unwrap();
     until("it has it", || server.engine.acked_by_all(1).acked == 1).await;
-    server.engine.publish(with_trial(&items, "bad"), 1).unwrap();
+    server.engine.publish(with_canary(&items, "bad"), 1).unwrap();
     let bad = update(&mut events, SOON).await.expect("the difference");
     two.nack(&bad.token, "b: no").await.unwrap();
     until("the NACK is recorded", || server.engine.acked_by_all(1).outstanding == ["two"]).await;
@@ -112,22 +112,22 @@ async fn end(events: &mut Events, within: Duration) -> Option<String> {
 }
 
 #[tokio::test]
-async fn who_is_named_makes_room_but_not_who_is_served_alone() {
+async fn rebalance_closes_listed_streams_except_canaries() {
     let items = [(Cds, "a", "ca"), (Cds, "b", "cb")];
     let server = server(&items).await;
-    server.engine.publish(with_trial(&items, "other"), 1).unwrap();
-    let [mut named, mut alone, mut other] = ["one", "two", "three"].map(|id| edge(&server, id));
+    server.engine.publish(with_canary(&items, "other"), 1).unwrap();
+    let [mut named, mut canary, mut other] = ["one", "two", "three"].map(|id| edge(&server, id));
     until("all are there", || server.engine.connected() == 3).await;
     let nodes = server.engine.nodes();
     let streams: BTreeSet<u64> = nodes.iter().filter(|n| n.node.id != "three").map(|n| n.stream).collect();
     assert_eq!(streams.len(), 2);
-    server.engine.spare(streams, Duration::ZERO);
+    server.engine.rebalance(streams, Duration::ZERO);
     let why = end(&mut named.1, SOON).await.expect("the stream is closed");
     assert!(why.contains("other servers have fewer subscribers"), "{why}");
-    assert_eq!((end(&mut alone.1, QUIET).await, end(&mut other.1, QUIET).await), (None, None));
+    assert_eq!((end(&mut canary.1, QUIET).await, end(&mut other.1, QUIET).await), (None, None));
     // The canary has ended, and the stream is still listed for rebalancing.
     server.engine.publish(snapshot(&items), 1).unwrap();
-    assert!(end(&mut alone.1, SOON).await.is_some());
+    assert!(end(&mut canary.1, SOON).await.is_some());
     // The client has reconnected on a new stream, which is not listed.
     until("all clients have reconnected", || server.engine.connected() == 3).await;
     assert_eq!(end(&mut named.1, QUIET).await, None);

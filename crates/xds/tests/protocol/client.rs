@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tidegate_xds::TypeUrl::{self, Cds, Eds};
 use tidegate_xds::client::{AdsClient, ClientConfig, ClientError, ClientEvent, NodeIdentity, Update};
-use tidegate_xds::server::{Elsewhere, Vouched};
+use tidegate_xds::server::{FreshnessBound, PeerGeneration};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -80,7 +80,7 @@ async fn failover_resumes_with_the_known_versions() {
 }
 
 /// Index of the server that the client connects to next.
-async fn found(events: &mut mpsc::Receiver<ClientEvent>, servers: &[Server]) -> usize {
+async fn next_server(events: &mut mpsc::Receiver<ClientEvent>, servers: &[Server]) -> usize {
     loop {
         if let ClientEvent::Connected { server, .. } = next(events).await {
             return servers.iter().position(|s| server == format!("http://{}", s.address)).expect("one of them");
@@ -89,7 +89,7 @@ async fn found(events: &mut mpsc::Receiver<ClientEvent>, servers: &[Server]) -> 
 }
 
 #[tokio::test]
-async fn a_client_begins_where_its_name_says_and_goes_on_from_there() {
+async fn node_id_selects_first_server_and_failover_continues_from_it() {
     let items = [(Cds, "a", "ca")];
     let servers = [server(&items).await, server(&items).await, server(&items).await];
     let client = |id: &str| {
@@ -100,15 +100,15 @@ async fn a_client_begins_where_its_name_says_and_goes_on_from_there() {
     let mut begun = [0; 3];
     for n in 0..20 {
         let (_client, mut events, _task) = client(&format!("edge-{n}"));
-        begun[found(&mut events, &servers).await] += 1;
+        begun[next_server(&mut events, &servers).await] += 1;
     }
     assert!(begun.iter().all(|n| *n >= 3), "{begun:?}");
     let (_client, mut events, _task) = client("edge-7");
     let (_again, mut again, _task) = client("edge-7");
-    let first = found(&mut events, &servers).await;
-    assert_eq!(found(&mut again, &servers).await, first, "the same node id picks the same server");
+    let first = next_server(&mut events, &servers).await;
+    assert_eq!(next_server(&mut again, &servers).await, first, "the same node id picks the same server");
     servers[first].engine.shutdown(Duration::ZERO);
-    assert_ne!(found(&mut events, &servers).await, first);
+    assert_ne!(next_server(&mut events, &servers).await, first);
 }
 
 #[tokio::test]
@@ -120,19 +120,19 @@ async fn the_clients_of_a_lost_server_spread_over_all_others() {
         let mut config = client_config(&[&servers[0], &servers[1], &servers[2]], &format!("edge-{n}"));
         config.connect_timeout = SOON;
         let (client, mut events, _task) = AdsClient::spawn(config).unwrap();
-        assert_eq!(found(&mut events, &servers).await, 0);
+        assert_eq!(next_server(&mut events, &servers).await, 0);
         clients.push((client, events));
     }
     servers[0].engine.shutdown(Duration::ZERO);
     let mut came = [0; 3];
     for (_, events) in &mut clients {
-        came[found(events, &servers).await] += 1;
+        came[next_server(events, &servers).await] += 1;
     }
     assert!(came[1] >= 12 && came[2] >= 12, "{came:?}");
 }
 
 #[tokio::test]
-async fn a_server_that_is_left_hears_why_and_the_next_one_is_tried() {
+async fn leave_delivers_the_nack_and_tries_the_next_server() {
     let (one, two) = (server(&[(Cds, "a", "old")]).await, server(&[(Cds, "a", "new")]).await);
     let (client, mut events, _task) = AdsClient::spawn(client_config(&[&one, &two], "edge")).unwrap();
     let old = update(&mut events).await;
@@ -149,7 +149,7 @@ async fn a_server_that_is_left_hears_why_and_the_next_one_is_tried() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() {
+async fn lagging_server_withholds_stale_config_and_redirects_clients() {
     let (one, two) = (server(&[(Cds, "a", "old")]).await, server(&[(Cds, "a", "new")]).await);
     let coming = |id: &str, servers: &[&Server]| {
         let mut config = client_config(servers, id);
@@ -157,7 +157,7 @@ async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() 
         config
     };
     // Another server has a generation that has not reached this one yet.
-    one.engine.elsewhere(Elsewhere { tag: 2, lasts: false });
+    one.engine.set_peer_generation(PeerGeneration { tag: 2, lag_persists: false });
     let (_client, mut comes, _task) = AdsClient::spawn(coming("comes", &[&one])).unwrap();
     until("it is connected", || one.engine.connected() == 1).await;
     let (client, mut fresh, _task) = AdsClient::spawn(client_config(&[&one, &two], "fresh")).unwrap();
@@ -174,7 +174,7 @@ async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() 
     assert_eq!(added(&update(&mut fresh).await), [("a", &b"newest"[..])]);
 
     // The lag persists: open streams are closed, and clients with resources are rejected.
-    one.engine.elsewhere(Elsewhere { tag: 3, lasts: true });
+    one.engine.set_peer_generation(PeerGeneration { tag: 3, lag_persists: true });
     assert_eq!(added(&update(&mut fresh).await), [("a", &b"new"[..])], "of the other server");
     let (_client, mut late, _task) = AdsClient::spawn(coming("late", &[&one])).unwrap();
     let refused = loop {
@@ -184,14 +184,14 @@ async fn a_server_that_is_behind_tells_nothing_older_and_sends_its_clients_on() 
     };
     assert!(refused.contains("this server has generation 2 and another has 3"), "{refused}");
     until("nobody is left", || one.engine.connected() == 0).await;
-    one.engine.elsewhere(Elsewhere { tag: 2, lasts: false });
+    one.engine.set_peer_generation(PeerGeneration { tag: 2, lag_persists: false });
     until("clients are accepted again", || one.engine.connected() == 2).await;
 }
 
 #[tokio::test]
-async fn who_holds_anything_is_told_nothing_until_the_server_knows_itself_current() {
+async fn resuming_client_gets_nothing_until_freshness_is_confirmed() {
     let one = server(&[(Cds, "a", "old"), (Cds, "removed", "since")]).await;
-    one.engine.vouch(Vouched::default());
+    one.engine.confirm_freshness(FreshnessBound::default());
     let holding = |content: &str, features: &[&str]| {
         let mut config = client_config(&[&one], content);
         config.known = [(Cds, [("a".to_owned(), version(content))].into())].into();
@@ -201,22 +201,26 @@ async fn who_holds_anything_is_told_nothing_until_the_server_knows_itself_curren
     let engine = one.engine.clone();
     tokio::spawn(async move {
         loop {
-            engine.doubted().await;
-            engine.vouch(Vouched { streams: engine.streams(), tag: 3 });
+            engine.freshness_requested().await;
+            engine.confirm_freshness(FreshnessBound { streams: engine.streams(), tag: 3 });
         }
     });
-    let is_sent_on = async |events: &mut mpsc::Receiver<ClientEvent>| {
+    let is_redirected = async |events: &mut mpsc::Receiver<ClientEvent>| {
         assert!(matches!(next(events).await, ClientEvent::Connected { .. }));
-        let said = next(events).await;
-        assert!(matches!(&said, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{said:?}");
+        let event = next(events).await;
+        assert!(matches!(&event, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{event:?}");
     };
     let (_client, mut careful, _task) = holding("own", &[tidegate_xds::REFUSES_OLDER]);
-    assert_eq!(update(&mut careful).await.tag, Some(1), "a client that compares generations is served without confirmation");
+    assert_eq!(
+        update(&mut careful).await.tag,
+        Some(1),
+        "a client that compares generations is served without confirmation"
+    );
     let (_client, mut same, _task) = holding("old", &[]);
     let (_client, mut other, _task) = holding("new", &[]);
-    is_sent_on(&mut other).await;
+    is_redirected(&mut other).await;
     one.engine.publish(snapshot(&[(Cds, "a", "between")]), 1).unwrap();
-    is_sent_on(&mut same).await;
+    is_redirected(&mut same).await;
     one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 3).unwrap();
     for events in [&mut same, &mut other] {
         assert_eq!(added(&update(events).await), [("a", &b"newest"[..])]);
@@ -239,7 +243,7 @@ async fn versions_seeded_from_disk_are_not_sent_again() {
 }
 
 #[tokio::test]
-async fn it_never_gives_up() {
+async fn client_retries_until_a_server_is_ready() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let dead = format!("http://{}", listener.local_addr().unwrap());
     drop(listener);
@@ -258,7 +262,7 @@ async fn it_never_gives_up() {
 }
 
 #[tokio::test]
-async fn a_server_that_hangs_is_left() {
+async fn client_fails_over_from_a_hung_server() {
     // This listener accepts connections and never responds.
     let hung = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = server(&[(Cds, "a", "ca")]).await;

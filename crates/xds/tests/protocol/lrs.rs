@@ -11,12 +11,12 @@ use envoy_types::pb::envoy::config::endpoint::v3::{
 use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
 use envoy_types::pb::envoy::service::load_stats::v3::{LoadStatsRequest, LoadStatsResponse};
 use tidegate_xds::client::{
-    ClientConfig, ClusterTotals, EndpointTotals, LoadReporter, LoadSource, MetricTotals, NodeIdentity, PlaceTotals,
+    ClientConfig, ClusterTotals, EndpointTotals, LoadReporter, LoadSource, LocalityTotals, MetricTotals, NodeIdentity,
 };
 use tidegate_xds::server::lrs::{
     ClusterLoad, EndpointLoad, LoadConfig, LoadObserver, LocalityLoad, METRICS_MAX, MetricLoad, service,
 };
-use tidegate_xds::server::{Admission, AdmitAll, Denied, NodeInfo, Variant};
+use tidegate_xds::server::{Admission, AdmissionError, AdmitAll, NodeInfo, Variant};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -26,46 +26,46 @@ use tonic::{Code, Status, Streaming};
 use crate::support::{SOON, variant};
 
 #[derive(Debug, PartialEq)]
-enum Told {
+enum LoadEvent {
     Opened(String),
     Reported(String, Vec<ClusterLoad>),
     Gone(String),
 }
 
-struct Tells(mpsc::UnboundedSender<Told>);
+struct ForwardingObserver(mpsc::UnboundedSender<LoadEvent>);
 
-impl LoadObserver for Tells {
+impl LoadObserver for ForwardingObserver {
     fn opened(&self, node: &Arc<NodeInfo>, _: u64) {
-        let _ = self.0.send(Told::Opened(node.id.clone()));
+        let _ = self.0.send(LoadEvent::Opened(node.id.clone()));
     }
     fn reported(&self, node: &Arc<NodeInfo>, _: u64, clusters: Vec<ClusterLoad>) {
-        let _ = self.0.send(Told::Reported(node.id.clone(), clusters));
+        let _ = self.0.send(LoadEvent::Reported(node.id.clone(), clusters));
     }
-    fn gone(&self, node: &Arc<NodeInfo>, _: u64) {
-        let _ = self.0.send(Told::Gone(node.id.clone()));
+    fn disconnected(&self, node: &Arc<NodeInfo>, _: u64) {
+        let _ = self.0.send(LoadEvent::Gone(node.id.clone()));
     }
 }
 
-struct Nobody;
+struct DenyAll;
 
-impl Admission for Nobody {
-    fn admit(&self, _: &NodeInfo) -> Result<Variant, Denied> {
-        Err(Denied::Permission("no such group".to_owned()))
+impl Admission for DenyAll {
+    fn admit(&self, _: &NodeInfo) -> Result<Variant, AdmissionError> {
+        Err(AdmissionError::Permission("no such group".to_owned()))
     }
 }
 
 async fn serve(
     admission: Arc<dyn Admission>,
     change: impl FnOnce(&mut LoadConfig),
-) -> (SocketAddr, mpsc::UnboundedReceiver<Told>) {
-    let (told, hears) = mpsc::unbounded_channel();
-    let mut config = LoadConfig::new(admission, Arc::new(Tells(told)));
+) -> (SocketAddr, mpsc::UnboundedReceiver<LoadEvent>) {
+    let (reported, events) = mpsc::unbounded_channel();
+    let mut config = LoadConfig::new(admission, Arc::new(ForwardingObserver(reported)));
     change(&mut config);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let server = tonic::transport::Server::builder().add_service(service(config));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-    (address, hears)
+    (address, events)
 }
 
 type Opened = (mpsc::Sender<LoadStatsRequest>, Result<Streaming<LoadStatsResponse>, Status>);
@@ -105,7 +105,7 @@ fn report(rows: Vec<UpstreamLocalityStats>) -> LoadStatsRequest {
     LoadStatsRequest { node: None, cluster_stats: vec![cluster] }
 }
 
-async fn hear(from: &mut mpsc::UnboundedReceiver<Told>) -> Told {
+async fn next_event(from: &mut mpsc::UnboundedReceiver<LoadEvent>) -> LoadEvent {
     timeout(SOON, from.recv()).await.expect("in time").expect("an event")
 }
 
@@ -121,14 +121,14 @@ async fn end(stream: &mut Streaming<LoadStatsResponse>) -> Code {
 
 #[tokio::test]
 async fn every_cluster_is_asked_for_and_priorities_are_summed() {
-    let (address, mut hears) = serve(Arc::new(AdmitAll(variant())), |c| c.interval = Duration::from_millis(250)).await;
+    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |c| c.interval = Duration::from_millis(250)).await;
     let (out, answer) = open(address, hello()).await;
     let mut answer = answer.unwrap();
-    let wish = timeout(SOON, answer.message()).await.unwrap().unwrap().unwrap();
-    let every = wish.load_reporting_interval.unwrap();
-    assert!(wish.send_all_clusters && wish.clusters.is_empty() && wish.report_endpoint_granularity);
+    let settings = timeout(SOON, answer.message()).await.unwrap().unwrap().unwrap();
+    let every = settings.load_reporting_interval.unwrap();
+    assert!(settings.send_all_clusters && settings.clusters.is_empty() && settings.report_endpoint_granularity);
     assert_eq!((every.seconds, every.nanos), (0, 250_000_000));
-    assert_eq!(hear(&mut hears).await, Told::Opened("edge-1".into()));
+    assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     out.send(report(vec![row("b", 1, 5, 1), row("a", 0, 1, 0), row("b", 0, 2, 3)])).await.unwrap();
     let of = |region: &str, issued, in_progress| LocalityLoad {
         region: region.into(),
@@ -142,17 +142,17 @@ async fn every_cluster_is_asked_for_and_priorities_are_summed() {
         dropped: 3,
         interval: Duration::from_millis(1500),
     };
-    assert_eq!(hear(&mut hears).await, Told::Reported("edge-1".into(), vec![cluster]));
+    assert_eq!(next_event(&mut events).await, LoadEvent::Reported("edge-1".into(), vec![cluster]));
     drop(out);
     assert_eq!(end(&mut answer).await, Code::Ok);
-    assert_eq!(hear(&mut hears).await, Told::Gone("edge-1".into()));
+    assert_eq!(next_event(&mut events).await, LoadEvent::Gone("edge-1".into()));
 }
 
 #[tokio::test]
 async fn metrics_are_summed_by_name_and_bounded() {
-    let (address, mut hears) = serve(Arc::new(AdmitAll(variant())), |_| ()).await;
+    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |_| ()).await;
     let (out, _answer) = open(address, hello()).await;
-    assert_eq!(hear(&mut hears).await, Told::Opened("edge-1".into()));
+    assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     let stat = |name: &str, finished, total| EndpointLoadMetricStats {
         metric_name: name.into(),
         num_requests_finished_with_metric: finished,
@@ -168,22 +168,22 @@ async fn metrics_are_summed_by_name_and_bounded() {
     ]))
     .await
     .unwrap();
-    let Told::Reported(_, clusters) = hear(&mut hears).await else { panic!("no report") };
+    let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
     let metrics = &clusters[0].localities[0].metrics;
     assert_eq!(metrics[0], MetricLoad { name: "ms".into(), finished: 3, total: 40.0 });
     assert_eq!(metrics.len(), METRICS_MAX, "the last and the long name are left out");
     // Invalid values are skipped, and a sum that overflows saturates.
     out.send(report(vec![with(0, vec![stat("ms", 1, f64::MAX), stat("ms", 1, f64::MAX)])])).await.unwrap();
-    let Told::Reported(_, clusters) = hear(&mut hears).await else { panic!("no report") };
+    let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
     let largest = MetricLoad { name: "ms".into(), finished: 2, total: f64::MAX };
     assert_eq!(clusters[0].localities[0].metrics, [largest]);
 }
 
 #[tokio::test]
-async fn endpoints_are_told_by_address_and_bounded() {
-    let (address, mut hears) = serve(Arc::new(AdmitAll(variant())), |c| c.limits.endpoints_max = 3).await;
+async fn endpoints_are_reported_by_address_and_bounded() {
+    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |c| c.limits.endpoints_max = 3).await;
     let (out, _answer) = open(address, hello()).await;
-    assert_eq!(hear(&mut hears).await, Told::Opened("edge-1".into()));
+    assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     let at = |host: &str, port: u32| {
         let port_specifier = Some(socket_address::PortSpecifier::PortValue(port));
         let socket = SocketAddress { address: host.into(), port_specifier, ..SocketAddress::default() };
@@ -201,20 +201,20 @@ async fn endpoints_are_told_by_address_and_bounded() {
     let second = vec![stat(at("::1", 80), 2, 2), stat(at("10.0.0.3", 70_000), 1, 0), stat(None, 1, 0)];
     let third = (1..9).map(|i| stat(at(&format!("10.0.1.{i}"), 80), 1, 0)).collect();
     out.send(report(vec![with("a", first), with("b", second), with("c", third)])).await.unwrap();
-    let Told::Reported(_, clusters) = hear(&mut hears).await else { panic!("no report") };
+    let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
     let of = |address: &str, issued, errors| EndpointLoad {
         address: address.parse().unwrap(),
         issued,
         errors,
         metrics: Vec::new(),
     };
-    let told: Vec<_> = clusters[0].localities.iter().map(|l| l.endpoints.clone()).collect();
-    assert_eq!(told, [vec![of("10.0.0.1:80", 5, 1)], vec![of("[::1]:80", 2, 2)], vec![of("10.0.1.1:80", 1, 0)]]);
+    let reported: Vec<_> = clusters[0].localities.iter().map(|l| l.endpoints.clone()).collect();
+    assert_eq!(reported, [vec![of("10.0.0.1:80", 5, 1)], vec![of("[::1]:80", 2, 2)], vec![of("10.0.1.1:80", 1, 0)]]);
 }
 
 /// The receiver gets each measurement from the sender exactly once.
 #[tokio::test]
-async fn a_measure_comes_whole_over_the_wire() {
+async fn metrics_arrive_exactly_once() {
     struct Timed(std::sync::Mutex<(u64, u64)>);
     impl LoadSource for Timed {
         fn totals(&self) -> Vec<ClusterTotals> {
@@ -224,12 +224,12 @@ async fn a_measure_comes_whole_over_the_wire() {
             let (issued, errors, successful) = (finished + 1, 1, finished);
             let endpoint = EndpointTotals { address, issued, errors, successful, metrics: metrics.clone() };
             let place =
-                PlaceTotals { region: "a".into(), metrics, endpoints: vec![endpoint], ..PlaceTotals::default() };
-            vec![ClusterTotals { cluster: "pay/eu".into(), places: vec![place], dropped: 0 }]
+                LocalityTotals { region: "a".into(), metrics, endpoints: vec![endpoint], ..LocalityTotals::default() };
+            vec![ClusterTotals { cluster: "pay/eu".into(), localities: vec![place], dropped: 0 }]
         }
     }
     let quick = |c: &mut LoadConfig| c.interval = Duration::from_millis(100);
-    let (address, mut hears) = serve(Arc::new(AdmitAll(variant())), quick).await;
+    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), quick).await;
     let timed = Arc::new(Timed(std::sync::Mutex::new((3, 60))));
     let (to, server) = tokio::sync::watch::channel(Some(format!("http://{address}")));
     let config = ClientConfig::new(vec![], NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
@@ -237,7 +237,7 @@ async fn a_measure_comes_whole_over_the_wire() {
     let (mut sums, mut single) = ((0, 0.0), (0, 0, 0.0));
     for expected in [(3, 60.0), (5, 860.0)] {
         while sums != expected {
-            let Told::Reported(_, clusters) = hear(&mut hears).await else { continue };
+            let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { continue };
             for of in clusters.iter().flat_map(|c| &c.localities).flat_map(|l| &l.endpoints) {
                 let took: f64 = of.metrics.iter().map(|m| m.total).sum();
                 single = (single.0 + of.issued, single.1 + of.errors, single.2 + took);
@@ -256,16 +256,16 @@ async fn a_measure_comes_whole_over_the_wire() {
 }
 
 #[tokio::test]
-async fn who_is_not_named_or_not_admitted_is_refused() {
-    let (address, mut hears) = serve(Arc::new(AdmitAll(variant())), |_| ()).await;
+async fn unnamed_or_denied_node_is_rejected() {
+    let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |_| ()).await;
     let (_out, refused) = open(address, report(vec![])).await;
     assert_eq!(refused.unwrap_err().code(), Code::InvalidArgument);
-    assert!(hears.try_recv().is_err());
-    let (address, mut hears) = serve(Arc::new(Nobody), |_| ()).await;
+    assert!(events.try_recv().is_err());
+    let (address, mut events) = serve(Arc::new(DenyAll), |_| ()).await;
     let (_out, refused) = open(address, hello()).await;
     let refused = refused.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::PermissionDenied, "no such group"));
-    assert!(hears.try_recv().is_err());
+    assert!(events.try_recv().is_err());
 }
 
 #[tokio::test]
@@ -324,15 +324,16 @@ struct Counts(std::sync::Mutex<(u64, u64)>);
 impl LoadSource for Counts {
     fn totals(&self) -> Vec<ClusterTotals> {
         let (issued, in_progress) = *self.0.lock().unwrap();
-        let place = PlaceTotals { region: "a".into(), zone: "1".into(), issued, in_progress, ..PlaceTotals::default() };
-        vec![ClusterTotals { cluster: "pay/eu".into(), places: vec![place], dropped: issued }]
+        let place =
+            LocalityTotals { region: "a".into(), zone: "1".into(), issued, in_progress, ..LocalityTotals::default() };
+        vec![ClusterTotals { cluster: "pay/eu".into(), localities: vec![place], dropped: issued }]
     }
 }
 
 /// (issued, in progress, dropped) of the next non-empty report.
-async fn next_counts(hears: &mut mpsc::UnboundedReceiver<Told>) -> (u64, u64, u64) {
+async fn next_counts(events: &mut mpsc::UnboundedReceiver<LoadEvent>) -> (u64, u64, u64) {
     loop {
-        if let Told::Reported(_, clusters) = hear(hears).await
+        if let LoadEvent::Reported(_, clusters) = next_event(events).await
             && let Some(of) = clusters.first()
         {
             assert!(of.interval > Duration::ZERO && of.localities.iter().all(|l| l.zone == "1"), "{of:?}");
@@ -345,9 +346,9 @@ async fn next_counts(hears: &mut mpsc::UnboundedReceiver<Told>) -> (u64, u64, u6
 #[tokio::test]
 async fn the_sender_follows_its_subscription_and_loses_no_count() {
     let quick = |c: &mut LoadConfig| c.interval = Duration::from_millis(100);
-    let (one, mut hears) = serve(Arc::new(AdmitAll(variant())), quick).await;
-    let (two, mut hears_two) = serve(Arc::new(AdmitAll(variant())), quick).await;
-    let (dead, _) = serve(Arc::new(Nobody), quick).await;
+    let (one, mut events) = serve(Arc::new(AdmitAll(variant())), quick).await;
+    let (two, mut events_two) = serve(Arc::new(AdmitAll(variant())), quick).await;
+    let (dead, _) = serve(Arc::new(DenyAll), quick).await;
     let counts = Arc::new(Counts::default());
     let address = |a: SocketAddr| Some(format!("http://{a}"));
     let (to, server) = tokio::sync::watch::channel(None);
@@ -356,19 +357,19 @@ async fn the_sender_follows_its_subscription_and_loses_no_count() {
     let task = LoadReporter::spawn(config, Arc::clone(&counts) as _, server).unwrap();
     *counts.0.lock().unwrap() = (5, 2);
     to.send_replace(address(one));
-    assert_eq!(hear(&mut hears).await, Told::Opened("edge-1".into()));
-    assert_eq!(next_counts(&mut hears).await, (5, 2, 5));
-    assert_eq!(next_counts(&mut hears).await, (0, 2, 0), "in-flight requests are reported again");
+    assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
+    assert_eq!(next_counts(&mut events).await, (5, 2, 5));
+    assert_eq!(next_counts(&mut events).await, (0, 2, 0), "in-flight requests are reported again");
     // When rejected, the reporter retries until its caller switches servers.
     to.send_replace(address(dead));
-    while hear(&mut hears).await != Told::Gone("edge-1".into()) {}
+    while next_event(&mut events).await != LoadEvent::Gone("edge-1".into()) {}
     *counts.0.lock().unwrap() = (9, 0);
     to.send_replace(address(two));
-    assert_eq!(hear(&mut hears_two).await, Told::Opened("edge-1".into()));
-    assert_eq!(next_counts(&mut hears_two).await, (4, 0, 4));
-    assert_eq!(next_counts(&mut hears_two).await, (0, 0, 0), "once: idle");
+    assert_eq!(next_event(&mut events_two).await, LoadEvent::Opened("edge-1".into()));
+    assert_eq!(next_counts(&mut events_two).await, (4, 0, 4));
+    assert_eq!(next_counts(&mut events_two).await, (0, 0, 0), "once: idle");
     to.send_replace(None);
-    while hear(&mut hears_two).await != Told::Gone("edge-1".into()) {}
+    while next_event(&mut events_two).await != LoadEvent::Gone("edge-1".into()) {}
     drop(to);
     timeout(SOON, task).await.expect("ends with its caller").unwrap();
 }

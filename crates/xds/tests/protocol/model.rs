@@ -9,7 +9,7 @@ use envoy_types::pb::google::rpc::Status as RpcStatus;
 use proptest::prelude::*;
 use prost::Message;
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{Limits, Published, StreamMachine};
+use tidegate_xds::server::{DeltaStreamState, Limits, Published};
 
 use crate::support::{request, snapshot, variant};
 
@@ -62,7 +62,7 @@ struct ClientType {
     /// The wildcard is new, so one empty response is allowed.
     unanswered: bool,
     /// Names that the server reported as missing.
-    told_missing: BTreeSet<String>,
+    reported_missing: BTreeSet<String>,
 }
 
 impl ClientType {
@@ -74,7 +74,7 @@ impl ClientType {
 struct Run {
     world: World,
     published: Arc<Published>,
-    machine: StreamMachine,
+    machine: DeltaStreamState,
     client: BTreeMap<TypeUrl, ClientType>,
     limits: Limits,
     now_ms: u64,
@@ -91,7 +91,7 @@ impl Run {
     fn new(limits: Limits) -> Self {
         let world = World::new();
         let published = publish(&world, 1);
-        let machine = StreamMachine::new(limits.clone(), variant(), Arc::clone(&published), 0).unwrap();
+        let machine = DeltaStreamState::new(limits.clone(), variant(), Arc::clone(&published), 0).unwrap();
         Self { world, published, machine, client: BTreeMap::new(), limits, now_ms: 0 }
     }
 
@@ -130,7 +130,7 @@ impl Run {
         let client = self.client.entry(type_url).or_default();
         client.started = true;
         for name in names {
-            client.told_missing.remove(*name);
+            client.reported_missing.remove(*name);
             if *name == "*" {
                 client.unanswered |= !client.wildcard;
                 client.wildcard = true;
@@ -177,12 +177,12 @@ impl Run {
 
     fn reconnect(&mut self) {
         let published = Arc::clone(&self.published);
-        self.machine = StreamMachine::new(self.limits.clone(), variant(), published, self.now_ms).unwrap();
+        self.machine = DeltaStreamState::new(self.limits.clone(), variant(), published, self.now_ms).unwrap();
         let types: Vec<TypeUrl> = self.client.keys().copied().collect();
         for type_url in types {
             let client = self.client.get_mut(&type_url).unwrap();
             (client.outstanding, client.started) = (None, client.wildcard || !client.names.is_empty());
-            client.told_missing.clear();
+            client.reported_missing.clear();
             client.unanswered = client.wildcard;
             if !client.started {
                 continue;
@@ -221,7 +221,7 @@ impl Run {
             // waiting for a timeout". For a wildcard without resources only an empty response can say so.
             assert!(!seen.is_empty() || client.unanswered, "an empty response");
             client.unanswered = false;
-            client.told_missing.extend(response.removed_resources.iter().cloned());
+            client.reported_missing.extend(response.removed_resources.iter().cloned());
             client.outstanding = Some(response);
         }
     }
@@ -257,7 +257,7 @@ impl Run {
                 let newest = Some((self.published.tag, self.published.seq));
                 assert_eq!(self.machine.synced(*type_url), newest, "{type_url} counts as acked");
                 for name in client.names.iter().filter(|n| !expected.contains_key(*n)) {
-                    assert!(client.told_missing.contains(name), "{name} was never reported missing");
+                    assert!(client.reported_missing.contains(name), "{name} was never reported missing");
                 }
             }
         }
@@ -289,7 +289,7 @@ fn a_removal_is_never_lost() {
 }
 
 #[test]
-fn a_refused_removal_is_not_taken_for_accepted() {
+fn nacked_removal_does_not_count_as_synced() {
     let mut run = Run::new(Limits::default());
     let there = |content| Step::Publish(vec![(TypeUrl::Eds, "c", content)]);
     run.step(Step::Subscribe(TypeUrl::Eds, vec!["*"]));

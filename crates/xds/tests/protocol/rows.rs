@@ -9,7 +9,7 @@ use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
 use tidegate_xds::TypeUrl::{Cds, Eds, Lds, Rds};
 use tidegate_xds::server::{
-    Admission, ChannelObserver, Denied, Event, Limits, NodeInfo, PublishError, Resource, Snapshot, Variant,
+    Admission, AdmissionError, ChannelObserver, Event, Limits, NodeInfo, PublishError, Resource, Snapshot, Variant,
 };
 use tonic::Code;
 
@@ -21,7 +21,7 @@ const AB: [Item<'static>; 4] = [(Cds, "a", "ca"), (Cds, "b", "cb"), (Eds, "a", "
 async fn row_01_and_16_wildcard_empty_or_star_gets_all_and_quiet_after_ack() {
     let server = server(&AB).await;
     for first in [request(Cds), subscribe(Cds, &["*"])] {
-        let mut raw = Raw::open(&server, "n", first).await;
+        let mut raw = RawStream::open(&server, "n", first).await;
         let all = raw.next_of(Cds).await;
         assert_eq!(names(&all), ["a", "b"]);
         raw.ack(&all).await;
@@ -32,21 +32,21 @@ async fn row_01_and_16_wildcard_empty_or_star_gets_all_and_quiet_after_ack() {
 #[tokio::test]
 async fn row_02_and_03_by_name_gets_exactly_that_and_nothing_of_others() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
     let a = raw.next_of(Eds).await;
     assert_eq!(names(&a), ["a"]);
     raw.ack(&a).await;
     server.engine.publish(snapshot(&[AB[0], AB[1], AB[2], (Eds, "b", "new")]), 2).unwrap();
     raw.quiet().await;
     // An empty first request is a wildcard for clusters and listeners only.
-    let mut nothing = Raw::open(&server, "m", request(Eds)).await;
+    let mut nothing = RawStream::open(&server, "m", request(Eds)).await;
     nothing.quiet().await;
 }
 
 #[tokio::test]
 async fn row_04_13_and_17_only_the_change_is_pushed_with_new_version_nonce_and_identifier() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
     let first = raw.next_of(Eds).await;
     assert_eq!(first.control_plane.as_ref().unwrap().identifier, "gate-1");
     assert_eq!(first.system_version_info, "1");
@@ -62,7 +62,7 @@ async fn row_04_13_and_17_only_the_change_is_pushed_with_new_version_nonce_and_i
 #[tokio::test]
 async fn row_05_and_25_nack_is_not_resent_hot_and_the_next_change_is() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
     let first = raw.next_of(Eds).await;
     raw.nack(&first, "bad weights").await;
     raw.quiet().await;
@@ -73,7 +73,7 @@ async fn row_05_and_25_nack_is_not_resent_hot_and_the_next_change_is() {
 #[tokio::test]
 async fn row_07_and_09_added_name_is_served_and_a_missing_one_blocks_nothing() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a", "nope"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "nope"])).await;
     let first = raw.next_of(Eds).await;
     assert_eq!((names(&first), &first.removed_resources[..]), (vec!["a"], &["nope".to_owned()][..]));
     raw.ack(&first).await;
@@ -85,17 +85,17 @@ async fn row_07_and_09_added_name_is_served_and_a_missing_one_blocks_nothing() {
 async fn row_08_and_21_resume_sends_only_the_difference() {
     let server = server(&AB).await;
     let versions = [("a", &*version("ea")), ("b", "of another time")];
-    let mut raw = Raw::open(&server, "n", with_versions(subscribe(Eds, &["a", "b"]), &versions)).await;
+    let mut raw = RawStream::open(&server, "n", with_versions(subscribe(Eds, &["a", "b"]), &versions)).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["b"]);
     let same = [("a", &*version("ea"))];
-    let mut raw = Raw::open(&server, "n", with_versions(subscribe(Eds, &["a"]), &same)).await;
+    let mut raw = RawStream::open(&server, "n", with_versions(subscribe(Eds, &["a"]), &same)).await;
     raw.quiet().await;
 }
 
 #[tokio::test]
 async fn row_10_and_20_unsubscribe_stops_pushes_and_is_no_wildcard() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Cds, &["a"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Cds, &["a"])).await;
     let first = raw.next_of(Cds).await;
     raw.ack(&first).await;
     raw.send(unsubscribe(Cds, &["a", "phantom"])).await;
@@ -109,7 +109,7 @@ async fn row_10_and_20_unsubscribe_stops_pushes_and_is_no_wildcard() {
 #[tokio::test]
 async fn row_11_star_then_a_leaves_the_wildcard() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Cds, &["*"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Cds, &["*"])).await;
     let all = raw.next_of(Cds).await;
     raw.ack(&all).await;
     let mut only_a = subscribe(Cds, &["a"]);
@@ -134,7 +134,7 @@ async fn row_12_unknown_type_does_not_kill_the_stream() {
     let server = server(&AB).await;
     let mut unknown = subscribe(Eds, &["x"]);
     unknown.type_url = "type.googleapis.com/no.such.Type".into();
-    let mut raw = Raw::open(&server, "n", unknown).await;
+    let mut raw = RawStream::open(&server, "n", unknown).await;
     raw.quiet().await;
     raw.send(subscribe(Eds, &["a"])).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["a"]);
@@ -144,7 +144,7 @@ async fn row_12_unknown_type_does_not_kill_the_stream() {
 async fn row_14_first_request_without_node_is_refused() {
     let server = server(&AB).await;
     for node in [None, Some(Node::default())] {
-        let mut raw = Raw::open_bare(&server).await.unwrap();
+        let mut raw = RawStream::open_bare(&server).await.unwrap();
         let mut first = request(Cds);
         first.node = node;
         raw.send(first).await;
@@ -155,7 +155,7 @@ async fn row_14_first_request_without_node_is_refused() {
 #[tokio::test]
 async fn row_15_node_only_once_and_never_another() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", request(Cds)).await;
+    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     let all = raw.next_of(Cds).await;
     raw.ack(&all).await;
     raw.send(subscribe(Eds, &["a"])).await;
@@ -169,7 +169,7 @@ async fn row_15_node_only_once_and_never_another() {
 #[tokio::test]
 async fn row_18_missing_name_is_answered_by_removed_resources() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["nope"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["nope"])).await;
     let response = raw.next_of(Eds).await;
     assert_eq!((response.resources.len(), &response.removed_resources[..]), (0, &["nope".to_owned()][..]));
     raw.ack(&response).await;
@@ -179,7 +179,7 @@ async fn row_18_missing_name_is_answered_by_removed_resources() {
 #[tokio::test]
 async fn row_19_resubscribe_is_resent_though_unchanged() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
     let first = raw.next_of(Eds).await;
     raw.ack(&first).await;
     raw.send(subscribe(Eds, &["a"])).await;
@@ -191,7 +191,7 @@ async fn row_19_resubscribe_is_resent_though_unchanged() {
 async fn row_22_initial_version_of_a_gone_resource_is_removed() {
     let server = server(&AB).await;
     let known = [("a", &*version("ca")), ("b", &*version("cb")), ("gone", "1")];
-    let mut raw = Raw::open(&server, "n", with_versions(request(Cds), &known)).await;
+    let mut raw = RawStream::open(&server, "n", with_versions(request(Cds), &known)).await;
     let response = raw.next_of(Cds).await;
     assert_eq!((response.resources.len(), &response.removed_resources[..]), (0, &["gone".to_owned()][..]));
 }
@@ -199,7 +199,7 @@ async fn row_22_initial_version_of_a_gone_resource_is_removed() {
 #[tokio::test]
 async fn row_23_subscription_with_a_stale_nonce_is_honoured() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
     let first = raw.next_of(Eds).await;
     raw.ack(&first).await;
     let mut stale = subscribe(Eds, &["b"]);
@@ -211,7 +211,7 @@ async fn row_23_subscription_with_a_stale_nonce_is_honoured() {
 #[tokio::test]
 async fn row_24_unsubscribed_name_under_a_wildcard_is_answered() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Cds, &["*", "a"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Cds, &["*", "a"])).await;
     let all = raw.next_of(Cds).await;
     raw.ack(&all).await;
     raw.send(unsubscribe(Cds, &["a"])).await;
@@ -221,7 +221,7 @@ async fn row_24_unsubscribed_name_under_a_wildcard_is_answered() {
 #[tokio::test]
 async fn row_27_and_28_removal_recreation_and_late_creation() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a", "late"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "late"])).await;
     let first = raw.next_of(Eds).await;
     raw.ack(&first).await;
     let began = Instant::now();
@@ -237,7 +237,7 @@ async fn row_27_and_28_removal_recreation_and_late_creation() {
 #[tokio::test]
 async fn row_29_endpoints_are_resent_when_their_cluster_changed() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", request(Cds)).await;
+    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     let clusters = raw.next_of(Cds).await;
     raw.ack(&clusters).await;
     raw.send(subscribe(Eds, &["a", "b"])).await;
@@ -251,8 +251,8 @@ async fn row_29_endpoints_are_resent_when_their_cluster_changed() {
 }
 
 /// A stream that has all four types of [`BASE`].
-async fn settled(server: &Server) -> Raw {
-    let mut raw = Raw::open(server, "n", request(Cds)).await;
+async fn settled(server: &Server) -> RawStream {
+    let mut raw = RawStream::open(server, "n", request(Cds)).await;
     raw.send(subscribe(Eds, &["a"])).await;
     raw.send(request(Lds)).await;
     raw.send(subscribe(Rds, &["r"])).await;
@@ -323,9 +323,9 @@ async fn row_31_route_to_a_refused_cluster_is_never_sent() {
 
 /// A client NACKs one of two assignments in a response. It may have stopped there, so the other is resent.
 #[tokio::test]
-async fn what_a_refusal_does_not_name_is_sent_again_alone() {
+async fn resources_not_named_in_a_nack_are_resent() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
     let first = raw.next_of(Eds).await;
     raw.ack(&first).await;
     server.engine.publish(snapshot(&[(Eds, "a", "good"), (Eds, "b", "bad")]), 2).unwrap();
@@ -340,9 +340,9 @@ async fn what_a_refusal_does_not_name_is_sent_again_alone() {
     let shown = server.engine.nodes()[0].types[0].nacked.as_ref().map(|n| n.message.clone());
     assert_eq!(shown.as_deref(), Some("assignment `b`: bad"), "ACKing the other resource does not clear the NACK");
     server.engine.publish(snapshot(&[(Eds, "a", "good"), (Eds, "b", "mended")]), 3).unwrap();
-    let mended = raw.next_of(Eds).await;
-    assert_eq!(names(&mended), ["b"]);
-    raw.ack(&mended).await;
+    let fixed = raw.next_of(Eds).await;
+    assert_eq!(names(&fixed), ["b"]);
+    raw.ack(&fixed).await;
     until("3 is acked by all", || server.engine.acked_by_all(3).acked == 1).await;
 }
 
@@ -351,7 +351,7 @@ async fn what_a_refusal_does_not_name_is_sent_again_alone() {
 async fn a_new_wildcard_is_answered_once_even_if_there_is_nothing() {
     let server = server(&[(Lds, "l", "l")]).await;
     for first in [request(Cds), subscribe(Cds, &["*"])] {
-        let mut raw = Raw::open(&server, "n", first).await;
+        let mut raw = RawStream::open(&server, "n", first).await;
         let nothing = raw.next_of(Cds).await;
         assert_eq!((nothing.resources.len(), nothing.removed_resources.len()), (0, 0));
         assert!(!nothing.nonce.is_empty());
@@ -367,12 +367,12 @@ async fn a_new_wildcard_is_answered_once_even_if_there_is_nothing() {
 
 /// The fleet shrinks while a client is disconnected. Removed resources that it held do not count as unknown names.
 #[tokio::test]
-async fn a_client_that_held_more_than_may_be_unknown_comes_back() {
+async fn removed_resources_do_not_count_towards_the_unknown_name_limit() {
     let limits = Limits { unknown_names_max: 50, ..Limits::default() };
     let server = server_with(limits, &AB).await;
     let many: Vec<String> = (0..200).map(|i| format!("n{i}")).collect();
     let held: Vec<(&str, &str)> = many.iter().map(|n| (n.as_str(), "1")).collect();
-    let mut raw = Raw::open(&server, "n", with_versions(request(Cds), &held)).await;
+    let mut raw = RawStream::open(&server, "n", with_versions(request(Cds), &held)).await;
     let mut by_name = with_versions(request(Eds), &held);
     by_name.resource_names_subscribe.clone_from(&many);
     raw.send(by_name).await;
@@ -391,16 +391,16 @@ async fn a_client_that_held_more_than_may_be_unknown_comes_back() {
 
 /// A stream takes a slot when it opens, and loses it if it sends no request.
 #[tokio::test]
-async fn a_stream_counts_before_it_speaks_and_not_for_long() {
+async fn silent_stream_holds_a_slot_until_it_times_out() {
     let limits = Limits { streams_max: 2, first_request_ms: 300, ..Limits::default() };
     let server = server_with(limits, &AB).await;
-    let mut silent = Raw::open_bare(&server).await.unwrap();
-    let mut speaks = Raw::open(&server, "n", request(Cds)).await;
+    let mut silent = RawStream::open_bare(&server).await.unwrap();
+    let mut speaks = RawStream::open(&server, "n", request(Cds)).await;
     let all = speaks.next().await;
-    assert_eq!(Raw::open_bare(&server).await.err().unwrap().code(), Code::ResourceExhausted);
+    assert_eq!(RawStream::open_bare(&server).await.err().unwrap().code(), Code::ResourceExhausted);
     assert_eq!(silent.end().await.code(), Code::DeadlineExceeded);
     speaks.ack(&all).await;
-    let mut next = Raw::open(&server, "m", request(Cds)).await;
+    let mut next = RawStream::open(&server, "m", request(Cds)).await;
     assert_eq!(names(&next.next().await), ["a", "b"]);
     speaks.quiet().await;
 }
@@ -408,8 +408,8 @@ async fn a_stream_counts_before_it_speaks_and_not_for_long() {
 #[tokio::test]
 async fn row_34_streams_of_one_node_are_independent() {
     let server = server(&AB).await;
-    let mut one = Raw::open(&server, "n", request(Cds)).await;
-    let mut two = Raw::open(&server, "n", request(Cds)).await;
+    let mut one = RawStream::open(&server, "n", request(Cds)).await;
+    let mut two = RawStream::open(&server, "n", request(Cds)).await;
     let (first, second) = (one.next().await, two.next().await);
     one.nack(&first, "no").await;
     two.ack(&second).await;
@@ -424,7 +424,7 @@ async fn row_34_streams_of_one_node_are_independent() {
 #[tokio::test]
 async fn row_38_changes_while_an_ack_is_outstanding_are_sent_once_in_their_latest_form() {
     let server = server(&AB).await;
-    let mut raw = Raw::open(&server, "n", subscribe(Eds, &["a"])).await;
+    let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
     let first = raw.next_of(Eds).await;
     for tag in 2..52 {
         server.engine.publish(snapshot(&[(Eds, "a", &format!("v{tag}"))]), tag).unwrap();
@@ -440,12 +440,12 @@ async fn row_38_changes_while_an_ack_is_outstanding_are_sent_once_in_their_lates
 #[tokio::test]
 async fn row_39_and_41_restart_or_another_replica_keeps_versions() {
     let one = server(&AB).await;
-    let mut raw = Raw::open(&one, "n", request(Cds)).await;
+    let mut raw = RawStream::open(&one, "n", request(Cds)).await;
     let all = raw.next_of(Cds).await;
     let versions: Vec<(&str, &str)> = all.resources.iter().map(|r| (&*r.name, &*r.version)).collect();
     drop(one);
     let two = server(&AB).await;
-    let mut raw = Raw::open(&two, "n", with_versions(request(Cds), &versions)).await;
+    let mut raw = RawStream::open(&two, "n", with_versions(request(Cds), &versions)).await;
     let nothing = raw.next_of(Cds).await;
     assert_eq!((nothing.resources.len(), nothing.removed_resources.len()), (0, 0));
     raw.ack(&nothing).await;
@@ -456,22 +456,22 @@ async fn row_39_and_41_restart_or_another_replica_keeps_versions() {
 #[tokio::test]
 async fn row_40_nothing_is_served_before_the_first_publication() {
     let server = serve(config()).await;
-    let refused = Raw::open_bare(&server).await.err().unwrap();
+    let refused = RawStream::open_bare(&server).await.err().unwrap();
     assert_eq!(refused.code(), Code::Unavailable);
     assert!(refused.message().contains("not ready"));
     assert_eq!(server.engine.publish(Snapshot::builder().build(), 1), Err(PublishError::Empty));
     server.engine.publish(snapshot(&AB), 5).unwrap();
     assert_eq!(server.engine.publish(snapshot(&AB), 4), Err(PublishError::Backwards { offered: 4, published: 5 }));
-    let mut raw = Raw::open(&server, "n", request(Cds)).await;
+    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     assert_eq!(raw.next().await.resources.len(), 2);
 }
 
 #[tokio::test]
-async fn row_42_and_43_answers_are_shown_told_and_cleared() {
+async fn row_42_and_43_nacks_are_shown_observed_and_cleared() {
     let (observer, mut events) = ChannelObserver::new(16);
     let server = serve(observed(observer)).await;
     server.engine.publish(snapshot(&AB), 7).unwrap();
-    let mut raw = Raw::open(&server, "n", request(Cds)).await;
+    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     let all = raw.next().await;
     raw.nack(&all, "cluster a: no such thing").await;
     assert!(matches!(events.recv().await, Some(Event::Connected(node, _)) if node.id == "n"));
@@ -487,8 +487,8 @@ async fn row_42_and_43_answers_are_shown_told_and_cleared() {
     assert_eq!(server.engine.acked_by_all(7).outstanding, ["n"]);
 
     server.engine.publish(snapshot(&[(Cds, "a", "mended"), AB[1]]), 8).unwrap();
-    let mended = raw.next().await;
-    raw.ack(&mended).await;
+    let fixed = raw.next().await;
+    raw.ack(&fixed).await;
     assert!(matches!(events.recv().await, Some(Event::Acked(ack)) if ack.tag == 8));
     until("8 is acked by all", || server.engine.acked_by_all(8).is_complete()).await;
     let status = server.engine.nodes()[0].types[0].clone();
@@ -498,7 +498,7 @@ async fn row_42_and_43_answers_are_shown_told_and_cleared() {
     server.engine.publish(snapshot(&[(Cds, "a", "mended"), AB[1], (Rds, "r", "x")]), 9).unwrap();
     until("9 is acked by all", || server.engine.acked_by_all(9).acked == 1).await;
     drop(raw);
-    assert!(matches!(events.recv().await, Some(Event::Gone(..))));
+    assert!(matches!(events.recv().await, Some(Event::Disconnected(..))));
     assert!(!server.engine.nodes()[0].connected);
     assert_eq!(server.engine.acked_by_all(9).acked, 0);
 }
@@ -510,7 +510,7 @@ async fn row_44_large_state_is_split_and_a_resource_too_large_is_refused() {
     let items: Vec<(String, String)> = (0..20).map(|i| (format!("c{i:02}"), format!("{i}{big}"))).collect();
     let items: Vec<Item<'_>> = items.iter().map(|(n, c)| (Cds, n.as_str(), c.as_str())).collect();
     let server = server_with(limits, &items).await;
-    let mut raw = Raw::open(&server, "n", request(Cds)).await;
+    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     let mut got = Vec::new();
     while got.len() < 20 {
         let part = raw.next().await;
@@ -530,11 +530,11 @@ async fn row_44_large_state_is_split_and_a_resource_too_large_is_refused() {
 struct ByCluster;
 
 impl Admission for ByCluster {
-    fn admit(&self, node: &NodeInfo) -> Result<Variant, Denied> {
+    fn admit(&self, node: &NodeInfo) -> Result<Variant, AdmissionError> {
         assert!(node.peer.address.unwrap().ip().is_loopback());
         match node.cluster.as_str() {
-            "stranger" => Err(Denied::Permission("not allowed".into())),
-            "nobody" => Err(Denied::Unauthenticated("who?".into())),
+            "stranger" => Err(AdmissionError::Permission("not allowed".into())),
+            "nobody" => Err(AdmissionError::Unauthenticated("who?".into())),
             cluster => Ok(Variant::new(cluster)),
         }
     }
@@ -551,7 +551,7 @@ async fn row_45_admission_decides_before_anything_is_sent() {
     }
     server.engine.publish(builder.build(), 1).unwrap();
     let open = async |cluster: &str| {
-        let mut raw = Raw::open_bare(&server).await.unwrap();
+        let mut raw = RawStream::open_bare(&server).await.unwrap();
         let mut first = request(Cds);
         first.node = Some(Node { id: "n".into(), cluster: cluster.into(), ..Node::default() });
         raw.send(first).await;
@@ -568,10 +568,10 @@ async fn row_45_admission_decides_before_anything_is_sent() {
 async fn row_46_a_flood_of_requests_ends_its_own_stream_only() {
     let limits = Limits { requests_burst: 50, requests_per_second: 10, ..Limits::default() };
     let server = server_with(limits, &AB).await;
-    let mut other = Raw::open(&server, "calm", subscribe(Eds, &["a"])).await;
+    let mut other = RawStream::open(&server, "calm", subscribe(Eds, &["a"])).await;
     let first = other.next().await;
     other.ack(&first).await;
-    let mut raw = Raw::open(&server, "flood", request(Cds)).await;
+    let mut raw = RawStream::open(&server, "flood", request(Cds)).await;
     for _ in 0..1000 {
         raw.send(subscribe(Eds, &["a"])).await;
     }
@@ -585,13 +585,13 @@ async fn row_48_shutdown_ends_streams_spread_and_refuses_new_ones() {
     let server = server(&AB).await;
     let mut raws = Vec::new();
     for n in 0..8 {
-        let mut raw = Raw::open(&server, &format!("n{n}"), request(Cds)).await;
+        let mut raw = RawStream::open(&server, &format!("n{n}"), request(Cds)).await;
         let all = raw.next().await;
         raw.ack(&all).await;
         raws.push(raw);
     }
     server.engine.shutdown(Duration::from_millis(800));
-    assert_eq!(Raw::open_bare(&server).await.err().unwrap().code(), Code::Unavailable);
+    assert_eq!(RawStream::open_bare(&server).await.err().unwrap().code(), Code::Unavailable);
     let began = Instant::now();
     let ends = raws.into_iter().map(|mut raw| {
         tokio::spawn(async move {
@@ -626,7 +626,7 @@ async fn row_50_hostile_input_is_refused() {
     no_type.type_url = String::new();
     cases.push(no_type);
     for case in cases {
-        let mut raw = Raw::open(&server, "n", case).await;
+        let mut raw = RawStream::open(&server, "n", case).await;
         let status = raw.end().await;
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     }
@@ -656,7 +656,7 @@ async fn row_50_bytes_that_are_no_request_are_refused() {
 }
 
 #[tokio::test]
-async fn state_of_the_world_is_answered_with_what_to_do() {
+async fn state_of_the_world_is_rejected_with_a_hint() {
     let server = server(&AB).await;
     let mut rpc = AggregatedDiscoveryServiceClient::connect(format!("http://{}", server.address)).await.unwrap();
     let requests = tokio_stream::iter([DiscoveryRequest::default()]);
@@ -668,8 +668,8 @@ async fn state_of_the_world_is_answered_with_what_to_do() {
 #[tokio::test]
 async fn row_37_a_client_that_does_not_read_holds_nothing_but_the_newest_publication() {
     let server = server(&AB).await;
-    let mut stuck = Raw::open(&server, "stuck", subscribe(Eds, &["a"])).await;
-    let mut reader = Raw::open(&server, "reader", subscribe(Eds, &["a"])).await;
+    let mut stuck = RawStream::open(&server, "stuck", subscribe(Eds, &["a"])).await;
+    let mut reader = RawStream::open(&server, "reader", subscribe(Eds, &["a"])).await;
     let first = reader.next().await;
     reader.ack(&first).await;
     // It ACKs blindly, so that only flow control stops the server; 100 publications of 256 KiB overflow its window.

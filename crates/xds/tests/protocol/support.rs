@@ -117,12 +117,12 @@ pub(crate) fn with_versions(mut request: DeltaDiscoveryRequest, versions: &[(&st
 }
 
 /// A stream that sends exactly the requests a test gives it.
-pub(crate) struct Raw {
+pub(crate) struct RawStream {
     requests: mpsc::Sender<DeltaDiscoveryRequest>,
     responses: Streaming<DeltaDiscoveryResponse>,
 }
 
-impl Raw {
+impl RawStream {
     pub(crate) async fn open_bare(server: &Server) -> Result<Self, Status> {
         let mut rpc = AggregatedDiscoveryServiceClient::connect(format!("http://{}", server.address))
             .await
@@ -166,11 +166,11 @@ impl Raw {
         self.send(ack).await;
     }
 
-    pub(crate) async fn nack(&mut self, response: &DeltaDiscoveryResponse, words: &str) {
+    pub(crate) async fn nack(&mut self, response: &DeltaDiscoveryResponse, message: &str) {
         let nack = DeltaDiscoveryRequest {
             type_url: response.type_url.clone(),
             response_nonce: response.nonce.clone(),
-            error_detail: Some(RpcStatus { code: 3, message: words.into(), ..RpcStatus::default() }),
+            error_detail: Some(RpcStatus { code: 3, message: message.into(), ..RpcStatus::default() }),
             ..DeltaDiscoveryRequest::default()
         };
         self.send(nack).await;

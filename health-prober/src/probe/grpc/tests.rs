@@ -1,11 +1,11 @@
 //! Probes of real gRPC servers on loopback.
 
 use crate::probe::tests::server_config;
-use crate::probe::{Ask, connectors, probe};
+use crate::probe::{ProbeRequest, connectors, probe};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tidegate_detector::gossip::shell::Clock;
-use tidegate_detector::probe::Ended;
+use tidegate_detector::probe::ProbeResult;
 use tidegate_domain::CheckKind;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -22,9 +22,9 @@ use tonic_health::server::health_reporter;
 /// Longer than any answer on loopback takes.
 const LONG: Duration = Duration::from_secs(20);
 
-fn ask(service: &str, tls: bool) -> Ask {
+fn grpc_request(service: &str, tls: bool) -> ProbeRequest {
     let kind = CheckKind::Grpc { service: service.to_owned(), tls, host: Some("grpc.example".to_owned()) };
-    Ask::new(&kind, "127.0.0.1", 80).expect("a valid request")
+    ProbeRequest::new(&kind, "127.0.0.1", 80).expect("a valid request")
 }
 
 async fn listener() -> (TcpListener, SocketAddr) {
@@ -33,29 +33,29 @@ async fn listener() -> (TcpListener, SocketAddr) {
     (listener, at)
 }
 
-async fn ended(ask: Ask, to: SocketAddr, limit: Duration) -> Ended {
+async fn ended(ask: ProbeRequest, to: SocketAddr, limit: Duration) -> ProbeResult {
     probe(ask, to, connectors().expect("connectors"), limit, Clock::start()).await.expect("asked").ended
 }
 
 #[tokio::test]
-async fn serving_is_well_and_every_other_word_is_not() {
+async fn only_serving_is_healthy() {
     let (listener, at) = listener().await;
     let (reporter, service) = health_reporter();
     reporter.set_service_status("a.Well", ServingStatus::Serving).await;
     reporter.set_service_status("a.Ill", ServingStatus::NotServing).await;
     reporter.set_service_status("a.Unknown", ServingStatus::Unknown).await;
     tokio::spawn(Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
-    for (service, word) in [
-        ("", Ended::Ok),
-        ("a.Well", Ended::Ok),
-        ("a.Ill", Ended::NotServing),
-        ("a.Unknown", Ended::NotServing),
-        ("a.Stranger", Ended::NotServing),
+    for (service, expected) in [
+        ("", ProbeResult::Ok),
+        ("a.Well", ProbeResult::Ok),
+        ("a.Ill", ProbeResult::NotServing),
+        ("a.Unknown", ProbeResult::NotServing),
+        ("a.Stranger", ProbeResult::NotServing),
     ] {
-        assert_eq!(ended(ask(service, false), at, LONG).await, word, "{service}");
+        assert_eq!(ended(grpc_request(service, false), at, LONG).await, expected, "{service}");
     }
     reporter.set_service_status("a.Ill", ServingStatus::Serving).await;
-    assert_eq!(ended(ask("a.Ill", false), at, LONG).await, Ended::Ok, "each probe makes a new request");
+    assert_eq!(ended(grpc_request("a.Ill", false), at, LONG).await, ProbeResult::Ok, "each probe makes a new request");
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn a_server_without_the_health_service_fails() {
     let (listener, at) = listener().await;
     let router = Server::builder().add_routes(tonic::service::Routes::default());
     tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
-    assert_eq!(ended(ask("", false), at, LONG).await, Ended::NotServing);
+    assert_eq!(ended(grpc_request("", false), at, LONG).await, ProbeResult::NotServing);
 }
 
 /// Speaks the protocol and never answers.
@@ -81,13 +81,13 @@ impl Health for Silent {
 }
 
 #[tokio::test]
-async fn no_answer_in_time_is_a_time_out_and_leaves_nothing_behind() {
+async fn timeout_leaks_no_tasks() {
     let limit = Duration::from_millis(200);
     // A server that accepts and stays silent, like a frozen process.
     let (frozen, at) = listener().await;
     let alive = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = alive();
-    assert_eq!(ended(ask("", false), at, limit).await, Ended::Timeout);
+    assert_eq!(ended(grpc_request("", false), at, limit).await, ProbeResult::Timeout);
     let gone = async {
         while alive() > before {
             tokio::task::yield_now().await;
@@ -99,26 +99,26 @@ async fn no_answer_in_time_is_a_time_out_and_leaves_nothing_behind() {
     let (listener, at) = listener().await;
     let server = Server::builder().add_service(HealthServer::new(Silent));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-    assert_eq!(ended(ask("", false), at, limit).await, Ended::Timeout);
+    assert_eq!(ended(grpc_request("", false), at, limit).await, ProbeResult::Timeout);
 }
 
 #[tokio::test]
-async fn a_refused_connection_is_told_as_such() {
+async fn refused_connection_is_reported() {
     let (listener, at) = listener().await;
     drop(listener);
-    assert_eq!(ended(ask("", false), at, LONG).await, Ended::Refused);
+    assert_eq!(ended(grpc_request("", false), at, LONG).await, ProbeResult::Refused);
 }
 
 #[tokio::test]
-async fn what_speaks_no_http2_fails() {
+async fn http1_server_fails() {
     let (listener, at) = listener().await;
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
         }
     });
-    assert_eq!(ended(ask("", false), at, LONG).await, Ended::Protocol);
-    assert_eq!(ended(ask("", true), at, LONG).await, Ended::Tls);
+    assert_eq!(ended(grpc_request("", false), at, LONG).await, ProbeResult::Protocol);
+    assert_eq!(ended(grpc_request("", true), at, LONG).await, ProbeResult::Tls);
 }
 
 /// Closing without an answer is a protocol error, not NOT_SERVING.
@@ -130,11 +130,11 @@ async fn a_connection_that_is_closed_fails() {
             drop::<TcpStream>(stream)
         }
     });
-    assert_eq!(ended(ask("", false), at, LONG).await, Ended::Protocol);
+    assert_eq!(ended(grpc_request("", false), at, LONG).await, ProbeResult::Protocol);
 }
 
 #[tokio::test]
-async fn over_tls_the_word_counts_and_the_certificate_does_not() {
+async fn tls_probe_checks_status_but_not_certificate() {
     let (listener, at) = listener().await;
     let mut config = server_config("elsewhere.example");
     config.alpn_protocols = vec![b"h2".to_vec()];
@@ -146,6 +146,6 @@ async fn over_tls_the_word_counts_and_the_certificate_does_not() {
     let (reporter, service) = health_reporter();
     reporter.set_service_status("a.Ill", ServingStatus::NotServing).await;
     tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
-    assert_eq!(ended(ask("", true), at, LONG).await, Ended::Ok);
-    assert_eq!(ended(ask("a.Ill", true), at, LONG).await, Ended::NotServing);
+    assert_eq!(ended(grpc_request("", true), at, LONG).await, ProbeResult::Ok);
+    assert_eq!(ended(grpc_request("a.Ill", true), at, LONG).await, ProbeResult::NotServing);
 }

@@ -16,7 +16,7 @@ const STEP_TIME: Duration = Duration::from_secs(2);
 pub(crate) async fn move_survives_kills_at_each_step(clusters: [&Cluster; 2]) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let etcd = Etcd::on_loopback(dir.path(), 1, None).await?;
-    let options = Options { etcd: Some(etcd.place("/kills").into()), workloads: &[SPEC], ..Options::default() };
+    let options = Options { etcd: Some(etcd.store_url("/kills").into()), workloads: &[SPEC], ..Options::default() };
     let mut fleet = Fleet::start(clusters, options).await?;
     let [source, receiver] = clusters.map(|cluster| cluster.existing(SPEC.name));
     let (workload, mut slow) = (fleet.workload(SPEC), deployment("api", 0));
@@ -60,7 +60,7 @@ pub(crate) async fn move_survives_kills_at_each_step(clusters: [&Cluster; 2]) ->
 async fn kill_all_at(fleet: &mut Fleet, step: &str, reached: impl Fn(&View) -> bool) -> Result<()> {
     fleet.workload(SPEC).until(&format!("{step} is reached"), &reached).await?;
     for cluster in [A, B] {
-        fleet.agents[cluster].kill_nine()?;
+        fleet.agents[cluster].sigkill()?;
         fleet.until_cluster(cluster, "agent_unreachable").await?;
         fleet.restart_agent(cluster)?;
     }
@@ -71,11 +71,11 @@ async fn kill_all_at(fleet: &mut Fleet, step: &str, reached: impl Fn(&View) -> b
 
     let (term, first_leads) = (fleet.status().await?.term, fleet.api == fleet.stand.api);
     let leader = if first_leads { &mut fleet.stand.server } else { &mut fleet.stand.others[0].process };
-    leader.kill_nine()?;
+    leader.sigkill()?;
     fleet.api = if first_leads { fleet.stand.others[0].api } else { fleet.stand.api };
     eventually(async || {
         let status = fleet.status().await?;
-        ensure!(status.term > term && status.driver.as_ref().is_some_and(|leader| leader.here), "{status:?}");
+        ensure!(status.term > term && status.leader.as_ref().is_some_and(|leader| leader.here), "{status:?}");
         Ok(())
     })
     .await?;

@@ -4,7 +4,7 @@ use super::workload::{PODS, REACTION_TIME, Spec, expect_no_failure, requests};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::fixture::{Cluster, POD_PORT, deployment, eventually, service};
 use anyhow::{Context, Result, ensure};
-use tidegate_e2e::{NO_ENVOY, left_out, process};
+use tidegate_e2e::{NO_ENVOY, process, skip};
 
 const WITH_WORKER: Spec = Spec {
     extra: "
@@ -58,10 +58,10 @@ pub(super) async fn drain_and_restore_move_pods_and_a_worker(fleet: &Fleet, clus
 
 pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Cluster; 2]) -> Result<()> {
     if process::envoy().is_none() {
-        return left_out(NO_ENVOY);
+        return skip(NO_ENVOY);
     }
     if !nix::unistd::geteuid().is_root() {
-        return left_out("fake pods answer HTTP only as root");
+        return skip("fake pods answer HTTP only as root");
     }
     let (spec, objects) = (Spec::named("direct"), [deployment("api", 0), service("api")]);
     let fleet = Fleet::start(clusters, Options { reach_pods: true, workloads: &[spec], ..Options::default() }).await?;

@@ -21,10 +21,10 @@ pub(crate) async fn restarted_server_keeps_the_addresses_of_an_absent_agent(clus
     workload.deploy(clusters[B]).await?;
     workload.until_no_problem().await?;
     let load = workload.load();
-    fleet.agents[A].kill_nine()?;
+    fleet.agents[A].sigkill()?;
     fleet.until_alarm(&["cluster a is unreachable", "check that the agent runs"]).await?;
 
-    fleet.stand.server.kill_nine()?;
+    fleet.stand.server.sigkill()?;
     fleet.stand.restart_server()?;
     fleet.until_cluster(B, "ok").await?;
     fleet.until_cluster(A, "agent_unreachable").await?;
@@ -57,7 +57,7 @@ pub(crate) async fn outage_sheds_by_priority(clusters: [&Cluster; 2]) -> Result<
     futures::try_join!(batch.until_no_problem(), urgent.until_no_problem())?;
 
     drop(sources);
-    fleet.agents[A].kill_nine()?;
+    fleet.agents[A].sigkill()?;
     let [batch, urgent] = specs.map(|spec| fleet.workload(spec));
     urgent.until_served_by(B).await?;
     batch.until("one pod serves a quarter", |view| view.has(B, 1) && view.shed_percent() == 75).await?;

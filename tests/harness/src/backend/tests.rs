@@ -30,13 +30,13 @@ async fn up(spec: &BackendSpec) -> SocketAddr {
     let running = spec.clone();
     tokio::spawn(async move { serve(running).await.expect("serve") });
     let control = spec.control.clone();
-    let ask = || async { order(&control, "erring off").await.ok() };
-    crate::process::until("the backend", std::time::Duration::from_secs(10), ask).await.expect("up");
+    let poll = || async { send_command(&control, "erring off").await.ok() };
+    crate::process::until("the backend", std::time::Duration::from_secs(10), poll).await.expect("up");
     address
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refuses_and_records_what_may_not_be_here() {
+async fn rejects_and_records_forbidden_classes() {
     crate::install_crypto();
     let dir = tempfile::tempdir().expect("dir");
     let spec = spec(dir.path(), 4);
@@ -44,13 +44,17 @@ async fn refuses_and_records_what_may_not_be_here() {
     let http = reqwest::Client::new();
     assert_eq!(get(&http, address, "/", "open", "a").await, 200);
     assert_eq!(get(&http, address, "/", "eu", "b").await, 421);
-    assert_eq!(get(&http, address, "/", "", "c").await, 421, "a request without a class is permitted only where every class is");
-    order(&spec.control, "erring on").await.expect("order");
+    assert_eq!(
+        get(&http, address, "/", "", "c").await,
+        421,
+        "a request without a class is permitted only where every class is"
+    );
+    send_command(&spec.control, "erring on").await.expect("order");
     assert_eq!(get(&http, address, "/", "open", "d").await, 503);
     let health = reqwest::get(format!("http://{address}/healthz")).await.expect("health").status().as_u16();
     assert_eq!(health, 503, "error mode returns 503 for health checks too");
-    order(&spec.control, "erring off").await.expect("order");
-    order(&spec.control, "health /elsewhere").await.expect("order");
+    send_command(&spec.control, "erring off").await.expect("order");
+    send_command(&spec.control, "health /elsewhere").await.expect("order");
     let health = reqwest::get(format!("http://{address}/healthz")).await.expect("health").status().as_u16();
     assert_eq!(health, 404);
     let lines: Vec<BackendLine> = read_lines(&spec.raw).expect("lines");
@@ -81,7 +85,7 @@ async fn queues_above_its_workers_and_refuses_above_the_queue() {
 }
 
 #[test]
-fn a_gray_place_fails_twelve_of_a_hundred_and_is_slow_for_one_in_twelve() {
+fn gray_mode_fails_12_percent_and_slows_one_in_twelve() {
     for start in [0_u64, 700] {
         assert_eq!((start..start + 100).filter(|n| fails_when_gray(*n)).count(), 12);
         assert_eq!((start..start + 300).filter(|n| is_slow_when_gray(*n)).count(), 25);
@@ -91,7 +95,7 @@ fn a_gray_place_fails_twelve_of_a_hundred_and_is_slow_for_one_in_twelve() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shallow_place_fails_data_and_not_its_health_path() {
+async fn shallow_mode_fails_data_but_passes_health_checks() {
     crate::install_crypto();
     let dir = tempfile::tempdir().expect("dir");
     let spec = spec(dir.path(), 4);
@@ -99,12 +103,12 @@ async fn a_shallow_place_fails_data_and_not_its_health_path() {
     let http = reqwest::Client::builder().no_proxy().build().expect("client");
     let health =
         || async { http.get(format!("http://{address}/healthz")).send().await.map_or(0, |a| a.status().as_u16()) };
-    for (word, expected) in [("shallow on", 503), ("shallow off", 200)] {
-        order(&spec.control, word).await.expect("order");
-        assert_eq!(get(&http, address, "/", "open", word).await, expected, "{word}");
-        assert_eq!(health().await, 200, "{word}");
+    for (command, expected) in [("shallow on", 503), ("shallow off", 200)] {
+        send_command(&spec.control, command).await.expect("order");
+        assert_eq!(get(&http, address, "/", "open", command).await, expected, "{command}");
+        assert_eq!(health().await, 200, "{command}");
     }
-    order(&spec.control, "gray on").await.expect("order");
+    send_command(&spec.control, "gray on").await.expect("order");
     let mut failed = 0;
     for n in 0..100 {
         failed += u64::from(get(&http, address, "/", "open", &format!("gray-{n}")).await == 500);

@@ -7,15 +7,15 @@ mod cluster;
 mod plot;
 mod stand;
 
-use super::{BenchOptions, Stolen, judge, load_average, read_targets, row, table, this_machine};
+use super::{BenchOptions, StealTime, check_targets, load_average, read_targets, row, table, this_machine};
 use crate::ledger::{Slot, home};
-use crate::network::{Joined, Network, Site};
+use crate::network::{Interconnect, Network, Site};
 use crate::relay::Delays;
 use crate::shape::{BenchJson, BenchRow};
 use crate::timeline::Timeline;
 use anyhow::{Context, ensure};
-use cluster::{Cluster, Cost};
-use stand::{Kind, Stand, last};
+use cluster::{GossipCluster, GossipOverhead};
+use stand::{GossipTestbed, MemberKind, last_octet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,87 +24,87 @@ const N: usize = 32;
 /// The first members are never killed, because the others rejoin through them.
 const SEEDS: usize = 2;
 /// Many times the detection time that either implementation is configured for.
-const SEEN_WITHIN: Duration = Duration::from_secs(90);
-const WHOLE_WITHIN: Duration = Duration::from_secs(120);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(90);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Duration of the overhead measurement, which starts once all updates have been fully gossiped.
-const COST_FOR: Duration = Duration::from_secs(60);
-const SETTLED: Duration = Duration::from_secs(20);
+const OVERHEAD_WINDOW: Duration = Duration::from_secs(60);
+const SETTLE_TIME: Duration = Duration::from_secs(20);
 /// Random seed for packet loss.
-const LOSSES: u64 = 7;
+const LOSS_SEED: u64 = 7;
 /// IP and UDP headers of a datagram, in bytes.
 const HEADERS: f64 = 28.0;
 
 /// Detection times for one kill, in ms.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Trial {
+struct DetectionSample {
     first: f64,
     all: f64,
 }
 
 /// All samples at one loss rate.
 #[derive(Debug, Default)]
-struct Trials {
-    loss_per_cent: u32,
-    ours: Vec<Trial>,
-    serf: Vec<Trial>,
+struct DetectionSamples {
+    loss_percent: u32,
+    ours: Vec<DetectionSample>,
+    serf: Vec<DetectionSample>,
 }
 
 /// Runs the benchmark and reports its rows. Returns true if every target was met.
 pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
     let timeline = Timeline::new(true);
     let targets = read_targets(&options.targets, "detection")?;
-    let (load, trials, stolen) = (load_average(), options.runs, Stolen::since_now());
-    ensure!(trials > 0, "--runs 0 measures nothing");
+    let (load, kills, stolen) = (load_average(), options.runs, StealTime::since_now());
+    ensure!(kills > 0, "--runs 0 measures nothing");
     let slot = Arc::new(Slot::take(&home())?);
-    let sites: Vec<Site> = (0..N).map(|i| (format!("n{i}"), vec![last(i)])).collect();
-    let joined = Joined::Relay { delays: Delays::default(), loss_bps: 0, seed: LOSSES };
+    let sites: Vec<Site> = (0..N).map(|i| (format!("n{i}"), vec![last_octet(i)])).collect();
+    let joined = Interconnect::Relay { delays: Delays::default(), loss_bps: 0, seed: LOSS_SEED };
     let (network, _) = Network::open(&slot, &sites, joined)?;
     for (site, lasts) in &sites {
-        network.give(site, lasts)?;
+        network.assign_addresses(site, lasts)?;
     }
     let machine = this_machine(load, network.name());
-    let stand = Stand::new(Arc::clone(&slot), network)?;
+    let testbed = GossipTestbed::new(Arc::clone(&slot), network)?;
     timeline.always(&format!(
         "{N} members, kill -9, datagrams lost by one relay for both; peer: {}; load {load} on {} cores, {} build\n  \
          ours: {}\n  peer: {}",
-        stand.peer,
+        testbed.peer,
         machine.cores,
         machine.profile,
-        stand.command(Kind::Ours, SEEDS).join(" "),
-        stand.command(Kind::Serf, SEEDS).join(" "),
+        testbed.command(MemberKind::Ours, SEEDS).join(" "),
+        testbed.command(MemberKind::Serf, SEEDS).join(" "),
     ));
-    let mut ours = Cluster::start(&stand, Kind::Ours).await?;
-    let mut serf = Cluster::start(&stand, Kind::Serf).await?;
+    let mut ours = GossipCluster::start(&testbed, MemberKind::Ours).await?;
+    let mut serf = GossipCluster::start(&testbed, MemberKind::Serf).await?;
     let mut all = Vec::new();
     let mut swim = None;
-    for (loss, count) in [(0, trials.div_ceil(3)), (5, trials), (10, trials)] {
-        stand.relay()?.set_loss(loss * 100);
+    for (loss, count) in [(0, kills.div_ceil(3)), (5, kills), (10, kills)] {
+        testbed.relay()?.set_loss(loss * 100);
         if loss == 5 {
-            whole(&stand, &mut [&mut ours, &mut serf]).await?;
-            swim = Some(ours.cost(&stand, (SETTLED, COST_FOR), Some(&serf)).await?);
+            wait_converged(&testbed, &mut [&mut ours, &mut serf]).await?;
+            swim = Some(ours.cost(&testbed, (SETTLE_TIME, OVERHEAD_WINDOW), Some(&serf)).await?);
         }
-        all.push(run(&stand, &mut ours, &mut serf, loss, count, &timeline).await?);
+        all.push(run(&testbed, &mut ours, &mut serf, loss, count, &timeline).await?);
     }
     let false_downs = (ours.false_downs, serf.false_downs);
-    serf.end().await;
-    ours.end().await;
+    serf.stop().await;
+    ours.stop().await;
     let swim = swim.context("the cost was not measured")?;
-    let reports = with_reports(&stand).await?;
-    let counts = stand.relay()?.counts();
+    let reports = with_reports(&testbed).await?;
+    let counts = testbed.relay()?.counts();
     timeline.always(&format!(
         "relay: {} packets, {} UDP, {} lost, {} unroutable, {} dropped on overflow",
-        counts.taken, counts.udp, counts.lost, counts.astray, counts.overflow
+        counts.taken, counts.udp, counts.lost, counts.unroutable, counts.overflow
     ));
-    timeline.always(&format!("CPU steal time during the run: {:.1} %", stolen.per_cent()));
+    timeline.always(&format!("CPU steal time during the run: {:.1} %", stolen.percent()));
     let false_downs = (false_downs.0 + reports.false_downs, false_downs.1);
-    let rows = judge(rows(&all, &swim, &reports, false_downs, &stand.peer), &targets);
+    let rows = check_targets(rows(&all, &swim, &reports, false_downs, &testbed.peer), &targets);
     let bench = BenchJson { bench: "detection".to_owned(), machine, rows };
     timeline.always(&table(&bench));
     if let Some(path) = &options.json {
         std::fs::write(path, serde_json::to_string_pretty(&bench)? + "\n")?;
     }
     if let Some(dir) = &options.plots {
-        plot::write(dir, &all, &swim, &reports, &stand.peer)?;
+        plot::write(dir, &all, &swim, &reports, &testbed.peer)?;
     }
     Ok(bench.rows.iter().all(|r| r.met != Some(false)))
 }
@@ -112,21 +112,21 @@ pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
 /// Alternates between killing a prober and a serf agent, so both see the same conditions. While one cluster is
 /// measured, the other's member rejoins.
 async fn run(
-    stand: &Stand,
-    ours: &mut Cluster,
-    serf: &mut Cluster,
+    testbed: &GossipTestbed,
+    ours: &mut GossipCluster,
+    serf: &mut GossipCluster,
     loss: u32,
     count: u32,
     timeline: &Timeline,
-) -> anyhow::Result<Trials> {
-    let mut trials = Trials { loss_per_cent: loss, ..Trials::default() };
+) -> anyhow::Result<DetectionSamples> {
+    let mut kills = DetectionSamples { loss_percent: loss, ..DetectionSamples::default() };
     for n in 0..count as usize {
-        whole(stand, &mut [ours, serf]).await?;
+        wait_converged(testbed, &mut [ours, serf]).await?;
         let victim = SEEDS + (n * 7 + loss as usize) % (N - SEEDS);
-        let ours_saw = kill(stand, ours, serf, victim).await?;
-        ours.again(stand, victim)?;
-        let serf_saw = kill(stand, serf, ours, victim).await?;
-        serf.again(stand, victim)?;
+        let ours_saw = kill(testbed, ours, serf, victim).await?;
+        ours.restart(testbed, victim)?;
+        let serf_saw = kill(testbed, serf, ours, victim).await?;
+        serf.restart(testbed, victim)?;
         timeline.always(&format!(
             "{loss} % loss, sample {}: detected by first · all: Tidegate {:.0} · {:.0} ms, serf {:.0} · {:.0} ms",
             n + 1,
@@ -135,56 +135,67 @@ async fn run(
             serf_saw.first,
             serf_saw.all
         ));
-        trials.ours.push(ours_saw);
-        trials.serf.push(serf_saw);
+        kills.ours.push(ours_saw);
+        kills.serf.push(serf_saw);
     }
-    whole(stand, &mut [ours, serf]).await?;
-    Ok(trials)
+    wait_converged(testbed, &mut [ours, serf]).await?;
+    Ok(kills)
 }
 
-async fn kill(stand: &Stand, of: &mut Cluster, other: &mut Cluster, victim: usize) -> anyhow::Result<Trial> {
+async fn kill(
+    testbed: &GossipTestbed,
+    of: &mut GossipCluster,
+    other: &mut GossipCluster,
+    victim: usize,
+) -> anyhow::Result<DetectionSample> {
     let killed = of.kill(victim).await?;
-    let deadline = tokio::time::Instant::now() + SEEN_WITHIN;
+    let deadline = tokio::time::Instant::now() + DETECTION_TIMEOUT;
     while of.seen_down(victim, killed).len() < N - 1 {
-        let said = tokio::time::timeout_at(deadline, stand.hear()).await;
-        let said = said.with_context(|| {
+        let event = tokio::time::timeout_at(deadline, testbed.next_event()).await;
+        let event = event.with_context(|| {
             format!("{:?}: seen down by {} of {}", of.kind, of.seen_down(victim, killed).len(), N - 1)
         })?;
-        of.take(&said);
-        other.take(&said);
+        of.record(&event);
+        other.record(&event);
     }
     let seen = of.seen_down(victim, killed);
     let ms = |at: Option<&u64>| at.map_or(f64::NAN, |at| at.saturating_sub(killed) as f64 / 1e6);
-    Ok(Trial { first: ms(seen.iter().min()), all: ms(seen.iter().max()) })
+    Ok(DetectionSample { first: ms(seen.iter().min()), all: ms(seen.iter().max()) })
 }
 
 /// Waits until, in each cluster, every live member knows all other live members.
-async fn whole(stand: &Stand, clusters: &mut [&mut Cluster]) -> anyhow::Result<()> {
-    let deadline = tokio::time::Instant::now() + WHOLE_WITHIN;
-    while clusters.iter().any(|c| !c.whole()) {
-        let said = tokio::time::timeout_at(deadline, stand.hear()).await;
-        let said = said.with_context(|| clusters.iter().map(|c| c.missing()).collect::<Vec<_>>().join("; "))?;
-        clusters.iter_mut().for_each(|c| c.take(&said));
+async fn wait_converged(testbed: &GossipTestbed, clusters: &mut [&mut GossipCluster]) -> anyhow::Result<()> {
+    let deadline = tokio::time::Instant::now() + CONVERGENCE_TIMEOUT;
+    while clusters.iter().any(|c| !c.is_converged()) {
+        let event = tokio::time::timeout_at(deadline, testbed.next_event()).await;
+        let event = event.with_context(|| clusters.iter().map(|c| c.missing()).collect::<Vec<_>>().join("; "))?;
+        clusters.iter_mut().for_each(|c| c.record(&event));
     }
     Ok(())
 }
 
 /// Measures the overhead again, with reports on 100 stable targets.
-async fn with_reports(stand: &Stand) -> anyhow::Result<Cost> {
-    stand.relay()?.set_loss(500);
-    let mut ours = Cluster::start(stand, Kind::OursReporting).await?;
-    whole(stand, &mut [&mut ours]).await?;
-    let cost = ours.cost(stand, (SETTLED, COST_FOR), None).await?;
-    ours.end().await;
+async fn with_reports(testbed: &GossipTestbed) -> anyhow::Result<GossipOverhead> {
+    testbed.relay()?.set_loss(500);
+    let mut ours = GossipCluster::start(testbed, MemberKind::OursReporting).await?;
+    wait_converged(testbed, &mut [&mut ours]).await?;
+    let cost = ours.cost(testbed, (SETTLE_TIME, OVERHEAD_WINDOW), None).await?;
+    ours.stop().await;
     Ok(cost)
 }
 
-fn rows(all: &[Trials], swim: &Cost, reports: &Cost, false_downs: (u64, u64), peer: &str) -> Vec<BenchRow> {
+fn rows(
+    all: &[DetectionSamples],
+    swim: &GossipOverhead,
+    reports: &GossipOverhead,
+    false_downs: (u64, u64),
+    peer: &str,
+) -> Vec<BenchRow> {
     let mut out = Vec::new();
-    for trials in all {
-        let loss = trials.loss_per_cent;
-        let of = |t: &[Trial], get: fn(&Trial) -> f64| t.iter().map(get).collect::<Vec<f64>>();
-        let (mine, theirs) = (of(&trials.ours, |t| t.all), of(&trials.serf, |t| t.all));
+    for kills in all {
+        let loss = kills.loss_percent;
+        let of = |t: &[DetectionSample], get: fn(&DetectionSample) -> f64| t.iter().map(get).collect::<Vec<f64>>();
+        let (mine, theirs) = (of(&kills.ours, |t| t.all), of(&kills.serf, |t| t.all));
         let p50 = |v: &[f64]| row(String::new(), v.to_vec(), "ms", None).p50.or(v.first().copied()).unwrap_or(f64::NAN);
         let against = |id: &str, value: f64, samples: &[f64], peer_value: f64| {
             let mut r = row(format!("loss_{loss}.{id}"), samples.to_vec(), "ms", Some(peer_value));
@@ -196,7 +207,7 @@ fn rows(all: &[Trials], swim: &Cost, reports: &Cost, false_downs: (u64, u64), pe
         let most =
             |v: &[f64]| row(String::new(), v.to_vec(), "ms", None).p99.or(v.first().copied()).unwrap_or(f64::NAN);
         out.push(against("all_see_ms.p99", most(&mine), &mine, most(&theirs)));
-        let (first, their_first) = (of(&trials.ours, |t| t.first), of(&trials.serf, |t| t.first));
+        let (first, their_first) = (of(&kills.ours, |t| t.first), of(&kills.serf, |t| t.first));
         out.push(against("first_sees_ms.p50", p50(&first), &first, p50(&their_first)));
         let mut ratio = row(format!("loss_{loss}.all_see_of_peer"), vec![p50(&mine) / p50(&theirs)], "x", None);
         ratio.samples = mine.len() as u64;
@@ -214,13 +225,13 @@ fn rows(all: &[Trials], swim: &Cost, reports: &Cost, false_downs: (u64, u64), pe
     out.push(per_node("swim.sealed_bytes_per_s", swim.sealed_rate(), "B/s"));
     out.push(per_node("swim.datagrams_per_s", swim.datagrams / swim.node_seconds, "/s"));
     // Steal time inflates apparent CPU use, for the peer as well.
-    let mut cpu = per_node("swim.cpu_percent_of_a_core", swim.cpu_per_cent(), "%");
-    let theirs = swim.peer_cpu_per_cent();
-    (cpu.peer, cpu.peer_value, cpu.ratio) = (Some(peer.to_owned()), Some(theirs), Some(swim.cpu_per_cent() / theirs));
+    let mut cpu = per_node("swim.cpu_percent_of_a_core", swim.cpu_percent(), "%");
+    let theirs = swim.peer_cpu_percent();
+    (cpu.peer, cpu.peer_value, cpu.ratio) = (Some(peer.to_owned()), Some(theirs), Some(swim.cpu_percent() / theirs));
     out.push(cpu);
     out.push(per_node("reports_100.bytes_per_s", reports.sealed_rate() - swim.sealed_rate(), "B/s"));
     out.push(per_node("with_reports_100.bytes_per_s", reports.sealed_rate(), "B/s"));
-    out.push(per_node("with_reports_100.cpu_percent_of_a_core", reports.cpu_per_cent(), "%"));
+    out.push(per_node("with_reports_100.cpu_percent_of_a_core", reports.cpu_percent(), "%"));
     out
 }
 
@@ -228,28 +239,36 @@ fn rows(all: &[Trials], swim: &Cost, reports: &Cost, false_downs: (u64, u64), pe
 mod tests {
     use super::*;
 
-    fn trials(loss_per_cent: u32, ours: &[f64], serf: &[f64]) -> Trials {
-        let of = |all: &[f64]| all.iter().map(|all| Trial { first: all / 2.0, all: *all }).collect();
-        Trials { loss_per_cent, ours: of(ours), serf: of(serf) }
+    fn samples_at(loss_percent: u32, ours: &[f64], serf: &[f64]) -> DetectionSamples {
+        let of = |all: &[f64]| all.iter().map(|all| DetectionSample { first: all / 2.0, all: *all }).collect();
+        DetectionSamples { loss_percent, ours: of(ours), serf: of(serf) }
     }
-    fn cost(sealed: f64, payload: f64) -> Cost {
-        Cost { node_seconds: 10.0, datagrams: 50.0, sealed, payload, cpu_s: 0.01, peer_cpu_s: 0.02, false_downs: 0 }
+    fn cost(sealed: f64, payload: f64) -> GossipOverhead {
+        GossipOverhead {
+            node_seconds: 10.0,
+            datagrams: 50.0,
+            sealed,
+            payload,
+            cpu_s: 0.01,
+            peer_cpu_s: 0.02,
+            false_downs: 0,
+        }
     }
 
     #[test]
-    fn rows_are_judged_by_the_shipped_targets() {
+    fn rows_are_checked_against_shipped_targets() {
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../benches/targets.toml");
         let targets = read_targets(&path, "detection").expect("targets");
-        let judged = |all: &[Trials], swim: &Cost, reports: &Cost, wrong: u64| {
-            let rows = judge(rows(all, swim, reports, (wrong, 0), "serf"), &targets);
+        let check = |all: &[DetectionSamples], swim: &GossipOverhead, reports: &GossipOverhead, wrong: u64| {
+            let rows = check_targets(rows(all, swim, reports, (wrong, 0), "serf"), &targets);
             let missed = rows.iter().filter(|r| r.met == Some(false)).map(|r| r.id.clone()).collect::<Vec<_>>();
             (missed, rows.iter().filter(|r| r.met == Some(true)).count())
         };
-        let good = [trials(5, &[3_000.0, 3_400.0], &[9_000.0; 2]), trials(10, &[3_100.0], &[9_000.0])];
+        let good = [samples_at(5, &[3_000.0, 3_400.0], &[9_000.0; 2]), samples_at(10, &[3_100.0], &[9_000.0])];
         let (swim, reports) = (cost(5_000.0, 2_000.0), cost(13_000.0, 9_000.0));
-        assert_eq!(judged(&good, &swim, &reports, 0), (Vec::new(), 11));
-        let slow = [trials(5, &[3_600.0, 5_600.0], &[7_000.0; 2])];
-        let missed = judged(&slow, &cost(6_000.0, 2_200.0), &cost(15_000.0, 9_000.0), 1).0;
+        assert_eq!(check(&good, &swim, &reports, 0), (Vec::new(), 11));
+        let slow = [samples_at(5, &[3_600.0, 5_600.0], &[7_000.0; 2])];
+        let missed = check(&slow, &cost(6_000.0, 2_200.0), &cost(15_000.0, 9_000.0), 1).0;
         let want = [
             "loss_5.all_see_ms.p50",
             "loss_5.all_see_ms.p99",

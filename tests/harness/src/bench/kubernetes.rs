@@ -4,7 +4,7 @@ mod endpoints;
 mod outage;
 mod setup;
 
-use super::{BenchOptions, Stage, load_average, this_machine};
+use super::{BenchOptions, BenchRunner, load_average, this_machine};
 use crate::shape::BenchRow;
 use anyhow::{Context, Result, ensure};
 use setup::Bench;
@@ -22,11 +22,11 @@ pub(super) const ROWS: [&str; 6] = [WARM, SCALE_WRITES, COLD, OVERHEAD, ENDPOINT
 /// Set in the process that runs inside the benchmark's network namespace.
 const ISOLATED: &str = "TIDEGATE_BENCH_ISOLATED";
 
-pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> Result<Vec<BenchRow>> {
+pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
     isolate()?;
     ensure!(options.runs > 0, "--runs must be at least 1");
-    stage.machine = Some(this_machine(load_average(), "loopback, in a network namespace"));
-    let bench = Bench::new(stage, options);
+    runner.machine = Some(this_machine(load_average(), "loopback, in a network namespace"));
+    let bench = Bench::new(runner, options);
     bench.note("The control planes, the agent and the proxies are real. Nodes, pods and gateways are fakes: a pod is");
     bench
         .note("ready as soon as it is bound. Declared demand sets the number of pods; the load that is sent is small.");

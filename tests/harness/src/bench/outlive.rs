@@ -1,104 +1,107 @@
 //! `bench outlive`: three servers and three etcd members, one of each per provider. Measures four kinds of outage of
 //! the leader's provider, a leader crash, a rolling upgrade, and 1,000 subscribers moving to another server.
 
-use super::{BenchOptions, Stage, per_cent, row, usual};
-use crate::cast::Options;
-use crate::shape::{BenchRow, Measures, Servers, StoryRow};
-use crate::stories::{DEAD_CLOUD, DEAD_DRIVER, Fault, ROLLING_UPGRADE, WAYS, dead_cloud, dead_driver, rolling_upgrade};
+use super::{BenchOptions, BenchRunner, default_options, percent, row};
+use crate::cast::DeploymentOptions;
+use crate::shape::{BenchRow, Measures, ScenarioRow, ServerMeasures};
+use crate::stories::{
+    DEAD_CLOUD, FailureMode, LEADER_KILLED, PROVIDER_FAILURE_MODES, ROLLING_UPGRADE, dead_cloud, leader_killed,
+    rolling_upgrade,
+};
 use crate::topology::ControlPlane;
 
 /// Number of synthetic subscribers in addition to the proxies.
 const SUBSCRIBERS: usize = 50;
 /// Number of subscribers that move.
-const MOVING: usize = 1_000;
+const MOVING_SUBSCRIBERS: usize = 1_000;
 
 /// Name of the part in which subscribers move.
 const MOVE: &str = "move-of-1000";
 
 /// Parts that can be run alone.
-pub(crate) const PARTS: [&str; 4] = [DEAD_CLOUD, DEAD_DRIVER, ROLLING_UPGRADE, MOVE];
+pub(crate) const PARTS: [&str; 4] = [DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE, MOVE];
 
 /// Failure mode for run `n` of the provider outage, and whether the etcd leader is in that provider. Modes rotate, and
 /// each includes the etcd leader every other time.
-fn death(ways: &[Fault], n: usize) -> (Fault, bool) {
-    let (round, place) = (n / ways.len(), n % ways.len());
-    (ways[place], (round + place).is_multiple_of(2))
+fn outage_for_run(modes: &[FailureMode], n: usize) -> (FailureMode, bool) {
+    let (round, place) = (n / modes.len(), n % modes.len());
+    (modes[place], (round + place).is_multiple_of(2))
 }
 
-pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> anyhow::Result<Vec<BenchRow>> {
+pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> anyhow::Result<Vec<BenchRow>> {
     let wanted = |part: &str| options.parts.is_empty() || options.parts.iter().any(|p| p == part);
     let servers = ControlPlane::EachProvider;
-    let several = Options { servers, hasty: true, rate: servers.rate(), ..usual() };
-    let cast = Options { subscribers: SUBSCRIBERS, ..several.clone() };
-    let crowd = Options { subscribers: MOVING, together: true, ..several };
-    let ways = options.way.map_or(WAYS.to_vec(), |way| vec![way]);
-    let deaths: Vec<(Fault, bool)> = (0..options.runs as usize).map(|n| death(&ways, n)).collect();
+    let several = DeploymentOptions { servers, fast_recovery: true, rate: servers.rate(), ..default_options() };
+    let base_options = DeploymentOptions { subscribers: SUBSCRIBERS, ..several.clone() };
+    let mass_move = DeploymentOptions { subscribers: MOVING_SUBSCRIBERS, same_first_server: true, ..several };
+    let modes = options.failure_mode.map_or(PROVIDER_FAILURE_MODES.to_vec(), |mode| vec![mode]);
+    let deaths: Vec<(FailureMode, bool)> = (0..options.runs as usize).map(|n| outage_for_run(&modes, n)).collect();
     let (mut rows, mut moves) = (Vec::new(), Vec::new());
-    for (i, deaths) in deaths.chunks(WAYS.len()).enumerate() {
-        let done = i * WAYS.len();
-        stage.timeline.always(&format!("runs {} to {} of {}", done + 1, done + deaths.len(), options.runs));
-        let mut stories = vec![rolling_upgrade(), dead_driver()];
-        stories.extend(deaths.iter().map(|(way, store_leads)| dead_cloud(*way, *store_leads)));
-        stories.retain(|story| wanted(story.name));
-        if !stories.is_empty() {
-            rows.extend(stage.play(&cast, &stories).await?);
+    for (i, deaths) in deaths.chunks(PROVIDER_FAILURE_MODES.len()).enumerate() {
+        let done = i * PROVIDER_FAILURE_MODES.len();
+        runner.timeline.always(&format!("runs {} to {} of {}", done + 1, done + deaths.len(), options.runs));
+        let mut scenarios = vec![rolling_upgrade(), leader_killed()];
+        scenarios.extend(deaths.iter().map(|(mode, store_leads)| dead_cloud(*mode, *store_leads)));
+        scenarios.retain(|scenario| wanted(scenario.name));
+        if !scenarios.is_empty() {
+            rows.extend(runner.run_once(&base_options, &scenarios).await?);
         }
         if wanted(MOVE) {
-            moves.extend(stage.play(&crowd, &[dead_driver()]).await?);
+            moves.extend(runner.run_once(&mass_move, &[leader_killed()]).await?);
         }
     }
-    let both_ways = moves.iter().filter_map(|story| story.measures.servers.as_ref()?.moved_bytes).max();
+    let both_ways = moves.iter().filter_map(|scenario| scenario.measures.servers.as_ref()?.moved_bytes).max();
     if let Some(bytes) = both_ways.filter(|bytes| *bytes > 1_000_000) {
         let gated = "the target only covers what the servers send";
-        stage.timeline.always(&format!("{MOVE}: both directions together are over 1 MB, {bytes} bytes; {gated}"));
+        runner.timeline.always(&format!("{MOVE}: both directions together are over 1 MB, {bytes} bytes; {gated}"));
     }
     let mut out = rows_of(&rows, &moves);
     out.retain(|row| row.id.split_once('.').is_some_and(|(part, _)| wanted(part)));
     Ok(out)
 }
 
-fn rows_of(rows: &[StoryRow], moves: &[StoryRow]) -> Vec<BenchRow> {
+fn rows_of(rows: &[ScenarioRow], moves: &[ScenarioRow]) -> Vec<BenchRow> {
     let of = |name: &str| rows.iter().filter(|r| r.name == name).map(|r| &r.measures).collect::<Vec<_>>();
-    let (dead, killed, renewed) = (of(DEAD_CLOUD), of(DEAD_DRIVER), of(ROLLING_UPGRADE));
+    let (dead, killed, upgraded) = (of(DEAD_CLOUD), of(LEADER_KILLED), of(ROLLING_UPGRADE));
     let moved: Vec<&Measures> = moves.iter().map(|r| &r.measures).collect();
     let acked = |m: &Measures| m.fault_to_all_acked_ms;
-    let mut out = vec![most(DEAD_CLOUD, "fault_to_all_acked_ms", "ms", &dead, acked)];
+    let mut out = vec![max_row(DEAD_CLOUD, "fault_to_all_acked_ms", "ms", &dead, acked)];
     let mut median = out[0].clone();
     median.id = format!("{DEAD_CLOUD}.fault_to_all_acked_ms.p50");
     median.value = median.p50.unwrap_or(median.value);
     out.push(median);
-    for way in WAYS.map(Fault::word) {
-        let died = |m: &&Measures| m.servers.as_ref().and_then(|s| s.way.as_deref()) == Some(way);
+    for mode in PROVIDER_FAILURE_MODES.map(FailureMode::name) {
+        let died = |m: &&Measures| m.servers.as_ref().and_then(|s| s.way.as_deref()) == Some(mode);
         let dead: Vec<&Measures> = dead.iter().copied().filter(died).collect();
         if dead.is_empty() {
             continue;
         }
-        out.push(most(&format!("{DEAD_CLOUD}.{way}"), "fault_to_all_acked_ms", "ms", &dead, acked));
+        out.push(max_row(&format!("{DEAD_CLOUD}.{mode}"), "fault_to_all_acked_ms", "ms", &dead, acked));
     }
     let takeover = |m: &Measures| m.servers.as_ref()?.takeover_ms;
     let failed = |m: &Measures| i64::try_from(m.failed_get + m.failed_post + m.failed_in_flight).ok();
-    let count = |get: fn(&Servers) -> Option<u64>| {
+    let count = |get: fn(&ServerMeasures) -> Option<u64>| {
         move |m: &Measures| m.servers.as_ref().and_then(get).and_then(|n| i64::try_from(n).ok())
     };
     // The run counts only if all subscribers started on the killed server.
-    let all_moved = |m: &Measures| m.servers.clone().filter(|s| s.moved >= MOVING as u64);
+    let all_moved = |m: &Measures| m.servers.clone().filter(|s| s.moved >= MOVING_SUBSCRIBERS as u64);
     let changed = count(|s| Some(s.changed_resources));
     out.extend([
-        most(DEAD_CLOUD, "takeover_ms", "ms", &dead, takeover),
-        most(DEAD_CLOUD, "fault_to_verdict_ms", "ms", &dead, |m| m.fault_to_verdict_ms),
-        most(DEAD_CLOUD, "failed", "requests", &dead, failed),
+        max_row(DEAD_CLOUD, "takeover_ms", "ms", &dead, takeover),
+        max_row(DEAD_CLOUD, "fault_to_verdict_ms", "ms", &dead, |m| m.fault_to_verdict_ms),
+        max_row(DEAD_CLOUD, "failed", "requests", &dead, failed),
         share("spared_share", &dead, |m| (10_000 - m.servers.as_ref().map_or(0, |s| s.dead_share_bps), 10_000)),
         share("failed_share", &dead, |m| (m.failed_10s, m.requests_10s)),
         share("failed_get_share", &dead, |m| (m.failed_get_10s, m.get_10s)),
-        most(DEAD_DRIVER, "takeover_ms", "ms", &killed, takeover),
-        most(DEAD_DRIVER, "failed", "requests", &killed, failed),
-        most(DEAD_DRIVER, "changed_resources", "resources", &killed, changed),
-        most(ROLLING_UPGRADE, "failed", "requests", &renewed, failed),
-        most(ROLLING_UPGRADE, "changed_resources", "resources", &renewed, changed),
-        most(MOVE, "all_served_ms", "ms", &moved, |m| all_moved(m)?.moved_ms),
-        most(MOVE, "bytes", "bytes", &moved, |m| i64::try_from(all_moved(m)?.moved_bytes?).ok()),
-        most(MOVE, "bytes_from_servers", "bytes", &moved, count(|s| s.moved_bytes_from_servers)),
-        most(
+        max_row(LEADER_KILLED, "takeover_ms", "ms", &killed, takeover),
+        max_row(LEADER_KILLED, "failed", "requests", &killed, failed),
+        max_row(LEADER_KILLED, "changed_resources", "resources", &killed, changed),
+        max_row(ROLLING_UPGRADE, "failed", "requests", &upgraded, failed),
+        max_row(ROLLING_UPGRADE, "changed_resources", "resources", &upgraded, changed),
+        max_row(MOVE, "all_served_ms", "ms", &moved, |m| all_moved(m)?.moved_ms),
+        max_row(MOVE, "bytes", "bytes", &moved, |m| i64::try_from(all_moved(m)?.moved_bytes?).ok()),
+        max_row(MOVE, "bytes_from_servers", "bytes", &moved, count(|s| s.moved_bytes_from_servers)),
+        max_row(
             MOVE,
             "bytes_to_servers",
             "bytes",
@@ -110,13 +113,13 @@ fn rows_of(rows: &[StoryRow], moves: &[StoryRow]) -> Vec<BenchRow> {
 }
 
 /// Maximum over all runs. A missing value counts as infinite.
-fn most(of: &str, what: &str, unit: &str, all: &[&Measures], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
+fn max_row(of: &str, what: &str, unit: &str, all: &[&Measures], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
     let samples = all.iter().map(|m| get(m).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
     row(format!("{of}.{what}.max"), samples, unit, None)
 }
 
 fn share(what: &str, dead: &[&Measures], get: impl Fn(&Measures) -> (u64, u64)) -> BenchRow {
-    let samples = dead.iter().map(|m| get(m)).map(|(failed, all)| per_cent(failed, all));
+    let samples = dead.iter().map(|m| get(m)).map(|(failed, all)| percent(failed, all));
     row(format!("{DEAD_CLOUD}.{what}.max"), samples.collect(), "%", None)
 }
 
@@ -126,35 +129,39 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn a_cloud_dies_in_each_way_with_and_without_the_leader() {
-        let mut all: BTreeMap<(Fault, bool), u32> = BTreeMap::new();
-        (0..20).for_each(|n| *all.entry(death(&WAYS, n)).or_default() += 1);
+    fn outages_cover_each_mode_with_and_without_etcd_leader() {
+        let mut all: BTreeMap<(FailureMode, bool), u32> = BTreeMap::new();
+        (0..20).for_each(|n| *all.entry(outage_for_run(&PROVIDER_FAILURE_MODES, n)).or_default() += 1);
         assert_eq!(all.len(), 8);
         assert!(all.values().all(|n| (2..=3).contains(n)), "{all:?}");
         assert_eq!(all.iter().filter(|((_, leads), _)| *leads).map(|(_, n)| n).sum::<u32>(), 10);
-        let alone = [0, 1, 2].map(|n| death(&[Fault::Hung], n));
-        assert_eq!(alone, [true, false, true].map(|leads| (Fault::Hung, leads)));
+        let alone = [0, 1, 2].map(|n| outage_for_run(&[FailureMode::Hung], n));
+        assert_eq!(alone, [true, false, true].map(|leads| (FailureMode::Hung, leads)));
     }
     #[test]
-    fn a_run_in_which_nobody_took_over_meets_no_target() {
-        let story = |name: &str, acked, takeover_ms| StoryRow {
+    fn run_without_takeover_misses_targets() {
+        let scenario = |name: &str, acked, takeover_ms| ScenarioRow {
             name: name.to_owned(),
             measures: Measures {
                 fault_to_all_acked_ms: acked,
-                servers: Some(Servers { way: Some("hung".to_owned()), takeover_ms, ..Servers::default() }),
+                servers: Some(ServerMeasures {
+                    way: Some("hung".to_owned()),
+                    takeover_ms,
+                    ..ServerMeasures::default()
+                }),
                 ..Measures::default()
             },
-            anchor: None,
+            baseline: None,
             skipped: None,
-            broken: Vec::new(),
+            violations: Vec::new(),
         };
-        let rows = [story(DEAD_CLOUD, Some(3_000), Some(2_000)), story(DEAD_CLOUD, Some(5_000), Some(2_500))];
+        let rows = [scenario(DEAD_CLOUD, Some(3_000), Some(2_000)), scenario(DEAD_CLOUD, Some(5_000), Some(2_500))];
         let found = rows_of(&rows, &[]);
         let value = |id: &str| found.iter().find(|r| r.id == id).map(|r| r.value);
         assert_eq!(value("server-in-dead-cloud.fault_to_all_acked_ms.max"), Some(5_000.0));
         assert_eq!(value("server-in-dead-cloud.fault_to_all_acked_ms.p50"), Some(3_000.0));
         assert_eq!(value("server-in-dead-cloud.hung.fault_to_all_acked_ms.max"), Some(5_000.0));
-        let none = rows_of(&[story(DEAD_DRIVER, None, None)], &[]);
+        let none = rows_of(&[scenario(LEADER_KILLED, None, None)], &[]);
         assert!(none.iter().any(|r| r.id == "driver-killed.takeover_ms.max" && r.value > 1e9));
     }
 }

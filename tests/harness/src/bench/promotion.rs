@@ -5,12 +5,12 @@
 
 mod rivals;
 
-use super::{BenchOptions, Stage, load_average, row, this_machine};
-use crate::databases::{Cell, Evidence, Ground, MACHINE, Plan, app, postgres};
+use super::{BenchOptions, BenchRunner, load_average, row, this_machine};
+use crate::databases::{ALL_PROCESSES, DatabaseTestbed, TestDatabase, TestDatabaseSpec, WriteEvidence, app, postgres};
 use crate::shape::BenchRow;
 use crate::timeline::Timeline;
 use anyhow::{Context, Result, ensure};
-use rivals::{Hiccup, Outage, PEER_PATIENCE, Rivals, Side};
+use rivals::{Disruption, Outage, PEER_TIMEOUT, PatroniComparison, Side};
 use std::time::{Duration, Instant};
 
 /// Parts that can be run alone.
@@ -39,36 +39,43 @@ const PEER_EVERY: u32 = 7;
 const PEER: &str = "Patroni 4.1.5";
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) async fn measured(stage: &mut Stage, options: &BenchOptions) -> Result<Vec<BenchRow>> {
+pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
     ensure!(options.runs > 0, "--runs must be at least 1");
     let wanted = |part: &str| options.parts.is_empty() || options.parts.iter().any(|p| p == part);
     let parts: String = options.parts.iter().map(|part| format!(" --part {part}")).collect();
-    stage.timeline.always(&format!(
+    runner.timeline.always(&format!(
         "cargo xtask bench promotion --runs {}{parts}\n\
          peer: {PEER}; ttl 20, loop_wait 1, retry_timeout 3, failsafe_mode, quorum commit; ratio = ours / peer",
         options.runs
     ));
-    let mut bench = Bench { timeline: &stage.timeline, runs: options.runs, rows: Vec::new() };
+    let mut bench = Bench { timeline: &runner.timeline, runs: options.runs, rows: Vec::new() };
     let (load, mut network) = (load_average(), "loopback");
     if wanted("gate") {
         bench.gate().await?;
     }
     if wanted("asynchronous") {
-        let mut cell = Cell::start(Ground::on_loopback()?, &Plan { writes_wait_for: 0, ..Plan::default() }).await?;
-        bench.asynchronous(&mut cell).await.with_context(|| cell.words())?;
+        let mut db = TestDatabase::start(
+            DatabaseTestbed::on_loopback()?,
+            &TestDatabaseSpec { writes_wait_for: 0, ..TestDatabaseSpec::default() },
+        )
+        .await?;
+        bench.asynchronous(&mut db).await.with_context(|| db.logs())?;
     }
     if OUTAGES.iter().any(|(part, ..)| wanted(part)) || wanted("pauses") || wanted("store-dead") {
-        let ground = Ground::apart()?;
-        ensure!(ground.can_cut() || !wanted("black-holed"), "`black-holed` needs root: select other parts with --part");
-        network = ground.network.name();
-        let mut rivals = Rivals::start(ground).await?;
+        let testbed = DatabaseTestbed::with_namespaces()?;
+        ensure!(
+            testbed.can_cut() || !wanted("black-holed"),
+            "`black-holed` needs root: select other parts with --part"
+        );
+        network = testbed.network.name();
+        let mut comparison = PatroniComparison::start(testbed).await?;
         // Still report the rows measured so far.
-        if let Err(error) = bench.side_by_side(&mut rivals, wanted).await {
-            stage.timeline.always(&format!("{}benchmark aborted: {error:#}", rivals.words()));
-            stage.held = false;
+        if let Err(error) = bench.side_by_side(&mut comparison, wanted).await {
+            runner.timeline.always(&format!("{}benchmark aborted: {error:#}", comparison.logs()));
+            runner.invariants_held = false;
         }
     }
-    stage.machine = Some(this_machine(load, network));
+    runner.machine = Some(this_machine(load, network));
     Ok(bench.rows)
 }
 
@@ -79,67 +86,76 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    async fn side_by_side(&mut self, rivals: &mut Rivals, wanted: impl Fn(&str) -> bool) -> Result<()> {
+    async fn side_by_side(&mut self, comparison: &mut PatroniComparison, wanted: impl Fn(&str) -> bool) -> Result<()> {
         for (part, outage, share) in OUTAGES.into_iter().filter(|(part, ..)| wanted(part)) {
-            self.outages(rivals, part, outage, self.runs.div_ceil(share)).await?;
+            self.outages(comparison, part, outage, self.runs.div_ceil(share)).await?;
         }
         if wanted("store-dead") {
-            for (what, struck) in [("all_reachable", false), ("one_struck", true)] {
-                let failed = rivals.store_dead(30 * SECOND, struck).await?;
+            for (what, evicted) in [("all_reachable", false), ("one_struck", true)] {
+                let failed = comparison.store_dead(30 * SECOND, evicted).await?;
                 self.timeline.always(&format!("store-dead, {what}: {failed} writes failed"));
                 self.sum(&format!("store-dead.{what}.failed_writes"), "writes", &[failed as f64]);
             }
         }
         // Read before the pauses: a statement in flight while a whole instance is suspended may commit late.
-        let late = rivals.late_commits;
+        let late = comparison.late_commits;
         if wanted("pauses") {
-            self.pauses(rivals).await?;
-            self.sum("pauses.commits_on_waking", "commits", &[rivals.late_commits.saturating_sub(late) as f64]);
+            self.pauses(comparison).await?;
+            self.sum("pauses.commits_on_waking", "commits", &[comparison.late_commits.saturating_sub(late) as f64]);
         }
         self.sum("synchronous.commits_after_lease", "commits", &[late as f64]);
-        self.sum("synchronous.acked_rows", "rows", &rivals.acked);
-        self.sum("synchronous.lost_rows", "rows", &rivals.lost);
-        rivals.split_brain.iter().for_each(|sign| self.timeline.always(sign));
-        self.sum("synchronous.split_brain", "signs", &[rivals.split_brain.len() as f64]);
+        self.sum("synchronous.acked_rows", "rows", &comparison.acked);
+        self.sum("synchronous.lost_rows", "rows", &comparison.lost);
+        comparison.split_brain.iter().for_each(|sign| self.timeline.always(sign));
+        self.sum("synchronous.split_brain", "signs", &[comparison.split_brain.len() as f64]);
         Ok(())
     }
 
-    async fn outages(&mut self, rivals: &mut Rivals, part: &str, outage: Outage, runs: u32) -> Result<()> {
+    async fn outages(
+        &mut self,
+        comparison: &mut PatroniComparison,
+        part: &str,
+        outage: Outage,
+        runs: u32,
+    ) -> Result<()> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for run in 0..runs {
-            let ms = rivals.outage(Side::Tidegate, outage, run).await?.context("writes never resumed")?;
+            let ms = comparison.outage(Side::Tidegate, outage, run).await?.context("writes never resumed")?;
             self.timeline.always(&format!("{part} {} of {runs}: {ms} ms", run + 1));
             ours.push(ms as f64);
             if run % PEER_EVERY == 0 || matches!(outage, Outage::PostgresKilled | Outage::Switchover) {
-                let ms = rivals.outage(Side::Patroni, outage, run).await?;
-                let never = || format!("no commit within {PEER_PATIENCE:?}; recording the timeout as its result");
+                let ms = comparison.outage(Side::Patroni, outage, run).await?;
+                let never = || format!("no commit within {PEER_TIMEOUT:?}; recording the timeout as its result");
                 self.timeline.always(&format!("{part}, {PEER}: {}", ms.map_or_else(never, |ms| format!("{ms} ms"))));
-                theirs.push(ms.map_or(PEER_PATIENCE.as_millis() as f64, |ms| ms as f64));
+                theirs.push(ms.map_or(PEER_TIMEOUT.as_millis() as f64, |ms| ms as f64));
             }
         }
         let what = if outage == Outage::Switchover { "writes_paused_ms" } else { "first_commit_ms" };
         let (p50, peer, samples) = (median(&mut ours), median(&mut theirs), ours.len() as u64);
         self.rows.extend([
-            against(row(format!("{part}.{what}.max"), ours, "ms", theirs.last().copied())),
-            BenchRow { samples, ..against(row(format!("{part}.{what}.p50"), vec![p50], "ms", Some(peer))) },
+            with_peer(row(format!("{part}.{what}.max"), ours, "ms", theirs.last().copied())),
+            BenchRow { samples, ..with_peer(row(format!("{part}.{what}.p50"), vec![p50], "ms", Some(peer))) },
             BenchRow { samples: theirs.len() as u64, ..row(format!("{part}.of_peer"), vec![p50 / peer], "×", None) },
         ]);
         Ok(())
     }
 
-    async fn pauses(&mut self, rivals: &mut Rivals) -> Result<()> {
-        let paused = [Hiccup::Postgres, Hiccup::Agent, Hiccup::Guard, Hiccup::Machine, Hiccup::Store];
-        let short = [&paused[..], &[Hiccup::StoreLeaderKilled, Hiccup::Fsync]].concat();
-        for (seconds, hiccups) in [(2, &short[..]), (4, &paused[..])] {
+    async fn pauses(&mut self, comparison: &mut PatroniComparison) -> Result<()> {
+        let paused =
+            [Disruption::Postgres, Disruption::Agent, Disruption::Watchdog, Disruption::Machine, Disruption::Store];
+        let short = [&paused[..], &[Disruption::StoreLeaderKilled, Disruption::Fsync]].concat();
+        for (seconds, disruptions) in [(2, &short[..]), (4, &paused[..])] {
             let mut all = Vec::new();
-            for hiccup in hiccups.repeat(self.runs.div_ceil(20) as usize) {
-                let [ours, theirs] = rivals.hiccup(hiccup, seconds * SECOND).await?;
-                self.timeline.always(&format!("pauses, {hiccup:?} for {seconds} s: {ours:?}; {PEER}: {theirs:?}"));
+            for disruption in disruptions.repeat(self.runs.div_ceil(20) as usize) {
+                let [ours, theirs] = comparison.disrupt(disruption, seconds * SECOND).await?;
+                self.timeline.always(&format!("pauses, {disruption:?} for {seconds} s: {ours:?}; {PEER}: {theirs:?}"));
                 all.push([ours, theirs]);
             }
-            for (what, harm) in [("self_fences", rivals::Harm::SelfFence), ("failovers", rivals::Harm::Failover)] {
-                let [ours, theirs] = [0, 1].map(|side| all.iter().filter(|both| both[side] == harm).count() as f64);
-                let counted = against(row(format!("pauses.{seconds}s.{what}"), vec![ours], "times", Some(theirs)));
+            for (what, impact) in
+                [("self_fences", rivals::WriterImpact::SelfFence), ("failovers", rivals::WriterImpact::Failover)]
+            {
+                let [ours, theirs] = [0, 1].map(|side| all.iter().filter(|both| both[side] == impact).count() as f64);
+                let counted = with_peer(row(format!("pauses.{seconds}s.{what}"), vec![ours], "times", Some(theirs)));
                 self.rows.push(BenchRow { samples: all.len() as u64, ..counted });
             }
         }
@@ -147,26 +163,24 @@ impl Bench<'_> {
     }
 
     /// Replication is paused for a second before each kill, so that there is data loss to compare with the bound.
-    async fn asynchronous(&mut self, cell: &mut Cell) -> Result<()> {
+    async fn asynchronous(&mut self, db: &mut TestDatabase) -> Result<()> {
         let (mut lost, mut beyond, mut shares, mut signs) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for _ in 0..self.runs.div_ceil(7) {
-            let (old, load) = (cell.steady().await?, cell.load());
-            load.goes_on_for(2 * SECOND).await?;
-            let primary = &cell.members[old];
-            let others: Vec<&str> =
-                cell.members.iter().map(|m| m.name.as_str()).filter(|n| *n != primary.name).collect();
+            let (old, load) = (db.steady().await?, db.load());
+            load.run_for(2 * SECOND).await?;
+            let primary = &db.members[old];
+            let others: Vec<&str> = db.members.iter().map(|m| m.name.as_str()).filter(|n| *n != primary.name).collect();
             primary.pause_walsenders(&others).await?;
             let before = primary.diverged("bytes of log");
-            load.goes_on_for(SECOND).await?;
-            cell.members[old].kill(MACHINE).await;
-            load.first(|ack| ack.door != old).await?;
-            cell.members[old].start()?;
-            cell.steady().await?;
-            let promotion = cell.driver().await?.1.last_promotion.context("the server reports no promotion")?;
-            let evidence = Evidence::gather(cell, &load).await?;
-            let (rows, bytes) = (evidence.lost().count(), cell.members[old].diverged("bytes of log") - before);
-            self.timeline
-                .always(&format!("asynchronous: {rows} rows and {bytes} bytes lost; {}", promotion.sentence()));
+            load.run_for(SECOND).await?;
+            db.members[old].kill(ALL_PROCESSES).await;
+            load.first(|ack| ack.member != old).await?;
+            db.members[old].start()?;
+            db.steady().await?;
+            let promotion = db.coordinator().await?.1.last_promotion.context("the server reports no promotion")?;
+            let evidence = WriteEvidence::gather(db, &load).await?;
+            let (rows, bytes) = (evidence.lost().count(), db.members[old].diverged("bytes of log") - before);
+            self.timeline.always(&format!("asynchronous: {rows} rows and {bytes} bytes lost; {}", promotion.message()));
             lost.push(rows as f64);
             beyond.push(evidence.lost_beyond(promotion.safe_until_ms) as f64);
             shares.push(bytes as f64 / promotion.bound_bytes.unwrap_or(0).max(1) as f64);
@@ -182,12 +196,13 @@ impl Bench<'_> {
     /// Alternates between direct and gated queries so that background load affects both equally.
     async fn gate(&mut self) -> Result<()> {
         const QUERIES: usize = 20_000;
-        let cell = Cell::start(Ground::on_loopback()?, &Plan::default()).await?;
-        let primary = &cell.members[cell.steady().await?];
+        let db = TestDatabase::start(DatabaseTestbed::on_loopback()?, &TestDatabaseSpec::default()).await?;
+        let primary = &db.members[db.steady().await?];
         primary.superuser().await?.batch_execute("alter role app reset log_min_duration_statement").await?;
-        let (socket, door) = (primary.file("run"), primary.writer);
-        let ask = async move {
-            let ways = [postgres::connect(tokio_postgres::Config::new().host_path(socket)).await?, app(door).await?];
+        let (socket, endpoint) = (primary.file("run"), primary.writer);
+        let measure = async move {
+            let ways =
+                [postgres::connect(tokio_postgres::Config::new().host_path(socket)).await?, app(endpoint).await?];
             let select = [ways[0].prepare("select 1").await?, ways[1].prepare("select 1").await?];
             let mut took = [Vec::new(), Vec::new()];
             for way in [0, 1].repeat(QUERIES) {
@@ -198,7 +213,7 @@ impl Bench<'_> {
             anyhow::Ok(took.map(|mut took| median(&mut took)))
         };
         // Use one thread to avoid cross-thread wakeups in the client.
-        let run = move || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(ask);
+        let run = move || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(measure);
         let [bare, gated] = tokio::task::spawn_blocking(run).await??;
         for (what, value) in [("bare_socket", bare), ("through_gate", gated), ("added", gated - bare)] {
             self.rows.push(BenchRow {
@@ -217,7 +232,7 @@ impl Bench<'_> {
     }
 }
 
-fn against(row: BenchRow) -> BenchRow {
+fn with_peer(row: BenchRow) -> BenchRow {
     BenchRow { peer: Some(PEER.to_owned()), ..row }
 }
 

@@ -1,6 +1,6 @@
 //! Connects Kubernetes clusters to a test deployment: one agent per cluster and one fake gateway per workload.
 
-use super::Cast;
+use super::TestDeployment;
 use crate::backend::BackendSpec;
 use crate::kubernetes::{Cluster, Host};
 use crate::network::{Network, add_node_site};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Reach, WorkloadRole};
 
-impl Cast {
+impl TestDeployment {
     /// A host for a control plane, at the address that ends in `last`. With namespaces it is a site of its own.
     pub(crate) fn cluster_host(&self, cluster: &str, last: u8) -> Result<Host> {
         let ip = self.network.address(last);
@@ -34,12 +34,12 @@ impl Cast {
             service.publish(address).await?;
             let spec = BackendSpec {
                 raw: self.options.runs.join(format!("backend-{endpoint}.jsonl")),
-                control: self.control_of(&endpoint),
+                control: self.control_socket(&endpoint),
                 endpoints: [(endpoint.clone(), address)].into(),
                 gateway_of: Some(service),
                 ..self.backend_spec(&region)
             };
-            self.own_spec(&format!("gateway {endpoint}"), &region.site, "backend", &spec)?;
+            self.start_helper_with_spec(&format!("gateway {endpoint}"), &region.site, "backend", &spec)?;
         }
         let kubeconfig = &cluster.agent_kubeconfig;
         self.agents.push(programs::cluster_agent(
@@ -84,6 +84,6 @@ impl Cast {
             let workloads = self.server.workloads().await.ok()?;
             workloads.iter().flat_map(|w| &w.clusters).all(|pool| pool.state != "unreachable").then_some(())
         });
-        reported.await.with_context(|| self.last_words(&first.name))
+        reported.await.with_context(|| self.log_tail(&first.name))
     }
 }

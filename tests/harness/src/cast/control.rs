@@ -1,11 +1,11 @@
 //! Starts and monitors a test deployment's control plane: the probers, and either one server with a local store or
 //! several on etcd.
 
-use super::Cast;
+use super::TestDeployment;
 use crate::clock::now_ns;
 use crate::etcd::Etcd;
 use crate::fleet_dir;
-use crate::network::stands_at;
+use crate::network::is_within;
 use crate::process::until;
 use crate::programs;
 use crate::raw::ServerLine;
@@ -18,9 +18,9 @@ use std::time::Duration;
 /// The servers' key prefix in etcd.
 const PREFIX: &str = "/tidegate";
 /// Time allowed for a control plane component to start.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Cast {
+impl TestDeployment {
     pub(super) async fn start_control(&mut self, flags: &[String], timeline: &Timeline) -> anyhow::Result<()> {
         let documents = fleet_dir::documents(&self.fleet, &self.policy)?;
         fleet_dir::write(&self.paths.file("fleet"), &documents)?;
@@ -28,7 +28,7 @@ impl Cast {
             self.start_etcd().await?;
         }
         for (i, at) in self.topology.servers.clone().iter().enumerate() {
-            let place = self.etcd.as_ref().map(|etcd| etcd.place_beside(i, PREFIX));
+            let place = self.etcd.as_ref().map(|etcd| etcd.store_url_preferring(i, PREFIX));
             let mut recipe = programs::server(&self.paths, &self.secrets, at, place)?;
             recipe.args.extend_from_slice(flags);
             self.start(&recipe)?;
@@ -41,7 +41,7 @@ impl Cast {
         for vantage in self.topology.vantages.clone() {
             self.start(&programs::prober(&self.paths, &self.topology, &self.secrets, &vantage)?)?;
         }
-        self.await_senses(timeline).await
+        self.await_probers(timeline).await
     }
 
     /// Starts one etcd member next to each server.
@@ -49,7 +49,7 @@ impl Cast {
         let ip = |at: IpAddr| if let IpAddr::V4(ip) = at { ip } else { Ipv4Addr::UNSPECIFIED };
         let places: Vec<_> = self.topology.servers.iter().map(|s| (s.place.clone(), ip(s.api.ip()))).collect();
         let etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &places, &self.paths.work, None)?;
-        for recipe in etcd.recipes() {
+        for recipe in etcd.process_specs() {
             self.start(&recipe)?;
         }
         etcd.leader().await?;
@@ -61,38 +61,38 @@ impl Cast {
     pub(crate) async fn await_server(&self, i: usize) -> anyhow::Result<()> {
         let (server, name) = (self.server.at(i), &self.topology.servers[i].name);
         let what = format!("the operator API of {name}");
-        let asked = until(&what, PATIENCE, || async {
+        let ready = until(&what, STARTUP_TIMEOUT, || async {
             let status = server.status().await.ok()?;
-            status.driver.is_none_or(|d| !d.name.is_empty()).then_some(())
+            status.leader.is_none_or(|d| !d.name.is_empty()).then_some(())
         });
-        asked.await.map_err(|e| anyhow::anyhow!("{e}\n{}", self.last_words(name)))
+        ready.await.map_err(|e| anyhow::anyhow!("{e}\n{}", self.log_tail(name)))
     }
 
     /// Waits until every server receives reports from all probers and serves the leader's committed plan.
-    async fn await_senses(&self, timeline: &Timeline) -> anyhow::Result<()> {
+    async fn await_probers(&self, timeline: &Timeline) -> anyhow::Result<()> {
         let mut plans = Vec::new();
         for (i, at) in self.topology.servers.iter().enumerate() {
             let server = self.server.at(i);
             let all = until("all probers reporting and a plan committed", Duration::from_secs(60), || async {
                 let s = server.status().await.ok()?;
-                let heard = s.vantages_eligible == s.vantages_configured && s.vantages_configured > 0;
-                (heard && s.generation > 0 && s.unwell.is_empty()).then_some(s)
+                let all_reporting = s.vantages_eligible == s.vantages_configured && s.vantages_configured > 0;
+                (all_reporting && s.generation > 0 && s.unhealthy.is_empty()).then_some(s)
             });
             match all.await {
                 Ok(status) => plans.push(status),
                 Err(e) => {
                     let seen = server.status().await.map(|s| format!("{s:?}")).unwrap_or_default();
-                    anyhow::bail!("{e}\n{seen}\n{}", self.last_words(&at.name));
+                    anyhow::bail!("{e}\n{seen}\n{}", self.log_tail(&at.name));
                 }
             }
         }
         let Some(status) = plans.pop() else { return Ok(()) };
         let (n, generation) = (status.vantages_eligible, status.generation);
-        timeline.say(Icon::Seen, &format!("{n} probers are voting, plan {generation} is committed"));
-        if let Some(driver) = status.driver.filter(|_| self.topology.servers.len() > 1) {
-            timeline.say(
+        timeline.log(Icon::Seen, &format!("{n} probers are voting, plan {generation} is committed"));
+        if let Some(leader) = status.leader.filter(|_| self.topology.servers.len() > 1) {
+            timeline.log(
                 Icon::Note,
-                &format!("{} servers share an etcd; {} is the leader", self.topology.servers.len(), driver.name),
+                &format!("{} servers share an etcd; {} is the leader", self.topology.servers.len(), leader.name),
             );
         }
         Ok(())
@@ -105,29 +105,29 @@ impl Cast {
         let at = &self.topology.servers[i];
         self.network.reset_connections(
             provider,
-            &[at.api.port(), at.ads.port(), crate::etcd::CLIENTS, crate::etcd::PEERS],
+            &[at.api.port(), at.ads.port(), crate::etcd::CLIENT_PORT, crate::etcd::PEER_PORT],
             on,
         )
     }
 
     /// Index of the server in a provider.
     pub(crate) fn server_in(&self, provider: &str) -> anyhow::Result<usize> {
-        let found = self.topology.servers.iter().position(|s| stands_at(&s.place, provider));
+        let found = self.topology.servers.iter().position(|s| is_within(&s.place, provider));
         found.ok_or_else(|| anyhow::anyhow!("no server runs in {provider}"))
     }
 
     /// Index of the leader, according to the server currently queried.
-    pub(crate) async fn driver(&self) -> anyhow::Result<usize> {
-        let Some(driver) = self.server.status().await?.driver else { return Ok(0) };
-        let found = self.topology.servers.iter().position(|s| s.name == driver.name);
+    pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
+        let Some(leader) = self.server.status().await?.leader else { return Ok(0) };
+        let found = self.topology.servers.iter().position(|s| s.name == leader.name);
         found.ok_or_else(|| anyhow::anyhow!("there is no leader"))
     }
 
     /// Directs further queries to a server that is neither located in `dead` nor listed in `killed`.
-    pub(crate) fn ask_the_living(&self, dead: &[String], killed: &[String]) {
-        let lives = |place: &str, name: &String| !dead.iter().any(|d| stands_at(place, d)) && !killed.contains(name);
-        if let Some(i) = self.topology.servers.iter().position(|s| lives(&s.place, &s.name)) {
-            self.server.ask(i);
+    pub(crate) fn query_live_server(&self, dead: &[String], killed: &[String]) {
+        let is_live = |place: &str, name: &String| !dead.iter().any(|d| is_within(place, d)) && !killed.contains(name);
+        if let Some(i) = self.topology.servers.iter().position(|s| is_live(&s.place, &s.name)) {
+            self.server.select(i);
         }
     }
 
@@ -136,10 +136,10 @@ impl Cast {
     }
 
     /// Moves etcd leadership to the member next to server `i`. Records and returns its location.
-    pub(crate) async fn let_store_lead(&self, i: usize) -> anyhow::Result<String> {
-        self.store()?.let_lead(i).await?;
+    pub(crate) async fn move_store_leader(&self, i: usize) -> anyhow::Result<String> {
+        self.store()?.move_leader(i).await?;
         let place = self.topology.servers[i].place.clone();
-        self.feed.write(&ServerLine::StoreLed { t_ns: now_ns(), place: place.clone() });
+        self.feed.write(&ServerLine::StoreLeader { t_ns: now_ns(), place: place.clone() });
         Ok(place)
     }
 
@@ -150,26 +150,26 @@ impl Cast {
 
     /// Process names of the etcd members, in server order.
     pub(crate) fn store_members(&self) -> Vec<String> {
-        self.etcd.iter().flat_map(Etcd::recipes).map(|r| r.name).collect()
+        self.etcd.iter().flat_map(Etcd::process_specs).map(|r| r.name).collect()
     }
 
     /// Waits until etcd agrees on a leader and all servers see all probers and agree on generation and leader. Returns
     /// the leader's name.
-    pub(crate) async fn control_whole(&self, bound: Duration) -> anyhow::Result<String> {
+    pub(crate) async fn await_control_healthy(&self, bound: Duration) -> anyhow::Result<String> {
         until("etcd is healthy", bound, || self.store_agrees()).await?;
         let servers: Vec<_> = (0..self.topology.servers.len()).map(|i| self.server.at(i)).collect();
-        let whole = until("all servers are healthy", bound, || async {
+        let healthy = until("all servers are healthy", bound, || async {
             let all = futures::future::join_all(servers.iter().map(|server| server.status())).await;
             let all: Vec<_> = all.into_iter().map(|s| s.ok()).collect::<Option<_>>()?;
-            let hears = all.iter().all(|s| s.vantages_eligible == s.vantages_configured && s.store == "ok");
+            let all_healthy = all.iter().all(|s| s.vantages_eligible == s.vantages_configured && s.store == "ok");
             let one = all.windows(2).all(|w| {
-                let driver = |s: &tidegate_api::Status| s.driver.as_ref().map(|d| d.name.clone());
-                w[0].generation == w[1].generation && driver(&w[0]) == driver(&w[1])
+                let leader = |s: &tidegate_api::Status| s.leader.as_ref().map(|d| d.name.clone());
+                w[0].generation == w[1].generation && leader(&w[0]) == leader(&w[1])
             });
-            let drives = all.iter().filter_map(|s| s.driver.as_ref()).find(|d| d.here)?;
-            (hears && one).then(|| drives.name.clone())
+            let active_leader = all.iter().filter_map(|s| s.leader.as_ref()).find(|d| d.here)?;
+            (all_healthy && one).then(|| active_leader.name.clone())
         });
-        whole.await
+        healthy.await
     }
 
     async fn store_agrees(&self) -> Option<()> {

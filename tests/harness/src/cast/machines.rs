@@ -1,24 +1,24 @@
 //! Spot instances, each with its own backend and notice watcher, which are killed together.
 
-use super::Cast;
+use super::TestDeployment;
 use crate::backend::BackendSpec;
-use crate::process::{Recipe, until};
-use crate::programs::private;
-use crate::server_api::Server;
+use crate::process::{ProcessSpec, until};
+use crate::programs::write_private;
+use crate::server_api::ApiClient;
 use std::time::Duration;
 use tidegate_api::tokens::{Role, new_token};
 
-impl Cast {
+impl TestDeployment {
     pub(super) fn start_machines(&mut self, site: &str, region: &BackendSpec) -> anyhow::Result<()> {
         for (name, address) in &region.endpoints {
             let spec = BackendSpec {
                 workers: region.workers.div_ceil(region.endpoints.len()),
                 raw: self.options.runs.join(format!("backend-{name}.jsonl")),
-                control: self.control_of(name),
+                control: self.control_socket(name),
                 endpoints: [(name.clone(), *address)].into(),
                 ..region.clone()
             };
-            self.own_spec(&format!("backend {name}"), site, "backend", &spec)?;
+            self.start_helper_with_spec(&format!("backend {name}"), site, "backend", &spec)?;
         }
         Ok(())
     }
@@ -34,7 +34,7 @@ impl Cast {
         region: &str,
         metadata: impl Fn(&str) -> String,
     ) -> anyhow::Result<()> {
-        let (api, patience) = (self.topology.servers[0].api, Duration::from_secs(30));
+        let (api, limit) = (self.topology.servers[0].api, Duration::from_secs(30));
         let mut lines = std::fs::read_to_string(&self.secrets.tokens)?;
         let mut admit = |subject: &str, role| {
             let (token, line) = new_token(subject, role, None).map_err(anyhow::Error::msg)?;
@@ -42,17 +42,17 @@ impl Cast {
             anyhow::Ok(token)
         };
         for machine in self.machines(region) {
-            private(&self.paths.file(&format!("{machine}.token")), &admit(&machine, Role::Machine)?)?;
+            write_private(&self.paths.file(&format!("{machine}.token")), &admit(&machine, Role::Machine)?)?;
         }
-        let last = Server::new(&[api], &admit("onlooker", Role::Viewer)?)?;
-        private(&self.secrets.tokens, &lines)?;
-        until("the server has read the new tokens", patience, || async { last.status().await.ok() }).await?;
+        let last = ApiClient::new(&[api], &admit("onlooker", Role::Viewer)?)?;
+        write_private(&self.secrets.tokens, &lines)?;
+        until("the server has read the new tokens", limit, || async { last.status().await.ok() }).await?;
         for machine in self.machines(region) {
             let mut args = ["notice", "watch", &machine, "--cloud=azure"].map(str::to_owned).to_vec();
             args.extend([format!("--metadata={}", metadata(&machine)), format!("--server=http://{api}")]);
             args.push(format!("--token-file={}", self.paths.file(&format!("{machine}.token")).display()));
             let (name, program) = (format!("watcher {machine}"), self.paths.program("tidegate")?);
-            self.start(&Recipe {
+            self.start(&ProcessSpec {
                 log: self.paths.log(&name),
                 name,
                 place: region.to_owned(),
@@ -62,9 +62,9 @@ impl Cast {
             })?;
         }
         for name in self.machines(region).iter().map(|machine| format!("watcher {machine}")) {
-            let heard =
-                until(&name, patience, || async { self.last_words(&name).contains("service answers").then_some(()) });
-            heard.await.map_err(|e| anyhow::anyhow!("{e}\n{}", self.last_words(&name)))?;
+            let connected =
+                until(&name, limit, || async { self.log_tail(&name).contains("service answers").then_some(()) });
+            connected.await.map_err(|e| anyhow::anyhow!("{e}\n{}", self.log_tail(&name)))?;
         }
         Ok(())
     }

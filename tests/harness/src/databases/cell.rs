@@ -1,10 +1,10 @@
 //! A replicated test database with its members, etcd, servers and surrounding fleet.
 
 use super::fleet::{self, EUROPE, Fleet, Region};
-use super::load::{Load, SCHEMA, app};
-use super::postgres::{alone, bin, give, init};
+use super::load::{SCHEMA, WriteLoad, app};
+use super::postgres::{bin, chown_to_postgres, init, run_single_user};
 use super::proxy::Routes;
-use super::{DATABASE, Ground, Member, PATIENCE, Server, output, until};
+use super::{DATABASE, DatabaseTestbed, Member, Server, TIMEOUT, output, until};
 use crate::etcd::Etcd;
 use crate::network::on_path;
 use crate::programs::{self, Secrets};
@@ -20,7 +20,7 @@ const PREFIX: &str = "/tidegate";
 
 /// Layout of a test database. The default is three synchronous members in Europe, one etcd member and one server.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct TestDatabaseSpec {
     /// One member per region, at most three. The first starts as the primary.
     pub regions: Vec<Region>,
     /// Number of standbys that must have a write before it is acknowledged. 0 means asynchronous.
@@ -35,7 +35,7 @@ pub struct Plan {
     pub routes: Option<Routes>,
 }
 
-impl Default for Plan {
+impl Default for TestDatabaseSpec {
     fn default() -> Self {
         Self { regions: EUROPE.to_vec(), writes_wait_for: 1, lag_max: None, store_members: 1, servers: 1, routes: None }
     }
@@ -54,7 +54,7 @@ impl Default for Plan {
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
-pub struct Cell {
+pub struct TestDatabase {
     /// `pg-a`, `pg-b` and `pg-c`.
     pub members: Vec<Member>,
     /// One of these is the failover coordinator.
@@ -63,16 +63,16 @@ pub struct Cell {
     pub store: Etcd,
     /// Endpoints and probers.
     pub fleet: Fleet,
-    pub(super) api: server_api::Server,
+    pub(super) api: server_api::ApiClient,
     secrets: Secrets,
     /// Hosts and working directory.
-    pub ground: Arc<Ground>,
+    pub testbed: Arc<DatabaseTestbed>,
 }
 
-impl Cell {
+impl TestDatabase {
     /// Whether PostgreSQL and etcd are installed.
     #[must_use]
-    pub fn is_possible() -> bool {
+    pub fn is_available() -> bool {
         bin().is_some() && on_path("etcd").is_some()
     }
 
@@ -80,53 +80,58 @@ impl Cell {
     ///
     /// # Errors
     /// Returns the log tails if a component fails to start.
-    pub async fn start(ground: Arc<Ground>, plan: &Plan) -> Result<Self> {
-        let mut cell = Self::undriven(ground, plan, "payroll/eu").await?;
-        cell.fleet = Fleet::start(&cell.ground, &cell.servers, &cell.secrets)?;
-        cell.servers.iter_mut().try_for_each(Server::start)?;
-        cell.steady().await.with_context(|| cell.words())?;
-        Ok(cell)
+    pub async fn start(testbed: Arc<DatabaseTestbed>, plan: &TestDatabaseSpec) -> Result<Self> {
+        let mut db = Self::start_unmanaged(testbed, plan, "payroll/eu").await?;
+        db.fleet = Fleet::start(&db.testbed, &db.servers, &db.secrets)?;
+        db.servers.iter_mut().try_for_each(Server::start)?;
+        db.steady().await.with_context(|| db.logs())?;
+        Ok(db)
     }
 
     /// Starts only the members and their etcd, with data of `class`. No server or fleet is started.
-    pub(crate) async fn undriven(ground: Arc<Ground>, plan: &Plan, class: &str) -> Result<Self> {
-        let store = ground.etcd(plan.store_members).await?;
-        let place = |i: usize| store.place_beside(i % plan.store_members, PREFIX);
-        let secrets = programs::secrets(&ground.paths)?;
-        output(Command::new(ground.program("tidegate")?).args(["pki", "init", "--dir"]).arg(ground.folder())).await?;
-        give(&ground.paths.file("ca.pem"))?;
+    pub(crate) async fn start_unmanaged(
+        testbed: Arc<DatabaseTestbed>,
+        plan: &TestDatabaseSpec,
+        class: &str,
+    ) -> Result<Self> {
+        let store = testbed.etcd(plan.store_members).await?;
+        let place = |i: usize| store.store_url_preferring(i % plan.store_members, PREFIX);
+        let secrets = programs::secrets(&testbed.paths)?;
+        output(Command::new(testbed.program("tidegate")?).args(["pki", "init", "--dir"]).arg(testbed.folder())).await?;
+        chown_to_postgres(&testbed.paths.file("ca.pem"))?;
         let (mut members, mut servers) = (Vec::new(), Vec::new());
         for (i, region) in plan.regions.iter().enumerate() {
-            members.push(Member::new(&ground, i, *region, place(i)).await?);
+            members.push(Member::new(&testbed, i, *region, place(i)).await?);
         }
         for i in 0..plan.servers {
-            servers.push(Server::new(&ground, i, place(i), secrets.clone()).await?);
+            servers.push(Server::new(&testbed, i, place(i), secrets.clone()).await?);
         }
-        fleet::write_database(&ground, &members, plan, class)?;
+        fleet::write_database(&testbed, &members, plan, class)?;
         let first = members.first().context("a database needs a member")?;
         init(&first.data()).await?;
-        alone(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}")).await?;
+        run_single_user(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}"))
+            .await?;
         // The evidence parser expects Unix timestamps.
-        alone(&first.data(), "alter system set log_line_prefix = '%n '").await?;
-        first.found().await?;
+        run_single_user(&first.data(), "alter system set log_line_prefix = '%n '").await?;
+        first.bootstrap().await?;
         members.iter_mut().try_for_each(Member::start)?;
-        let api = server_api::Server::new(&servers.iter().map(|s| s.api).collect::<Vec<_>>(), &secrets.token)?;
-        Ok(Self { members, servers, store, fleet: Fleet::none(&ground)?, api, secrets, ground })
+        let api = server_api::ApiClient::new(&servers.iter().map(|s| s.api).collect::<Vec<_>>(), &secrets.token)?;
+        Ok(Self { members, servers, store, fleet: Fleet::none(&testbed)?, api, secrets, testbed })
     }
 
     /// Flags that let another deployment's server replace the first server here.
-    pub(crate) fn driving_flags(&self) -> Vec<String> {
+    pub(crate) fn coordinator_flags(&self) -> Vec<String> {
         let own = vec![
             format!("--store={}", self.servers[0].store),
-            format!("--cost-dir={}", self.ground.paths.file("cost").display()),
+            format!("--cost-dir={}", self.testbed.paths.file("cost").display()),
         ];
-        [own, self.servers[0].driving_flags()].concat()
+        [own, self.servers[0].coordinator_flags()].concat()
     }
 
     /// Directs further queries to `api` and waits until the database is steady.
-    pub(crate) async fn driven_by(&mut self, api: server_api::Server) -> Result<()> {
+    pub(crate) async fn managed_by(&mut self, api: server_api::ApiClient) -> Result<()> {
         self.api = api;
-        self.steady().await.map(drop).with_context(|| self.words())
+        self.steady().await.map(drop).with_context(|| self.logs())
     }
 
     /// Runs `tidegate` with an admin token and returns its standard output.
@@ -135,7 +140,7 @@ impl Cell {
     /// If the command fails, returns its exit status and all its output.
     pub async fn tidegate(&self, args: &[&str]) -> Result<String> {
         let apis: Vec<String> = self.servers.iter().map(|server| format!("http://{}", server.api)).collect();
-        let mut command = Command::new(self.ground.program("tidegate")?);
+        let mut command = Command::new(self.testbed.program("tidegate")?);
         command.env("TIDEGATE_SERVER", apis.join(",")).env("TIDEGATE_TOKEN_FILE", &self.secrets.token_file);
         output(command.args(args).arg("--insecure-plaintext")).await
     }
@@ -144,9 +149,9 @@ impl Cell {
     ///
     /// # Errors
     /// If there is no coordinator.
-    pub async fn driver(&self) -> Result<(usize, DatabaseLine)> {
-        let ask = |i| Box::pin(async move { anyhow::Ok((i, self.api.at(i).database(DATABASE).await?)) });
-        Ok(select_ok((0..self.servers.len()).map(ask)).await?.0)
+    pub async fn coordinator(&self) -> Result<(usize, DatabaseLine)> {
+        let query = |i| Box::pin(async move { anyhow::Ok((i, self.api.at(i).database(DATABASE).await?)) });
+        Ok(select_ok((0..self.servers.len()).map(query)).await?.0)
     }
 
     /// Polls `GET /v1/databases` until the database satisfies `holds`.
@@ -154,8 +159,8 @@ impl Cell {
     /// # Errors
     /// On timeout, returns `what` and the last state.
     pub async fn wait_for(&self, what: &str, holds: impl Fn(&DatabaseLine) -> bool) -> Result<DatabaseLine> {
-        until(what, PATIENCE, || async {
-            let (_, line) = self.driver().await?;
+        until(what, TIMEOUT, || async {
+            let (_, line) = self.coordinator().await?;
             ensure!(holds(&line), "{line:?}");
             Ok(line)
         })
@@ -168,11 +173,11 @@ impl Cell {
     /// # Errors
     /// On timeout, returns the last state.
     pub async fn steady(&self) -> Result<usize> {
-        until("the database is steady", PATIENCE, || async {
-            let (_, line) = self.driver().await?;
-            let ready = line.outlook.iter().all(|against| against.runbook == "blocked-forbidden");
-            let well = line.members.iter().all(|m| m.counted && m.health == "healthy" && m.position.is_some());
-            ensure!(line.phase == "steady" && line.trouble.is_none() && ready && well, "{line:?}");
+        until("the database is steady", TIMEOUT, || async {
+            let (_, line) = self.coordinator().await?;
+            let ready = line.outlook.iter().all(|blocker| blocker.runbook == "blocked-forbidden");
+            let healthy = line.members.iter().all(|m| m.counted && m.health == "healthy" && m.position.is_some());
+            ensure!(line.phase == "steady" && line.error.is_none() && ready && healthy, "{line:?}");
             let primary = self.members.iter().position(|m| Some(&m.name) == line.primary.as_ref());
             let primary = primary.context("no primary")?;
             let streaming = "select 1 from pg_stat_replication where state = 'streaming'";
@@ -194,14 +199,14 @@ impl Cell {
 
     /// Starts a write load on every member's writer port.
     #[must_use]
-    pub fn load(&self) -> Load {
-        Load::start(self.members.iter().map(|member| member.writer))
+    pub fn load(&self) -> WriteLoad {
+        WriteLoad::start(self.members.iter().map(|member| member.writer))
     }
 
     /// The tail of each component's log, for diagnostics.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn logs(&self) -> String {
         let members = self.members.iter().flat_map(|m| ["guard", "agent"].map(|part| format!("{} {part}", m.name)));
-        members.chain(self.servers.iter().map(|s| s.name.clone())).map(|name| self.ground.last_words(&name)).collect()
+        members.chain(self.servers.iter().map(|s| s.name.clone())).map(|name| self.testbed.log_tail(&name)).collect()
     }
 }

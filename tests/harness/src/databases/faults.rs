@@ -2,7 +2,7 @@
 //! lost store.
 
 use super::postgres::{connect, processes};
-use super::{Cell, Ground, Host, Member, PATIENCE, Part, Running, output, until};
+use super::{ChildProcess, DatabaseTestbed, Host, Member, MemberProcess, TIMEOUT, TestDatabase, output, until};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -17,14 +17,14 @@ use tokio_postgres::Config;
 ///
 /// # Errors
 /// If `strace` is missing or not permitted to attach.
-pub async fn stall_fsync(ground: &Ground, data: &Path) -> Result<Running> {
+pub async fn stall_fsync(testbed: &DatabaseTestbed, data: &Path) -> Result<ChildProcess> {
     let pids = processes(data);
     let args = ["-fqq", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"].map(str::to_owned);
     let args = args.into_iter().chain(pids.iter().map(|pid| format!("--attach={pid}"))).collect();
-    let strace = ground.start("strace", Host::Control, &ground.program("strace")?, args)?;
+    let strace = testbed.start("strace", Host::Control, &testbed.program("strace")?, args)?;
     let free = |pid| std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|s| s.contains("TracerPid:\t0"));
-    let attached = || async { (!pids.iter().any(free)).then_some(()).with_context(|| ground.last_words("strace")) };
-    until("strace is attached", PATIENCE, attached).await?;
+    let attached = || async { (!pids.iter().any(free)).then_some(()).with_context(|| testbed.log_tail("strace")) };
+    until("strace is attached", TIMEOUT, attached).await?;
     Ok(strace)
 }
 
@@ -34,7 +34,7 @@ impl Member {
     ///
     /// # Errors
     /// If one of the standbys is not streaming.
-    pub async fn starve(&self, standbys: &[&str]) -> Result<()> {
+    pub async fn stop_replication(&self, standbys: &[&str]) -> Result<()> {
         self.pause_walsenders(standbys).await?;
         Ok(self
             .superuser()
@@ -55,7 +55,7 @@ impl Member {
                 .await?
                 .get(0);
             // Pause it only while idle; otherwise it might hold a lock that commits need.
-            until("the walsender is paused while it waits", PATIENCE, || async {
+            until("the walsender is paused while it waits", TIMEOUT, || async {
                 kill(Pid::from_raw(pid), Signal::SIGSTOP)?;
                 let waits = "select 1 from pg_stat_get_activity($1) where wait_event = 'WalSenderMain'";
                 let found = tokio::time::timeout(Duration::from_secs(1), client.query_opt(waits, &[&pid])).await;
@@ -94,18 +94,18 @@ impl Member {
     }
 }
 
-impl Cell {
+impl TestDatabase {
     /// Restarts these etcd members and waits until all agree on a leader.
     ///
     /// # Errors
     /// On timeout.
     pub async fn restart_store(&mut self, members: &[usize]) -> Result<()> {
-        members.iter().try_for_each(|i| self.store.start_on(&self.ground.network, *i))?;
-        self.store_is_whole().await
+        members.iter().try_for_each(|i| self.store.start_on(&self.testbed.network, *i))?;
+        self.await_store_healthy().await
     }
 
-    pub(crate) async fn store_is_whole(&self) -> Result<()> {
-        until("etcd is healthy", PATIENCE, || async { self.store.agrees().await.then_some(()).context("not yet") }).await
+    pub(crate) async fn await_store_healthy(&self) -> Result<()> {
+        until("etcd is healthy", TIMEOUT, || async { self.store.agrees().await.then_some(()).context("not yet") }).await
     }
 
     /// Kills the servers and agents, and restores `backup` under a new prefix that they use from their next start.
@@ -114,16 +114,16 @@ impl Cell {
     /// If the restore fails.
     pub async fn restore_store(&mut self, backup: &Path) -> Result<()> {
         ensure!(backup.is_file(), "{} is not a file: create one with `tidegate store backup FILE`", backup.display());
-        let place = self.store.place(&format!("/restored-{}", crate::random_hex(4)));
+        let place = self.store.store_url(&format!("/restored-{}", crate::random_hex(4)));
         for server in &mut self.servers {
             server.kill().await;
             server.store.clone_from(&place);
         }
         for member in &mut self.members {
-            member.kill(&[Part::Agent]).await;
+            member.kill(&[MemberProcess::Agent]).await;
             member.store.clone_from(&place);
         }
-        let mut restore = Command::new(self.ground.program("xds-server")?);
+        let mut restore = Command::new(self.testbed.program("xds-server")?);
         output(restore.args(["--insecure-plaintext", "--store", &place, "--restore"]).arg(backup)).await.map(drop)
     }
 }

@@ -1,9 +1,9 @@
 //! The fleet that hosts the members: its configuration, one endpoint per region, and the probers that check them.
 
-use super::ground::{Ground, Host, flags};
-use super::postgres::give;
-use super::{DATABASE, Member, Plan, Server};
-use crate::process::Running;
+use super::ground::{DatabaseTestbed, Host, flags};
+use super::postgres::chown_to_postgres;
+use super::{DATABASE, Member, Server, TestDatabaseSpec};
+use crate::process::ChildProcess;
 use crate::programs::Secrets;
 use anyhow::Result;
 use std::net::SocketAddr;
@@ -34,69 +34,74 @@ pub struct Fleet {
     /// Listen address for edges of the group `edge-de`.
     pub listener: SocketAddr,
     /// One per region of [`EUROPE`], then one for [`FORBIDDEN`]. Killing an endpoint takes its region down.
-    pub endpoints: Vec<Running>,
-    _probers_and_references: Vec<Running>,
+    pub endpoints: Vec<ChildProcess>,
+    _probers_and_references: Vec<ChildProcess>,
 }
 
 impl Fleet {
     /// A fleet with no processes.
-    pub(super) fn none(ground: &Ground) -> Result<Self> {
+    pub(super) fn none(testbed: &DatabaseTestbed) -> Result<Self> {
         Ok(Self {
-            listener: ground.address(Host::Control)?,
+            listener: testbed.address(Host::Control)?,
             endpoints: Vec::new(),
             _probers_and_references: Vec::new(),
         })
     }
 
     /// Writes the `fleet` directory and starts every process it describes.
-    pub(super) fn start(ground: &Ground, servers: &[Server], secrets: &Secrets) -> Result<Self> {
-        let stage = ground.program("tidegate-stage")?;
+    pub(super) fn start(testbed: &DatabaseTestbed, servers: &[Server], secrets: &Secrets) -> Result<Self> {
+        let harness = testbed.program("tidegate-stage")?;
         let listen = |host| {
-            let at = ground.address(host)?;
-            anyhow::Ok((at, ground.start("listeners", host, &stage, flags(&[("reference", &at)]))?))
+            let at = testbed.address(host)?;
+            anyhow::Ok((at, testbed.start("listeners", host, &harness, flags(&[("reference", &at)]))?))
         };
-        let listener = ground.address(Host::Control)?;
-        let (mut places, mut service) = (places(), service(listener));
+        let listener = testbed.address(Host::Control)?;
+        let (mut locations, mut service) = (location_documents(), service(listener));
         let (mut endpoints, mut others) = (Vec::new(), Vec::new());
         for (i, Region { name, jurisdiction }) in EUROPE.into_iter().chain([FORBIDDEN]).enumerate() {
             let serves = "area: europe, capacity: 1000 rps, safeUtilisation: 80 %, costPerMillion: $0.20";
-            places += &document("Region", name, &format!("{{ jurisdiction: {jurisdiction}, {serves} }}"));
+            locations += &document("Region", name, &format!("{{ jurisdiction: {jurisdiction}, {serves} }}"));
             let (at, process) = listen(Host::Service)?;
             service += &format!("    - {{ name: app-{i}, region: {name}, host: {}, port: {} }}\n", at.ip(), at.port());
             endpoints.push(process);
         }
         for i in 0..3 {
             let (at, process) = listen(Host::Reference)?;
-            places +=
+            locations +=
                 &document("Reference", &format!("ref-{i}"), &format!("{{ address: \"{at}\", network: net-{i} }}"));
             others.push(process);
         }
         for (i, region) in EUROPE.map(|region| region.name).into_iter().chain([OUTSIDE]).enumerate() {
-            let (name, gossip) = (format!("prober-{i}"), ground.address(Host::Control)?);
-            places += &document("Vantage", &name, &format!("{{ region: {region}, gossip: \"{gossip}\" }}"));
+            let (name, gossip) = (format!("prober-{i}"), testbed.address(Host::Control)?);
+            locations += &document("Vantage", &name, &format!("{{ region: {region}, gossip: \"{gossip}\" }}"));
             let mut args = flags(&[
                 ("--name", &name),
                 ("--gossip", &gossip),
                 ("--keyring", &secrets.keyring.display()),
-                ("--state-dir", &ground.paths.file(&name).display()),
+                ("--state-dir", &testbed.paths.file(&name).display()),
             ]);
             args.extend(servers.iter().map(|server| format!("--server=http://{}", server.xds)));
             args.push("--insecure-plaintext".to_owned());
-            others.push(ground.start(&name, Host::Control, &ground.program("health-prober")?, args)?);
+            others.push(testbed.start(&name, Host::Control, &testbed.program("health-prober")?, args)?);
         }
-        std::fs::create_dir(ground.paths.file("fleet"))?;
-        std::fs::write(ground.paths.file("fleet/places.yaml"), places)?;
-        std::fs::write(ground.paths.file("fleet/service.yaml"), service)?;
+        std::fs::create_dir(testbed.paths.file("fleet"))?;
+        std::fs::write(testbed.paths.file("fleet/places.yaml"), locations)?;
+        std::fs::write(testbed.paths.file("fleet/service.yaml"), service)?;
         Ok(Self { listener, endpoints, _probers_and_references: others })
     }
 }
 
 /// The configuration file shared by all members. Servers read all YAML files in its directory.
-pub(super) fn database_file(ground: &Ground) -> PathBuf {
-    ground.paths.file(&format!("{DATABASE}.yaml"))
+pub(super) fn database_file(testbed: &DatabaseTestbed) -> PathBuf {
+    testbed.paths.file(&format!("{DATABASE}.yaml"))
 }
 
-pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan, class: &str) -> Result<()> {
+pub(super) fn write_database(
+    testbed: &DatabaseTestbed,
+    members: &[Member],
+    plan: &TestDatabaseSpec,
+    class: &str,
+) -> Result<()> {
     let lag = plan.lag_max.map(|lag| format!("\n  lagMax: {lag}")).unwrap_or_default();
     let mut spec = format!("{lag}\n  writesWaitFor: {}\n  class: {class}\n  members:\n", plan.writes_wait_for);
     for (number, Member { name, region, agent, writer, replication, reader, .. }) in members.iter().enumerate() {
@@ -115,15 +120,15 @@ pub(super) fn write_database(ground: &Ground, members: &[Member], plan: &Plan, c
     if let Some(routes) = plan.routes {
         spec += &format!("  routes:\n    writer: {}\n    reader: {}\n", routes.writer, routes.reader);
     }
-    std::fs::write(database_file(ground), document("Database", DATABASE, &spec))?;
-    give(&database_file(ground))
+    std::fs::write(database_file(testbed), document("Database", DATABASE, &spec))?;
+    chown_to_postgres(&database_file(testbed))
 }
 
 fn document(kind: &str, name: &str, spec: &str) -> String {
     format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {spec}\n")
 }
 
-fn places() -> String {
+fn location_documents() -> String {
     ["aws", "azure", "gcp", "outside"].map(|name| document("Provider", name, "{}")).concat()
         + &document("Area", "europe", "{ rings: [[europe]] }")
         + &document("ClientGroup", "edge-de", "{ area: europe, jurisdiction: DE }")

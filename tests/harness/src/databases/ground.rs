@@ -1,11 +1,11 @@
 //! Testbed for database components: a working directory and one host address per component. Also allocates ports and
 //! runs processes as the PostgreSQL user.
 
-use super::postgres::{give, processes, signal_all, unprivileged};
+use super::postgres::{chown_to_postgres, processes, signal_all, unprivileged};
 use crate::etcd::Etcd;
 use crate::ledger::{Slot, home};
-use crate::network::{Joined, Network, Site};
-use crate::process::{Recipe, Running};
+use crate::network::{Interconnect, Network, Site};
+use crate::process::{ChildProcess, ProcessSpec};
 use crate::programs::Paths;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -55,7 +55,7 @@ impl Host {
 
 /// A directory and an address range exclusive to one run. Dropping it stops every process started on it.
 #[derive(Debug)]
-pub struct Ground {
+pub struct DatabaseTestbed {
     pub(crate) network: Network,
     pub(crate) paths: Paths,
     pub(super) slot: Arc<Slot>,
@@ -63,40 +63,44 @@ pub struct Ground {
     _folder: tempfile::TempDir,
 }
 
-impl Ground {
+impl DatabaseTestbed {
     /// Creates a testbed on loopback addresses.
     ///
     /// # Errors
     /// If no directory or address range is available.
     pub fn on_loopback() -> Result<Arc<Self>> {
-        Self::open(Joined::Loopback)
+        Self::open(Interconnect::Loopback)
     }
 
     /// Creates a testbed with one network namespace per host, if the system allows it. See [`Self::can_cut`].
     ///
     /// # Errors
     /// As [`Self::on_loopback`].
-    pub fn apart() -> Result<Arc<Self>> {
-        Self::open(Joined::Bridge)
+    pub fn with_namespaces() -> Result<Arc<Self>> {
+        Self::open(Interconnect::Bridge)
     }
 
-    fn open(joined: Joined) -> Result<Arc<Self>> {
+    fn open(joined: Interconnect) -> Result<Arc<Self>> {
         crate::install_crypto();
         let slot = Arc::new(Slot::take(&home())?);
         let numbered = (0..HOSTS).flat_map(|i| [Host::Member(i), Host::Store(i), Host::Patroni(i)]);
         let hosts = numbered.chain([Host::Control, Host::Reference, Host::Service]);
-        let sites: Vec<Site> = hosts.map(Host::site).map(|(name, last)| (name, vec![last])).collect();
+        let sites: Vec<Site> = hosts.map(Host::site).map(|(name, octet)| (name, vec![octet])).collect();
         let (network, _) = Network::open(&slot, &sites, joined)?;
-        for (site, lasts) in &sites {
-            network.give(site, lasts)?;
+        for (site, octets) in &sites {
+            network.assign_addresses(site, octets)?;
         }
         // Avoid TMPDIR, which may be inaccessible to the PostgreSQL user or too long for a socket path.
         let folder = tempfile::Builder::new().prefix("tidegate-").tempdir_in("/tmp")?;
-        give(folder.path())?;
+        chown_to_postgres(folder.path())?;
         std::fs::create_dir(folder.path().join("logs"))?;
         let own = std::env::current_exe()?;
         // Test binaries are one directory below the programs.
-        let bin = own.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("cannot determine the executable's directory")?;
+        let bin = own
+            .ancestors()
+            .skip(1)
+            .find(|dir| !dir.ends_with("deps"))
+            .context("cannot determine the executable's directory")?;
         let paths = Paths { work: folder.path().canonicalize()?, bin: bin.to_owned() };
         Ok(Arc::new(Self { network, paths, slot, next_port: AtomicU16::new(PORTS.start), _folder: folder }))
     }
@@ -152,7 +156,7 @@ impl Ground {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn start(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<Running> {
+    pub fn start(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<ChildProcess> {
         self.run(&self.recipe(name, host, program, args))
     }
 
@@ -160,16 +164,22 @@ impl Ground {
     ///
     /// # Errors
     /// If it cannot be started.
-    pub fn start_unprivileged(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<Running> {
+    pub fn start_unprivileged(
+        &self,
+        name: &str,
+        host: Host,
+        program: &Path,
+        args: Vec<String>,
+    ) -> Result<ChildProcess> {
         self.start(name, host, Path::new("setpriv"), [unprivileged(program, "KILL"), args].concat())
     }
 
-    fn recipe(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Recipe {
+    fn recipe(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> ProcessSpec {
         let (env, log) = (vec![("NO_COLOR".to_owned(), "1".to_owned())], self.paths.log(name));
-        Recipe { name: name.to_owned(), place: host.site().0, program: program.to_owned(), args, env, log }
+        ProcessSpec { name: name.to_owned(), place: host.site().0, program: program.to_owned(), args, env, log }
     }
 
-    pub(super) fn run(&self, recipe: &Recipe) -> Result<Running> {
+    pub(super) fn run(&self, recipe: &ProcessSpec) -> Result<ChildProcess> {
         recipe.start(&self.network, &self.slot)
     }
 
@@ -180,7 +190,7 @@ impl Ground {
     }
 
     /// The tail of that log under a heading, without the write load's statements.
-    pub(super) fn last_words(&self, name: &str) -> String {
+    pub(super) fn log_tail(&self, name: &str) -> String {
         let log = self.log(name);
         let lines: Vec<&str> = log.lines().filter(|l| !l.contains("into written")).collect();
         format!("--- {name}\n{}\n", lines[lines.len().saturating_sub(25)..].join("\n"))
@@ -231,7 +241,7 @@ impl Ground {
     }
 }
 
-impl Drop for Ground {
+impl Drop for DatabaseTestbed {
     /// A paused or Patroni-managed PostgreSQL outlives its parent. Send SIGQUIT first so that it frees its shared
     /// memory.
     fn drop(&mut self) {

@@ -4,7 +4,7 @@
 //! up as lost.
 
 use super::postgres::connect;
-use super::{PATIENCE, until};
+use super::{TIMEOUT, until};
 use crate::clock::now_ns;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ use tokio_postgres::{Client, Config};
 pub(super) const SCHEMA: &str = "create role app login; alter role app set log_min_duration_statement = 0; \
     create table written (id int8 primary key); grant all on written to app;";
 /// Interval between one client's inserts.
-const PACE: Duration = Duration::from_millis(10);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 /// Delay after a failure. This bounds the error in measuring the first commit.
 const RETRY: Duration = Duration::from_millis(25);
 /// Shared because several loads may use one table in sequence. Lower ids are reserved for tests.
@@ -33,7 +33,8 @@ pub struct Ack {
     /// Primary key in `written`.
     pub id: i64,
     /// Index of the member that acknowledged it.
-    pub door: usize,
+    #[serde(rename = "door")]
+    pub member: usize,
     /// Time just before sending, in ns since boot.
     pub sent_ns: u64,
     /// Time just after the response arrived.
@@ -41,42 +42,43 @@ pub struct Ack {
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct WriteLog {
     acks: Vec<Ack>,
     failed: u64,
 }
 
 /// Writes until it is dropped.
 #[derive(Debug)]
-pub struct Load {
-    book: Arc<Mutex<Book>>,
+pub struct WriteLoad {
+    log: Arc<Mutex<WriteLog>>,
     _clients: JoinSet<()>,
 }
 
-impl Load {
+impl WriteLoad {
     /// Starts one client per address.
     #[must_use]
-    pub fn start(doors: impl IntoIterator<Item = SocketAddr>) -> Self {
-        let book = Arc::default();
-        let clients = doors.into_iter().enumerate().map(|(door, at)| write(door, at, Arc::clone(&book))).collect();
-        Self { book, _clients: clients }
+    pub fn start(addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
+        let log = Arc::default();
+        let clients =
+            addresses.into_iter().enumerate().map(|(target, at)| write(target, at, Arc::clone(&log))).collect();
+        Self { log, _clients: clients }
     }
 
     /// All acknowledgements so far, in arrival order.
     #[must_use]
     pub fn acks(&self) -> Vec<Ack> {
-        open(&self.book).acks.clone()
+        lock(&self.log).acks.clone()
     }
 
     /// Number of writes that failed directly after a successful write to the same member.
     #[must_use]
     pub fn failed(&self) -> u64 {
-        open(&self.book).failed
+        lock(&self.log).failed
     }
 
     /// Resets [`Self::failed`].
-    pub fn forget_failures(&self) {
-        open(&self.book).failed = 0;
+    pub fn reset_failures(&self) {
+        lock(&self.log).failed = 0;
     }
 
     /// Waits for the first acknowledgement that matches `wanted`.
@@ -84,15 +86,15 @@ impl Load {
     /// # Errors
     /// On timeout.
     pub async fn first(&self, wanted: impl Fn(&Ack) -> bool) -> Result<Ack> {
-        let found = || async { open(&self.book).acks.iter().copied().find(&wanted).context("none") };
-        until("a write is acknowledged", PATIENCE, found).await
+        let found = || async { lock(&self.log).acks.iter().copied().find(&wanted).context("none") };
+        until("a write is acknowledged", TIMEOUT, found).await
     }
 
     /// Waits until a row sent at least `time` from now is acknowledged.
     ///
     /// # Errors
     /// On timeout.
-    pub async fn goes_on_for(&self, time: Duration) -> Result<Ack> {
+    pub async fn run_for(&self, time: Duration) -> Result<Ack> {
         let then = now_ns() + time.as_nanos() as u64;
         self.first(|ack| ack.sent_ns >= then).await
     }
@@ -103,13 +105,13 @@ impl Load {
     /// When the table cannot be read.
     pub async fn lost(&self, primary: &Client) -> Result<Vec<Ack>> {
         let acks = self.acks();
-        let kept = kept(primary).await?;
-        Ok(acks.into_iter().filter(|ack| !kept.contains(&ack.id)).collect())
+        let stored = stored_ids(primary).await?;
+        Ok(acks.into_iter().filter(|ack| !stored.contains(&ack.id)).collect())
     }
 }
 
 /// The ids in the table.
-pub(super) async fn kept(client: &Client) -> Result<BTreeSet<i64>> {
+pub(super) async fn stored_ids(client: &Client) -> Result<BTreeSet<i64>> {
     Ok(client.query("select id from written", &[]).await?.iter().map(|row| row.get(0)).collect())
 }
 
@@ -117,18 +119,18 @@ pub(super) async fn kept(client: &Client) -> Result<BTreeSet<i64>> {
 ///
 /// # Errors
 /// If the connection is refused.
-pub async fn app(door: SocketAddr) -> Result<Client> {
+pub async fn app(target: SocketAddr) -> Result<Client> {
     let mut config = Config::new();
-    config.hostaddr(door.ip()).port(door.port()).user("app").dbname("postgres");
+    config.hostaddr(target.ip()).port(target.port()).user("app").dbname("postgres");
     // Keepalives reveal a session that ended during a black hole once packets flow again.
     connect(config.keepalives_idle(Duration::from_secs(1)).keepalives_interval(Duration::from_secs(1))).await
 }
 
-fn open(book: &Mutex<Book>) -> MutexGuard<'_, Book> {
-    book.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(log: &Mutex<WriteLog>) -> MutexGuard<'_, WriteLog> {
+    log.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn write(door: usize, at: SocketAddr, book: Arc<Mutex<Book>>) {
+async fn write(target: usize, at: SocketAddr, log: Arc<Mutex<WriteLog>>) {
     loop {
         let Ok(client) = app(at).await else {
             sleep(RETRY).await;
@@ -139,12 +141,12 @@ async fn write(door: usize, at: SocketAddr, book: Arc<Mutex<Book>>) {
             let (id, sent_ns) = (NEXT_ID.fetch_add(1, Ordering::Relaxed), now_ns());
             let acked = client.batch_execute(&format!("insert into written values ({id})")).await.is_ok();
             if acked {
-                open(&book).acks.push(Ack { id, door, sent_ns, acked_ns: now_ns() });
+                lock(&log).acks.push(Ack { id, member: target, sent_ns, acked_ns: now_ns() });
             } else if served {
-                open(&book).failed += 1;
+                lock(&log).failed += 1;
             }
             served = acked;
-            sleep(if acked { PACE } else { RETRY }).await;
+            sleep(if acked { WRITE_INTERVAL } else { RETRY }).await;
         }
     }
 }

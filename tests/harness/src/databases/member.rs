@@ -1,10 +1,10 @@
 //! A database member: its watchdog, agent and PostgreSQL, each of which can be killed, paused and restarted.
 
-use super::ground::{Ground, Host, flags};
-use super::postgres::{bin, connect, give, lent, processes, signal_all};
+use super::ground::{DatabaseTestbed, Host, flags};
+use super::postgres::{bin, chown_to_postgres, connect, processes, signal_all, unprivileged_command};
 use super::{DATABASE, Region, certificate, output};
 use crate::clock::now_ns;
-use crate::process::Running;
+use crate::process::ChildProcess;
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
@@ -14,17 +14,17 @@ use tokio_postgres::{Client, Config};
 
 /// A component running on a member's host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum MemberProcess {
     /// `replica-agent run`, with the gate.
     Agent,
     /// `replica-agent guard`.
-    Guard,
+    Watchdog,
     /// All processes of PostgreSQL.
     Postgres,
 }
 
 /// Every component on a member's host.
-pub const MACHINE: &[Part] = &[Part::Agent, Part::Guard, Part::Postgres];
+pub const ALL_PROCESSES: &[MemberProcess] = &[MemberProcess::Agent, MemberProcess::Watchdog, MemberProcess::Postgres];
 
 /// A member and its processes.
 #[derive(Debug)]
@@ -50,42 +50,47 @@ pub struct Member {
     pub(super) store: String,
     /// Times at which the agent was killed, in ns since boot. The gate closed at those times without logging it.
     pub(super) killed_ns: Vec<u64>,
-    guard_process: Option<Running>,
-    agent_process: Option<Running>,
-    ground: Arc<Ground>,
+    watchdog_process: Option<ChildProcess>,
+    agent_process: Option<ChildProcess>,
+    testbed: Arc<DatabaseTestbed>,
 }
 
 impl Member {
-    pub(super) async fn new(ground: &Arc<Ground>, number: usize, region: Region, store: String) -> Result<Self> {
+    pub(super) async fn new(
+        testbed: &Arc<DatabaseTestbed>,
+        number: usize,
+        region: Region,
+        store: String,
+    ) -> Result<Self> {
         let host = Host::Member(number);
         let member = Self {
             name: format!("pg-{}", char::from(b'a' + number as u8)),
             region,
             host,
-            agent: ground.address(host)?,
-            writer: ground.address(host)?,
-            replication: ground.address(host)?,
-            reader: ground.address(host)?,
-            metrics: ground.address(host)?,
+            agent: testbed.address(host)?,
+            writer: testbed.address(host)?,
+            replication: testbed.address(host)?,
+            reader: testbed.address(host)?,
+            metrics: testbed.address(host)?,
             env: Vec::new(),
             store,
             killed_ns: Vec::new(),
-            guard_process: None,
+            watchdog_process: None,
             agent_process: None,
-            ground: Arc::clone(ground),
+            testbed: Arc::clone(testbed),
         };
         for folder in ["", "run", "state"].map(|name| member.file(name)) {
             std::fs::create_dir_all(&folder)?;
-            give(&folder)?;
+            chown_to_postgres(&folder)?;
         }
-        certificate(ground, "agent", &format!("{DATABASE}.{}", member.name), host, &member.file("own.pem")).await?;
+        certificate(testbed, "agent", &format!("{DATABASE}.{}", member.name), host, &member.file("own.pem")).await?;
         Ok(member)
     }
 
     /// A path in the member's directory. `state` is the agent's `--state-dir`, and `run` holds the sockets.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
-        self.ground.folder().join(&self.name).join(name)
+        self.testbed.folder().join(&self.name).join(name)
     }
 
     /// PostgreSQL's data directory.
@@ -109,24 +114,26 @@ impl Member {
     }
 
     /// Signals those of `parts` that are running.
-    pub fn signal(&self, parts: &[Part], signal: Signal) {
+    pub fn signal(&self, parts: &[MemberProcess], signal: Signal) {
         for part in parts {
             match part {
-                Part::Agent => self.agent_process.iter().for_each(|process| process.signal(signal)),
-                Part::Guard => self.guard_process.iter().for_each(|process| process.signal(signal)),
-                Part::Postgres => signal_all(&self.data(), signal),
+                MemberProcess::Agent => self.agent_process.iter().for_each(|process| process.signal(signal)),
+                MemberProcess::Watchdog => self.watchdog_process.iter().for_each(|process| process.signal(signal)),
+                MemberProcess::Postgres => signal_all(&self.data(), signal),
             }
         }
     }
 
     /// Kills `parts` simultaneously, so that none observes another's exit.
-    pub async fn kill(&mut self, parts: &[Part]) {
+    pub async fn kill(&mut self, parts: &[MemberProcess]) {
         self.signal(parts, Signal::SIGSTOP);
-        if parts.contains(&Part::Agent) {
+        if parts.contains(&MemberProcess::Agent) {
             self.killed_ns.push(now_ns());
         }
         self.signal(parts, Signal::SIGKILL);
-        for (part, process) in [(Part::Agent, &mut self.agent_process), (Part::Guard, &mut self.guard_process)] {
+        for (part, process) in
+            [(MemberProcess::Agent, &mut self.agent_process), (MemberProcess::Watchdog, &mut self.watchdog_process)]
+        {
             if let Some(mut process) = process.take_if(|_| parts.contains(&part)) {
                 process.kill().await;
             }
@@ -135,8 +142,8 @@ impl Member {
 
     /// Stops the agent and watchdog with SIGTERM, as a service manager would. PostgreSQL shuts down cleanly.
     pub async fn stop(&mut self) {
-        for mut process in [self.agent_process.take(), self.guard_process.take()].into_iter().flatten() {
-            process.end(super::PATIENCE).await;
+        for mut process in [self.agent_process.take(), self.watchdog_process.take()].into_iter().flatten() {
+            process.stop(super::TIMEOUT).await;
             self.killed_ns.push(now_ns());
         }
     }
@@ -146,42 +153,45 @@ impl Member {
     /// # Errors
     /// If the program is not built.
     pub fn start(&mut self) -> Result<()> {
-        let (ground, program) = (&self.ground, self.ground.shared_program("replica-agent")?);
-        if self.guard_process.is_none() {
+        let (testbed, program) = (&self.testbed, self.testbed.shared_program("replica-agent")?);
+        if self.watchdog_process.is_none() {
             let name = format!("{} guard", self.name);
-            self.guard_process = Some(ground.start_unprivileged(&name, self.host, &program, self.verb("guard")?)?);
+            self.watchdog_process =
+                Some(testbed.start_unprivileged(&name, self.host, &program, self.subcommand_args("guard")?)?);
         }
         if self.agent_process.is_none() {
             // Set the environment after switching user; otherwise a preloaded library would create its files as root.
             let env = self.env.iter().map(|(name, value)| format!("{name}={value}"));
             let command = env.chain([program.display().to_string()]).collect();
-            let (name, args) =
-                (format!("{} agent", self.name), [command, self.verb("run")?, self.which(), self.doors()]);
-            self.agent_process = Some(ground.start_unprivileged(&name, self.host, Path::new("env"), args.concat())?);
+            let (name, args) = (
+                format!("{} agent", self.name),
+                [command, self.subcommand_args("run")?, self.identity_args(), self.listener_args()],
+            );
+            self.agent_process = Some(testbed.start_unprivileged(&name, self.host, Path::new("env"), args.concat())?);
         }
         Ok(())
     }
 
     /// Writes the database's initial record, with this member as primary.
-    pub(super) async fn found(&self) -> Result<()> {
-        let mut command = lent(&self.ground.shared_program("replica-agent")?, "KILL");
-        output(command.args(self.verb("found")?).args(self.which())).await.map(drop)
+    pub(super) async fn bootstrap(&self) -> Result<()> {
+        let mut command = unprivileged_command(&self.testbed.shared_program("replica-agent")?, "KILL");
+        output(command.args(self.subcommand_args("found")?).args(self.identity_args())).await.map(drop)
     }
 
-    fn verb(&self, verb: &str) -> Result<Vec<String>> {
+    fn subcommand_args(&self, verb: &str) -> Result<Vec<String>> {
         let (data, bin, run) = (self.data(), bin().context("no PostgreSQL")?, self.file("run"));
         let owned = flags(&[("--data", &data.display()), ("--bin", &bin.display()), ("--run", &run.display())]);
         Ok([vec![verb.to_owned()], owned].concat())
     }
 
-    fn which(&self) -> Vec<String> {
-        let config = super::fleet::database_file(&self.ground);
+    fn identity_args(&self) -> Vec<String> {
+        let config = super::fleet::database_file(&self.testbed);
         let mut args = flags(&[("--config", &config.display()), ("--member", &self.name), ("--store", &self.store)]);
-        args.extend(self.ground.can_cut().then(|| "--insecure-plaintext".to_owned()));
+        args.extend(self.testbed.can_cut().then(|| "--insecure-plaintext".to_owned()));
         args
     }
 
-    fn doors(&self) -> Vec<String> {
+    fn listener_args(&self) -> Vec<String> {
         let certificate = self.file("own.pem");
         let mut args = flags(&[
             ("--state-dir", &self.file("state").display()),
@@ -191,10 +201,10 @@ impl Member {
             ("--reader", &self.reader),
             ("--metrics", &self.metrics),
             ("--tls-cert", &certificate.display()),
-            ("--tls-ca", &self.ground.paths.file("ca.pem").display()),
+            ("--tls-ca", &self.testbed.paths.file("ca.pem").display()),
         ]);
         // The load uses plaintext, which a listener with a certificate accepts only from loopback.
-        args.extend(if self.ground.can_cut() {
+        args.extend(if self.testbed.can_cut() {
             ["--standby-sslmode=disable", "--insecure-trust"].map(str::to_owned).to_vec()
         } else {
             flags(&[("--door-cert", &certificate.display())])

@@ -2,11 +2,11 @@
 //!
 //! It uses the shortest timings that Patroni accepts: `ttl` 20 s, `loop_wait` 1 s, `retry_timeout` 3 s.
 
-use super::load::{Load, SCHEMA};
-use super::postgres::{bin, connect, give, processes, signal_all};
-use super::{Ground, Host, PATIENCE, output, until};
+use super::load::{SCHEMA, WriteLoad};
+use super::postgres::{bin, chown_to_postgres, connect, processes, signal_all};
+use super::{DatabaseTestbed, Host, TIMEOUT, output, until};
 use crate::etcd::Etcd;
-use crate::process::Running;
+use crate::process::ChildProcess;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -40,15 +40,15 @@ pub struct Node {
     pub api: SocketAddr,
     /// PostgreSQL address, with `trust` authentication.
     pub postgres: SocketAddr,
-    process: Option<Running>,
-    ground: Arc<Ground>,
+    process: Option<ChildProcess>,
+    testbed: Arc<DatabaseTestbed>,
 }
 
 impl Node {
     /// PostgreSQL's data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
-        self.ground.paths.file(&self.name)
+        self.testbed.paths.file(&self.name)
     }
 
     /// Starts Patroni if it is not running.
@@ -57,10 +57,10 @@ impl Node {
     /// If it cannot be started.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_none() {
-            let library = format!("PYTHONPATH={}", self.ground.paths.file("python").display());
+            let library = format!("PYTHONPATH={}", self.testbed.paths.file("python").display());
             let args = [&library, PYTHON, "-m", "patroni", &self.config_file().to_string_lossy()].map(str::to_owned);
             self.process =
-                Some(self.ground.start_unprivileged(&self.name, self.host, Path::new("env"), args.into())?);
+                Some(self.testbed.start_unprivileged(&self.name, self.host, Path::new("env"), args.into())?);
         }
         Ok(())
     }
@@ -138,7 +138,7 @@ impl Node {
             },
         });
         std::fs::write(self.config_file(), config.to_string())?;
-        give(&self.config_file())
+        chown_to_postgres(&self.config_file())
     }
 }
 
@@ -153,32 +153,38 @@ pub struct Patroni {
 impl Patroni {
     /// Whether `cargo xtask setup` has installed it.
     #[must_use]
-    pub fn is_possible() -> bool {
-        installed().is_dir() && super::Cell::is_possible()
+    pub fn is_available() -> bool {
+        installed().is_dir() && super::TestDatabase::is_available()
     }
 
     /// Starts the cluster `scope` with one to three nodes, and waits until it is [steady](Self::steady).
     ///
     /// # Errors
     /// Returns the nodes' log tails if it fails to start.
-    pub async fn start(ground: &Arc<Ground>, store: &Etcd, scope: &str, nodes: usize, mode: Mode) -> Result<Self> {
-        ensure!(Self::is_possible(), "no Patroni in {}: run `cargo xtask setup`", installed().display());
-        let library = ground.paths.file("python");
+    pub async fn start(
+        testbed: &Arc<DatabaseTestbed>,
+        store: &Etcd,
+        scope: &str,
+        nodes: usize,
+        mode: Mode,
+    ) -> Result<Self> {
+        ensure!(Self::is_available(), "no Patroni in {}: run `cargo xtask setup`", installed().display());
+        let library = testbed.paths.file("python");
         if !library.exists() {
             output(Command::new("cp").arg("-aH").arg(installed()).arg(&library)).await?;
             output(Command::new("chmod").args(["-R", "a+rX"]).arg(&library)).await?;
         }
-        let http = reqwest::Client::builder().timeout(PATIENCE).no_proxy().build()?;
+        let http = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().build()?;
         let mut cluster = Self { nodes: Vec::new(), mode, http };
         for i in 0..nodes {
             let (name, host) = (format!("{scope}-{i}"), Host::Patroni(i));
-            let (api, postgres) = (ground.address(host)?, ground.address(host)?);
-            let mut node = Node { name, host, api, postgres, process: None, ground: Arc::clone(ground) };
+            let (api, postgres) = (testbed.address(host)?, testbed.address(host)?);
+            let mut node = Node { name, host, api, postgres, process: None, testbed: Arc::clone(testbed) };
             node.configure(scope, &store.clients(), mode)?;
             node.start()?;
             cluster.nodes.push(node);
         }
-        let leader = cluster.steady().await.with_context(|| cluster.words())?;
+        let leader = cluster.steady().await.with_context(|| cluster.logs())?;
         if !matches!(mode, Mode::StandbyOf(_)) {
             cluster.nodes[leader].superuser().await?.batch_execute(SCHEMA).await?;
         }
@@ -191,17 +197,17 @@ impl Patroni {
     /// On timeout.
     pub async fn steady(&self) -> Result<usize> {
         let follows = if self.mode == Mode::Synchronous { "quorum" } else { "replica" };
-        let leader = until("Patroni is steady", PATIENCE * 2, || async {
+        let leader = until("Patroni is steady", TIMEOUT * 2, || async {
             let mut leaders = Vec::new();
             for (i, node) in self.nodes.iter().enumerate() {
-                let ask = |path: &str| self.http.get(format!("http://{}/{path}", node.api)).send();
-                if ask("primary").await?.status().is_success() || ask("standby-leader").await?.status().is_success() {
+                let get = |path: &str| self.http.get(format!("http://{}/{path}", node.api)).send();
+                if get("primary").await?.status().is_success() || get("standby-leader").await?.status().is_success() {
                     node.superuser().await?;
                     leaders.push(i);
                     continue;
                 }
-                let said: Value = ask(follows).await?.error_for_status()?.json().await?;
-                ensure!(said["replication_state"] == "streaming", "{said}");
+                let status: Value = get(follows).await?.error_for_status()?.json().await?;
+                ensure!(status["replication_state"] == "streaming", "{status}");
             }
             ensure!(leaders.len() == 1, "expected one leader, found {leaders:?}");
             Ok(leaders[0])
@@ -209,7 +215,7 @@ impl Patroni {
         let leader = leader.await?;
         // PostgreSQL would outlive a killed harness, so record its pids for the next run to clean up.
         for node in &self.nodes {
-            processes(&node.data()).into_iter().for_each(|pid| node.ground.slot.process(pid.unsigned_abs()));
+            processes(&node.data()).into_iter().for_each(|pid| node.testbed.slot.process(pid.unsigned_abs()));
         }
         Ok(leader)
     }
@@ -219,22 +225,23 @@ impl Patroni {
     /// # Errors
     /// Returns Patroni's response if it refuses.
     pub async fn switch_over(&self, from: usize, to: usize) -> Result<()> {
-        let wish = json!({ "leader": self.nodes[from].name, "candidate": self.nodes[to].name });
-        let answer = self.http.post(format!("http://{}/switchover", self.nodes[from].api)).json(&wish).send().await?;
+        let request = json!({ "leader": self.nodes[from].name, "candidate": self.nodes[to].name });
+        let answer =
+            self.http.post(format!("http://{}/switchover", self.nodes[from].api)).json(&request).send().await?;
         ensure!(answer.status().is_success(), "Patroni's switchover: {}", answer.text().await?);
         Ok(())
     }
 
     /// Starts a write load on every node.
     #[must_use]
-    pub fn load(&self) -> Load {
-        Load::start(self.nodes.iter().map(|node| node.postgres))
+    pub fn load(&self) -> WriteLoad {
+        WriteLoad::start(self.nodes.iter().map(|node| node.postgres))
     }
 
     /// The tail of each node's log, for diagnostics.
     #[must_use]
-    pub fn words(&self) -> String {
-        self.nodes.iter().map(|node| node.ground.last_words(&node.name)).collect()
+    pub fn logs(&self) -> String {
+        self.nodes.iter().map(|node| node.testbed.log_tail(&node.name)).collect()
     }
 }
 

@@ -26,15 +26,15 @@ pub fn bin() -> Option<PathBuf> {
 
 /// Builds a command that runs as a user PostgreSQL accepts and receives the signal `last` when this process exits.
 #[must_use]
-pub fn lent(program: &Path, last: &str) -> Command {
+pub fn unprivileged_command(program: &Path, death_signal: &str) -> Command {
     let mut command = Command::new("setpriv");
-    command.args(unprivileged(program, last)).kill_on_drop(true);
+    command.args(unprivileged(program, death_signal)).kill_on_drop(true);
     command
 }
 
 /// The `setpriv` arguments for such a command.
-pub(super) fn unprivileged(program: &Path, last: &str) -> Vec<String> {
-    let mut args = vec!["--pdeathsig", last];
+pub(super) fn unprivileged(program: &Path, death_signal: &str) -> Vec<String> {
+    let mut args = vec!["--pdeathsig", death_signal];
     if nix::unistd::geteuid().is_root() {
         args.extend(["--reuid", USER, "--regid", USER, "--clear-groups"]);
     }
@@ -66,7 +66,7 @@ pub fn signal_all(folder: &Path, signal: Signal) {
 ///
 /// # Errors
 /// If that user does not exist.
-pub fn give(path: &Path) -> Result<()> {
+pub fn chown_to_postgres(path: &Path) -> Result<()> {
     if nix::unistd::geteuid().is_root() {
         let user = User::from_name(USER)?.with_context(|| format!("this machine has no user `{USER}`"))?;
         nix::unistd::chown(path, Some(user.uid), Some(user.gid))?;
@@ -80,7 +80,7 @@ pub fn give(path: &Path) -> Result<()> {
 /// Returns the output of `initdb` if it fails.
 pub async fn init(data: &Path) -> Result<()> {
     let program = bin().context("no PostgreSQL")?.join("initdb");
-    let mut command = lent(&program, "KILL");
+    let mut command = unprivileged_command(&program, "KILL");
     command.args(["--no-sync", "--data-checksums", "--auth=trust", "--username=postgres", "--pgdata"]).arg(data);
     // Keep segments small: each promotion starts a new one, and each rewind copies them all.
     output(command.arg("--wal-segsize=1")).await.map(drop)
@@ -90,14 +90,14 @@ pub async fn init(data: &Path) -> Result<()> {
 ///
 /// # Errors
 /// Returns PostgreSQL's error output.
-pub async fn alone(data: &Path, statements: &str) -> Result<()> {
-    let mut command = lent(&bin().context("no PostgreSQL")?.join("postgres"), "KILL");
+pub async fn run_single_user(data: &Path, statements: &str) -> Result<()> {
+    let mut command = unprivileged_command(&bin().context("no PostgreSQL")?.join("postgres"), "KILL");
     command.args(["--single", "-F", "-D"]).arg(data).arg("postgres");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     child.stdin.take().context("no input")?.write_all(format!("{statements}\n").as_bytes()).await?;
     let output = child.wait_with_output().await?;
-    let words = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && !words.contains("ERROR"), "postgres --single: {words}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && !stderr.contains("ERROR"), "postgres --single: {stderr}");
     Ok(())
 }
 
@@ -115,10 +115,10 @@ impl Postgres {
     /// If it is not serving in time.
     pub async fn start() -> Result<Self> {
         let folder = tempfile::tempdir_in("/tmp")?;
-        give(folder.path())?;
+        chown_to_postgres(folder.path())?;
         let data = folder.path().join("data");
         init(&data).await?;
-        let mut command = lent(&bin().context("no PostgreSQL")?.join("postgres"), "QUIT");
+        let mut command = unprivileged_command(&bin().context("no PostgreSQL")?.join("postgres"), "QUIT");
         let log = std::fs::File::create(folder.path().join("log"))?;
         command.stdout(log.try_clone()?).stderr(log).arg("-D").arg(&data);
         command.args(["-c", "listen_addresses=", "-c", "fsync=off", "-k"]).arg(folder.path());

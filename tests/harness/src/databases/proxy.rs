@@ -1,9 +1,9 @@
 //! A real Envoy or `edge-proxy` that carries a test database's TCP routes.
 
-use super::ground::{Ground, Host, flags};
+use super::ground::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Server, output};
 use crate::envoy;
-use crate::process::Running;
+use crate::process::ChildProcess;
 use anyhow::{Context, Result};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,16 +23,16 @@ impl Routes {
     ///
     /// # Errors
     /// When there are none left.
-    pub fn free(ground: &Ground) -> Result<Self> {
-        Ok(Self { writer: ground.address(Host::Control)?, reader: ground.address(Host::Control)? })
+    pub fn free(testbed: &DatabaseTestbed) -> Result<Self> {
+        Ok(Self { writer: testbed.address(Host::Control)?, reader: testbed.address(Host::Control)? })
     }
 }
 
 /// Finds Envoy through `TIDEGATE_ENVOY`, on PATH, or where `cargo xtask setup` installs it.
 #[must_use]
-pub fn find_envoy(ground: &Ground) -> Option<PathBuf> {
+pub fn find_envoy(testbed: &DatabaseTestbed) -> Option<PathBuf> {
     let named = std::env::var_os("TIDEGATE_ENVOY").map(PathBuf::from);
-    envoy::find(named.as_deref()).or_else(|| envoy::find(Some(&ground.paths.bin.join("../tools/envoy"))))
+    envoy::find(named.as_deref()).or_else(|| envoy::find(Some(&testbed.paths.bin.join("../tools/envoy"))))
 }
 
 /// Starts the Envoy `envoy-1`, subscribed to `server`, with a drain time of 1 s. It listens on the addresses in the
@@ -40,12 +40,12 @@ pub fn find_envoy(ground: &Ground) -> Option<PathBuf> {
 ///
 /// # Errors
 /// If Envoy is missing or cannot be started.
-pub async fn start_envoy(ground: &Ground, server: &Server) -> Result<Running> {
-    let (admin, file) = (ground.address(Host::Control)?, ground.paths.file("envoy.json"));
-    let mut bootstrap = Command::new(ground.program("tidegate")?);
+pub async fn start_envoy(testbed: &DatabaseTestbed, server: &Server) -> Result<ChildProcess> {
+    let (admin, file) = (testbed.address(Host::Control)?, testbed.paths.file("envoy.json"));
+    let mut bootstrap = Command::new(testbed.program("tidegate")?);
     bootstrap.args(["bootstrap", "envoy", "--node", "envoy-1", "--group", "edge-de", "--insecure-plaintext"]);
     std::fs::write(&file, output(bootstrap.args(flags(&[("--admin", &admin), ("--xds", &server.xds)]))).await?)?;
-    ground.start("envoy-1", Host::Control, &find_envoy(ground).context("no Envoy")?, envoy::arguments(&file, 0))
+    testbed.start("envoy-1", Host::Control, &find_envoy(testbed).context("no Envoy")?, envoy::arguments(&file, 0))
 }
 
 /// Starts the edge `edge-1`, subscribed to `server` and listening on `routes`. It reuses any state left on disk by an
@@ -53,17 +53,17 @@ pub async fn start_envoy(ground: &Ground, server: &Server) -> Result<Running> {
 ///
 /// # Errors
 /// If it is not built.
-pub fn start_edge(ground: &Ground, server: &Server, routes: Routes) -> Result<Running> {
+pub fn start_edge(testbed: &DatabaseTestbed, server: &Server, routes: Routes) -> Result<ChildProcess> {
     let mut args = flags(&[
         ("--node", &"edge-1"),
         ("--group", &"edge-de"),
         ("--server", &format!("http://{}", server.xds)),
-        ("--state-dir", &ground.paths.file("edge-1").display()),
-        ("--admin", &ground.address(Host::Control)?),
-        ("--listen-override", &format!("public={}", ground.address(Host::Control)?)),
+        ("--state-dir", &testbed.paths.file("edge-1").display()),
+        ("--admin", &testbed.address(Host::Control)?),
+        ("--listen-override", &format!("public={}", testbed.address(Host::Control)?)),
         ("--listen-override", &format!("database/{DATABASE}/writer={}", routes.writer)),
         ("--listen-override", &format!("database/{DATABASE}/reader={}", routes.reader)),
     ]);
     args.push("--insecure-plaintext".to_owned());
-    ground.start("edge-1", Host::Control, &ground.program("edge-proxy")?, args)
+    testbed.start("edge-1", Host::Control, &testbed.program("edge-proxy")?, args)
 }

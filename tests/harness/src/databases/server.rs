@@ -1,10 +1,10 @@
 //! An `xds-server` that is, or can become, the database's failover coordinator.
 
 use super::certificate;
-use super::ground::{Ground, Host, flags};
-use crate::process::{Recipe, Running};
+use super::ground::{DatabaseTestbed, Host, flags};
+use crate::process::{ChildProcess, ProcessSpec};
 use crate::programs::{self, Secrets};
-use crate::topology::ServerAt;
+use crate::topology::ServerAddresses;
 use anyhow::Result;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
@@ -25,16 +25,31 @@ pub struct Server {
     pub(super) store: String,
     gossip: SocketAddr,
     secrets: Secrets,
-    process: Option<Running>,
-    ground: Arc<Ground>,
+    process: Option<ChildProcess>,
+    testbed: Arc<DatabaseTestbed>,
 }
 
 impl Server {
-    pub(super) async fn new(ground: &Arc<Ground>, number: usize, store: String, secrets: Secrets) -> Result<Self> {
+    pub(super) async fn new(
+        testbed: &Arc<DatabaseTestbed>,
+        number: usize,
+        store: String,
+        secrets: Secrets,
+    ) -> Result<Self> {
         let (name, host) = (format!("server-{number}"), Host::Control);
-        certificate(ground, "server", &name, host, &ground.paths.file(&format!("{name}.pem"))).await?;
-        let (api, xds, gossip) = (ground.address(host)?, ground.address(host)?, ground.address(host)?);
-        Ok(Self { name, api, xds, env: Vec::new(), store, gossip, secrets, process: None, ground: Arc::clone(ground) })
+        certificate(testbed, "server", &name, host, &testbed.paths.file(&format!("{name}.pem"))).await?;
+        let (api, xds, gossip) = (testbed.address(host)?, testbed.address(host)?, testbed.address(host)?);
+        Ok(Self {
+            name,
+            api,
+            xds,
+            env: Vec::new(),
+            store,
+            gossip,
+            secrets,
+            process: None,
+            testbed: Arc::clone(testbed),
+        })
     }
 
     /// Starts the server if it is not running.
@@ -43,7 +58,7 @@ impl Server {
     /// If the program is not built.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_none() {
-            self.process = Some(self.ground.run(&self.recipe()?)?);
+            self.process = Some(self.testbed.run(&self.recipe()?)?);
         }
         Ok(())
     }
@@ -60,8 +75,8 @@ impl Server {
         self.process.iter().for_each(|process| process.signal(signal));
     }
 
-    pub(super) fn driving_flags(&self) -> Vec<String> {
-        let paths = &self.ground.paths;
+    pub(super) fn coordinator_flags(&self) -> Vec<String> {
+        let paths = &self.testbed.paths;
         let mut all = flags(&[
             ("--databases", &paths.work.display()),
             ("--tls-cert", &paths.file(&format!("{}.pem", self.name)).display()),
@@ -71,11 +86,11 @@ impl Server {
         all
     }
 
-    fn recipe(&self) -> Result<Recipe> {
-        let (paths, place) = (&self.ground.paths, Host::Control.site().0);
-        let at = ServerAt { name: self.name.clone(), place, api: self.api, ads: self.xds, gossip: self.gossip };
+    fn recipe(&self) -> Result<ProcessSpec> {
+        let (paths, place) = (&self.testbed.paths, Host::Control.site().0);
+        let at = ServerAddresses { name: self.name.clone(), place, api: self.api, ads: self.xds, gossip: self.gossip };
         let mut recipe = programs::server(paths, &self.secrets, &at, Some(self.store.clone()))?;
-        recipe.args.extend(self.driving_flags());
+        recipe.args.extend(self.coordinator_flags());
         // A backtrace would push the error message out of the log tail.
         recipe.env.push(("RUST_LIB_BACKTRACE".to_owned(), "0".to_owned()));
         recipe.env.extend(self.env.iter().cloned());

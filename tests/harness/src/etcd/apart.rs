@@ -3,7 +3,7 @@
 
 use super::Etcd;
 use crate::ledger::{Slot, home};
-use crate::network::{Joined, Network, Site};
+use crate::network::{Interconnect, Network, Site};
 use anyhow::Result;
 use std::net::Ipv4Addr;
 use std::ops::{Deref, DerefMut};
@@ -11,11 +11,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Last octet of the first member's address.
-const FIRST: u8 = 10;
+const FIRST_OCTET: u8 = 10;
 
 /// Scope of a member's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cut {
+pub enum PartitionScope {
     /// Unreachable for both peers and clients.
     Everybody,
     /// Unreachable for peers only. A former leader briefly continues to act as leader towards clients.
@@ -24,26 +24,26 @@ pub enum Cut {
 
 /// An [`Etcd`] whose members can also be partitioned.
 #[derive(Debug)]
-pub struct Apart {
+pub struct NamespacedEtcd {
     // Declared before the network so that the members stop first.
     etcd: Etcd,
     network: Network,
     places: Vec<(String, Ipv4Addr)>,
 }
 
-impl Deref for Apart {
+impl Deref for NamespacedEtcd {
     type Target = Etcd;
     fn deref(&self) -> &Etcd {
         &self.etcd
     }
 }
-impl DerefMut for Apart {
+impl DerefMut for NamespacedEtcd {
     fn deref_mut(&mut self) -> &mut Etcd {
         &mut self.etcd
     }
 }
 
-impl Apart {
+impl NamespacedEtcd {
     /// Starts `members`, with data and logs in `dir`, and waits for a leader. The inner error says why namespaces are
     /// unavailable.
     ///
@@ -51,30 +51,30 @@ impl Apart {
     /// If `etcd` is not on PATH or a member fails to start.
     pub async fn start(dir: &Path, members: u8) -> Result<Result<Self, String>> {
         let slot = Arc::new(Slot::take(&home())?);
-        let sites: Vec<Site> = (0..members).map(|i| (format!("member-{i}"), vec![FIRST + i])).collect();
-        let (network, why) = Network::open(&slot, &sites, Joined::Bridge)?;
+        let sites: Vec<Site> = (0..members).map(|i| (format!("member-{i}"), vec![FIRST_OCTET + i])).collect();
+        let (network, why) = Network::open(&slot, &sites, Interconnect::Bridge)?;
         if let Some(why) = why {
             return Ok(Err(why));
         }
-        for (site, lasts) in &sites {
-            network.give(site, lasts)?;
+        for (site, octets) in &sites {
+            network.assign_addresses(site, octets)?;
         }
-        let at = |(site, lasts): &Site| (site.clone(), network.address(lasts[0]));
+        let at = |(site, octets): &Site| (site.clone(), network.address(octets[0]));
         let places: Vec<(String, Ipv4Addr)> = sites.iter().map(at).collect();
         let etcd = Etcd::at(&network, slot, &places, dir, None)?;
-        let mut apart = Self { etcd, network, places };
+        let mut cluster = Self { etcd, network, places };
         for i in 0..usize::from(members) {
-            apart.start_again(i)?;
+            cluster.restart(i)?;
         }
-        apart.leader().await?;
-        Ok(Ok(apart))
+        cluster.leader().await?;
+        Ok(Ok(cluster))
     }
 
     /// Starts member `i` in its namespace, reusing its data if it ran before.
     ///
     /// # Errors
     /// If it cannot be started.
-    pub fn start_again(&mut self, i: usize) -> Result<()> {
+    pub fn restart(&mut self, i: usize) -> Result<()> {
         self.etcd.start_on(&self.network, i)
     }
 
@@ -82,11 +82,11 @@ impl Apart {
     ///
     /// # Errors
     /// If the firewall rules cannot be set.
-    pub fn cut(&self, i: usize, from: Cut) -> Result<()> {
+    pub fn cut(&self, i: usize, from: PartitionScope) -> Result<()> {
         let (place, own) = &self.places[i];
         match from {
-            Cut::Everybody => self.network.drop_packets(place, true),
-            Cut::Members => {
+            PartitionScope::Everybody => self.network.drop_packets(place, true),
+            PartitionScope::Members => {
                 let others: Vec<Ipv4Addr> = self.places.iter().map(|(_, ip)| *ip).filter(|ip| ip != own).collect();
                 self.network.drop_between(place, &others)
             }

@@ -1,30 +1,33 @@
 //! Invariants of the cost scenarios. The timings in `payroll` are product guarantees, so they are checked here too.
 
 use crate::priced::{NAMES, SPIKE, STORM, has_database};
-use crate::shape::StoryRow;
+use crate::shape::ScenarioRow;
 
 /// 15 minutes of simulated prices, which is longer than the short spike that must not cause a move.
-const HASTY_MS: i64 = 15_000;
+const MIN_WAIT_MS: i64 = 15_000;
 
-pub(super) fn broken(row: &StoryRow) -> Vec<String> {
+pub(super) fn violations(row: &ScenarioRow) -> Vec<String> {
     let (name, m) = (row.name.as_str(), &row.measures);
     if !NAMES.contains(&name) {
         return Vec::new();
     }
-    let (money, storm) = (m.money.clone().unwrap_or_default(), m.storm.clone().unwrap_or_default());
+    let (cost, storm) = (m.cost.clone().unwrap_or_default(), m.storm.clone().unwrap_or_default());
     let mut all = vec![
-        (money.belgium_others == 0, "Belgium received requests that are forbidden there"),
-        (money.belgium_open > 0, "Belgium served nothing at all, so the absence of forbidden requests proves little"),
-        (money.unfounded_moves == 0, "a move had too little evidence, or was not forecast to pay off"),
+        (cost.belgium_others == 0, "Belgium received requests that are forbidden there"),
+        (cost.belgium_open > 0, "Belgium served nothing at all, so the absence of forbidden requests proves little"),
+        (cost.unfounded_moves == 0, "a move had too little evidence, or was not forecast to pay off"),
         (has_database(name) || m.failed_get + m.failed_post + m.failed_in_flight == 0, "requests failed"),
     ];
     if name == SPIKE || has_database(name) {
         all.extend([
-            (money.refusals > 0, "no refused move was reported with its figures"),
-            (money.moves == 1, "payroll/eu did not move exactly once"),
-            (money.spike_to_move_ms > Some(HASTY_MS), "the move came before 15 minutes of simulated prices had passed"),
-            (money.hourly_end_micros < money.hourly_peak_micros, "the hourly cost did not fall"),
-            (money.left_at_azure == 0, "payroll/eu requests still reach Azure, or reach it again"),
+            (cost.refusals > 0, "no refused move was reported with its figures"),
+            (cost.moves == 1, "payroll/eu did not move exactly once"),
+            (
+                cost.spike_to_move_ms > Some(MIN_WAIT_MS),
+                "the move came before 15 minutes of simulated prices had passed",
+            ),
+            (cost.hourly_end_micros < cost.hourly_peak_micros, "the hourly cost did not fall"),
+            (cost.left_at_azure == 0, "payroll/eu requests still reach Azure, or reach it again"),
         ]);
     }
     if name == STORM {
@@ -48,36 +51,40 @@ pub(super) fn broken(row: &StoryRow) -> Vec<String> {
             ),
         ]);
     }
-    all.into_iter().filter(|(held, _)| !held).map(|(_, words)| words.to_owned()).collect()
+    all.into_iter().filter(|(held, _)| !held).map(|(_, message)| message.to_owned()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::priced::PAYROLL;
-    use crate::shape::{Database, Measures, Money, Storm};
+    use crate::shape::{CostMeasures, DatabaseMeasures, EvictionMeasures, Measures};
 
-    type Change = fn(&mut Measures, &mut Money, &mut Storm);
+    type Change = fn(&mut Measures, &mut CostMeasures, &mut EvictionMeasures);
 
     fn count(name: &str, change: Change) -> usize {
-        let mut m =
-            Measures { fault_to_all_acked_ms: Some(2_000), database: Some(Database::default()), ..Measures::default() };
-        let mut money = Money {
+        let mut m = Measures {
+            fault_to_all_acked_ms: Some(2_000),
+            database: Some(DatabaseMeasures::default()),
+            ..Measures::default()
+        };
+        let mut cost = CostMeasures {
             refusals: 1,
             moves: 1,
             spike_to_move_ms: Some(40_000),
             hourly_peak_micros: 1,
             belgium_open: 1,
-            ..Money::default()
+            ..CostMeasures::default()
         };
-        let mut storm = Storm { machines: 10, evicted: 6, ..Storm::default() };
-        change(&mut m, &mut money, &mut storm);
-        let measures = Measures { money: Some(money), storm: Some(storm), ..m };
-        broken(&StoryRow { name: name.into(), measures, anchor: None, skipped: None, broken: Vec::new() }).len()
+        let mut storm = EvictionMeasures { machines: 10, evicted: 6, ..EvictionMeasures::default() };
+        change(&mut m, &mut cost, &mut storm);
+        let measures = Measures { cost: Some(cost), storm: Some(storm), ..m };
+        violations(&ScenarioRow { name: name.into(), measures, baseline: None, skipped: None, violations: Vec::new() })
+            .len()
     }
 
     #[test]
-    fn each_invariant_of_money_can_break() {
+    fn each_cost_invariant_can_fail() {
         let cases: [(&str, Change); 17] = [
             (SPIKE, |m, _, _| m.failed_post = 1),
             (SPIKE, |_, m, _| m.unfounded_moves = 1),

@@ -4,8 +4,8 @@ use super::program;
 use crate::etcd::Etcd;
 use crate::ledger::{Slot, home};
 use crate::network::Network;
-use crate::process::{Recipe, Running, until};
-use crate::programs::private;
+use crate::process::{ChildProcess, ProcessSpec, until};
+use crate::programs::write_private;
 use anyhow::{Context, Result, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::json;
@@ -43,8 +43,8 @@ pub struct ControlPlane {
     dir: PathBuf,
     address: SocketAddr,
     client: kube::Client,
-    api_server: Running,
-    others: Vec<Running>,
+    api_server: ChildProcess,
+    others: Vec<ChildProcess>,
     // Last, because dropping the slot removes the network.
     pub(super) host: Host,
 }
@@ -82,7 +82,7 @@ impl ControlPlane {
             Network::Loopback { .. } => crate::ports::reserve(host.ip.into())?,
         };
         write_credentials(&dir, address)?;
-        let others = vec![etcd.recipes()[0].start(&host.network, &host.slot)?];
+        let others = vec![etcd.process_specs()[0].start(&host.network, &host.slot)?];
         let api_server = spawn(&host, &dir, "kube-apiserver", api_server_flags(&dir, address, etcd.clients()[0]))?;
         let client = connect(&dir.join("admin.kubeconfig")).await?;
         let mut this = Self { dir, address, client, api_server, others, host };
@@ -122,7 +122,7 @@ impl ControlPlane {
         };
         until(&format!("Kubernetes answers {path}"), START_TIMEOUT, answers)
             .await
-            .with_context(|| format!("logs are in {}:\n{}", self.dir.display(), self.api_server.last_words()))
+            .with_context(|| format!("logs are in {}:\n{}", self.dir.display(), self.api_server.log_tail()))
     }
 
     /// A client with every permission.
@@ -191,7 +191,7 @@ impl ControlPlane {
     /// If it does not start.
     pub async fn restart_api_server(&mut self) -> Result<()> {
         self.api_server.kill().await;
-        self.api_server = self.api_server.recipe.start(&self.host.network, &self.host.slot)?;
+        self.api_server = self.api_server.spec.start(&self.host.network, &self.host.slot)?;
         self.wait_for("/readyz").await
     }
 }
@@ -205,10 +205,10 @@ pub(super) async fn connect(kubeconfig: &Path) -> Result<kube::Client> {
     Ok(config.try_into()?)
 }
 
-fn spawn(host: &Host, dir: &Path, name: &str, args: Vec<String>) -> Result<Running> {
+fn spawn(host: &Host, dir: &Path, name: &str, args: Vec<String>) -> Result<ChildProcess> {
     let (program, log) = (program(name)?, dir.join(format!("{name}.log")));
-    let recipe = Recipe { name: name.to_owned(), place: host.site.clone(), program, args, env: Vec::new(), log };
-    recipe.start(&host.network, &host.slot)
+    let spec = ProcessSpec { name: name.to_owned(), place: host.site.clone(), program, args, env: Vec::new(), log };
+    spec.start(&host.network, &host.slot)
 }
 
 fn api_server_flags(dir: &Path, address: SocketAddr, etcd: SocketAddr) -> Vec<String> {
@@ -234,14 +234,17 @@ fn api_server_flags(dir: &Path, address: SocketAddr, etcd: SocketAddr) -> Vec<St
 fn write_credentials(dir: &Path, address: SocketAddr) -> Result<()> {
     let tls = rcgen::generate_simple_self_signed([address.ip().to_string()])?;
     std::fs::write(dir.join("tls.crt"), tls.cert.pem())?;
-    private(&dir.join("tls.key"), &tls.signing_key.serialize_pem())?;
+    write_private(&dir.join("tls.key"), &tls.signing_key.serialize_pem())?;
     let accounts = rcgen::KeyPair::generate()?;
     std::fs::write(dir.join("accounts.pub"), accounts.public_key_pem())?;
-    private(&dir.join("accounts.key"), &accounts.serialize_pem())?;
+    write_private(&dir.join("accounts.key"), &accounts.serialize_pem())?;
     let (admin, scheduler) = (crate::random_hex(16), crate::random_hex(16));
     write_kubeconfig(dir, "admin", address, &admin)?;
     write_kubeconfig(dir, "scheduler", address, &scheduler)?;
-    private(&dir.join("tokens.csv"), &format!("{admin},admin,1,system:masters\n{scheduler},system:kube-scheduler,2\n"))
+    write_private(
+        &dir.join("tokens.csv"),
+        &format!("{admin},admin,1,system:masters\n{scheduler},system:kube-scheduler,2\n"),
+    )
 }
 
 fn write_kubeconfig(dir: &Path, user: &str, address: SocketAddr, token: &str) -> Result<PathBuf> {
@@ -255,6 +258,6 @@ fn write_kubeconfig(dir: &Path, user: &str, address: SocketAddr, token: &str) ->
         "users": [{ "name": user, "user": { "token": token } }],
     });
     let path = dir.join(format!("{user}.kubeconfig"));
-    private(&path, &serde_json::to_string_pretty(&config)?)?;
+    write_private(&path, &serde_json::to_string_pretty(&config)?)?;
     Ok(path)
 }

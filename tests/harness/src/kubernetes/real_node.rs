@@ -3,7 +3,7 @@
 use super::{ControlPlane, program, tools};
 use crate::ledger::{Slot, home};
 use crate::network::{Network, namespace, on_path};
-use crate::process::{Recipe, Running, until};
+use crate::process::{ChildProcess, ProcessSpec, until};
 use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::resource::{Resource, getrlimit};
@@ -24,7 +24,7 @@ const UNSHARE: [&str; 9] =
 /// A running node. Dropping it kills the kubelet, containerd and every container.
 #[derive(Debug)]
 pub(crate) struct RealNode {
-    _process: Running,
+    _process: ChildProcess,
 }
 
 fn runtime() -> PathBuf {
@@ -33,8 +33,8 @@ fn runtime() -> PathBuf {
 
 /// The reason why this machine cannot run a real node, if there is one.
 pub(crate) fn unsupported() -> Option<String> {
-    let succeeds = |words: &[&str]| {
-        std::process::Command::new(words[0]).args(&words[1..]).output().is_ok_and(|output| output.status.success())
+    let succeeds = |argv: &[&str]| {
+        std::process::Command::new(argv[0]).args(&argv[1..]).output().is_ok_and(|output| output.status.success())
     };
     let writable = |path: &PathBuf| nix::unistd::access(path, nix::unistd::AccessFlags::W_OK).is_ok();
     let reason = if !nix::unistd::geteuid().is_root() {
@@ -117,8 +117,8 @@ impl RealNode {
         let (runtime, kubelet) = (runtime(), program("kubelet")?.with_file_name(""));
         let path = format!("{}/usr/bin:{}:/usr/sbin:/usr/bin:/sbin:/bin", runtime.display(), kubelet.display());
         let (env, log) = (vec![("PATH".to_owned(), path)], dir.join("kubelet.log"));
-        let recipe = Recipe { name: "node".into(), place: String::new(), program: "sh".into(), args, env, log };
-        let mut process = recipe.start(&Network::Loopback { slot: host.slot.number }, &host.slot)?;
+        let spec = ProcessSpec { name: "node".into(), place: String::new(), program: "sh".into(), args, env, log };
+        let mut process = spec.start(&Network::Loopback { slot: host.slot.number }, &host.slot)?;
         let nodes = kube::Api::<Node>::all(cluster.client());
         let schedulable = until("the node is ready", Duration::from_secs(120), || async {
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -126,9 +126,9 @@ impl RealNode {
         });
         let ready = tokio::select! {
             ready = schedulable => ready,
-            () = process.gone(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd ended")),
+            () = process.wait_for_exit(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd ended")),
         };
-        ready.with_context(|| format!("logs are in {}:\n{}", dir.display(), process.last_words()))?;
+        ready.with_context(|| format!("logs are in {}:\n{}", dir.display(), process.log_tail()))?;
         Ok(Self { _process: process })
     }
 }

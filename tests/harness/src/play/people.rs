@@ -1,8 +1,8 @@
 //! Operator actions during a scenario: drains and configuration changes.
 
-use super::splits::{points_moved, step_in_words};
-use super::{Player, provider_of};
-use crate::backend::ANCHOR;
+use super::splits::{describe_step, points_moved};
+use super::{ScenarioRunner, provider_of};
+use crate::backend::BASELINE_PROXY;
 use crate::clock::now_ns;
 use crate::fleet_dir;
 use crate::process::until;
@@ -11,9 +11,9 @@ use crate::timeline::Icon;
 use std::time::Duration;
 use tidegate_domain::Fleet;
 
-impl Player<'_> {
+impl ScenarioRunner<'_> {
     pub(super) async fn drain(&mut self, place: &str) -> anyhow::Result<()> {
-        let answer = self.cast.server.drain(place, "demo: maintenance").await?;
+        let answer = self.deployment.server.drain(place, "demo: maintenance").await?;
         for step in answer.steps {
             let short: String = step.chars().take(100).collect();
             let more = if short.len() < step.len() { " …" } else { "" };
@@ -23,7 +23,7 @@ impl Player<'_> {
     }
 
     pub(super) async fn drain_done(&mut self, place: &str, bound: Duration) -> anyhow::Result<()> {
-        let server = self.cast.server.clone();
+        let server = self.deployment.server.clone();
         let (mut steps, mut widest) = (0_u32, 0_u64);
         let mut last = self.before.clone();
         let deadline = now_ns() + u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX / 2);
@@ -32,7 +32,7 @@ impl Player<'_> {
                 if now != last {
                     steps += 1;
                     widest = widest.max(points_moved(&last, &now));
-                    self.say(Icon::Moved, &format!("plan {generation}: {}", step_in_words(&last, &now)));
+                    self.say(Icon::Moved, &format!("plan {generation}: {}", describe_step(&last, &now)));
                     last = now;
                 }
                 let empty = !last.iter().flat_map(|s| s.shares.keys()).any(|r| r.starts_with(place));
@@ -43,7 +43,7 @@ impl Player<'_> {
             anyhow::ensure!(now_ns() < deadline, "{place} still carries traffic after {} s", bound.as_secs());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        let cap = u64::from(self.cast.fleet.rules.share_cap.get());
+        let cap = u64::from(self.deployment.fleet.rules.share_cap.get());
         let text = format!(
             "{place} is empty after {steps} steps; the largest moved {} percentage points (cap: {})",
             widest / 100,
@@ -52,27 +52,30 @@ impl Player<'_> {
         self.claim(&text, steps >= 2 && widest <= cap);
         let left = until("the drain completes", bound, || async {
             let drains = server.drains().await.ok()?;
-            drains.iter().find(|d| d.place == place && d.phase == "done").map(|_| ())
+            drains.iter().find(|d| d.location == place && d.phase == "done").map(|_| ())
         });
         let done = left.await.is_ok();
         self.mark(MarkKind::Emptied { provider: provider_of(place).to_owned() });
-        self.claim(&format!("{place} receives no new requests, and its streams have ended or their grace period is over"), done);
+        self.claim(
+            &format!("{place} receives no new requests, and its streams have ended or their grace period is over"),
+            done,
+        );
         Ok(())
     }
 
     pub(super) async fn reload(&mut self, fleet: &Fleet, why: &str) -> anyhow::Result<()> {
-        let documents = fleet_dir::documents(fleet, &self.cast.policy)?;
-        fleet_dir::write(&self.cast.paths.file("fleet"), &documents)?;
+        let documents = fleet_dir::documents(fleet, &self.deployment.policy)?;
+        fleet_dir::write(&self.deployment.paths.file("fleet"), &documents)?;
         let documents =
             documents.into_iter().map(|(name, text)| tidegate_api::Document { name, text }).collect::<Vec<_>>();
-        self.cast.server.reload(documents, why).await?;
+        self.deployment.server.reload(documents, why).await?;
         Ok(())
     }
 
-    pub(super) async fn cheapest(&mut self, region: &str, lawless: bool) -> anyhow::Result<()> {
-        let mut fleet = self.cast.fleet.clone();
-        fleet_dir::free(&mut fleet, region);
-        if lawless {
+    pub(super) async fn make_cheapest(&mut self, region: &str, unrestricted: bool) -> anyhow::Result<()> {
+        let mut fleet = self.deployment.fleet.clone();
+        fleet_dir::make_free(&mut fleet, region);
+        if unrestricted {
             fleet_dir::permit_everywhere(&mut fleet);
         }
         self.changed_config = true;
@@ -80,25 +83,24 @@ impl Player<'_> {
     }
 
     pub(super) async fn health_path(&mut self, path: &str) -> anyhow::Result<()> {
-        let mut fleet = self.cast.fleet.clone();
-        fleet_dir::health_path(&mut fleet, path);
+        let mut fleet = self.deployment.fleet.clone();
+        fleet_dir::set_health_path(&mut fleet, path);
         self.changed_config = true;
-        self.mark(MarkKind::LimitsJudged { judged: false });
+        self.mark(MarkKind::LimitsChecked { checked: false });
         self.reload(&fleet, "demo: a wrong health-check path").await?;
         self.say(Icon::Fault, &format!("every health check now requests {path} and gets 404"));
         Ok(())
     }
 
     pub(super) async fn all_seen_down(&mut self, bound: Duration) -> anyhow::Result<()> {
-        let (server, n) = (self.cast.server.clone(), self.cast.fleet.endpoints.len());
+        let (server, n) = (self.deployment.server.clone(), self.deployment.fleet.endpoints.len());
         until("every endpoint seen down", bound, || async {
             let status = server.status().await.ok()?;
             let down = server.endpoints_down().await.ok()?;
             // If the edges' passive checks report first, a mass-failure hold begins and no further endpoints are marked
             // down. What matters is that the alarm fires and the weights stay.
-            let held = |alarm: &String| {
-                ["weights are held", "the earlier weights stay"].iter().any(|w| alarm.ends_with(w))
-            };
+            let held =
+                |alarm: &String| ["weights are held", "the earlier weights stay"].iter().any(|w| alarm.ends_with(w));
             let alarmed = status.alarms.iter().any(held);
             (down == n || alarmed).then_some(())
         })
@@ -107,28 +109,28 @@ impl Player<'_> {
         Ok(())
     }
 
-    pub(super) async fn config_back(&mut self) -> anyhow::Result<()> {
-        let fleet = self.cast.fleet.clone();
+    pub(super) async fn restore_config(&mut self) -> anyhow::Result<()> {
+        let fleet = self.deployment.fleet.clone();
         self.reload(&fleet, "demo: the configuration as shipped").await?;
         self.changed_config = false;
         self.say(Icon::Act, "the original configuration is restored");
-        if self.story == "all-down" {
-            self.mark(MarkKind::LimitsJudged { judged: true });
+        if self.scenario == "all-down" {
+            self.mark(MarkKind::LimitsChecked { checked: true });
         }
         Ok(())
     }
 
-    pub(super) async fn demand(&mut self, per_cent: u64) -> anyhow::Result<()> {
-        let mut fleet = self.cast.fleet.clone();
-        fleet_dir::demand_times(&mut fleet, per_cent);
+    pub(super) async fn demand(&mut self, percent: u64) -> anyhow::Result<()> {
+        let mut fleet = self.deployment.fleet.clone();
+        fleet_dir::scale_demand(&mut fleet, percent);
         self.reload(&fleet, "demo: demand changes").await?;
-        let rate = self.cast.options.rate * per_cent / 100;
+        let rate = self.deployment.options.rate * percent / 100;
         // The baseline cannot shed, so more load on it would only slow down the host.
-        for proxy in self.cast.proxies().into_iter().filter(|p| p.name != ANCHOR) {
-            self.cast.pace(&proxy.name, rate).await?;
+        for proxy in self.deployment.proxies().into_iter().filter(|p| p.name != BASELINE_PROXY) {
+            self.deployment.set_rate(&proxy.name, rate).await?;
         }
-        self.demand_per_cent = per_cent;
-        self.say(Icon::Act, &format!("demand is {per_cent} % of normal: {rate} requests/s through each proxy"));
+        self.demand_percent = percent;
+        self.say(Icon::Act, &format!("demand is {percent} % of normal: {rate} requests/s through each proxy"));
         Ok(())
     }
 }

@@ -1,10 +1,10 @@
 //! The steps of scenarios with Kubernetes clusters.
 
-use super::Player;
+use super::ScenarioRunner;
 use crate::kubernetes::Cluster;
 use crate::pod_scenarios::PodStep;
 use crate::process::until;
-use crate::server_api::Server;
+use crate::server_api::ApiClient;
 use crate::timeline::{Icon, Timeline};
 use anyhow::{Context, Result};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-impl Player<'_> {
+impl ScenarioRunner<'_> {
     pub(super) async fn pod_step(&self, step: &PodStep) -> Result<()> {
         match step {
             PodStep::Has { cluster: name, deployment, pods } => {
@@ -40,8 +40,8 @@ impl Player<'_> {
             }
             PodStep::Kubectl(args) => {
                 for cluster in &self.clusters {
-                    let words: Vec<&str> = ["-n", Cluster::NAMESPACE].into_iter().chain(args.split(' ')).collect();
-                    let output = cluster.control_plane.kubectl(&words).await?;
+                    let argv: Vec<&str> = ["-n", Cluster::NAMESPACE].into_iter().chain(args.split(' ')).collect();
+                    let output = cluster.control_plane.kubectl(&argv).await?;
                     self.say(Icon::Act, &cluster.kubectl_command(args));
                     self.timeline.block(if output.is_empty() { "No resources found." } else { &output });
                 }
@@ -66,7 +66,7 @@ async fn count_pods(cluster: &Cluster, deployment: &str) -> Result<(usize, usize
 }
 
 /// Prints each change of a Deployment's replicas, and when the added pods are ready, as the server reports them.
-pub(crate) async fn follow_pods(server: &Server, timeline: &Timeline) -> Infallible {
+pub(crate) async fn follow_pods(server: &ApiClient, timeline: &Timeline) -> Infallible {
     let mut last = BTreeMap::new();
     loop {
         for workload in server.workloads().await.unwrap_or_default() {
@@ -74,10 +74,10 @@ pub(crate) async fn follow_pods(server: &Server, timeline: &Timeline) -> Infalli
                 let (name, now) = (format!("{} in {}", workload.name, pool.cluster), pool.replicas);
                 let Some((before, was_ready)) = last.insert(name.clone(), (now, pool.ready)) else { continue };
                 if before != now {
-                    timeline.say(Icon::Moved, &format!("{name}: scaled from {before} to {now} pods"));
+                    timeline.log(Icon::Moved, &format!("{name}: scaled from {before} to {now} pods"));
                 }
                 if was_ready < now && pool.ready >= now {
-                    timeline.say(Icon::Seen, &format!("{name}: {now} pods are ready"));
+                    timeline.log(Icon::Seen, &format!("{name}: {now} pods are ready"));
                 }
             }
         }

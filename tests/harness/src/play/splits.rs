@@ -26,7 +26,7 @@ pub(super) fn points_moved(before: &[Split], after: &[Split]) -> u64 {
 }
 
 /// Describes the class that moved most, for example `payroll/eu at de: aws 60 → 26 %`.
-pub(super) fn step_in_words(before: &[Split], after: &[Split]) -> String {
+pub(super) fn describe_step(before: &[Split], after: &[Split]) -> String {
     let sum = |s: &Split, p: &str| s.shares.iter().filter(|(r, _)| provider_of(r) == p).map(|(_, b)| *b).sum::<u64>();
     let mut best: Option<(u64, String)> = None;
     for a in after {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn nine_tenths_are_back() {
+    fn ninety_percent_counts_as_restored() {
         let original = [split(6_000, 4_000)];
         assert!(covers(&[split(5_500, 4_500)], &original));
         assert!(!covers(&[split(5_000, 5_000)], &original));
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_step_names_what_moved_most() {
         assert_eq!(points_moved(&[split(6_000, 4_000)], &[split(2_600, 7_400)]), 3_400);
-        let words = step_in_words(&[split(6_000, 4_000)], &[split(2_600, 7_400)]);
-        assert_eq!(words, "payroll/eu at de: aws 60 → 26 %");
+        let text = describe_step(&[split(6_000, 4_000)], &[split(2_600, 7_400)]);
+        assert_eq!(text, "payroll/eu at de: aws 60 → 26 %");
     }
 }

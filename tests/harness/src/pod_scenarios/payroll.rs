@@ -1,11 +1,11 @@
 //! The scenario `payroll-kubernetes`: the priced payroll scenario on three real control planes with fake nodes.
 
 use super::PodStep;
-use crate::cast::Cast;
+use crate::cast::TestDeployment;
 use crate::databases::Region;
-use crate::fleet_dir::{self, Shipped};
+use crate::fleet_dir::{self, FleetConfig};
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
-use crate::priced::Turn;
+use crate::priced::CostStep;
 use crate::process::until;
 use crate::stories::Step;
 use crate::timeline::{Icon, Timeline};
@@ -45,15 +45,15 @@ pub(crate) const DATABASE_REGIONS: [Region; 3] = [
 ];
 
 /// The example `payroll-kubernetes`, without its prices.
-pub(crate) fn fleet() -> Result<Shipped> {
+pub(crate) fn fleet() -> Result<FleetConfig> {
     let files = [("places.yaml", PLACES), ("service.yaml", SERVICE), ("kubernetes.yaml", KUBERNETES)];
     let mut shipped = fleet_dir::example_with(&files)?;
     shipped.policy.push(("kubernetes.yaml".to_owned(), KUBERNETES.to_owned()));
-    Ok(Shipped { keep_demand: true, ..shipped })
+    Ok(FleetConfig { keep_demand: true, ..shipped })
 }
 
 pub(crate) fn steps() -> Vec<Step> {
-    use Step::{After, Money, Pods, Watch};
+    use Step::{After, Cost, Pods, Watch};
     // The lower bounds are the declared demand over `perPod`. Measured demand may add pods.
     let has = |cluster, deployment, pods| Pods(PodStep::Has { cluster, deployment, pods });
     let never_scaled = |cluster, deployment| Pods(PodStep::NeverScaled { cluster, deployment });
@@ -62,17 +62,17 @@ pub(crate) fn steps() -> Vec<Step> {
         has(NETHERLANDS, "us", 8..=12),
         has(NETHERLANDS, "eu", 0..=0),
         Pods(PodStep::Kubectl("get deployments")),
-        Money(Turn::Azure(3)),
+        Cost(CostStep::AzurePrice(3)),
         Watch(Duration::from_secs(3)),
-        Money(Turn::RegionDies),
-        Money(Turn::Promoted),
+        Cost(CostStep::KillRegion),
+        Cost(CostStep::AwaitPromotion),
         Step::Carries { class: "us", region: "gcp/europe-west4", something: true },
         has(BELGIUM, "open", 6..=9),
-        Money(Turn::Left),
+        Cost(CostStep::AwaitMove),
         has(NETHERLANDS, "eu", 16..=22),
         Watch(Duration::from_secs(8)),
         After,
-        Money(Turn::Show("workloads")),
+        Cost(CostStep::Show("workloads")),
         Pods(PodStep::Kubectl("get deployments")),
         never_scaled(BELGIUM, "eu"),
         never_scaled(BELGIUM, "us"),
@@ -80,11 +80,11 @@ pub(crate) fn steps() -> Vec<Step> {
 }
 
 /// Starts the clusters concurrently, waits for their first pods, and attaches them to the test deployment.
-pub(crate) async fn start_clusters(cast: &mut Cast, timeline: &Timeline) -> Result<Vec<Cluster>> {
-    timeline.say(Icon::Note, "starting three real Kubernetes control planes; their nodes, pods and gateways are fakes");
+pub(crate) async fn start_clusters(tidegate: &mut TestDeployment, timeline: &Timeline) -> Result<Vec<Cluster>> {
+    timeline.log(Icon::Note, "starting three real Kubernetes control planes; their nodes, pods and gateways are fakes");
     let manifests = DEPLOYMENTS.map(|name| workload_manifest(Cluster::NAMESPACE, name, DATA_PORT)).join("---\n");
     let start = async |(last, (name, region, replicas)): (u8, (&str, &str, [u32; 3]))| {
-        let (host, dir) = (cast.cluster_host(name, last)?, cast.paths.file(name));
+        let (host, dir) = (tidegate.cluster_host(name, last)?, tidegate.paths.file(name));
         let control_plane = ControlPlane::start_on(host, &dir, Rates::Default).await?;
         let mut cluster = Cluster::new(name, region, control_plane, &manifests).await?;
         cluster.add_fake_nodes(NodeOptions::default()).await?;
@@ -97,7 +97,7 @@ pub(crate) async fn start_clusters(cast: &mut Cast, timeline: &Timeline) -> Resu
     };
     let clusters = futures::future::try_join_all((100..).zip(CLUSTERS).map(start)).await?;
     for cluster in &clusters {
-        cast.attach(cluster).await?;
+        tidegate.attach(cluster).await?;
     }
     Ok(clusters)
 }

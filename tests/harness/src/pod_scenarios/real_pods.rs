@@ -2,13 +2,13 @@
 
 use super::{PodStep, RECEIVER, SOURCE, cluster_document, placement_document, two_regions};
 use crate::backend::BackendSpec;
-use crate::cast::{Cast, Options};
-use crate::fleet_dir::Shipped;
+use crate::cast::{DeploymentOptions, TestDeployment};
+use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::{Cluster, ControlPlane, Rates, real_node};
-use crate::play::Player;
+use crate::play::ScenarioRunner;
 use crate::process::until;
-use crate::shape::{Measures, StoryRow};
-use crate::stories::{Step, Story};
+use crate::shape::{Measures, ScenarioRow};
+use crate::stories::{DemoScenario, Step};
 use crate::timeline::Timeline;
 use crate::topology::{self, DATA_PORT};
 use anyhow::{Context, Result, ensure};
@@ -31,48 +31,58 @@ const PER_POD: u64 = 10;
 const RATE: u64 = 40;
 
 /// The summary row of a run that skipped this scenario.
-pub(crate) fn skipped_row(runs: &Path) -> Option<StoryRow> {
+pub(crate) fn skipped_row(runs: &Path) -> Option<ScenarioRow> {
     let skipped = Some(std::fs::read_to_string(runs.join(SKIPPED_FILE)).ok()?);
-    Some(StoryRow { name: PODS_MOVE.to_owned(), measures: Measures::default(), anchor: None, skipped, broken: vec![] })
+    Some(ScenarioRow {
+        name: PODS_MOVE.to_owned(),
+        measures: Measures::default(),
+        baseline: None,
+        skipped,
+        violations: vec![],
+    })
 }
 
 /// Runs the scenario and leaves it running. Returns `None` if this host cannot run it.
-pub(crate) async fn play<'a>(usual: &Options, timeline: &'a Timeline) -> Result<Option<Player<'a>>> {
-    let on_loopback = usual.loopback.then(|| "real pods need network namespaces, not --loopback".to_owned());
+pub(crate) async fn run<'a>(
+    defaults: &DeploymentOptions,
+    timeline: &'a Timeline,
+) -> Result<Option<ScenarioRunner<'a>>> {
+    let on_loopback = defaults.loopback.then(|| "real pods need network namespaces, not --loopback".to_owned());
     if let Some(reason) = on_loopback.or_else(real_node::unsupported) {
-        std::fs::write(usual.runs.join(SKIPPED_FILE), reason)?;
+        std::fs::write(defaults.runs.join(SKIPPED_FILE), reason)?;
         return Ok(None);
     }
     timeline.title("Tidegate", "two clusters with real kubelets, containerd and pods; real proxies, real load");
     let sysctls = real_node::sysctls();
-    let (runs, servers, shipped) = (usual.runs.join(PODS_MOVE), topology::ControlPlane::Alone, fleet()?);
-    let options = Options { runs, servers, anchor: false, links: None, rate: RATE, ..usual.clone() };
-    let mut cast = Cast::prepare(options, shipped.clone(), timeline)?;
-    ensure!(cast.network.name() != "loopback", "real pods need network namespaces, which could not be made");
-    let (from, to) = (start_cluster(&cast, FROM, SOURCE, 100, PODS), start_cluster(&cast, TO, RECEIVER, 170, 0));
+    let (runs, servers, shipped) = (defaults.runs.join(PODS_MOVE), topology::ControlPlane::Single, fleet()?);
+    let options = DeploymentOptions { runs, servers, baseline: false, links: None, rate: RATE, ..defaults.clone() };
+    let mut tidegate = TestDeployment::prepare(options, shipped.clone(), timeline)?;
+    ensure!(tidegate.network.name() != "loopback", "real pods need network namespaces, which could not be made");
+    let (from, to) =
+        (start_cluster(&tidegate, FROM, SOURCE, 100, PODS), start_cluster(&tidegate, TO, RECEIVER, 170, 0));
     let clusters: [Cluster; 2] = tokio::try_join!(from, to)?.into();
     for cluster in &clusters {
-        cast.attach(cluster).await?;
+        tidegate.attach(cluster).await?;
     }
-    cast.start_all(&shipped, timeline).await?;
-    cast.write_facts(&[PODS_MOVE])?;
-    let server = cast.server.clone();
-    let mut player = Player::new(cast, timeline).await?;
-    player.clusters = clusters.into();
-    let story = story();
+    tidegate.start_all(&shipped, timeline).await?;
+    tidegate.write_metadata(&[PODS_MOVE])?;
+    let server = tidegate.server.clone();
+    let mut runner = ScenarioRunner::new(tidegate, timeline).await?;
+    runner.clusters = clusters.into();
+    let story = scenario();
     tokio::select! {
-        () = player.play(&story) => {}
+        () = runner.run(&story) => {}
         never = crate::play::follow_pods(&server, timeline) => match never {},
     }
     let now = real_node::sysctls();
     let changed: Vec<_> = sysctls.iter().filter(|(path, value)| now.get(*path) != Some(value)).collect();
     let differences = if changed.is_empty() { String::new() } else { format!(", except {changed:?}") };
-    player.claim(&format!("the machine's {} sysctls are unchanged{differences}", sysctls.len()), changed.is_empty());
-    player.replay_all().await;
-    Ok(Some(player))
+    runner.claim(&format!("the machine's {} sysctls are unchanged{differences}", sysctls.len()), changed.is_empty());
+    runner.replay_all().await;
+    Ok(Some(runner))
 }
 
-fn story() -> Story {
+fn scenario() -> DemoScenario {
     let has = |cluster, count: u32| {
         Step::Pods(PodStep::Has { cluster, deployment: APP, pods: count as usize..=count as usize })
     };
@@ -91,7 +101,7 @@ fn story() -> Story {
         Step::After,
         show(),
     ];
-    Story {
+    DemoScenario {
         name: PODS_MOVE,
         headline: "A drain moves ten real pods to another cluster, and no request fails",
         short: false,
@@ -99,7 +109,7 @@ fn story() -> Story {
     }
 }
 
-fn fleet() -> Result<Shipped> {
+fn fleet() -> Result<FleetConfig> {
     let mut shipped = two_regions(&[APP.to_owned()], u64::from(PODS) * PER_POD)?;
     shipped.keep_demand = true;
     shipped.fleet.endpoints.clear();
@@ -112,12 +122,12 @@ fn fleet() -> Result<Shipped> {
 }
 
 /// Starts a cluster at the address that ends in `last`; its pods get the next sixty.
-async fn start_cluster(cast: &Cast, name: &str, region: &str, last: u8, pods: u32) -> Result<Cluster> {
-    let dir = cast.paths.file(name);
-    let control_plane = ControlPlane::start_on(cast.cluster_host(name, last)?, &dir, Rates::Default).await?;
-    let own = cast.region(region)?;
+async fn start_cluster(tidegate: &TestDeployment, name: &str, region: &str, last: u8, pods: u32) -> Result<Cluster> {
+    let dir = tidegate.paths.file(name);
+    let control_plane = ControlPlane::start_on(tidegate.cluster_host(name, last)?, &dir, Rates::Default).await?;
+    let own = tidegate.region(region)?;
     let endpoint = own.endpoints.keys().next().context("the cluster has no endpoint")?.clone();
-    let backend = cast.backend_spec(&own);
+    let backend = tidegate.backend_spec(&own);
     let raw = std::path::absolute(&backend.raw)?;
     let spec = BackendSpec {
         endpoints: [(endpoint, ([0, 0, 0, 0], DATA_PORT).into())].into(),

@@ -2,7 +2,7 @@
 //!
 //! A device may be moved into another namespace while its descriptor stays here.
 
-use super::queue::{Counts, Delays, Queue};
+use super::queue::{DelayQueue, Delays, RelayCounters};
 use anyhow::Context;
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -19,7 +19,7 @@ const PACKET_MAX: usize = 2_048;
 
 /// A site's attachment to the relay.
 #[derive(Debug, Clone)]
-pub(crate) struct Wire {
+pub(crate) struct RelayPort {
     /// Name of the device, 15 bytes at most.
     pub device: String,
     /// Addresses of the site.
@@ -29,7 +29,7 @@ pub(crate) struct Wire {
 /// The running relay.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    queue: Arc<Mutex<Queue>>,
+    queue: Arc<Mutex<DelayQueue>>,
     /// Dropped to end the thread.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -38,12 +38,12 @@ pub(crate) struct Relay {
 impl Relay {
     /// Creates the devices and starts the thread. Needs root. Loss is deterministic for a given `seed` and packet
     /// sequence.
-    pub(crate) fn open(wires: &[Wire], delays: Delays, seed: u64) -> anyhow::Result<Self> {
+    pub(crate) fn open(wires: &[RelayPort], delays: Delays, seed: u64) -> anyhow::Result<Self> {
         let mut sites = BTreeMap::new();
         for (i, wire) in wires.iter().enumerate() {
             sites.extend(wire.addresses.iter().map(|a| (*a, i)));
         }
-        let queue = Arc::new(Mutex::new(Queue::new(sites, delays, seed)));
+        let queue = Arc::new(Mutex::new(DelayQueue::new(sites, delays, seed)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let devices = {
             // A device registers with the reactor that is current when it is created.
@@ -56,7 +56,7 @@ impl Relay {
             runtime.block_on(async {
                 tokio::select! {
                     _ = stopped => {}
-                    () = carry(&devices, &shared) => {}
+                    () = forward(&devices, &shared) => {}
                 }
             });
         })?;
@@ -69,7 +69,7 @@ impl Relay {
     }
 
     /// Packet counters so far.
-    pub(crate) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> RelayCounters {
         lock(&self.queue).counts
     }
 }
@@ -89,18 +89,18 @@ fn device(name: &str) -> anyhow::Result<Tun> {
     made.into_iter().next().with_context(|| format!("no TUN device `{name}`"))
 }
 
-fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
+fn lock(queue: &Mutex<DelayQueue>) -> MutexGuard<'_, DelayQueue> {
     queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads from every device and writes packets as they become due. Never returns.
-async fn carry(devices: &[Arc<Tun>], queue: &Arc<Mutex<Queue>>) {
-    let (start, came) = (Instant::now(), Arc::new(Notify::new()));
+async fn forward(devices: &[Arc<Tun>], queue: &Arc<Mutex<DelayQueue>>) {
+    let (start, arrived) = (Instant::now(), Arc::new(Notify::new()));
     let now = move || u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
     // One task per device. In a shared task, the first busy device would use up the scheduling budget and starve the
     // others.
     let _readers: JoinSet<()> =
-        devices.iter().map(|device| read(Arc::clone(device), Arc::clone(queue), Arc::clone(&came), now)).collect();
+        devices.iter().map(|device| read(Arc::clone(device), Arc::clone(queue), Arc::clone(&arrived), now)).collect();
     loop {
         loop {
             let next = lock(queue).due(now());
@@ -119,19 +119,19 @@ async fn carry(devices: &[Arc<Tun>], queue: &Arc<Mutex<Queue>>) {
         };
         tokio::select! {
             () = wait => {}
-            () = came.notified() => {}
+            () = arrived.notified() => {}
         }
     }
 }
 
-async fn read(device: Arc<Tun>, queue: Arc<Mutex<Queue>>, came: Arc<Notify>, now: impl Fn() -> u64) {
+async fn read(device: Arc<Tun>, queue: Arc<Mutex<DelayQueue>>, arrived: Arc<Notify>, now: impl Fn() -> u64) {
     let mut packet = [0_u8; PACKET_MAX];
     loop {
         match device.recv(&mut packet).await {
-            Ok(length) => lock(&queue).take(&packet[..length], now()),
+            Ok(length) => lock(&queue).enqueue(&packet[..length], now()),
             // The device is not up yet or its namespace is gone. Back off rather than spin.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
-        came.notify_one();
+        arrived.notify_one();
     }
 }

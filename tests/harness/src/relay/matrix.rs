@@ -11,13 +11,13 @@ const LONGEST_MS: f64 = 10_000.0;
 
 /// Round-trip times by pair of locations.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Matrix {
+pub(crate) struct LatencyMatrix {
     /// File name for error messages.
     file: String,
     trips: BTreeMap<(String, String), f64>,
 }
 
-impl Matrix {
+impl LatencyMatrix {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let file = path.display().to_string();
         let text = std::fs::read_to_string(path).with_context(|| file.clone())?;

@@ -17,14 +17,14 @@ const UDP: u8 = 17;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Delays {
     /// (from, to) → one-way delay.
-    pub ways: BTreeMap<(usize, usize), Duration>,
+    pub one_way: BTreeMap<(usize, usize), Duration>,
     /// Maximum extra delay as a percentage of the link's delay, drawn per packet.
-    pub jitter_per_cent: u32,
+    pub jitter_percent: u32,
 }
 
 /// Monotonic packet counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Counts {
+pub(crate) struct RelayCounters {
     /// Packets received from sites.
     pub taken: u64,
     /// UDP packets among them.
@@ -32,13 +32,13 @@ pub(crate) struct Counts {
     /// UDP packets dropped to emulate loss.
     pub lost: u64,
     /// Packets with an unknown address or format.
-    pub astray: u64,
+    pub unroutable: u64,
     /// Packets dropped because the queue was full.
     pub overflow: u64,
 }
 
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct DelayQueue {
     sites: BTreeMap<Ipv4Addr, usize>,
     delays: Delays,
     /// UDP packet loss, in basis points.
@@ -48,12 +48,12 @@ pub(crate) struct Queue {
     waiting: BTreeMap<(u64, u64), (usize, Vec<u8>)>,
     /// Due time of each link's latest packet.
     last: BTreeMap<(usize, usize), u64>,
-    pub counts: Counts,
+    pub counts: RelayCounters,
 }
 
-impl Queue {
+impl DelayQueue {
     pub(crate) fn new(sites: BTreeMap<Ipv4Addr, usize>, delays: Delays, seed: u64) -> Self {
-        let (waiting, last, counts) = (BTreeMap::new(), BTreeMap::new(), Counts::default());
+        let (waiting, last, counts) = (BTreeMap::new(), BTreeMap::new(), RelayCounters::default());
         Self { sites, delays, loss_bps: 0, rng: StdRng::seed_from_u64(seed), waiting, last, counts }
     }
 
@@ -63,10 +63,10 @@ impl Queue {
     }
 
     /// Enqueues a packet at `now` (ns).
-    pub(crate) fn take(&mut self, packet: &[u8], now: u64) {
+    pub(crate) fn enqueue(&mut self, packet: &[u8], now: u64) {
         self.counts.taken += 1;
         let Some((from, to, udp)) = self.ends(packet) else {
-            self.counts.astray += 1;
+            self.counts.unroutable += 1;
             return;
         };
         if udp {
@@ -80,12 +80,12 @@ impl Queue {
             self.counts.overflow += 1;
             return;
         }
-        let way = self.delays.ways.get(&(from, to)).copied().unwrap_or_default();
-        let way = u64::try_from(way.as_nanos()).unwrap_or(u64::MAX);
-        let most = way / 100 * u64::from(self.delays.jitter_per_cent);
-        let late = if most == 0 { 0 } else { self.rng.random_range(0..=most) };
+        let delay = self.delays.one_way.get(&(from, to)).copied().unwrap_or_default();
+        let delay = u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX);
+        let max_jitter = delay / 100 * u64::from(self.delays.jitter_percent);
+        let jitter = if max_jitter == 0 { 0 } else { self.rng.random_range(0..=max_jitter) };
         let last = self.last.entry((from, to)).or_default();
-        let due = now.saturating_add(way).saturating_add(late).max(*last);
+        let due = now.saturating_add(delay).saturating_add(jitter).max(*last);
         *last = due;
         self.waiting.insert((due, self.counts.taken), (to, packet.to_vec()));
     }

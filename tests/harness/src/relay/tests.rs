@@ -1,7 +1,7 @@
 //! Tests the latency matrix parser and the delay queue, without devices.
 
-use super::queue::Queue;
-use super::{Delays, Matrix};
+use super::queue::DelayQueue;
+use super::{Delays, LatencyMatrix};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -24,13 +24,13 @@ fn packet(from: u8, to: u8, protocol: u8, mark: u8) -> Vec<u8> {
 }
 
 /// Site 0 has addresses 1 and 2, site 1 has 3, site 2 has 4.
-fn queue(ways: &[(usize, usize, u64)], jitter_per_cent: u32, seed: u64) -> Queue {
+fn queue(one_way: &[(usize, usize, u64)], jitter_percent: u32, seed: u64) -> DelayQueue {
     let sites = BTreeMap::from([(ip(1), 0), (ip(2), 0), (ip(3), 1), (ip(4), 2)]);
-    let ways = ways.iter().map(|(a, b, ms)| ((*a, *b), Duration::from_millis(*ms))).collect();
-    Queue::new(sites, Delays { ways, jitter_per_cent }, seed)
+    let one_way = one_way.iter().map(|(a, b, ms)| ((*a, *b), Duration::from_millis(*ms))).collect();
+    DelayQueue::new(sites, Delays { one_way, jitter_percent }, seed)
 }
 
-fn drain(queue: &mut Queue) -> Vec<(u64, usize, u8)> {
+fn drain(queue: &mut DelayQueue) -> Vec<(u64, usize, u8)> {
     let mut out = Vec::new();
     while let Some(at) = queue.next_due() {
         assert!(at == 0 || queue.due(at - 1).is_none(), "a packet left before its time");
@@ -44,18 +44,18 @@ fn drain(queue: &mut Queue) -> Vec<(u64, usize, u8)> {
 #[test]
 fn every_packet_waits_for_its_own_link() {
     let mut q = queue(&[(0, 1, 40), (1, 0, 7)], 0, 1);
-    q.take(&packet(1, 3, 6, 1), 0);
-    q.take(&packet(3, 2, 17, 2), MS);
-    q.take(&packet(2, 4, 6, 3), 2 * MS);
+    q.enqueue(&packet(1, 3, 6, 1), 0);
+    q.enqueue(&packet(3, 2, 17, 2), MS);
+    q.enqueue(&packet(2, 4, 6, 3), 2 * MS);
     assert_eq!(drain(&mut q), [(2 * MS, 2, 3), (8 * MS, 0, 2), (40 * MS, 1, 1)]);
-    assert_eq!((q.counts.taken, q.counts.udp, q.counts.astray), (3, 1, 0));
+    assert_eq!((q.counts.taken, q.counts.udp, q.counts.unroutable), (3, 1, 0));
 }
 
 #[test]
 fn jitter_delays_and_never_overtakes() {
     let mut q = queue(&[(0, 1, 100)], 20, 5);
     for mark in 0..200 {
-        q.take(&packet(1, 3, 17, mark), u64::from(mark) * MS / 10);
+        q.enqueue(&packet(1, 3, 17, mark), u64::from(mark) * MS / 10);
     }
     let out = drain(&mut q);
     assert!(out.iter().map(|o| o.2).eq(0..200), "packets keep their order");
@@ -65,12 +65,12 @@ fn jitter_delays_and_never_overtakes() {
 }
 
 #[test]
-fn loss_takes_udp_alone_in_its_share_and_by_its_seed() {
+fn loss_affects_only_udp_and_is_deterministic() {
     let lost = |seed: u64| {
         let mut q = queue(&[], 0, seed);
         q.set_loss(500);
-        (0..20_000).for_each(|_| q.take(&packet(1, 3, 17, 0), 0));
-        (0..20_000).for_each(|_| q.take(&packet(1, 3, 6, 1), 0));
+        (0..20_000).for_each(|_| q.enqueue(&packet(1, 3, 17, 0), 0));
+        (0..20_000).for_each(|_| q.enqueue(&packet(1, 3, 6, 1), 0));
         let came = drain(&mut q);
         assert_eq!(came.iter().filter(|c| c.2 == 1).count(), 20_000, "TCP was lost");
         assert_eq!(came.len() as u64, 40_000 - q.counts.lost);
@@ -82,39 +82,39 @@ fn loss_takes_udp_alone_in_its_share_and_by_its_seed() {
 }
 
 #[test]
-fn what_is_for_nobody_or_does_not_fit_is_counted() {
+fn unroutable_and_overflowing_packets_are_counted() {
     let mut q = queue(&[(0, 1, 10)], 0, 1);
-    q.take(&packet(1, 9, 17, 0), 0);
-    q.take(&packet(9, 1, 17, 0), 0);
-    q.take(&[0x60; 40], 0);
-    q.take(&[0x45, 0], 0);
-    assert_eq!((q.counts.astray, q.next_due()), (4, None));
-    (0..65_536 + 3).for_each(|_| q.take(&packet(1, 3, 6, 0), 0));
+    q.enqueue(&packet(1, 9, 17, 0), 0);
+    q.enqueue(&packet(9, 1, 17, 0), 0);
+    q.enqueue(&[0x60; 40], 0);
+    q.enqueue(&[0x45, 0], 0);
+    assert_eq!((q.counts.unroutable, q.next_due()), (4, None));
+    (0..65_536 + 3).for_each(|_| q.enqueue(&packet(1, 3, 6, 0), 0));
     assert_eq!(q.counts.overflow, 3);
 }
 
 #[test]
 fn a_matrix_gives_half_a_round_trip_either_way() {
     let text = "# invented\norigin,a,b,a\na,2,88,500\n\nb,,1,3\n".replace("b,,", "b,90.5,");
-    let m = Matrix::parse("x.csv", &text).expect("matrix");
+    let m = LatencyMatrix::parse("x.csv", &text).expect("matrix");
     assert_eq!(m.one_way("a", "b").expect("way"), Duration::from_millis(44));
     assert_eq!(m.one_way("b", "a").expect("way"), Duration::from_micros(45_250));
     assert_eq!(m.one_way("a", "a").expect("way"), Duration::from_millis(1), "a duplicate name uses its first column");
-    let half = Matrix::parse("x.csv", "origin,b\na,10\n").expect("matrix");
+    let half = LatencyMatrix::parse("x.csv", "origin,b\na,10\n").expect("matrix");
     assert_eq!(half.one_way("b", "a").expect("way"), Duration::from_millis(5));
 }
 
 #[test]
-fn a_bad_matrix_says_where_and_what_to_do() {
-    let said = |text: &str| format!("{:#}", Matrix::parse("x.csv", text).expect_err("must be refused"));
-    assert!(said("").contains("x.csv: missing header row"));
-    let cell = said("# c\norigin,a,b\na,1,x\n");
+fn invalid_matrix_reports_location_and_fix() {
+    let error = |text: &str| format!("{:#}", LatencyMatrix::parse("x.csv", text).expect_err("must be refused"));
+    assert!(error("").contains("x.csv: missing header row"));
+    let cell = error("# c\norigin,a,b\na,1,x\n");
     assert!(cell.contains("x.csv line 3 (`a`), column `b`: `x` is not 0 to"), "{cell}");
     for bad in ["-1", "nan", "inf", "10001", ""] {
-        assert!(said(&format!("origin,a\na,{bad}\n")).contains("is not 0 to"), "{bad}");
+        assert!(error(&format!("origin,a\na,{bad}\n")).contains("is not 0 to"), "{bad}");
     }
-    assert!(said("origin,a,b\na,1\n").contains("2 cells, but the header has 3"));
-    let m = Matrix::parse("x.csv", "origin,a\na,1\n").expect("matrix");
+    assert!(error("origin,a,b\na,1\n").contains("2 cells, but the header has 3"));
+    let m = LatencyMatrix::parse("x.csv", "origin,a\na,1\n").expect("matrix");
     let far = format!("{:#}", m.one_way("a", "aws/x").expect_err("unknown"));
     assert!(far.contains("no round trip from `a` to `aws/x`") && far.contains("--link-name"), "{far}");
 }
@@ -122,7 +122,7 @@ fn a_bad_matrix_says_where_and_what_to_do() {
 #[test]
 fn the_shipped_matrix_names_every_region_of_the_example() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../simulator/scenarios/latency/invented.csv");
-    let m = Matrix::read(std::path::Path::new(path)).expect("matrix");
+    let m = LatencyMatrix::read(std::path::Path::new(path)).expect("matrix");
     let fleet = crate::fleet_dir::example().expect("example").fleet;
     for a in &fleet.regions {
         for b in &fleet.regions {

@@ -1,79 +1,80 @@
 //! Scenarios in which the control plane survives the loss of its own provider. They use three servers and three etcd
 //! members, one of each per provider.
 
-use super::{Fault, RAMP, Step, Story, VERDICT, s};
+use super::{DemoScenario, FailureMode, RAMP_TIMEOUT, Step, VERDICT_TIMEOUT, s};
 use std::time::Duration;
 
 /// The provider that hosts the leader and carries most of the traffic.
-const HOME: &str = "aws";
+const LEADER_PROVIDER: &str = "aws";
 /// Time allowed for another server to become leader.
-const TAKEOVER: Duration = Duration::from_secs(10);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Failure modes of a whole provider.
-pub(crate) const WAYS: [Fault; 4] = [Fault::Refused, Fault::Hung, Fault::BlackHoled, Fault::Erring];
+pub(crate) const PROVIDER_FAILURE_MODES: [FailureMode; 4] =
+    [FailureMode::Refused, FailureMode::Hung, FailureMode::BlackHoled, FailureMode::ReturnsErrors];
 
 /// An outage of the provider that hosts the leader and, if `store_leads`, the etcd leader.
-pub(crate) fn dead_cloud(way: Fault, store_leads: bool) -> Story {
-    let headline = match way {
-        Fault::Refused => "The leader's cloud dies: every process is gone",
-        Fault::Hung => "The leader's cloud hangs: nothing responds",
-        Fault::Erring => {
+pub(crate) fn dead_cloud(mode: FailureMode, store_leads: bool) -> DemoScenario {
+    let headline = match mode {
+        FailureMode::Refused => "The leader's cloud dies: every process is gone",
+        FailureMode::Hung => "The leader's cloud hangs: nothing responds",
+        FailureMode::ReturnsErrors => {
             "The leader's cloud returns errors: 503 for requests, resets for the server and store"
         }
         _ => "The leader's cloud is black-holed: every packet is dropped",
     };
     let steps = vec![
-        Step::DriveFrom { provider: HOME, store_leads },
+        Step::MoveLeader { provider: LEADER_PROVIDER, store_leads },
         Step::Before,
         Step::Watch(s(5)),
-        Step::Fault(way, &[HOME]),
-        Step::TakenOver(TAKEOVER),
-        Step::Verdict(VERDICT),
-        Step::Acked(VERDICT),
+        Step::Fault(mode, &[LEADER_PROVIDER]),
+        Step::TakenOver(TAKEOVER_TIMEOUT),
+        Step::Verdict(VERDICT_TIMEOUT),
+        Step::Acked(VERDICT_TIMEOUT),
         Step::Watch(s(5)),
         Step::After,
         Step::Repair,
-        Step::OneDrives(RAMP),
+        Step::AwaitSingleLeader(RAMP_TIMEOUT),
     ];
-    Story { name: DEAD_CLOUD, headline, short: false, steps }
+    DemoScenario { name: DEAD_CLOUD, headline, short: false, steps }
 }
 
 /// Name of [`dead_cloud`].
 pub(crate) const DEAD_CLOUD: &str = "server-in-dead-cloud";
 
 /// The leader is killed while everything else is healthy.
-pub(crate) fn dead_driver() -> Story {
+pub(crate) fn leader_killed() -> DemoScenario {
     let steps = vec![
-        Step::DriveFrom { provider: HOME, store_leads: false },
+        Step::MoveLeader { provider: LEADER_PROVIDER, store_leads: false },
         Step::Before,
         Step::Watch(s(2)),
-        Step::KillDriver,
-        Step::TakenOver(TAKEOVER),
+        Step::KillLeader,
+        Step::TakenOver(TAKEOVER_TIMEOUT),
         Step::Watch(s(5)),
         Step::SharesSame,
     ];
-    Story {
-        name: DEAD_DRIVER,
+    DemoScenario {
+        name: LEADER_KILLED,
         headline: "The leader is killed: another server takes over, and no request fails",
         short: false,
         steps,
     }
 }
 
-/// Name of [`dead_driver`].
-pub(crate) const DEAD_DRIVER: &str = "driver-killed";
+/// Name of [`leader_killed`].
+pub(crate) const LEADER_KILLED: &str = "driver-killed";
 
 /// Every server and etcd member is restarted in turn.
-pub(crate) fn rolling_upgrade() -> Story {
+pub(crate) fn rolling_upgrade() -> DemoScenario {
     let steps = vec![
-        Step::DriveFrom { provider: HOME, store_leads: true },
+        Step::MoveLeader { provider: LEADER_PROVIDER, store_leads: true },
         Step::Before,
         Step::Act("every etcd member and every server is restarted in turn"),
-        Step::RenewAll,
+        Step::RollingRestart,
         Step::Watch(s(3)),
         Step::SharesSame,
     ];
-    Story {
+    DemoScenario {
         name: ROLLING_UPGRADE,
         headline: "All servers and etcd members are restarted under load: no request fails",
         short: false,

@@ -1,27 +1,33 @@
 //! Measures a degraded region that passes health checks: how soon its weight fell and how many requests failed
 //! meanwhile. Weights come from the server's records, and requests from the generator's and backends'.
 
-use super::Run;
-use super::span::StorySpan;
+use super::RunRecords;
+use super::span::ScenarioSpan;
 use crate::clock::ms_between;
-use crate::raw::{Outcome, ServerLine};
-use crate::shape::Ailing;
+use crate::raw::{RequestOutcome, ServerLine};
+use crate::shape::DegradedMeasures;
 
 /// Time after the fault from which only probes may reach the region.
 const EMPTY_BY_NS: u64 = 15_000_000_000;
 /// Failures are counted until this long after the region is empty.
 const AFTER_NS: u64 = 30_000_000_000;
 
-impl Run {
+impl RunRecords {
     /// Returns `None` if the scenario has no degraded region.
-    pub(super) fn ailing(&self, story: &StorySpan, mine: impl Fn(&str) -> bool, steered: bool) -> Option<Ailing> {
-        let (region, (from, to)) = (story.ailing.as_deref()?, story.span());
-        let until = story.repaired.unwrap_or(to);
-        let weights: Vec<(u64, u64)> = self.weights(region, story.begin, to);
+    pub(super) fn degraded(
+        &self,
+        scenario: &ScenarioSpan,
+        includes: impl Fn(&str) -> bool,
+        steered: bool,
+    ) -> Option<DegradedMeasures> {
+        let (region, (from, to)) = (scenario.degraded.as_deref()?, scenario.span());
+        let until = scenario.repaired.unwrap_or(to);
+        let weights: Vec<(u64, u64)> = self.weights(region, scenario.begin, to);
         let before = weights.iter().rev().find(|(t, _)| *t <= from).map_or(0, |(_, bps)| *bps);
         let during = || weights.iter().filter(|(t, _)| (from..until).contains(t));
         let gone = during().find(|(_, bps)| *bps == 0).map(|(t, _)| *t);
-        let mut out = Ailing { place: region.to_owned(), weight_before_bps: before, ..Ailing::default() };
+        let mut out =
+            DegradedMeasures { place: region.to_owned(), weight_before_bps: before, ..DegradedMeasures::default() };
         if steered {
             out.weight_falls_ms = during().find(|(_, bps)| *bps < before).map(|(t, _)| ms_between(from, *t));
             out.weight_gone_ms = gone.map(|t| ms_between(from, t));
@@ -30,20 +36,20 @@ impl Run {
             let back = after.iter().find(|(_, bps)| *bps * 10 >= before * 9);
             out.back_after_repair_ms = back.map(|(t, _)| ms_between(until, *t));
         }
-        let judged_to = gone.map_or(until, |t| t + AFTER_NS).min(until);
-        out.judged_ms = ms_between(from, judged_to);
+        let window_end = gone.map_or(until, |t| t + AFTER_NS).min(until);
+        out.window_ms = ms_between(from, window_end);
         let (mut before_ns, mut during_ns) = (Vec::new(), Vec::new());
-        let there = |endpoint: &str| self.facts.topology.region_of(endpoint).is_some_and(|r| r.name == region);
-        for sent in self.sent.iter().filter(|s| mine(&s.proxy)) {
-            if !sent.slow && there(&sent.endpoint) && sent.t_sched_ns >= story.begin && sent.t_sched_ns < until {
+        let in_region = |endpoint: &str| self.metadata.topology.region_of(endpoint).is_some_and(|r| r.name == region);
+        for sent in self.sent.iter().filter(|s| includes(&s.proxy)) {
+            if !sent.slow && in_region(&sent.endpoint) && sent.t_sched_ns >= scenario.begin && sent.t_sched_ns < until {
                 let of = if sent.t_sched_ns < from { &mut before_ns } else { &mut during_ns };
                 of.push(sent.t_done_ns.saturating_sub(sent.t_sched_ns));
             }
             // A 451 cannot fail.
-            if !(from..judged_to).contains(&sent.t_sched_ns) || sent.outcome == Outcome::Refused451 {
+            if !(from..window_end).contains(&sent.t_sched_ns) || sent.outcome == RequestOutcome::Refused451 {
                 continue;
             }
-            let failed = u64::from(sent.outcome == Outcome::Failed);
+            let failed = u64::from(sent.outcome == RequestOutcome::Failed);
             let (n, of) = match sent.method.as_str() {
                 "GET" => (&mut out.failed_get, &mut out.get),
                 _ => (&mut out.failed_post, &mut out.post),
@@ -52,8 +58,8 @@ impl Run {
             *of += 1;
         }
         (out.p99_before_us, out.p99_during_us) = (p99_us(before_ns), p99_us(during_ns));
-        for served in self.served.iter().filter(|s| mine(&s.proxy) && (from..until).contains(&s.t_ns)) {
-            if !there(&served.endpoint) {
+        for served in self.served.iter().filter(|s| includes(&s.proxy) && (from..until).contains(&s.t_ns)) {
+            if !in_region(&served.endpoint) {
                 continue;
             }
             out.answered_there += 1;
@@ -69,7 +75,7 @@ impl Run {
             ServerLine::Weight { t_ns, region: r, bps } if r == region => Some((*t_ns, *bps)),
             _ => None,
         };
-        self.said.iter().filter_map(of).filter(|(t, _)| (begin..=end).contains(t)).collect()
+        self.server_lines.iter().filter_map(of).filter(|(t, _)| (begin..=end).contains(t)).collect()
     }
 }
 

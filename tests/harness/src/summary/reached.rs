@@ -1,36 +1,36 @@
 //! Counts what should not have happened: attempts to failed providers, requests to drained ones, and stale or missing
 //! resources.
 
-use super::Run;
-use super::span::StorySpan;
-use crate::backend::ANCHOR;
-use crate::raw::Tries;
+use super::RunRecords;
+use super::span::ScenarioSpan;
+use crate::backend::BASELINE_PROXY;
+use crate::raw::AttemptsLine;
 use crate::shape::Measures;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Total increase of a counter over ordered readings. A decrease means that the process restarted.
-fn growth(readings: &[&Tries], count: impl Fn(&Tries) -> u64) -> u64 {
-    let step = |pair: &[&Tries]| {
+fn growth(readings: &[&AttemptsLine], count: impl Fn(&AttemptsLine) -> u64) -> u64 {
+    let step = |pair: &[&AttemptsLine]| {
         let (was, now) = (count(pair[0]), count(pair[1]));
         now.checked_sub(was).unwrap_or(now)
     };
     readings.windows(2).map(step).sum()
 }
 
-impl Run {
+impl RunRecords {
     /// Counts attempts to the failed providers, before and after each proxy's acknowledgement.
-    pub(super) fn count_tries(&self, m: &mut Measures, story: &StorySpan, mine: impl Fn(&str) -> bool) {
-        let (from, end) = story.span();
-        if story.dead.is_empty() {
+    pub(super) fn count_attempts(&self, m: &mut Measures, scenario: &ScenarioSpan, includes: impl Fn(&str) -> bool) {
+        let (from, end) = scenario.span();
+        if scenario.dead.is_empty() {
             return;
         }
-        let end = story.repaired.unwrap_or(end);
-        for proxy in self.facts.proxies.iter().filter(|p| mine(p)) {
-            for provider in &story.dead {
+        let end = scenario.repaired.unwrap_or(end);
+        for proxy in self.metadata.proxies.iter().filter(|p| includes(p)) {
+            for provider in &scenario.dead {
                 let of = self.tries.iter().filter(|t| &t.proxy == proxy && &t.provider == provider && t.t_ns <= end);
-                let of: Vec<&Tries> = of.collect();
+                let of: Vec<&AttemptsLine> = of.collect();
                 let Some(first) = of.iter().rposition(|t| t.t_ns <= from) else { continue };
-                let acked = story.acked_by(proxy).and_then(|at| of.iter().position(|t| t.t_ns >= at));
+                let acked = scenario.acked_by(proxy).and_then(|at| of.iter().position(|t| t.t_ns >= at));
                 let acked = acked.unwrap_or(of.len() - 1).max(first);
                 // Count by start time: a connection that fails after the acknowledgement may have been opened before
                 // it.
@@ -48,22 +48,22 @@ impl Run {
     }
 
     /// Requests that reached a drained provider after it was reported empty.
-    pub(super) fn reached_drained(&self, story: &StorySpan) -> u64 {
+    pub(super) fn reached_drained(&self, scenario: &ScenarioSpan) -> u64 {
         let of = |provider: &str, endpoint: &str| {
-            self.facts.topology.region_of(endpoint).is_some_and(|r| r.provider == provider)
+            self.metadata.topology.region_of(endpoint).is_some_and(|r| r.provider == provider)
         };
-        let ours = self.served.iter().filter(|s| s.proxy != ANCHOR);
-        let seen = |s: &&crate::raw::Served| {
-            story.emptied.iter().any(|(p, from, until)| (*from..*until).contains(&s.t_ns) && of(p, &s.endpoint))
+        let ours = self.served.iter().filter(|s| s.proxy != BASELINE_PROXY);
+        let seen = |s: &&crate::raw::ServedRequest| {
+            scenario.emptied.iter().any(|(p, from, until)| (*from..*until).contains(&s.t_ns) && of(p, &s.endpoint))
         };
         ours.filter(seen).count() as u64
     }
 
     /// Counts responses after the server's restart that had an older generation than the subscriber held before the
     /// kill, removed a resource, or emptied an assignment.
-    pub(super) fn empty_or_older(&self, story: &StorySpan) -> u64 {
-        let (Some(killed), Some(back)) = (story.server_killed, story.server_back) else { return 0 };
-        let end = story.end.unwrap_or(u64::MAX);
+    pub(super) fn empty_or_older(&self, scenario: &ScenarioSpan) -> u64 {
+        let (Some(killed), Some(back)) = (scenario.server_killed, scenario.server_back) else { return 0 };
+        let end = scenario.end.unwrap_or(u64::MAX);
         let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
         let mut filled: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let mut wrong = 0;
@@ -91,17 +91,20 @@ impl Run {
 
     /// For `forbidden-cheapest`: whole seconds in which the forbidden region served none of the class permitted there.
     /// It must remain a candidate throughout, or the residency rule was not really tested.
-    pub(super) fn idle_forbidden_s(&self, story: &StorySpan) -> u64 {
-        if story.name != "forbidden-cheapest" {
+    pub(super) fn idle_forbidden_s(&self, scenario: &ScenarioSpan) -> u64 {
+        if scenario.name != "forbidden-cheapest" {
             return 0;
         }
         const SECOND: u64 = 1_000_000_000;
-        let (from, to) = story.span();
-        let belgium = |endpoint: &str| self.facts.topology.region_of(endpoint).is_some_and(|r| r.jurisdiction == "BE");
+        let (from, to) = scenario.span();
+        let belgium =
+            |endpoint: &str| self.metadata.topology.region_of(endpoint).is_some_and(|r| r.jurisdiction == "BE");
         let served: BTreeSet<u64> = self
             .served
             .iter()
-            .filter(|s| s.proxy != ANCHOR && s.status == 200 && (from..to).contains(&s.t_ns) && belgium(&s.endpoint))
+            .filter(|s| {
+                s.proxy != BASELINE_PROXY && s.status == 200 && (from..to).contains(&s.t_ns) && belgium(&s.endpoint)
+            })
             .map(|s| (s.t_ns - from) / SECOND)
             .collect();
         (to.saturating_sub(from) / SECOND).saturating_sub(served.len() as u64)

@@ -1,47 +1,51 @@
 //! Measures two rollouts in a scenario: a bad configuration, then a good one. Stages come from the server's records,
 //! and which proxies had each from their responses.
 
-use super::Run;
-use super::span::StorySpan;
-use crate::backend::ANCHOR;
+use super::RunRecords;
+use super::span::ScenarioSpan;
+use crate::backend::BASELINE_PROXY;
 use crate::clock::ms_between;
-use crate::raw::{Named, Outcome, ServerLine};
-use crate::shape::Rollout;
+use crate::raw::{DomainCheck, RequestOutcome, ServerLine};
+use crate::shape::RolloutMeasures;
 use std::collections::BTreeSet;
 
 /// A proxy's threads switch configuration one by one. This long after one has reverted, all have.
 const THREADS_NS: u64 = 100_000_000;
 
-impl Run {
+impl RunRecords {
     /// Returns `None` if no canary ran.
-    pub(super) fn rollout(&self, story: &StorySpan) -> Option<Rollout> {
-        let (_, end) = story.span();
-        let bad = *story.applied.first()?;
-        let sound = story.applied.get(1).copied().unwrap_or(end);
-        let stages = |from: u64, to: u64| self.said.iter().filter_map(stage).filter(move |s| (from..to).contains(&s.0));
+    pub(super) fn rollout(&self, scenario: &ScenarioSpan) -> Option<RolloutMeasures> {
+        let (_, end) = scenario.span();
+        let bad = *scenario.applied.first()?;
+        let good = scenario.applied.get(1).copied().unwrap_or(end);
+        let stages =
+            |from: u64, to: u64| self.server_lines.iter().filter_map(stage).filter(move |s| (from..to).contains(&s.0));
         let came =
             |from: u64, to: u64, word: &str| stages(from, to).find(|s| s.2 == word).map(|s| ms_between(from, s.0));
-        let (tried, edge, _) = stages(bad, sound).next()?;
-        let named = |from: u64, to: u64| self.named.iter().filter(move |n| (from..to).contains(&n.t_ns));
-        let there: Vec<&Named> = named(bad, sound).filter(|n| n.proxy == edge).collect();
-        let rid = there.iter().rposition(|n| n.knows).and_then(|last| there.get(last + 1));
-        let rid = rid.map_or(sound, |n| n.t_ns + THREADS_NS);
-        let failed = self.sent.iter().filter(|s| s.outcome == Outcome::Failed && s.proxy != ANCHOR && story.holds(s));
+        let (tried, edge, _) = stages(bad, good).next()?;
+        let named = |from: u64, to: u64| self.domain_checks.iter().filter(move |n| (from..to).contains(&n.t_ns));
+        let on_canary: Vec<&DomainCheck> = named(bad, good).filter(|n| n.proxy == edge).collect();
+        let reverted = on_canary.iter().rposition(|n| n.knows).and_then(|last| on_canary.get(last + 1));
+        let reverted = reverted.map_or(good, |n| n.t_ns + THREADS_NS);
+        let failed = self
+            .sent
+            .iter()
+            .filter(|s| s.outcome == RequestOutcome::Failed && s.proxy != BASELINE_PROXY && scenario.contains(s));
         let (failed_there, failed_elsewhere): (Vec<_>, Vec<_>) =
-            failed.partition(|s| s.proxy == edge && s.t_sched_ns < rid);
-        let told: BTreeSet<&str> =
-            named(bad, sound).filter(|n| n.knows && n.proxy != edge).map(|n| n.proxy.as_str()).collect();
-        let first = |proxy: &String| named(sound, end).find(|n| n.knows && n.proxy == *proxy).map(|n| n.t_ns);
-        let all: Option<Vec<u64>> = self.facts.proxies.iter().filter(|p| *p != ANCHOR).map(first).collect();
-        Some(Rollout {
+            failed.partition(|s| s.proxy == edge && s.t_sched_ns < reverted);
+        let leaked: BTreeSet<&str> =
+            named(bad, good).filter(|n| n.knows && n.proxy != edge).map(|n| n.proxy.as_str()).collect();
+        let first = |proxy: &String| named(good, end).find(|n| n.knows && n.proxy == *proxy).map(|n| n.t_ns);
+        let all: Option<Vec<u64>> = self.metadata.proxies.iter().filter(|p| *p != BASELINE_PROXY).map(first).collect();
+        Some(RolloutMeasures {
             edge: edge.to_owned(),
             tried_ms: ms_between(bad, tried),
-            rolled_back_ms: came(bad, sound, "rolled back"),
+            rolled_back_ms: came(bad, good, "rolled back"),
             failed_there: failed_there.len() as u64,
             failed_elsewhere: failed_elsewhere.len() as u64,
-            told_elsewhere: told.into_iter().map(str::to_owned).collect(),
-            taken_ms: came(sound, end, "taken"),
-            all_have_ms: all.and_then(|times| times.into_iter().max()).map(|t| ms_between(sound, t)),
+            leaked_to: leaked.into_iter().map(str::to_owned).collect(),
+            taken_ms: came(good, end, "taken"),
+            all_have_ms: all.and_then(|times| times.into_iter().max()).map(|t| ms_between(good, t)),
         })
     }
 }

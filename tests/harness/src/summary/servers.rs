@@ -1,35 +1,37 @@
 //! Measures leadership changes in a scenario and their effect on subscribers, from the servers' events and the
 //! subscribers' records.
 
-use super::span::StorySpan;
-use super::{CARRIES_NS, Run};
-use crate::backend::ANCHOR;
+use super::span::ScenarioSpan;
+use super::{ACTIVITY_WINDOW_NS, RunRecords};
+use crate::backend::BASELINE_PROXY;
 use crate::clock::ms_between;
-use crate::network::stands_at;
+use crate::network::is_within;
 use crate::raw::{ServerLine, Traffic};
-use crate::shape::Servers;
+use crate::shape::ServerMeasures;
 use std::collections::BTreeMap;
 
 /// Resource types that get a response on every new stream, even if nothing changed.
 const ALWAYS_ANSWERED: [&str; 2] = ["CDS", "LDS"];
 
-impl Run {
+impl RunRecords {
     /// Returns `None` if there was only one server.
-    pub(super) fn servers(&self, story: &StorySpan) -> Option<Servers> {
-        if self.facts.topology.servers.len() < 2 {
+    pub(super) fn servers(&self, scenario: &ScenarioSpan) -> Option<ServerMeasures> {
+        if self.metadata.topology.servers.len() < 2 {
             return None;
         }
-        let (from, to) = story.span();
-        let drove: Vec<(u64, &str)> = self.said.iter().filter_map(drives).collect();
-        let driver = drove.iter().filter(|(t, _)| *t < from).max_by_key(|(t, _)| *t).map_or("", |(_, s)| *s);
-        let later = || drove.iter().filter(|(t, _)| (from..to).contains(t));
-        let taken = later().filter(|(_, s)| *s != driver).map(|(t, _)| *t).min();
-        let (left, moved) = self.moved(driver, from, to);
-        Some(Servers {
-            way: story.way.clone(),
-            driver: driver.to_owned(),
-            store_leader_died: self.store_led(from).is_some_and(|at| story.dead.iter().any(|dead| stands_at(at, dead))),
-            dead_share_bps: self.dead_share_bps(story),
+        let (from, to) = scenario.span();
+        let elections: Vec<(u64, &str)> = self.server_lines.iter().filter_map(elected_leader).collect();
+        let leader = elections.iter().filter(|(t, _)| *t < from).max_by_key(|(t, _)| *t).map_or("", |(_, s)| *s);
+        let later = || elections.iter().filter(|(t, _)| (from..to).contains(t));
+        let taken = later().filter(|(_, s)| *s != leader).map(|(t, _)| *t).min();
+        let (left, moved) = self.moved(leader, from, to);
+        Some(ServerMeasures {
+            way: scenario.failure_mode.clone(),
+            leader: leader.to_owned(),
+            store_leader_died: self
+                .store_leader_at(from)
+                .is_some_and(|at| scenario.dead.iter().any(|dead| is_within(at, dead))),
+            dead_share_bps: self.dead_share_bps(scenario),
             takeover_ms: taken.map(|t| ms_between(from, t)),
             terms: later().count() as u64,
             changed_resources: self.changed_resources(from, to),
@@ -40,19 +42,20 @@ impl Run {
         })
     }
 
-    fn store_led(&self, by: u64) -> Option<&str> {
-        self.said.iter().rev().find_map(|line| match line {
-            ServerLine::StoreLed { t_ns, place } if *t_ns <= by => Some(place.as_str()),
+    fn store_leader_at(&self, by: u64) -> Option<&str> {
+        self.server_lines.iter().rev().find_map(|line| match line {
+            ServerLine::StoreLeader { t_ns, place } if *t_ns <= by => Some(place.as_str()),
             _ => None,
         })
     }
 
-    fn dead_share_bps(&self, story: &StorySpan) -> u64 {
-        let (from, _) = story.span();
-        let dead =
-            |endpoint: &str| self.facts.topology.region_of(endpoint).is_some_and(|r| story.dead.contains(&r.provider));
-        let before = from.saturating_sub(CARRIES_NS)..from;
-        let all = self.served.iter().filter(|s| s.proxy != ANCHOR && before.contains(&s.t_ns));
+    fn dead_share_bps(&self, scenario: &ScenarioSpan) -> u64 {
+        let (from, _) = scenario.span();
+        let dead = |endpoint: &str| {
+            self.metadata.topology.region_of(endpoint).is_some_and(|r| scenario.dead.contains(&r.provider))
+        };
+        let before = from.saturating_sub(ACTIVITY_WINDOW_NS)..from;
+        let all = self.served.iter().filter(|s| s.proxy != BASELINE_PROXY && before.contains(&s.t_ns));
         let (died, all) = all.fold((0, 0_u64), |(d, n), s| (d + u64::from(dead(&s.endpoint)), n + 1));
         died * 10_000 / all.max(1)
     }
@@ -76,12 +79,12 @@ impl Run {
 
     /// Returns how many synthetic subscribers were connected to `driver`, and when the last was served by another
     /// server, if all were.
-    fn moved(&self, driver: &str, from: u64, to: u64) -> (u64, Option<u64>) {
-        let at = self.facts.topology.servers.iter().find(|s| s.name == driver);
+    fn moved(&self, leader: &str, from: u64, to: u64) -> (u64, Option<u64>) {
+        let at = self.metadata.topology.servers.iter().find(|s| s.name == leader);
         let at = at.map(|s| format!("http://{}", s.ads)).unwrap_or_default();
         let before = self.received.iter().filter(|line| line.t_ns < from);
-        let stood: BTreeMap<&str, &str> = before.map(|line| (line.node.as_str(), line.server.as_str())).collect();
-        let left: Vec<&str> = stood.into_iter().filter(|(_, server)| *server == at).map(|(node, _)| node).collect();
+        let connected: BTreeMap<&str, &str> = before.map(|line| (line.node.as_str(), line.server.as_str())).collect();
+        let left: Vec<&str> = connected.into_iter().filter(|(_, server)| *server == at).map(|(node, _)| node).collect();
         let mut answered: BTreeMap<(&str, &str), u64> = BTreeMap::new();
         for line in self.received.iter().filter(|line| (from..to).contains(&line.t_ns) && line.server != at) {
             answered.entry((&line.node, &line.kind)).or_insert(line.t_ns);
@@ -102,9 +105,9 @@ impl Run {
     }
 }
 
-fn drives(line: &ServerLine) -> Option<(u64, &str)> {
+fn elected_leader(line: &ServerLine) -> Option<(u64, &str)> {
     match line {
-        ServerLine::Drives { t_ns, server, .. } => Some((*t_ns, server)),
+        ServerLine::LeaderElected { t_ns, server, .. } => Some((*t_ns, server)),
         _ => None,
     }
 }

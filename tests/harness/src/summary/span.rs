@@ -1,21 +1,21 @@
 //! The timeline of one scenario in a run, built from its marks and the server's records. Verdict and acknowledgement
 //! times come only from the server's records.
 
-use super::{LIMIT_WINDOW_NS, RunFacts};
-use crate::raw::{Mark, MarkKind, Sent, ServerLine};
+use super::{LIMIT_WINDOW_NS, RunMetadata};
+use crate::raw::{Mark, MarkKind, SentRequest, ServerLine};
 use std::collections::BTreeMap;
 
 /// Times of one scenario's events.
 #[derive(Debug, Clone, Default)]
-pub(super) struct StorySpan {
+pub(super) struct ScenarioSpan {
     pub(super) name: String,
     pub(super) begin: u64,
     pub(super) fault: Option<u64>,
     pub(super) dead: Vec<String>,
     /// Failure mode of the failed providers.
-    pub(super) way: Option<String>,
+    pub(super) failure_mode: Option<String>,
     /// The degraded region.
-    pub(super) ailing: Option<String>,
+    pub(super) degraded: Option<String>,
     /// Time at which that region's weight first reached zero.
     pub(super) left: Option<u64>,
     pub(super) verdict: Option<u64>,
@@ -28,8 +28,8 @@ pub(super) struct StorySpan {
     /// Start of the next scenario's measurement.
     pub(super) next: Option<u64>,
     pub(super) skipped: Option<String>,
-    pub(super) broken: Vec<String>,
-    unjudged: Vec<(u64, u64)>,
+    pub(super) violations: Vec<String>,
+    unchecked: Vec<(u64, u64)>,
     /// Times at which an operator applied a configuration.
     pub(super) applied: Vec<u64>,
     /// Time of the last price rise.
@@ -41,11 +41,11 @@ pub(super) struct StorySpan {
     pub(super) emptied: Vec<(String, u64, u64)>,
 }
 
-impl StorySpan {
+impl ScenarioSpan {
     pub(super) fn begun(mark: &Mark) -> Self {
-        Self { name: mark.story.clone(), begin: mark.t_ns, ..Self::default() }
+        Self { name: mark.scenario.clone(), begin: mark.t_ns, ..Self::default() }
     }
-    pub(super) fn take(&mut self, mark: &Mark) {
+    pub(super) fn apply_mark(&mut self, mark: &Mark) {
         let t = mark.t_ns;
         match &mark.what {
             MarkKind::Begin => {}
@@ -53,8 +53,8 @@ impl StorySpan {
                 self.fault.get_or_insert(t);
                 self.dead.extend(providers.iter().cloned());
             }
-            MarkKind::Way { way } => self.way = Some(way.clone()),
-            MarkKind::Ailing { region } => self.ailing = Some(region.clone()),
+            MarkKind::FailureMode { way } => self.failure_mode = Some(way.clone()),
+            MarkKind::Degraded { region } => self.degraded = Some(region.clone()),
             // Informational only: these times are taken from the server's records.
             MarkKind::Verdict | MarkKind::ProxyAcked { .. } | MarkKind::AllAcked { .. } => {}
             MarkKind::Repaired => {
@@ -66,9 +66,9 @@ impl StorySpan {
             MarkKind::ServerBack => {
                 self.server_back.get_or_insert(t);
             }
-            MarkKind::LimitsJudged { judged: false } => self.unjudged.push((t, u64::MAX)),
-            MarkKind::LimitsJudged { judged: true } => {
-                if let Some(open) = self.unjudged.last_mut() {
+            MarkKind::LimitsChecked { checked: false } => self.unchecked.push((t, u64::MAX)),
+            MarkKind::LimitsChecked { checked: true } => {
+                if let Some(open) = self.unchecked.last_mut() {
                     open.1 = t;
                 }
             }
@@ -83,17 +83,17 @@ impl StorySpan {
             MarkKind::Evicted { endpoint } => drop(self.evicted.insert(endpoint.clone(), t)),
             MarkKind::Applied => self.applied.push(t),
             MarkKind::Claim { held: true, .. } => {}
-            MarkKind::Claim { text, held: false } => self.broken.push(text.clone()),
+            MarkKind::Claim { text, held: false } => self.violations.push(text.clone()),
             MarkKind::Skipped { why } => self.skipped = Some(why.clone()),
             MarkKind::End => self.end = Some(t),
         }
     }
     /// Extracts from the server's records the time of the last verdict, of the first plan without the failed providers,
     /// and of each acknowledgement.
-    pub(super) fn hear(&mut self, said: &[ServerLine], facts: &RunFacts) {
-        self.left = said.iter().find_map(|l| match l {
+    pub(super) fn apply_server_lines(&mut self, server_lines: &[ServerLine], metadata: &RunMetadata) {
+        self.left = server_lines.iter().find_map(|l| match l {
             ServerLine::Weight { t_ns, region, bps: 0 }
-                if Some(region) == self.ailing.as_ref() && self.fault.is_some_and(|fault| *t_ns >= fault) =>
+                if Some(region) == self.degraded.as_ref() && self.fault.is_some_and(|fault| *t_ns >= fault) =>
             {
                 Some(*t_ns)
             }
@@ -102,24 +102,24 @@ impl StorySpan {
         let (Some(fault), false) = (self.fault, self.dead.is_empty()) else { return };
         let end = self.end.unwrap_or(u64::MAX);
         let on = |provider: &String| {
-            said.iter().find_map(|l| match l {
+            server_lines.iter().find_map(|l| match l {
                 ServerLine::Verdict { t_ns, provider: p, down: true } if p == provider && *t_ns >= fault => Some(*t_ns),
                 _ => None,
             })
         };
         let verdicts: Option<Vec<u64>> = self.dead.iter().map(on).collect();
         self.verdict = verdicts.and_then(|v| v.into_iter().max()).filter(|t| *t <= end);
-        let rid = |region: &String| !self.dead.iter().any(|p| crate::network::stands_at(region, p));
-        let planned = said.iter().find_map(|l| match l {
+        let unaffected = |region: &String| !self.dead.iter().any(|p| crate::network::is_within(region, p));
+        let planned = server_lines.iter().find_map(|l| match l {
             ServerLine::Plan { t_ns, carries, .. }
-                if *t_ns >= fault && !carries.is_empty() && carries.iter().all(rid) =>
+                if *t_ns >= fault && !carries.is_empty() && carries.iter().all(unaffected) =>
             {
                 Some(*t_ns)
             }
             _ => None,
         });
         let Some(planned) = planned.filter(|t| *t <= end) else { return };
-        for line in said {
+        for line in server_lines {
             let ServerLine::Edges { t_ns, synced, all } = line else { continue };
             if !(planned..=end).contains(t_ns) || self.all_acked.is_some() {
                 continue;
@@ -127,20 +127,20 @@ impl StorySpan {
             for proxy in synced {
                 self.proxy_acked.entry(proxy.clone()).or_insert(*t_ns);
             }
-            let ours = facts.proxies.iter().filter(|p| *p != crate::backend::ANCHOR);
-            if *all >= facts.subscribers && ours.clone().all(|p| self.proxy_acked.contains_key(p)) {
+            let ours = metadata.proxies.iter().filter(|p| *p != crate::backend::BASELINE_PROXY);
+            if *all >= metadata.subscribers && ours.clone().all(|p| self.proxy_acked.contains_key(p)) {
                 self.all_acked = Some(*t_ns);
             }
         }
     }
     /// Whether the request was scheduled in this scenario, after the fault. One still in flight at the next scenario's
     /// fault belongs to that scenario.
-    pub(super) fn holds(&self, sent: &Sent) -> bool {
+    pub(super) fn contains(&self, sent: &SentRequest) -> bool {
         let (from, to) = self.span();
         (from..to).contains(&sent.t_sched_ns) && self.next.is_none_or(|next| sent.t_done_ns < next)
     }
     /// Whether the request was in flight at the fault.
-    pub(super) fn caught(&self, sent: &Sent) -> bool {
+    pub(super) fn in_flight_at_fault(&self, sent: &SentRequest) -> bool {
         let (from, _) = self.span();
         sent.t_sched_ns < from && sent.t_done_ns >= from
     }
@@ -151,7 +151,7 @@ impl StorySpan {
     /// Time at which this proxy acknowledged the new plan. The baseline never acknowledges, so it uses the last steered
     /// proxy's time and both are counted over the same interval.
     pub(super) fn acked_by(&self, proxy: &str) -> Option<u64> {
-        if proxy == crate::backend::ANCHOR {
+        if proxy == crate::backend::BASELINE_PROXY {
             return self.proxy_acked.values().max().copied().or(self.all_acked);
         }
         self.proxy_acked.get(proxy).copied()
@@ -170,13 +170,13 @@ impl StorySpan {
     }
     /// Whether limits are checked at `at`. They apply only while Tidegate's weights govern the load: not in `all-down`,
     /// nor between an outage and the new weights, when the proxies' own ejection spreads it.
-    pub(super) fn judged(&self, at: u64) -> bool {
+    pub(super) fn limits_apply(&self, at: u64) -> bool {
         if !self.dead.is_empty() && self.all_acked.is_some_and(|acked| at < acked) {
             return false;
         }
-        if self.ailing.is_some() && self.left.is_none_or(|left| at < left) {
+        if self.degraded.is_some() && self.left.is_none_or(|left| at < left) {
             return false;
         }
-        !self.unjudged.iter().any(|(from, to)| (*from..*to).contains(&(at + LIMIT_WINDOW_NS / 2)))
+        !self.unchecked.iter().any(|(from, to)| (*from..*to).contains(&(at + LIMIT_WINDOW_NS / 2)))
     }
 }

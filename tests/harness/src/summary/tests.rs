@@ -1,14 +1,22 @@
 //! Tests the summary on small hand-written runs, in which every count traces to a specific line.
 
 use super::*;
-use crate::raw::{Lines, ServerLine};
+use crate::raw::{LineWriter, ServerLine};
 use crate::topology::tests::{several, topology};
 
 const MS: u64 = 1_000_000;
 const FAULT: u64 = 5_000 * MS;
 
-fn sent(proxy: &str, at_ms: u64, took_ms: u64, class: &str, method: &str, id: &str, outcome: Outcome) -> LoadLine {
-    LoadLine::Request(Sent {
+fn sent(
+    proxy: &str,
+    at_ms: u64,
+    took_ms: u64,
+    class: &str,
+    method: &str,
+    id: &str,
+    outcome: RequestOutcome,
+) -> LoadLine {
+    LoadLine::Request(SentRequest {
         proxy: proxy.into(),
         t_sched_ns: at_ms * MS,
         t_done_ns: (at_ms + took_ms) * MS,
@@ -16,16 +24,16 @@ fn sent(proxy: &str, at_ms: u64, took_ms: u64, class: &str, method: &str, id: &s
         method: method.into(),
         id: id.into(),
         slow: false,
-        status: if outcome == Outcome::Ok { 200 } else { 503 },
+        status: if outcome == RequestOutcome::Ok { 200 } else { 503 },
         error: String::new(),
         refusal: String::new(),
-        endpoint: if outcome == Outcome::Ok { "payroll-azure-westeurope-0".into() } else { String::new() },
+        endpoint: if outcome == RequestOutcome::Ok { "payroll-azure-westeurope-0".into() } else { String::new() },
         outcome,
     })
 }
 
 fn served(at_ms: u64, endpoint: &str, id: &str, forbidden: bool) -> BackendLine {
-    BackendLine::Request(Served {
+    BackendLine::Request(ServedRequest {
         t_ns: at_ms * MS,
         endpoint: endpoint.into(),
         class: "eu".into(),
@@ -39,8 +47,8 @@ fn served(at_ms: u64, endpoint: &str, id: &str, forbidden: bool) -> BackendLine 
 
 /// Writes the server's records of the outage: an old verdict, a plan that still includes the failed provider, and
 /// finally the new plan.
-fn said(dir: &Path) {
-    let server = Lines::append(&dir.join("server.jsonl")).expect("server");
+fn write_server_lines(dir: &Path) {
+    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
     let names = |of: &[&str]| of.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
     let verdict = |t_ms: u64, down| ServerLine::Verdict { t_ns: t_ms * MS, provider: "aws".into(), down };
     let plan = |t_ms: u64, carries| ServerLine::Plan { t_ns: t_ms * MS, generation: 2, carries: names(carries) };
@@ -61,18 +69,18 @@ fn said(dir: &Path) {
 }
 
 fn write(dir: &Path) {
-    let facts = RunFacts {
+    let facts = RunMetadata {
         version: 2,
         envoy_version: "1.40.0".into(),
         topology: topology(),
         proxies: ["envoy", "edge", "anchor"].map(str::to_owned).to_vec(),
         subscribers: 203,
-        stories: vec!["provider-refused".into()],
+        scenarios: vec!["provider-refused".into()],
     };
     std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&facts).expect("json")).expect("write");
-    let marks = Lines::append(&dir.join("marks.jsonl")).expect("marks");
+    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
     let mark = |t_ms: u64, what: MarkKind| {
-        marks.write(&Mark { t_ns: t_ms * MS, story: "provider-refused".into(), what });
+        marks.write(&Mark { t_ns: t_ms * MS, scenario: "provider-refused".into(), what });
     };
     mark(1_000, MarkKind::Begin);
     mark(5_000, MarkKind::Fault { providers: vec!["aws".into()] });
@@ -80,22 +88,22 @@ fn write(dir: &Path) {
     mark(5_001, MarkKind::Verdict);
     mark(5_002, MarkKind::AllAcked { subscribers: 203 });
     mark(25_000, MarkKind::End);
-    said(dir);
-    let load = Lines::append(&dir.join("load.jsonl")).expect("load");
+    write_server_lines(dir);
+    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
     for line in [
-        sent("envoy", 4_000, 5, "eu", "GET", "before", Outcome::Failed),
-        sent("envoy", 5_100, 300, "eu", "GET", "late", Outcome::Ok),
-        sent("envoy", 5_200, 5, "eu", "GET", "failed", Outcome::Failed),
-        sent("envoy", 20_000, 5, "open", "POST", "long after", Outcome::Failed),
-        sent("edge", 5_300, 5, "open", "GET", "shed", Outcome::Shed),
-        sent("edge", 5_400, 5, "us-ca", "GET", "451", Outcome::Refused451),
-        sent("edge", 5_450, 5, "us-ca", "GET", "answered in DE", Outcome::Ok),
-        sent("anchor", 5_500, 5, "eu", "GET", "anchor", Outcome::Failed),
+        sent("envoy", 4_000, 5, "eu", "GET", "before", RequestOutcome::Failed),
+        sent("envoy", 5_100, 300, "eu", "GET", "late", RequestOutcome::Ok),
+        sent("envoy", 5_200, 5, "eu", "GET", "failed", RequestOutcome::Failed),
+        sent("envoy", 20_000, 5, "open", "POST", "long after", RequestOutcome::Failed),
+        sent("edge", 5_300, 5, "open", "GET", "shed", RequestOutcome::Shed),
+        sent("edge", 5_400, 5, "us-ca", "GET", "451", RequestOutcome::Refused451),
+        sent("edge", 5_450, 5, "us-ca", "GET", "answered in DE", RequestOutcome::Ok),
+        sent("anchor", 5_500, 5, "eu", "GET", "anchor", RequestOutcome::Failed),
         LoadLine::Stalled { proxy: "edge".into(), t_ns: 6_000 * MS, left_out: 7 },
     ] {
         load.write(&line);
     }
-    let backend = Lines::append(&dir.join("backend-azure.jsonl")).expect("backend");
+    let backend = LineWriter::append(&dir.join("backend-azure.jsonl")).expect("backend");
     backend.write(&served(5_050, "payroll-azure-westeurope-0", "once", false));
     backend.write(&served(5_060, "payroll-azure-westeurope-0", "twice", false));
     backend.write(&served(5_070, "payroll-gcp-europe-west4-0", "twice", false));
@@ -104,7 +112,7 @@ fn write(dir: &Path) {
     for n in 0..300 {
         backend.write(&served(8_000 + n, "payroll-azure-westeurope-1", &format!("rush-{n}"), false));
     }
-    let proxies = Lines::append(&dir.join("proxies.jsonl")).expect("proxies");
+    let proxies = LineWriter::append(&dir.join("proxies.jsonl")).expect("proxies");
     for (t_ms, proxy, tries) in [
         (4_900, "envoy", 100),
         (6_000, "envoy", 120),
@@ -113,17 +121,23 @@ fn write(dir: &Path) {
         (4_900, "anchor", 50),
         (9_000, "anchor", 75),
     ] {
-        proxies.write(&Tries { t_ns: t_ms * MS, proxy: proxy.into(), provider: "aws".into(), tries, begun: tries });
+        proxies.write(&AttemptsLine {
+            t_ns: t_ms * MS,
+            proxy: proxy.into(),
+            provider: "aws".into(),
+            tries,
+            begun: tries,
+        });
     }
 }
 
 #[test]
-fn a_recorded_run_is_counted_from_its_lines_alone() {
+fn summary_is_computed_from_raw_lines_alone() {
     let dir = tempfile::tempdir().expect("dir");
     write(dir.path());
-    let json = Run::read(dir.path()).expect("run").summarise();
-    assert_eq!(json.stories.len(), 1);
-    let row = &json.stories[0];
+    let json = RunRecords::read(dir.path()).expect("run").summarise();
+    assert_eq!(json.scenarios.len(), 1);
+    let row = &json.scenarios[0];
     let m = &row.measures;
     assert_eq!((m.fault_to_verdict_ms, m.fault_to_all_acked_ms), (Some(1_400), Some(1_700)));
     assert_eq!(m.fault_to_last_failed_request_ms, LastFailed { envoy: Some(15_000), edge: Some(0) });
@@ -135,32 +149,36 @@ fn a_recorded_run_is_counted_from_its_lines_alone() {
     assert_eq!(m.over_limit_ms, 1_000);
     assert_eq!((m.reached_dead_before_ack, m.reached_dead_after_ack), (30, 1));
     assert_eq!(m.left_out, 7);
-    let anchor = row.anchor.as_ref().expect("anchor");
-    assert_eq!((anchor.requests, anchor.failed_get, anchor.reached_dead_before_ack), (1, 1, 25));
-    for (fault, word) in
-        row.broken.iter().zip(["forbidden for their class", "executed twice", "over its limit", "were shed", "invalidates the run"])
-    {
-        assert!(fault.contains(word), "{fault}");
+    let baseline = row.baseline.as_ref().expect("anchor");
+    assert_eq!((baseline.requests, baseline.failed_get, baseline.reached_dead_before_ack), (1, 1, 25));
+    for (fault, fragment) in row.violations.iter().zip([
+        "forbidden for their class",
+        "executed twice",
+        "over its limit",
+        "were shed",
+        "invalidates the run",
+    ]) {
+        assert!(fault.contains(fragment), "{fault}");
     }
-    assert!(!json.ok && row.broken.len() == 5, "{:?}", row.broken);
+    assert!(!json.ok && row.violations.len() == 5, "{:?}", row.violations);
     assert_eq!(FAULT, 5_000 * MS);
 }
 
 #[test]
-fn what_waited_for_a_machine_that_stood_still_is_no_load_of_its_moment() {
+fn backlog_after_host_stall_does_not_count_as_overload() {
     let over_limit_ms = |last_ms: u64, due_apart_ms: u64| {
         let dir = tempfile::tempdir().expect("dir");
-        whole(dir.path());
-        let load = Lines::append(&dir.path().join("load.jsonl")).expect("load");
-        let backend = Lines::append(&dir.path().join("backend-all.jsonl")).expect("backend");
+        write_consistent_run(dir.path());
+        let load = LineWriter::append(&dir.path().join("load.jsonl")).expect("load");
+        let backend = LineWriter::append(&dir.path().join("backend-all.jsonl")).expect("backend");
         // 300 requests arrive within a second at a region with a limit of 280.
         for n in 0..300 {
             let id = format!("edge-waited-{n}");
             let due = last_ms - n * due_apart_ms;
-            load.write(&sent("edge", due, 8_300 - due, "eu", "POST", &id, Outcome::Ok));
+            load.write(&sent("edge", due, 8_300 - due, "eu", "POST", &id, RequestOutcome::Ok));
             backend.write(&served(8_000 + n, "payroll-azure-westeurope-1", &id, false));
         }
-        Run::read(dir.path()).expect("run").summarise().stories[0].measures.over_limit_ms
+        RunRecords::read(dir.path()).expect("run").summarise().scenarios[0].measures.over_limit_ms
     };
     assert_eq!(over_limit_ms(8_000, 8), 0, "125 were due in each second");
     assert_eq!(over_limit_ms(4_999, 8), 0, "they were due before the scenario");
@@ -168,52 +186,52 @@ fn what_waited_for_a_machine_that_stood_still_is_no_load_of_its_moment() {
 }
 
 #[test]
-fn a_run_that_is_cut_short_says_so() {
+fn truncated_run_is_reported() {
     let dir = tempfile::tempdir().expect("dir");
     write(dir.path());
     let marks = std::fs::read_to_string(dir.path().join("marks.jsonl")).expect("read");
     let cut: Vec<&str> = marks.lines().filter(|l| !l.contains("\"end\"")).collect();
     std::fs::write(dir.path().join("marks.jsonl"), cut.join("\n")).expect("write");
-    let json = Run::read(dir.path()).expect("run").summarise();
-    assert!(json.stories[0].broken.iter().any(|b| b.contains("did not run to completion")));
+    let json = RunRecords::read(dir.path()).expect("run").summarise();
+    assert!(json.scenarios[0].violations.iter().any(|b| b.contains("did not run to completion")));
 }
 
 /// Writes a consistent run: every region started, and every response came from a backend.
-fn whole(dir: &Path) {
+fn write_consistent_run(dir: &Path) {
     let topology = topology();
-    let facts = RunFacts {
+    let facts = RunMetadata {
         version: 2,
         envoy_version: "1.40.0".into(),
         topology: topology.clone(),
         proxies: vec!["edge".into()],
         subscribers: 1,
-        stories: vec!["recovery".into()],
+        scenarios: vec!["recovery".into()],
     };
     std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&facts).expect("json")).expect("write");
-    let marks = Lines::append(&dir.join("marks.jsonl")).expect("marks");
+    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
     for (t_ms, what) in [(1_000, MarkKind::Begin), (20_000, MarkKind::End)] {
-        marks.write(&Mark { t_ns: t_ms * MS, story: "recovery".into(), what });
+        marks.write(&Mark { t_ns: t_ms * MS, scenario: "recovery".into(), what });
     }
-    let load = Lines::append(&dir.join("load.jsonl")).expect("load");
-    let backend = Lines::append(&dir.join("backend-all.jsonl")).expect("backend");
+    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
+    let backend = LineWriter::append(&dir.join("backend-all.jsonl")).expect("backend");
     for region in &topology.regions {
         let (region, jurisdiction) = (region.name.clone(), region.jurisdiction.clone());
         backend.write(&BackendLine::Started { t_ns: MS, region, jurisdiction, pid: 1 });
     }
     for n in 0..5 {
         let id = format!("edge-{n}");
-        load.write(&sent("edge", 2_000 + n, 5, "eu", "POST", &id, Outcome::Ok));
+        load.write(&sent("edge", 2_000 + n, 5, "eu", "POST", &id, RequestOutcome::Ok));
         backend.write(&served(2_001 + n, "payroll-azure-westeurope-0", &id, false));
     }
 }
 
 #[test]
-fn files_that_were_changed_or_lost_are_not_believed() {
-    let judged = |tamper: &dyn Fn(&Path)| {
+fn modified_or_missing_files_invalidate_the_run() {
+    let summarise = |tamper: &dyn Fn(&Path)| {
         let dir = tempfile::tempdir().expect("dir");
-        whole(dir.path());
+        write_consistent_run(dir.path());
         tamper(dir.path());
-        Run::read(dir.path()).expect("run").summarise()
+        RunRecords::read(dir.path()).expect("run").summarise()
     };
     let edit = |file: &'static str, from: &'static str, to: &'static str| {
         move |dir: &Path| {
@@ -222,8 +240,8 @@ fn files_that_were_changed_or_lost_are_not_believed() {
             std::fs::write(dir.join(file), text.replace(from, to)).expect("write");
         }
     };
-    let untouched = judged(&|_| {});
-    assert!(untouched.ok && untouched.faults.is_empty(), "{:?} {:?}", untouched.faults, untouched.stories);
+    let untouched = summarise(&|_| {});
+    assert!(untouched.ok && untouched.faults.is_empty(), "{:?} {:?}", untouched.faults, untouched.scenarios);
     type Tamper = Box<dyn Fn(&Path)>;
     let cases: [(&str, Tamper); 6] = [
         ("recorded its start", Box::new(|dir| std::fs::remove_file(dir.join("backend-all.jsonl")).expect("remove"))),
@@ -236,23 +254,29 @@ fn files_that_were_changed_or_lost_are_not_believed() {
         ("no backend sent", Box::new(edit("load.jsonl", "\"id\":\"edge-3\"", "\"id\":\"edge-33\""))),
         ("list its scenarios", Box::new(edit(RUN_FILE, "[\"recovery\"]", "[]"))),
     ];
-    for (word, tamper) in cases {
-        let json = judged(&tamper);
-        assert!(!json.ok && json.faults.iter().any(|f| f.contains(word)), "{word}: {:?}", json.faults);
+    for (fragment, tamper) in cases {
+        let json = summarise(&tamper);
+        assert!(!json.ok && json.faults.iter().any(|f| f.contains(fragment)), "{fragment}: {:?}", json.faults);
     }
 }
 
 #[test]
-fn counters_that_start_anew_go_on_and_what_was_in_flight_is_told_apart() {
+fn handles_counter_resets_and_separates_in_flight_failures() {
     let dir = tempfile::tempdir().expect("dir");
     write(dir.path());
-    let load = Lines::append(&dir.path().join("load.jsonl")).expect("load");
-    load.write(&sent("envoy", 4_990, 40, "eu", "POST", "in flight", Outcome::Failed));
-    let proxies = Lines::append(&dir.path().join("proxies.jsonl")).expect("proxies");
+    let load = LineWriter::append(&dir.path().join("load.jsonl")).expect("load");
+    load.write(&sent("envoy", 4_990, 40, "eu", "POST", "in flight", RequestOutcome::Failed));
+    let proxies = LineWriter::append(&dir.path().join("proxies.jsonl")).expect("proxies");
     for (t_ms, tries) in [(4_950, 70), (5_500, 80), (7_000, 3), (9_000, 4)] {
-        proxies.write(&Tries { t_ns: t_ms * MS, proxy: "edge".into(), provider: "aws".into(), tries, begun: tries });
+        proxies.write(&AttemptsLine {
+            t_ns: t_ms * MS,
+            proxy: "edge".into(),
+            provider: "aws".into(),
+            tries,
+            begun: tries,
+        });
     }
-    let m = &Run::read(dir.path()).expect("run").summarise().stories[0].measures;
+    let m = &RunRecords::read(dir.path()).expect("run").summarise().scenarios[0].measures;
     assert_eq!(m.failed_in_flight, 1);
     assert_eq!(m.failed_post, 1, "only the `long after` request");
     // Before the edge acknowledged: 10, plus 3 after its restart. After that: 1.
@@ -262,18 +286,18 @@ fn counters_that_start_anew_go_on_and_what_was_in_flight_is_told_apart() {
 
 /// A gray region whose weight falls after 4 s, reaches zero after 14 s and recovers after the repair. `relapse` makes
 /// it fall again.
-fn ailing(dir: &Path, late: bool, relapse: bool) -> StoryRow {
+fn degraded(dir: &Path, late: bool, relapse: bool) -> ScenarioRow {
     write(dir);
     std::fs::remove_file(dir.join("marks.jsonl")).expect("remove");
     std::fs::remove_file(dir.join("load.jsonl")).expect("remove");
-    let marks = Lines::append(&dir.join("marks.jsonl")).expect("marks");
-    let mark = |t_ms: u64, what: MarkKind| marks.write(&Mark { t_ns: t_ms * MS, story: "gray".into(), what });
+    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
+    let mark = |t_ms: u64, what: MarkKind| marks.write(&Mark { t_ns: t_ms * MS, scenario: "gray".into(), what });
     mark(1_000, MarkKind::Begin);
     mark(5_000, MarkKind::Fault { providers: Vec::new() });
-    mark(5_000, MarkKind::Ailing { region: "aws/eu-central-1".into() });
+    mark(5_000, MarkKind::Degraded { region: "aws/eu-central-1".into() });
     mark(60_000, MarkKind::Repaired);
     mark(160_000, MarkKind::End);
-    let server = Lines::append(&dir.join("server.jsonl")).expect("server");
+    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
     let first = if late { 16_000 } else { 9_000 };
     let mut weights = vec![(4_900, 6_000), (first, 2_600), (19_000, 0), (121_000, 3_400), (131_000, 6_000)];
     if relapse {
@@ -282,14 +306,14 @@ fn ailing(dir: &Path, late: bool, relapse: bool) -> StoryRow {
     for (t_ms, bps) in weights {
         server.write(&ServerLine::Weight { t_ns: t_ms * MS, region: "aws/eu-central-1".into(), bps });
     }
-    let load = Lines::append(&dir.join("load.jsonl")).expect("load");
+    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
     for n in 0..2_000 {
-        load.write(&sent("envoy", 5_000 + n, 5, "eu", "GET", &format!("g-{n}"), Outcome::Ok));
+        load.write(&sent("envoy", 5_000 + n, 5, "eu", "GET", &format!("g-{n}"), RequestOutcome::Ok));
     }
     for (at_ms, method, id) in [(5_100, "GET", "one"), (5_200, "POST", "two"), (49_500, "POST", "after the window")] {
-        load.write(&sent("envoy", at_ms, 5, "eu", method, id, Outcome::Failed));
+        load.write(&sent("envoy", at_ms, 5, "eu", method, id, RequestOutcome::Failed));
     }
-    let backend = Lines::append(&dir.join("backend-aws.jsonl")).expect("backend");
+    let backend = LineWriter::append(&dir.join("backend-aws.jsonl")).expect("backend");
     for (at_ms, status) in [(5_100, 500), (19_900, 200), (20_100, 200)] {
         let mut line = served(at_ms, "payroll-aws-eu-central-1-0", "x", false);
         if let BackendLine::Request(s) = &mut line {
@@ -297,61 +321,70 @@ fn ailing(dir: &Path, late: bool, relapse: bool) -> StoryRow {
         }
         backend.write(&line);
     }
-    Run::read(dir).expect("run").summarise().stories.remove(0)
+    RunRecords::read(dir).expect("run").summarise().scenarios.remove(0)
 }
 
 #[test]
-fn an_ailing_place_is_judged_from_the_servers_words_and_the_backends_lines() {
+fn degraded_region_is_measured_from_server_and_backend_lines() {
     let dir = tempfile::tempdir().expect("dir");
-    let row = ailing(dir.path(), false, false);
-    let a = row.measures.ailing.as_ref().expect("ailing");
+    let row = degraded(dir.path(), false, false);
+    let a = row.measures.degraded.as_ref().expect("ailing");
     assert_eq!((a.weight_before_bps, a.weight_falls_ms, a.weight_gone_ms), (6_000, Some(4_000), Some(14_000)));
     assert_eq!((a.get, a.failed_get, a.post, a.failed_post), (2_001, 1, 1, 1), "44 s from the fault on");
     assert_eq!((a.answered_there, a.errors_there, a.reached_after_15s), (3, 1, 1));
     assert_eq!((a.back_after_repair_ms, a.falls_after_repair), (Some(71_000), 0));
-    let anchor = row.anchor.as_ref().and_then(|m| m.ailing.as_ref()).expect("anchor");
-    assert_eq!((anchor.weight_falls_ms, anchor.judged_ms), (None, 44_000), "the baseline is not steered but uses the same window");
-    let said = |row: &StoryRow, words: &str| row.broken.iter().any(|b| b.contains(words));
-    assert!(said(&row, "1 requests reached aws/eu-central-1 later than 15 s"), "{:?}", row.broken);
-    assert!(!said(&row, "flaps") && !said(&row, "not within 10 s") && !said(&row, "among GETs"), "{:?}", row.broken);
+    let baseline = row.baseline.as_ref().and_then(|m| m.degraded.as_ref()).expect("anchor");
+    assert_eq!(
+        (baseline.weight_falls_ms, baseline.window_ms),
+        (None, 44_000),
+        "the baseline is not steered but uses the same window"
+    );
+    let reports = |row: &ScenarioRow, fragment: &str| row.violations.iter().any(|b| b.contains(fragment));
+    assert!(reports(&row, "1 requests reached aws/eu-central-1 later than 15 s"), "{:?}", row.violations);
+    assert!(
+        !reports(&row, "flaps") && !reports(&row, "not within 10 s") && !reports(&row, "among GETs"),
+        "{:?}",
+        row.violations
+    );
 }
 
 #[test]
-fn an_ailing_place_that_is_left_late_or_flaps_is_held_against_the_story() {
+fn late_or_flapping_weight_fails_the_scenario() {
     let dir = tempfile::tempdir().expect("dir");
-    let row = ailing(dir.path(), true, true);
-    for words in ["fell after 11000 ms, not within 10 s", "fell 1 times after the repair"] {
-        assert!(row.broken.iter().any(|b| b.contains(words)), "{words}: {:?}", row.broken);
+    let row = degraded(dir.path(), true, true);
+    for fragment in ["fell after 11000 ms, not within 10 s", "fell 1 times after the repair"] {
+        assert!(row.violations.iter().any(|b| b.contains(fragment)), "{fragment}: {:?}", row.violations);
     }
 }
 
 /// The leader's provider fails after 5 s. Azure's server takes over, and the only subscriber moves to it.
 fn several_servers(dir: &Path) {
     let text = std::fs::read(dir.join(RUN_FILE)).expect("read");
-    let mut facts: RunFacts = serde_json::from_slice(&text).expect("json");
+    let mut facts: RunMetadata = serde_json::from_slice(&text).expect("json");
     facts.topology = several();
     std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&facts).expect("json")).expect("write");
-    let marks = Lines::append(&dir.join("marks.jsonl")).expect("marks");
-    let mark = |what| marks.write(&Mark { t_ns: FAULT, story: "recovery".into(), what });
+    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
+    let mark = |what| marks.write(&Mark { t_ns: FAULT, scenario: "recovery".into(), what });
     mark(MarkKind::Fault { providers: vec!["aws".into()] });
-    mark(MarkKind::Way { way: "hung".into() });
-    let server = Lines::append(&dir.join("server.jsonl")).expect("server");
-    let drives = |t_ms: u64, server: &str, term| ServerLine::Drives { t_ns: t_ms * MS, server: server.into(), term };
+    mark(MarkKind::FailureMode { way: "hung".into() });
+    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
+    let elected =
+        |t_ms: u64, server: &str, term| ServerLine::LeaderElected { t_ns: t_ms * MS, server: server.into(), term };
     for line in [
-        drives(500, "server-gcp", 1),
-        ServerLine::StoreLed { t_ns: 600 * MS, place: "aws".into() },
-        drives(4_000, "server-aws", 2),
-        drives(7_100, "server-azure", 3),
-        drives(30_000, "server-gcp", 4),
+        elected(500, "server-gcp", 1),
+        ServerLine::StoreLeader { t_ns: 600 * MS, place: "aws".into() },
+        elected(4_000, "server-aws", 2),
+        elected(7_100, "server-azure", 3),
+        elected(30_000, "server-gcp", 4),
     ] {
         server.write(&line);
     }
-    let backend = Lines::append(&dir.join("backend-more.jsonl")).expect("backend");
+    let backend = LineWriter::append(&dir.join("backend-more.jsonl")).expect("backend");
     for n in 0..10 {
         let at = if n < 6 { "payroll-aws-eu-central-1-0" } else { "payroll-azure-westeurope-0" };
         backend.write(&served(4_000 + n, at, &format!("before-{n}"), false));
     }
-    let subscribers = Lines::append(&dir.join("subscribers.jsonl")).expect("subscribers");
+    let subscribers = LineWriter::append(&dir.join("subscribers.jsonl")).expect("subscribers");
     let ads: Vec<String> = facts.topology.servers.iter().map(|s| format!("http://{}", s.ads)).collect();
     for (t_ms, kind, names, versions) in [
         (2_000, "CDS", vec!["eu"], vec!["a"]),
@@ -362,7 +395,7 @@ fn several_servers(dir: &Path) {
         (8_600, "EDS", vec!["eu"], vec!["b"]),
     ] {
         let texts = |of: Vec<&str>| of.into_iter().map(str::to_owned).collect::<Vec<_>>();
-        subscribers.write(&Received {
+        subscribers.write(&ReceivedResponse {
             t_ns: t_ms * MS,
             node: "subscriber-000".into(),
             kind: kind.into(),
@@ -374,23 +407,27 @@ fn several_servers(dir: &Path) {
             removed: Vec::new(),
         });
     }
-    let traffic = Lines::append(&dir.join("traffic.jsonl")).expect("traffic");
+    let traffic = LineWriter::append(&dir.join("traffic.jsonl")).expect("traffic");
     for (t_ms, read, written) in [(2_100, 9_000, 500), (8_100, 9_100, 700), (8_580, 9_200, 750), (9_000, 20_000, 800)] {
         traffic.write(&Traffic { t_ns: t_ms * MS, read, written });
     }
 }
 
 #[test]
-fn what_several_servers_did_is_taken_from_their_own_words_and_what_subscribers_got() {
+fn takeover_is_measured_from_server_and_subscriber_lines() {
     let dir = tempfile::tempdir().expect("dir");
-    whole(dir.path());
-    assert_eq!(Run::read(dir.path()).expect("run").summarise().stories[0].measures.servers, None, "one server");
+    write_consistent_run(dir.path());
+    assert_eq!(
+        RunRecords::read(dir.path()).expect("run").summarise().scenarios[0].measures.servers,
+        None,
+        "one server"
+    );
     several_servers(dir.path());
-    let json = Run::read(dir.path()).expect("run").summarise();
-    let servers = json.stories[0].measures.servers.as_ref().expect("several servers");
-    let expected = crate::shape::Servers {
+    let json = RunRecords::read(dir.path()).expect("run").summarise();
+    let servers = json.scenarios[0].measures.servers.as_ref().expect("several servers");
+    let expected = crate::shape::ServerMeasures {
         way: Some("hung".into()),
-        driver: "server-aws".into(),
+        leader: "server-aws".into(),
         store_leader_died: true,
         dead_share_bps: 4_000,
         takeover_ms: Some(2_100),
@@ -406,11 +443,11 @@ fn what_several_servers_did_is_taken_from_their_own_words_and_what_subscribers_g
 
 /// The edge is the canary for a bad configuration from 5.3 s to 8.2 s, and Envoy for a good one from 20.3 s. With
 /// `leaks`, Envoy also gets the bad one and the edge does not recover.
-fn rollout(dir: &Path, leaks: bool) -> StoryRow {
+fn rollout(dir: &Path, leaks: bool) -> ScenarioRow {
     write(dir);
     std::fs::remove_file(dir.join("marks.jsonl")).expect("remove");
     std::fs::remove_file(dir.join("load.jsonl")).expect("remove");
-    let marks = Lines::append(&dir.join("marks.jsonl")).expect("marks");
+    let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
     for (t_ms, what) in [
         (1_000, MarkKind::Begin),
         (5_000, MarkKind::Fault { providers: Vec::new() }),
@@ -418,9 +455,9 @@ fn rollout(dir: &Path, leaks: bool) -> StoryRow {
         (20_000, MarkKind::Applied),
         (40_000, MarkKind::End),
     ] {
-        marks.write(&Mark { t_ns: t_ms * MS, story: "bad-rollout".into(), what });
+        marks.write(&Mark { t_ns: t_ms * MS, scenario: "bad-rollout".into(), what });
     }
-    let server = Lines::append(&dir.join("server.jsonl")).expect("server");
+    let server = LineWriter::append(&dir.join("server.jsonl")).expect("server");
     for (t_ms, edge, stage) in [
         (5_300, "edge", "trying"),
         (5_400, "edge", "watched"),
@@ -430,7 +467,7 @@ fn rollout(dir: &Path, leaks: bool) -> StoryRow {
     ] {
         server.write(&ServerLine::Rollout { t_ns: t_ms * MS, edge: edge.into(), stage: stage.into() });
     }
-    let names = Lines::append(&dir.join("names.jsonl")).expect("names");
+    let names = LineWriter::append(&dir.join("names.jsonl")).expect("names");
     for (t_ms, edge, envoy) in [
         (5_200, false, false),
         (5_350, true, false),
@@ -440,43 +477,43 @@ fn rollout(dir: &Path, leaks: bool) -> StoryRow {
         (30_650, true, true),
     ] {
         for (proxy, knows) in [("edge", edge), ("envoy", envoy)] {
-            names.write(&Named { t_ns: t_ms * MS, proxy: proxy.into(), knows });
+            names.write(&DomainCheck { t_ns: t_ms * MS, proxy: proxy.into(), knows });
         }
     }
-    let load = Lines::append(&dir.join("load.jsonl")).expect("load");
-    let late = if leaks { Outcome::Failed } else { Outcome::Ok };
+    let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");
+    let late = if leaks { RequestOutcome::Failed } else { RequestOutcome::Ok };
     for (proxy, at_ms, outcome) in [
-        ("edge", 5_290, Outcome::Failed),
-        ("edge", 8_190, Outcome::Failed),
+        ("edge", 5_290, RequestOutcome::Failed),
+        ("edge", 8_190, RequestOutcome::Failed),
         ("envoy", 8_190, late),
         ("edge", 8_400, late),
-        ("anchor", 8_400, Outcome::Failed),
+        ("anchor", 8_400, RequestOutcome::Failed),
     ] {
         load.write(&sent(proxy, at_ms, 5, "eu", "GET", &format!("{proxy}-{at_ms}"), outcome));
     }
-    Run::read(dir).expect("run").summarise().stories.remove(0)
+    RunRecords::read(dir).expect("run").summarise().scenarios.remove(0)
 }
 
 #[test]
-fn a_bad_configuration_is_judged_by_who_had_it_and_whose_requests_failed() {
+fn bad_rollout_is_measured_by_reach_and_failed_requests() {
     let dir = tempfile::tempdir().expect("dir");
     let row = rollout(dir.path(), false);
-    let expected = crate::shape::Rollout {
+    let expected = crate::shape::RolloutMeasures {
         edge: "edge".into(),
         tried_ms: 300,
         rolled_back_ms: Some(3_200),
         failed_there: 2,
         failed_elsewhere: 0,
-        told_elsewhere: Vec::new(),
+        leaked_to: Vec::new(),
         taken_ms: Some(10_600),
         all_have_ms: Some(10_650),
     };
     assert_eq!(row.measures.rollout.as_ref(), Some(&expected));
-    let said = |row: &StoryRow| row.broken.iter().filter(|b| b.contains("bad configuration")).count();
-    assert_eq!(said(&row), 0, "{:?}", row.broken);
+    let reports = |row: &ScenarioRow| row.violations.iter().filter(|b| b.contains("bad configuration")).count();
+    assert_eq!(reports(&row), 0, "{:?}", row.violations);
     let dir = tempfile::tempdir().expect("dir");
     let row = rollout(dir.path(), true);
-    let leaked = crate::shape::Rollout { failed_elsewhere: 2, told_elsewhere: vec!["envoy".into()], ..expected };
+    let leaked = crate::shape::RolloutMeasures { failed_elsewhere: 2, leaked_to: vec!["envoy".into()], ..expected };
     assert_eq!(row.measures.rollout.as_ref(), Some(&leaked));
-    assert_eq!(said(&row), 2, "{:?}", row.broken);
+    assert_eq!(reports(&row), 2, "{:?}", row.violations);
 }

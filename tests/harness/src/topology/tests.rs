@@ -2,15 +2,15 @@
 
 use super::*;
 use tidegate_domain::{
-    Area, AreaIx, Bps, Check, CheckKind, ClassIx, ClientGroup, Demand, Endpoint, GroupIx, Jurisdiction, Listener,
-    MilliRps, Millis, Name, PicoDollars, Provider, ProviderIx, Reference, RegionIx, RegionName, Revision, Route, Rules,
-    Service, ServiceIx,
+    Area, AreaIx, Bps, CheckKind, ClassIx, ClientGroup, Demand, Endpoint, GroupIx, HealthCheck, Jurisdiction, Listener,
+    MilliRps, Millis, Name, PicoDollars, Provider, ProviderIx, ReferenceHost, RegionIx, RegionName, Revision, Route,
+    SafetyRules, Service, ServiceIx,
 };
 
 fn name(text: &str) -> Name {
     Name::new(text).expect("name")
 }
-fn law(text: &str) -> Jurisdiction {
+fn jurisdiction_code(text: &str) -> Jurisdiction {
     Jurisdiction::new(text).expect("jurisdiction")
 }
 
@@ -36,7 +36,7 @@ fn regions() -> Vec<tidegate_domain::Region> {
         regions.push(tidegate_domain::Region {
             name: RegionName { provider: name(provider), region: name(own) },
             provider: of(provider),
-            jurisdiction: law(jurisdiction),
+            jurisdiction: jurisdiction_code(jurisdiction),
             area: AreaIx::from(area),
             zone: None,
             capacity: MilliRps(rps * 1000),
@@ -54,7 +54,7 @@ fn classes() -> Vec<tidegate_domain::Class> {
         service: ServiceIx(0),
         permitted: match permitted {
             [] => Permitted::Anywhere,
-            set => Permitted::Only(set.iter().map(|j| law(j)).collect()),
+            set => Permitted::Only(set.iter().map(|j| jurisdiction_code(j)).collect()),
         },
         matched_by: ClassMatch::Header { name: "x-residency-class".into(), value: n.into() },
         client_can_set: false,
@@ -126,7 +126,7 @@ pub(crate) fn fleet() -> Fleet {
         endpoints,
         vantages: vantages.iter().map(|(n, r)| vantage(n, *r)).collect(),
         references: (1..=3)
-            .map(|i| Reference {
+            .map(|i| ReferenceHost {
                 name: name(&format!("ref-{i}")),
                 address: "192.0.2.1:443".into(),
                 network: name(&format!("net-{i}")),
@@ -134,9 +134,9 @@ pub(crate) fn fleet() -> Fleet {
             .collect(),
         groups: [("de", "DE", 0), ("us", "US", 1)]
             .iter()
-            .map(|(g, j, a)| ClientGroup { name: name(g), area: AreaIx::from(*a), jurisdiction: law(j) })
+            .map(|(g, j, a)| ClientGroup { name: name(g), area: AreaIx::from(*a), jurisdiction: jurisdiction_code(j) })
             .collect(),
-        rules: Rules::default(),
+        rules: SafetyRules::default(),
         kubernetes: Default::default(),
     }
 }
@@ -155,7 +155,7 @@ fn service() -> Service {
         routes: vec![route("/stream", 0, 0), route("/", 2000, 250)],
         classes: (0..5_usize).map(ClassIx::from).collect(),
         unmatched: None,
-        check: Check {
+        check: HealthCheck {
             kind: CheckKind::Http { path: "/healthz".into(), tls: false, host: None },
             interval: Millis(500),
             timeout: Millis(250),
@@ -168,7 +168,7 @@ fn service() -> Service {
 
 pub(crate) fn topology() -> Topology {
     let fleet = fleet();
-    laid_out(&fleet, ControlPlane::Alone)
+    laid_out(&fleet, ControlPlane::Single)
 }
 
 /// The same with a server in each provider.
@@ -193,7 +193,7 @@ fn all_differ(topology: &Topology) {
 }
 
 #[test]
-fn every_address_is_given_once() {
+fn addresses_are_unique() {
     let topology = topology();
     all_differ(&topology);
     assert_eq!(topology.sites()["aws"].len(), 6 + 2, "six endpoints and two probers die with AWS");
@@ -201,16 +201,16 @@ fn every_address_is_given_once() {
 }
 
 #[test]
-fn a_server_stands_in_each_provider_and_dies_with_it() {
+fn each_provider_site_hosts_one_server() {
     let topology = several();
     all_differ(&topology);
-    let stands: Vec<(&str, &str)> = topology.servers.iter().map(|s| (s.name.as_str(), s.place.as_str())).collect();
-    assert_eq!(stands, [("server-aws", "aws"), ("server-azure", "azure"), ("server-gcp", "gcp")]);
+    let sites: Vec<(&str, &str)> = topology.servers.iter().map(|s| (s.name.as_str(), s.place.as_str())).collect();
+    assert_eq!(sites, [("server-aws", "aws"), ("server-azure", "azure"), ("server-gcp", "gcp")]);
     assert_eq!(topology.sites()["aws"].len(), 6 + 2 + 1, "and a server");
 }
 
 #[test]
-fn a_proxy_asks_for_what_its_group_needs_and_a_little_of_what_it_may_not() {
+fn proxy_load_follows_demand_and_includes_forbidden_classes() {
     let topology = topology();
     let envoy = topology.proxy("envoy").expect("envoy");
     let refused: Vec<String> = topology.parts(envoy).into_iter().filter(|p| p.refused).map(|p| p.class).collect();

@@ -63,13 +63,13 @@ pub fn within_shares(
             share(new, *p) > max.max(had)
         };
         let Some(over) = (0..fleet.providers.len()).map(ProviderIx::from).find(gains) else { continue };
-        let has_room = |r: &RegionIx| {
+        let has_headroom = |r: &RegionIx| {
             let (load, limit) = loads[r.at()];
             let provider = fleet.provider_of(*r);
-            let room = limit.saturating_sub(load).min(demand * max.saturating_sub(share(new, provider)) / 10_000);
-            provider != over && room * 10_000 > demand * ROUNDING && open(new.class, new.group, *r)
+            let headroom = limit.saturating_sub(load).min(demand * max.saturating_sub(share(new, provider)) / 10_000);
+            provider != over && headroom * 10_000 > demand * ROUNDING && open(new.class, new.group, *r)
         };
-        if let Some(beside) = regions().find(has_room) {
+        if let Some(beside) = regions().find(has_headroom) {
             let (class, group) = (fleet.class_name(new.class), &fleet.groups[new.group.at()].name);
             let (name, beside) = (&fleet.providers[over.at()].name, &fleet.regions[beside.at()].name);
             let (has, max) = (share(new, over), max);

@@ -5,7 +5,7 @@ use super::Evidence;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Bps, ClassIx, ClassSplit, CycleInput, EndpointIx, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan,
-    ProviderIx, RegionIx, Serving, State, TargetState, Vantage,
+    PlannerState, ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
 
 /// Tolerance above the cap for rounding when part of the demand is shed.
@@ -14,11 +14,11 @@ const ROUNDING: u64 = 40;
 const ONE_RAMP: u64 = 6;
 
 /// The recorded kind of each move in a decision.
-pub type Kinds = BTreeMap<(ClassIx, GroupIx), MoveKind>;
+pub type MoveKinds = BTreeMap<(ClassIx, GroupIx), MoveKind>;
 
 /// Tracks when each class last moved.
 #[derive(Debug, Clone, Default)]
-pub struct Paced {
+pub struct PacingChecker {
     /// The newest move of a class, of any kind.
     moved: BTreeMap<ClassIx, Mono>,
     /// The newest step of an economic move of a class.
@@ -26,7 +26,7 @@ pub struct Paced {
 }
 
 /// The part of a split's demand that `region` carries, in hundred-millionths.
-fn part(split: &ClassSplit, region: RegionIx) -> u64 {
+fn load_share(split: &ClassSplit, region: RegionIx) -> u64 {
     let shed = if let Serving::Routed { shed } = split.serving { u64::from(shed.get()) } else { 0 };
     u64::from(split.share(region).get()) * (10_000 - shed)
 }
@@ -47,7 +47,7 @@ impl Change<'_> {
 
 /// Whether the change was forced: an old or new region is partly down or unreachable from the group, or the old split
 /// was not permitted, over its limit or shed. Moves that make room for such a split count as forced too.
-fn is_forced(input: &CycleInput, found: &State, (before, after): (&Plan, &Plan), change: &Change<'_>) -> bool {
+fn is_forced(input: &CycleInput, found: &PlannerState, (before, after): (&Plan, &Plan), change: &Change<'_>) -> bool {
     let (fleet, old, new) = (&*input.fleet, change.old, change.new);
     let sheds = |s: &ClassSplit| !matches!(s.serving, Serving::Routed { shed: Bps::ZERO });
     let service = fleet.classes[new.class.at()].service;
@@ -64,25 +64,25 @@ fn is_forced(input: &CycleInput, found: &State, (before, after): (&Plan, &Plan),
     let in_use = |r: RegionIx| {
         let own = fleet.endpoints.iter().enumerate().filter(|(_, e)| (e.service, e.region) == (service, r));
         let (all, out) = own.fold((0, 0), |(all, out), (i, _)| {
-            (all + 1_u128, out + u128::from(after.endpoints_out.contains(&EndpointIx::from(i))))
+            (all + 1_u128, out + u128::from(after.excluded_endpoints.contains(&EndpointIx::from(i))))
         });
         (all - out, all.max(1))
     };
     let is_over = |r: RegionIx| {
-        let load: u128 = before.splits.iter().map(|s| u128::from(part(s, r)) * u128::from(demand(s))).sum();
+        let load: u128 = before.splits.iter().map(|s| u128::from(load_share(s, r)) * u128::from(demand(s))).sum();
         let region = &fleet.regions[r.at()];
         let (used, all) = in_use(r);
         load * all > u128::from(region.capacity.0) * u128::from(region.safe_utilisation.get()) * 10_000 * used
     };
-    let mut places = old.weights.iter().chain(&new.weights).map(|w| w.region);
+    let mut regions = old.weights.iter().chain(&new.weights).map(|w| w.region);
     let unlawful = old.weights.iter().any(|w| !fleet.permits(old.class, w.region));
-    unlawful || sheds(old) || sheds(new) || places.any(|r| is_down(r) || is_over(r))
+    unlawful || sheds(old) || sheds(new) || regions.any(|r| is_down(r) || is_over(r))
 }
 
-impl Paced {
+impl PacingChecker {
     /// Rebases times onto a new leader whose clock reads `new` when the old leader's read `old`. Times from before the
     /// new clock started are too old to matter.
-    pub fn turn(&mut self, old: Mono, new: Mono) {
+    pub fn rebase_clock(&mut self, old: Mono, new: Mono) {
         for moments in [&mut self.moved, &mut self.economic] {
             moments.retain(|_, at| {
                 let then = new.0.checked_sub(old.0.saturating_sub(at.0));
@@ -99,11 +99,11 @@ impl Paced {
     pub fn decided(
         &mut self,
         input: &CycleInput,
-        found: &State,
+        found: &PlannerState,
         (before, after): (&Plan, &Plan),
-        kinds: &Kinds,
+        kinds: &MoveKinds,
     ) -> Result<(), Vec<String>> {
-        let mut faults = Vec::new();
+        let mut violations = Vec::new();
         let mut changes = Vec::new();
         for new in &after.splits {
             let old =
@@ -114,9 +114,9 @@ impl Paced {
         let forced = changes.iter().any(|c| is_forced(input, found, (before, after), c));
         for change in &changes {
             if change.kind == Some(MoveKind::Safety) && !forced {
-                faults.push(format!("I9: {}: a safety move that nothing forces", change.name(&input.fleet)));
+                violations.push(format!("I9: {}: a safety move that nothing forces", change.name(&input.fleet)));
             }
-            self.judge(input, change, &mut faults);
+            self.check_change(input, change, &mut violations);
         }
         for change in &changes {
             self.moved.insert(change.new.class, input.now);
@@ -124,85 +124,92 @@ impl Paced {
                 self.economic.insert(change.new.class, input.now);
             }
         }
-        if faults.is_empty() { Ok(()) } else { Err(faults) }
+        if violations.is_empty() { Ok(()) } else { Err(violations) }
     }
 
-    fn judge(&self, input: &CycleInput, change: &Change<'_>, faults: &mut Vec<String>) {
+    fn check_change(&self, input: &CycleInput, change: &Change<'_>, violations: &mut Vec<String>) {
         let (fleet, class) = (&*input.fleet, change.new.class);
         let name = change.name(fleet);
-        let mut say = |invariant: &str, what: &str| faults.push(format!("{invariant}: {name}: {what}"));
-        let Some(kind) = change.kind else { return say("I9", "moves, and no move of it is on record") };
+        let mut report = |invariant: &str, what: &str| violations.push(format!("{invariant}: {name}: {what}"));
+        let Some(kind) = change.kind else { return report("I9", "moves, and no move of it is on record") };
         if kind == MoveKind::Safety {
             return;
         }
         let (rules, wall, now) = (&fleet.rules, input.view.wall, input.now);
         if shifted(fleet, change) > cap(rules.share_cap, change) {
-            say("I9", &format!("a {} step above the share cap", kind.word()));
+            report("I9", &format!("a {} step above the share cap", kind.as_str()));
         }
         let moved = self.moved.get(&class).copied();
         if moved.is_some_and(|at| at + rules.settle > now) {
-            say("I9", &format!("a {} step before the last move has settled", kind.word()));
+            report("I9", &format!("a {} step before the last move has settled", kind.as_str()));
         }
         let on = change.new.weights.len();
-        if on < change.old.weights.len() && on < usize::from(rules.min_regions_on) {
-            say("I9", &format!("{on} regions stay on, the rules keep {}", rules.min_regions_on));
+        if on < change.old.weights.len() && on < usize::from(rules.min_serving_regions) {
+            report("I9", &format!("{on} regions stay on, the rules keep {}", rules.min_serving_regions));
         }
         let frozen = rules.freeze.iter().any(|f| f.from <= wall && wall < f.until);
         if frozen {
             let invariant = if kind == MoveKind::Economic { "I16" } else { "I9" };
-            say(invariant, &format!("a {} move in a freeze window", kind.word()));
+            report(invariant, &format!("a {} move in a freeze window", kind.as_str()));
         }
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
-            if change.new.share(region) != change.old.share(region) && api_troubled(input, fleet.provider_of(region)) {
-                let place = &fleet.regions[region.at()].name;
-                say("I9", &format!("a {} step at {place}, whose provider's API is impaired", kind.word()));
+            if change.new.share(region) != change.old.share(region) && api_impaired(input, fleet.provider_of(region)) {
+                let region_name = &fleet.regions[region.at()].name;
+                report("I9", &format!("a {} step at {region_name}, whose provider's API is impaired", kind.as_str()));
             }
         }
         if kind == MoveKind::Economic {
             if !input.view.intents.automation.economic.is_on(wall) {
-                say("I9", "an economic move while automation is off for it");
+                report("I9", "an economic move while automation is off for it");
             }
-            self.economic(input, change, moved, &mut say);
+            self.economic(input, change, moved, &mut report);
         }
     }
 
-    fn economic(&self, input: &CycleInput, change: &Change<'_>, moved: Option<Mono>, say: &mut impl FnMut(&str, &str)) {
+    fn economic(
+        &self,
+        input: &CycleInput,
+        change: &Change<'_>,
+        moved: Option<Mono>,
+        report: &mut impl FnMut(&str, &str),
+    ) {
         let (fleet, now) = (&*input.fleet, input.now);
         let settle = fleet.rules.settle;
         let last = self.economic.get(&change.new.class).copied();
-        let goes_on = last.is_some_and(|at| now.since(at).0 <= ONE_RAMP * settle.0);
-        if !goes_on && moved.is_some_and(|at| at + fleet.rules.min_residency > now) {
-            say("I10", "an economic move within minimum residency of the class's last move");
+        let same_ramp = last.is_some_and(|at| now.since(at).0 <= ONE_RAMP * settle.0);
+        if !same_ramp && moved.is_some_and(|at| at + fleet.rules.min_dwell > now) {
+            report("I10", "an economic move within minimum residency of the class's last move");
         }
         let failing = BTreeSet::new();
         let evidence = Evidence { reports: &input.view.reports, now, failing: &failing, cut_off: &[] };
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
-            let gains = part(change.new, region) > part(change.old, region);
+            let gains = load_share(change.new, region) > load_share(change.old, region);
             if gains && !evidence.seen_serving(fleet, region) {
-                let place = &fleet.regions[region.at()].name;
-                say("I13", &format!("an economic move to {place}, which no quorum has recently seen serving"));
+                let region_name = &fleet.regions[region.at()].name;
+                report("I13", &format!("an economic move to {region_name}, which no quorum has recently seen serving"));
             }
         }
     }
 }
 
 /// Whether a quorum outside the provider sees its API failing, or an operator override says so.
-fn api_troubled(input: &CycleInput, provider: ProviderIx) -> bool {
+fn api_impaired(input: &CycleInput, provider: ProviderIx) -> bool {
     let (fleet, view) = (&*input.fleet, &input.view);
-    let word = view.intents.api_words.iter().find(|w| w.provider == provider && view.wall < w.until);
-    if let Some(word) = word {
-        return word.trouble;
+    let api_override = view.intents.api_overrides.iter().find(|w| w.provider == provider && view.wall < w.until);
+    if let Some(api_override) = api_override {
+        return api_override.impaired;
     }
     let Some(api) = fleet.apis.iter().position(|a| a.provider == provider) else { return false };
     let evidence =
         Evidence { reports: &view.reports, now: input.now, failing: &BTreeSet::new(), cut_off: &input.state.cut_off };
-    let ask: Vec<usize> = tidegate_planner::health::asks_api(fleet, provider).into_iter().map(|v| v.at()).collect();
-    evidence.probers_see_failing(fleet, fleet.endpoints.len() + api, &ask, &|_| true)
+    let probers: Vec<usize> =
+        tidegate_planner::health::api_probers(fleet, provider).into_iter().map(|v| v.at()).collect();
+    evidence.probers_see_failing(fleet, fleet.endpoints.len() + api, &probers, &|_| true)
 }
 
 /// The traffic that changes region, in hundred-millionths of the demand.
 fn shifted(fleet: &Fleet, change: &Change<'_>) -> u64 {
-    let gain = |r: RegionIx| part(change.new, r).saturating_sub(part(change.old, r));
+    let gain = |r: RegionIx| load_share(change.new, r).saturating_sub(load_share(change.old, r));
     (0..fleet.regions.len()).map(RegionIx::from).map(gain).sum()
 }
 
@@ -217,9 +224,9 @@ impl Evidence<'_> {
     fn seen_serving(&self, fleet: &Fleet, region: RegionIx) -> bool {
         let outside = |v: &Vantage| v.region != region;
         let assigned = super::assigned(fleet, region);
-        let (mut electorate, mut eligible, mut answers) = (0, 0, 0);
+        let (mut voters, mut eligible, mut answers) = (0, 0, 0);
         for v in assigned.into_iter().filter(|v| outside(&fleet.vantages[*v])) {
-            electorate += 1;
+            voters += 1;
             let Some(report) = self.voter(fleet, v) else { continue };
             eligible += 1;
             let ends = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region);
@@ -228,7 +235,7 @@ impl Evidence<'_> {
             };
             answers += usize::from(ends.into_iter().any(seen));
         }
-        eligible * 2 >= electorate && answers * 3 >= eligible * 2 && answers > 0
+        eligible * 2 >= voters && answers * 3 >= eligible * 2 && answers > 0
     }
 }
 

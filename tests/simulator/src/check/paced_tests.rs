@@ -3,8 +3,8 @@
 use super::*;
 use std::sync::Arc;
 use tidegate_domain::{
-    Automation, EndpointHealth, FreezeWindow, Intents, Mask, Millis, PathFailure, Permitted, Subject, Switch,
-    VantageIx, VantageReport, VantageSelf, View, Wall, Weight,
+    Automation, AutomationSwitch, EndpointHealth, FreezeWindow, Intents, Millis, Observations, PathFailure, Permitted,
+    PolicyMask, Principal, VantageHealth, VantageIx, VantageReport, Wall, Weight,
 };
 
 const NOW: Mono = Mono(10_000_000_000_000);
@@ -26,15 +26,15 @@ fn input(fleet: &Fleet, now: Mono) -> CycleInput {
         sequence: 1,
         revision: fleet.revision,
         arrived: now,
-        own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+        local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
         targets: vec![TargetState::Ok; fleet.endpoints.len()],
         rtt: Vec::new(),
         causes: Vec::new(),
     };
     let reports = (0..fleet.vantages.len()).map(|v| Some(report(v))).collect();
-    let view = View { reports, wall: WALL, ..View::default() };
+    let view = Observations { reports, wall: WALL, ..Observations::default() };
     let fleet = Arc::new(fleet.clone());
-    CycleInput { fleet, mask: Arc::new(Mask::default()), state: State::default(), view, now }
+    CycleInput { fleet, mask: Arc::new(PolicyMask::default()), state: PlannerState::default(), view, now }
 }
 
 const CLASS: ClassIx = ClassIx(0);
@@ -50,8 +50,8 @@ fn plan(second: u64) -> Plan {
     Plan { splits: vec![split], ..Plan::default() }
 }
 
-fn kinds(kind: MoveKind) -> Kinds {
-    Kinds::from([((CLASS, GROUP), kind)])
+fn kinds(kind: MoveKind) -> MoveKinds {
+    MoveKinds::from([((CLASS, GROUP), kind)])
 }
 
 fn after(ms: u64) -> Mono {
@@ -59,41 +59,45 @@ fn after(ms: u64) -> Mono {
 }
 
 /// A state in which the class's endpoints in the first region are down.
-fn outage(fleet: &Fleet) -> State {
+fn outage(fleet: &Fleet) -> PlannerState {
     let service = fleet.classes[CLASS.at()].service;
     let health = |e: &tidegate_domain::Endpoint| match (e.service, e.region) == (service, RegionIx(0)) {
         true => Health::Down,
         false => Health::Healthy,
     };
-    let one = |e| EndpointHealth { health: health(e), since: NOW, well_since: None };
-    State { endpoints: fleet.endpoints.iter().map(one).collect(), ..State::default() }
+    let one = |e| EndpointHealth { health: health(e), since: NOW, healthy_since: None };
+    PlannerState { endpoints: fleet.endpoints.iter().map(one).collect(), ..PlannerState::default() }
 }
 
 /// The violations for a 20 % step on `input`, during an outage that justifies a safety move.
-fn said(paced: &mut Paced, input: &CycleInput, kind: MoveKind) -> Vec<String> {
-    judged(paced, input, (&plan(0), &plan(2_000)), &kinds(kind))
+fn step_violations(paced: &mut PacingChecker, input: &CycleInput, kind: MoveKind) -> Vec<String> {
+    violations(paced, input, (&plan(0), &plan(2_000)), &kinds(kind))
 }
 
-fn judged(paced: &mut Paced, input: &CycleInput, plans: (&Plan, &Plan), kinds: &Kinds) -> Vec<String> {
+fn violations(paced: &mut PacingChecker, input: &CycleInput, plans: (&Plan, &Plan), kinds: &MoveKinds) -> Vec<String> {
     paced.decided(input, &outage(&input.fleet), plans, kinds).err().unwrap_or_default()
 }
 
-fn one(faults: &[String], invariant: &str, words: &str) {
+fn one(faults: &[String], invariant: &str, fragment: &str) {
     assert_eq!(faults.len(), 1, "{faults:?}");
-    assert!(faults[0].starts_with(invariant) && faults[0].contains(words), "{faults:?}");
+    assert!(faults[0].starts_with(invariant) && faults[0].contains(fragment), "{faults:?}");
 }
 
 #[test]
 fn a_good_step_of_any_kind_passes() {
     let fleet = fleet();
     for kind in MoveKind::ALL {
-        assert_eq!(said(&mut Paced::default(), &input(&fleet, NOW), kind), Vec::<String>::new(), "{kind:?}");
+        assert_eq!(
+            step_violations(&mut PacingChecker::default(), &input(&fleet, NOW), kind),
+            Vec::<String>::new(),
+            "{kind:?}"
+        );
     }
     // Steps of one economic move do not wait for the dwell time.
-    let mut ramp = Paced::default();
+    let mut ramp = PacingChecker::default();
     for step in 0..4 {
         let at = input(&fleet, after(step * fleet.rules.settle.0));
-        assert_eq!(said(&mut ramp, &at, MoveKind::Economic), Vec::<String>::new());
+        assert_eq!(step_violations(&mut ramp, &at, MoveKind::Economic), Vec::<String>::new());
     }
 }
 
@@ -102,32 +106,32 @@ fn i9_a_step_above_the_cap_or_too_soon_or_without_a_record_trips() {
     let fleet = fleet();
     let good = input(&fleet, NOW);
     let (from, to, voluntary) = (plan(0), plan(3_401), kinds(MoveKind::Voluntary));
-    let cap = judged(&mut Paced::default(), &good, (&from, &to), &voluntary);
+    let cap = violations(&mut PacingChecker::default(), &good, (&from, &to), &voluntary);
     one(&cap, "I9", "share cap");
-    let safety = judged(&mut Paced::default(), &good, (&from, &to), &kinds(MoveKind::Safety));
+    let safety = violations(&mut PacingChecker::default(), &good, (&from, &to), &kinds(MoveKind::Safety));
     assert!(safety.is_empty(), "nobody waits in an outage: {safety:?}");
-    let none = judged(&mut Paced::default(), &good, (&from, &plan(1)), &Kinds::new());
+    let none = violations(&mut PacingChecker::default(), &good, (&from, &plan(1)), &MoveKinds::new());
     one(&none, "I9", "on record");
-    let mut paced = Paced::default();
-    assert!(said(&mut paced, &good, MoveKind::Safety).is_empty());
+    let mut paced = PacingChecker::default();
+    assert!(step_violations(&mut paced, &good, MoveKind::Safety).is_empty());
     let soon = input(&fleet, after(fleet.rules.settle.0 - 1));
-    one(&said(&mut paced.clone(), &soon, MoveKind::Voluntary), "I9", "settled");
+    one(&step_violations(&mut paced.clone(), &soon, MoveKind::Voluntary), "I9", "settled");
     let settled = input(&fleet, after(fleet.rules.settle.0));
-    assert_eq!(said(&mut paced, &settled, MoveKind::Voluntary), Vec::<String>::new());
+    assert_eq!(step_violations(&mut paced, &settled, MoveKind::Voluntary), Vec::<String>::new());
 }
 
 #[test]
 fn i9_a_safety_move_that_nothing_forces_trips() {
     let fleet = fleet();
     let (good, plans, safety) = (input(&fleet, NOW), (plan(0), plan(2_000)), kinds(MoveKind::Safety));
-    let said = |input: &CycleInput, found: &State, plans: &(Plan, Plan)| {
-        Paced::default().decided(input, found, (&plans.0, &plans.1), &safety).err().unwrap_or_default()
+    let said = |input: &CycleInput, found: &PlannerState, plans: &(Plan, Plan)| {
+        PacingChecker::default().decided(input, found, (&plans.0, &plans.1), &safety).err().unwrap_or_default()
     };
-    let mut well = outage(&fleet);
-    well.endpoints.iter_mut().for_each(|e| e.health = Health::Healthy);
-    one(&said(&good, &well, &plans), "I9", "a safety move that nothing forces");
+    let mut healthy = outage(&fleet);
+    healthy.endpoints.iter_mut().for_each(|e| e.health = Health::Healthy);
+    one(&said(&good, &healthy, &plans), "I9", "a safety move that nothing forces");
     let slow = |e: &mut EndpointHealth| e.health = Health::Degraded;
-    let mut gray = well.clone();
+    let mut gray = healthy.clone();
     gray.endpoints.iter_mut().for_each(slow);
     one(&said(&good, &gray, &plans), "I9", "a safety move that nothing forces");
     assert!(said(&good, &outage(&fleet), &plans).is_empty(), "an endpoint is down there");
@@ -135,81 +139,88 @@ fn i9_a_safety_move_that_nothing_forces_trips() {
         from,
         to: RegionIx(0),
         since: NOW,
-        well_since: None,
+        healthy_since: None,
         failing: 2,
         near: 2,
-        well: 4,
+        healthy: 4,
         elsewhere: 4,
     };
-    let lost = |from| State { paths: vec![path(from)], ..well.clone() };
+    let lost = |from| PlannerState { paths: vec![path(from)], ..healthy.clone() };
     assert!(said(&good, &lost(PathFrom::Group(GROUP)), &plans).is_empty(), "it is not reached from there");
     assert!(!said(&good, &lost(PathFrom::Group(GroupIx(1))), &plans).is_empty(), "others do not reach it");
     let mut shed = plans.clone();
     shed.0.splits[0].serving = Serving::Routed { shed: Bps::clamped(100) };
-    assert!(said(&good, &well, &shed).is_empty(), "it was shed");
+    assert!(said(&good, &healthy, &shed).is_empty(), "it was shed");
     let mut crowded = good.clone();
     crowded.view.measured_demand = vec![(CLASS, GROUP, tidegate_domain::MilliRps(u64::from(u32::MAX)))];
-    assert!(said(&crowded, &well, &plans).is_empty(), "it is over its limit");
+    assert!(said(&crowded, &healthy, &plans).is_empty(), "it is over its limit");
     let region = &fleet.regions[0];
     let three_quarters = region.safe_utilisation.of(region.capacity.0) * 3 / 4;
     crowded.view.measured_demand = vec![(CLASS, GROUP, tidegate_domain::MilliRps(three_quarters))];
-    one(&said(&crowded, &well, &plans), "I9", "a safety move that nothing forces");
+    one(&said(&crowded, &healthy, &plans), "I9", "a safety move that nothing forces");
     let service = fleet.classes[CLASS.at()].service;
     let here = fleet.endpoints.iter().position(|e| (e.service, e.region) == (service, RegionIx(0)));
     let mut fewer = plans.clone();
-    fewer.1.endpoints_out = vec![EndpointIx::from(here.unwrap())];
-    assert!(said(&crowded, &well, &fewer).is_empty(), "half of its endpoints are left out");
+    fewer.1.excluded_endpoints = vec![EndpointIx::from(here.unwrap())];
+    assert!(said(&crowded, &healthy, &fewer).is_empty(), "half of its endpoints are left out");
 }
 
 /// Settle times carry over to a new leader whose clock has a different origin.
 #[test]
-fn moves_are_remembered_by_the_clock_of_whoever_decides() {
+fn move_times_survive_a_leader_change() {
     let fleet = fleet();
-    let mut paced = Paced::default();
-    assert!(said(&mut paced, &input(&fleet, NOW), MoveKind::Safety).is_empty());
+    let mut paced = PacingChecker::default();
+    assert!(step_violations(&mut paced, &input(&fleet, NOW), MoveKind::Safety).is_empty());
     for clock in [Mono(1_000_000_000), Mono(2 * NOW.0)] {
         let judged = |ms: u64| {
             let mut paced = paced.clone();
-            paced.turn(after(1), clock);
-            said(&mut paced, &input(&fleet, clock + Millis(ms)), MoveKind::Voluntary)
+            paced.rebase_clock(after(1), clock);
+            step_violations(&mut paced, &input(&fleet, clock + Millis(ms)), MoveKind::Voluntary)
         };
         one(&judged(fleet.rules.settle.0 - 2), "I9", "settled");
         assert_eq!(judged(fleet.rules.settle.0 - 1), Vec::<String>::new());
     }
     // A move from before the new clock started is forgotten.
-    paced.turn(after(5_000), Mono(1_000_000_000));
-    assert_eq!(said(&mut paced, &input(&fleet, Mono(1_000_000_000)), MoveKind::Voluntary), Vec::<String>::new());
+    paced.rebase_clock(after(5_000), Mono(1_000_000_000));
+    assert_eq!(
+        step_violations(&mut paced, &input(&fleet, Mono(1_000_000_000)), MoveKind::Voluntary),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
 fn i9_too_few_regions_trip() {
     let mut fleet = fleet();
     let (from, to, voluntary) = (plan(2_000), plan(0), kinds(MoveKind::Voluntary));
-    assert!(judged(&mut Paced::default(), &input(&fleet, NOW), (&from, &to), &voluntary).is_empty());
-    fleet.rules.min_regions_on = 2;
-    one(&judged(&mut Paced::default(), &input(&fleet, NOW), (&from, &to), &voluntary), "I9", "1 regions stay on");
+    assert!(violations(&mut PacingChecker::default(), &input(&fleet, NOW), (&from, &to), &voluntary).is_empty());
+    fleet.rules.min_serving_regions = 2;
+    one(
+        &violations(&mut PacingChecker::default(), &input(&fleet, NOW), (&from, &to), &voluntary),
+        "I9",
+        "1 regions stay on",
+    );
 }
 
 #[test]
 fn i9_automation_that_is_off_and_i16_a_freeze_trip() {
     let mut fleet = fleet();
     let mut off = input(&fleet, NOW);
-    let economic = Switch::Paused { reason: String::new(), by: Subject::default(), until: None };
+    let economic = AutomationSwitch::Paused { reason: String::new(), by: Principal::default(), until: None };
     off.view.intents = Intents { automation: Automation { economic, ..Automation::default() }, ..Intents::default() };
-    one(&said(&mut Paced::default(), &off, MoveKind::Economic), "I9", "automation is off");
-    assert!(said(&mut Paced::default(), &off, MoveKind::Voluntary).is_empty());
+    one(&step_violations(&mut PacingChecker::default(), &off, MoveKind::Economic), "I9", "automation is off");
+    assert!(step_violations(&mut PacingChecker::default(), &off, MoveKind::Voluntary).is_empty());
     let until = WALL + Millis(1);
     fleet.rules.freeze.push(FreezeWindow { from: WALL, until, reason: "close".to_owned() });
     let mut frozen = input(&fleet, NOW);
-    one(&said(&mut Paced::default(), &frozen, MoveKind::Economic), "I16", "freeze");
-    one(&said(&mut Paced::default(), &frozen, MoveKind::Voluntary), "I9", "freeze");
-    assert!(said(&mut Paced::default(), &frozen, MoveKind::Safety).is_empty());
+    one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Economic), "I16", "freeze");
+    one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Voluntary), "I9", "freeze");
+    assert!(step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Safety).is_empty());
     frozen.view.wall = until;
-    assert!(said(&mut Paced::default(), &frozen, MoveKind::Economic).is_empty(), "it is over");
+    assert!(step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Economic).is_empty(), "it is over");
 }
 
 #[test]
-fn i9_a_step_where_a_providers_api_is_in_trouble_trips() {
+fn i9_step_at_provider_with_impaired_api_trips() {
     let mut fleet = fleet();
     let provider = fleet.provider_of(RegionIx(1));
     let check = fleet.services[0].check.clone();
@@ -228,39 +239,48 @@ fn i9_a_step_where_a_providers_api_is_in_trouble_trips() {
         input
     };
     for kind in [MoveKind::Voluntary, MoveKind::Economic] {
-        assert_eq!(said(&mut Paced::default(), &seen_by(3), kind), Vec::<String>::new(), "{kind:?}");
+        assert_eq!(step_violations(&mut PacingChecker::default(), &seen_by(3), kind), Vec::<String>::new(), "{kind:?}");
         // Both regions count if they belong to the provider.
-        let faults = said(&mut Paced::default(), &seen_by(4), kind);
+        let faults = step_violations(&mut PacingChecker::default(), &seen_by(4), kind);
         let touched = [RegionIx(0), RegionIx(1)].iter().filter(|r| fleet.provider_of(**r) == provider).count();
         assert_eq!(faults.len(), touched, "{faults:?}");
         assert!(faults.iter().all(|f| f.starts_with("I9") && f.contains("API is impaired")), "{faults:?}");
     }
-    assert!(said(&mut Paced::default(), &seen_by(6), MoveKind::Safety).is_empty(), "nobody waits in an outage");
-    let word = |trouble: bool| {
-        let (until, by, reason) = (WALL + Millis(1), Subject::default(), String::new());
-        tidegate_domain::ApiWord { provider, trouble, reason, by, until }
+    assert!(
+        step_violations(&mut PacingChecker::default(), &seen_by(6), MoveKind::Safety).is_empty(),
+        "nobody waits in an outage"
+    );
+    let api_override = |impaired: bool| {
+        let (until, by, reason) = (WALL + Millis(1), Principal::default(), String::new());
+        tidegate_domain::ApiOverride { provider, impaired, reason, by, until }
     };
-    let mut told = seen_by(6);
-    told.view.intents.api_words.push(word(false));
-    assert!(said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty(), "an operator override wins");
-    let mut told = seen_by(0);
-    told.view.intents.api_words.push(word(true));
-    assert!(!said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty());
-    told.view.wall = WALL + Millis(1);
-    assert!(said(&mut Paced::default(), &told, MoveKind::Voluntary).is_empty(), "the override has expired");
+    let mut overridden = seen_by(6);
+    overridden.view.intents.api_overrides.push(api_override(false));
+    assert!(
+        step_violations(&mut PacingChecker::default(), &overridden, MoveKind::Voluntary).is_empty(),
+        "an operator override wins"
+    );
+    let mut overridden = seen_by(0);
+    overridden.view.intents.api_overrides.push(api_override(true));
+    assert!(!step_violations(&mut PacingChecker::default(), &overridden, MoveKind::Voluntary).is_empty());
+    overridden.view.wall = WALL + Millis(1);
+    assert!(
+        step_violations(&mut PacingChecker::default(), &overridden, MoveKind::Voluntary).is_empty(),
+        "the override has expired"
+    );
 }
 
 #[test]
 fn i10_a_second_economic_move_within_residency_trips() {
     let fleet = fleet();
-    let residency = fleet.rules.min_residency.0;
+    let residency = fleet.rules.min_dwell.0;
     for first in MoveKind::ALL {
-        let mut paced = Paced::default();
-        assert!(said(&mut paced, &input(&fleet, NOW), first).is_empty());
+        let mut paced = PacingChecker::default();
+        assert!(step_violations(&mut paced, &input(&fleet, NOW), first).is_empty());
         let soon = input(&fleet, after(residency - 1));
-        one(&said(&mut paced.clone(), &soon, MoveKind::Economic), "I10", "residency");
-        assert!(said(&mut paced.clone(), &soon, MoveKind::Voluntary).is_empty(), "only economic moves wait");
-        assert!(said(&mut paced, &input(&fleet, after(residency)), MoveKind::Economic).is_empty());
+        one(&step_violations(&mut paced.clone(), &soon, MoveKind::Economic), "I10", "residency");
+        assert!(step_violations(&mut paced.clone(), &soon, MoveKind::Voluntary).is_empty(), "only economic moves wait");
+        assert!(step_violations(&mut paced, &input(&fleet, after(residency)), MoveKind::Economic).is_empty());
     }
 }
 
@@ -270,8 +290,8 @@ fn i13_an_economic_move_on_what_is_stale_or_bad_trips() {
     type Mutation = fn(&mut VantageReport);
     let mutations: [(&str, Mutation); 4] = [
         ("stale", |r| r.arrived = Mono(0)),
-        ("cut off", |r| r.own.references_reached = 0),
-        ("self-doubt", |r| r.own.self_doubt = true),
+        ("cut off", |r| r.local_health.references_reached = 0),
+        ("self-doubt", |r| r.local_health.unreliable = true),
         ("sees it fail", |r| r.targets.fill(TargetState::Failing)),
     ];
     for (what, mutate) in mutations {
@@ -280,7 +300,7 @@ fn i13_an_economic_move_on_what_is_stale_or_bad_trips() {
         let others = fleet.vantages.iter().map(|v| v.region != RegionIx(1)).collect::<Vec<_>>();
         let reports = bad.view.reports.iter_mut().zip(others).filter(|(_, other)| *other).take(5);
         reports.filter_map(|(r, _)| r.as_mut()).for_each(mutate);
-        one(&said(&mut Paced::default(), &bad, MoveKind::Economic), "I13", "recently seen serving");
-        assert!(said(&mut Paced::default(), &bad, MoveKind::Safety).is_empty(), "{what}");
+        one(&step_violations(&mut PacingChecker::default(), &bad, MoveKind::Economic), "I13", "recently seen serving");
+        assert!(step_violations(&mut PacingChecker::default(), &bad, MoveKind::Safety).is_empty(), "{what}");
     }
 }

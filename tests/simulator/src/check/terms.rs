@@ -2,11 +2,11 @@
 
 /// A server's write that the store accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kept {
+pub struct StoreWrite {
     /// The writer's term.
     pub term: u64,
     /// Whether this write acquires the term.
-    pub takes: bool,
+    pub acquires: bool,
 }
 
 /// I2: each term is acquired once, is higher than the previous one, and ends all writes under earlier terms. `newest`
@@ -14,16 +14,16 @@ pub struct Kept {
 ///
 /// # Errors
 /// If the write violates this.
-pub fn newest_alone_writes(newest: u64, kept: Kept) -> Result<(), String> {
-    let Kept { term, takes } = kept;
-    let fits = if takes { term > newest } else { term == newest };
-    let what = if takes { "was taken" } else { "had a write accepted" };
+pub fn newest_alone_writes(newest: u64, write: StoreWrite) -> Result<(), String> {
+    let StoreWrite { term, acquires } = write;
+    let fits = if acquires { term > newest } else { term == newest };
+    let what = if acquires { "was taken" } else { "had a write accepted" };
     if fits { Ok(()) } else { Err(format!("I2: term {term} {what}, after term {newest} had been taken")) }
 }
 
 /// The version of a plan that an edge uses or is offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held {
+pub struct PlanVersion {
     /// The plan's generation.
     pub generation: u64,
     /// The term in which it was decided.
@@ -34,13 +34,13 @@ pub struct Held {
 ///
 /// # Errors
 /// If it does.
-pub fn goes_on(used: Option<Held>, next: Held) -> Result<(), String> {
+pub fn never_regresses(used: Option<PlanVersion>, next: PlanVersion) -> Result<(), String> {
     let Some(used) = used else { return Ok(()) };
     let newer = next.generation > used.generation && next.term >= used.term;
     if newer || next == used {
         return Ok(());
     }
-    let Held { generation, term } = next;
+    let PlanVersion { generation, term } = next;
     let what = format!("I2: an edge goes from generation {} of term {}", used.generation, used.term);
     Err(format!("{what} to generation {generation} of term {term}"))
 }
@@ -51,23 +51,23 @@ mod tests {
 
     #[test]
     fn i2_a_write_under_a_term_that_is_over_trips() {
-        let kept = |term, takes| newest_alone_writes(5, Kept { term, takes });
-        assert_eq!((kept(5, false), kept(6, true), kept(8, true)), (Ok(()), Ok(()), Ok(())));
-        for (term, takes, what) in [
+        let write = |term, acquires| newest_alone_writes(5, StoreWrite { term, acquires });
+        assert_eq!((write(5, false), write(6, true), write(8, true)), (Ok(()), Ok(()), Ok(())));
+        for (term, acquires, what) in [
             (4, false, "a late write"),
             (6, false, "nobody has taken it"),
             (5, true, "two have one term"),
             (4, true, "a term comes back"),
         ] {
-            assert!(kept(term, takes).unwrap_err().starts_with("I2"), "{what}");
+            assert!(write(term, acquires).unwrap_err().starts_with("I2"), "{what}");
         }
     }
 
     #[test]
     fn i2_an_edge_that_goes_back_trips() {
-        let used = Held { generation: 7, term: 3 };
-        let to = |generation, term| goes_on(Some(used), Held { generation, term });
-        assert_eq!(goes_on(None, used), Ok(()));
+        let used = PlanVersion { generation: 7, term: 3 };
+        let to = |generation, term| never_regresses(Some(used), PlanVersion { generation, term });
+        assert_eq!(never_regresses(None, used), Ok(()));
         assert_eq!((to(7, 3), to(8, 3), to(9, 4)), (Ok(()), Ok(()), Ok(())));
         for (generation, term, what) in [
             (6, 3, "an older generation"),

@@ -2,7 +2,7 @@
 
 use super::limits::{within_limits, within_shares};
 use super::*;
-use tidegate_domain::{Alarm, Bps, ClassIx, ClassSplit, GroupIx, VantageSelf, Weight};
+use tidegate_domain::{Alarm, Bps, ClassIx, ClassSplit, GroupIx, VantageHealth, Weight};
 
 fn fleet() -> Fleet {
     let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
@@ -29,21 +29,21 @@ fn plan(fleet: &Fleet) -> Plan {
         weights: vec![Weight { region: region(fleet, "aws/eu-central-1"), share: Bps::FULL }],
         spill: vec![vec![region(fleet, "gcp/europe-west4")]],
     };
-    Plan { fleet: fleet.revision, splits: vec![split], endpoints_out: Vec::new(), replicas: Vec::new() }
+    Plan { fleet: fleet.revision, splits: vec![split], excluded_endpoints: Vec::new(), replicas: Vec::new() }
 }
 
 #[test]
 fn i2_a_generation_or_a_term_that_falls_trips() {
-    let stamp = |generation, decided, term, start| Stamp { generation, term, decided, start };
+    let stamp = |generation, decided, term, start| PublicationStamp { generation, term, decided, start };
     let last = stamp(3, 5, 5, 2);
-    assert_eq!(rises(None, stamp(1, 1, 1, 1)), Ok(()));
+    assert_eq!(monotonic(None, stamp(1, 1, 1, 1)), Ok(()));
     for (good, what) in [
         (last, "published again"),
         (stamp(4, 5, 5, 2), "the next"),
         (stamp(3, 5, 6, 3), "another server takes over the stored plan"),
         (stamp(4, 6, 6, 3), "and decides"),
     ] {
-        assert_eq!(rises(Some(last), good), Ok(()), "{what}");
+        assert_eq!(monotonic(Some(last), good), Ok(()), "{what}");
     }
     for (bad, what) in [
         (stamp(2, 5, 5, 2), "the generation falls"),
@@ -53,13 +53,13 @@ fn i2_a_generation_or_a_term_that_falls_trips() {
         (stamp(4, 5, 6, 3), "it was decided under the term before"),
         (stamp(3, 6, 6, 3), "one generation has two plans"),
     ] {
-        assert!(rises(Some(last), bad).unwrap_err().starts_with("I2"), "{what}");
+        assert!(monotonic(Some(last), bad).unwrap_err().starts_with("I2"), "{what}");
     }
-    assert!(rises(None, stamp(1, 2, 1, 1)).is_err());
+    assert!(monotonic(None, stamp(1, 2, 1, 1)).is_err());
 }
 
 #[test]
-fn belgium_trips_the_law_as_weight_and_as_spill() {
+fn i6_forbidden_region_trips_as_weight_and_as_spill() {
     let fleet = fleet();
     let good = plan(&fleet);
     assert_eq!(permitted(&fleet, &good), Ok(()));
@@ -74,7 +74,7 @@ fn belgium_trips_the_law_as_weight_and_as_spill() {
 }
 
 #[test]
-fn i8_a_region_over_its_limit_trips_but_where_all_is_down() {
+fn i8_region_over_limit_trips_unless_all_are_down() {
     let mut fleet = fleet();
     let good = plan(&fleet);
     assert_eq!(within_limits(&fleet, &good, &[]), Ok(()));
@@ -87,7 +87,7 @@ fn i8_a_region_over_its_limit_trips_but_where_all_is_down() {
 }
 
 #[test]
-fn i8_more_of_a_class_than_a_provider_may_have_beside_room_trips() {
+fn i8_provider_share_above_max_trips_when_headroom_exists() {
     let mut fleet = fleet();
     let after = plan(&fleet);
     let (eu, frankfurt) = (after.splits[0].class, region(&fleet, "aws/eu-central-1"));
@@ -98,17 +98,17 @@ fn i8_more_of_a_class_than_a_provider_may_have_beside_room_trips() {
         Weight { region: frankfurt, share: Bps::clamped(6_000) },
         Weight { region: west, share: Bps::clamped(4_000) },
     ];
-    let room = |_: ClassIx, _: GroupIx, r: RegionIx| r == west;
-    assert_eq!(within_shares(&fleet, &after, &before, room), Ok(()));
-    let fault = within_shares(&fleet, &before, &after, room).unwrap_err();
+    let has_headroom = |_: ClassIx, _: GroupIx, r: RegionIx| r == west;
+    assert_eq!(within_shares(&fleet, &after, &before, has_headroom), Ok(()));
+    let violation = within_shares(&fleet, &before, &after, has_headroom).unwrap_err();
     assert!(
-        fault.starts_with("I8: payroll/eu at edge-de: aws gets 10000") && fault.contains("europe-west4"),
-        "{fault}"
+        violation.starts_with("I8: payroll/eu at edge-de: aws gets 10000") && violation.contains("europe-west4"),
+        "{violation}"
     );
     assert_eq!(within_shares(&fleet, &before, &after, |_, _, _| false), Ok(()), "there is no other region");
-    assert_eq!(within_shares(&fleet, &after, &after, room), Ok(()), "the share did not grow");
+    assert_eq!(within_shares(&fleet, &after, &after, has_headroom), Ok(()), "the share did not grow");
     fleet.regions[west.at()].capacity.0 = 0;
-    assert_eq!(within_shares(&fleet, &before, &after, room), Ok(()), "it has no headroom");
+    assert_eq!(within_shares(&fleet, &before, &after, has_headroom), Ok(()), "it has no headroom");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_lost_route_trips() {
     let good = plan(&fleet);
     assert_eq!(routes_stay(&fleet, &good, &good), Ok(()));
     let mut none = good.clone();
-    none.splits[0].serving = Serving::NoPlace;
+    none.splits[0].serving = Serving::NoRegion;
     let mut empty = good.clone();
     empty.splits[0].weights.clear();
     for bad in [none, empty, Plan::default()] {
@@ -136,7 +136,7 @@ fn reports(fleet: &Fleet, aws: ProviderIx) -> Vec<Option<VantageReport>> {
         sequence: 1,
         revision: fleet.revision,
         arrived: Mono(5_000_000_000),
-        own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+        local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
         targets: fleet.endpoints.iter().map(state).collect(),
         rtt: Vec::new(),
         causes: Vec::new(),
@@ -145,25 +145,25 @@ fn reports(fleet: &Fleet, aws: ProviderIx) -> Vec<Option<VantageReport>> {
 }
 
 #[test]
-fn a_verdict_that_the_reports_do_not_bear_out_trips() {
+fn i15_unsupported_verdict_trips() {
     let fleet = fleet();
     let aws = fleet.providers.iter().position(|p| p.name.as_str() == "aws").map(ProviderIx::from).unwrap();
     let virginia = region(&fleet, "aws/us-east-1");
-    let down = |accused| Verdict {
-        accused,
+    let down = |subject| Verdict {
+        subject,
         health: Health::Down,
         since: Mono(0),
-        electorate: 6,
+        voters: 6,
         eligible: 6,
         agreeing: 6,
         agreeing_providers: 3,
         votes: Vec::new(),
     };
     let endpoint = fleet.endpoints.iter().position(|e| e.region == virginia).unwrap();
-    let all = [Accused::Provider(aws), Accused::Region(virginia), Accused::Endpoint(endpoint.into())].map(down);
+    let all = [Subject::Provider(aws), Subject::Region(virginia), Subject::Endpoint(endpoint.into())].map(down);
     let failing = BTreeSet::new();
-    let judged = |verdict: &Verdict, reports: &[Option<VantageReport>]| {
-        by_the_rule(&fleet, verdict, Evidence { reports, now: Mono(5_100_000_000), failing: &failing, cut_off: &[] })
+    let check = |verdict: &Verdict, reports: &[Option<VantageReport>]| {
+        meets_quorum(&fleet, verdict, Evidence { reports, now: Mono(5_100_000_000), failing: &failing, cut_off: &[] })
     };
     let good = reports(&fleet, aws);
     let inside = |v: usize| fleet.provider_of(fleet.vantages[v].region) == aws;
@@ -171,13 +171,13 @@ fn a_verdict_that_the_reports_do_not_bear_out_trips() {
     let blind: Mutation = |r| r.targets.iter_mut().for_each(|t| *t = TargetState::Ok);
     let mutations: [(&str, Mutation); 5] = [
         ("stale", |r| r.arrived = Mono(0)),
-        ("cut off", |r| r.own.reference_networks = 1),
-        ("self-doubt", |r| r.own.self_doubt = true),
+        ("cut off", |r| r.local_health.reference_networks = 1),
+        ("self-doubt", |r| r.local_health.unreliable = true),
         ("of another list", |r| r.revision = tidegate_domain::Revision([9; 32])),
         ("sees it healthy", blind),
     ];
     for verdict in &all {
-        assert_eq!(judged(verdict, &good), Ok(()));
+        assert_eq!(check(verdict, &good), Ok(()));
         // Mutate four of the six vantages outside AWS; those inside see nothing wrong.
         for (what, mutate) in mutations {
             let mut bad = good.clone();
@@ -190,7 +190,7 @@ fn a_verdict_that_the_reports_do_not_bear_out_trips() {
                     mutate(report);
                 }
             }
-            assert!(judged(verdict, &bad).is_err(), "{what}: {:?}", verdict.accused);
+            assert!(check(verdict, &bad).is_err(), "{what}: {:?}", verdict.subject);
         }
         // Votes from only one provider.
         let mut one = good.clone();
@@ -198,7 +198,7 @@ fn a_verdict_that_the_reports_do_not_bear_out_trips() {
         for v in (0..one.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != first) {
             one[v] = None;
         }
-        assert!(judged(verdict, &one).unwrap_err().starts_with("I15"));
+        assert!(check(verdict, &one).unwrap_err().starts_with("I15"));
     }
 }
 
@@ -237,22 +237,22 @@ spec:
 ";
 
 #[test]
-fn i12_a_journal_that_was_touched_and_a_kernel_that_decides_otherwise_trip() {
+fn i12_tampered_journal_and_diverging_planner_trip() {
     let scenario = crate::scenario::Scenario::parse(MINUTE, std::path::Path::new("minute.yaml")).unwrap();
     let candidate = crate::run::fleet(&scenario).unwrap();
     let mut world = crate::world::World::new(&scenario, candidate, 1, false).unwrap();
     world.run_until(scenario.spec.lasts.0).unwrap();
-    let (entries, end) = (world.shelf.entries().unwrap(), world.shelf.end().unwrap());
-    let judged = |entries: &[Entry], end: Link, run: fn(&CycleInput) -> CycleOutput| {
-        replays(entries, end, |hash| world.shelf.blob(hash), run)
+    let (entries, end) = (world.store.entries().unwrap(), world.store.end().unwrap());
+    let check = |entries: &[Entry], end: ChainLink, run: fn(&CycleInput) -> CycleOutput| {
+        replays(entries, end, |hash| world.store.blob(hash), run)
     };
-    let count = judged(&entries, end, tidegate_planner::cycle).unwrap();
+    let count = check(&entries, end, tidegate_planner::cycle).unwrap();
     assert!(count >= 2, "{count} decisions");
     // An entry missing at the end, and one in the middle.
-    assert!(judged(&entries[..entries.len() - 1], end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
+    assert!(check(&entries[..entries.len() - 1], end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
     let mut less = entries.clone();
     less.remove(entries.len() / 2);
-    assert!(judged(&less, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
+    assert!(check(&less, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
     // A decision modified after it was chained.
     let mut other = entries.clone();
     let decision = other.iter_mut().rev().find_map(|e| match &mut e.body {
@@ -260,18 +260,18 @@ fn i12_a_journal_that_was_touched_and_a_kernel_that_decides_otherwise_trip() {
         EntryBody::Event(_) => None,
     });
     decision.unwrap().summary.push('!');
-    assert!(judged(&other, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
+    assert!(check(&other, end, tidegate_planner::cycle).unwrap_err().starts_with("I12"));
     // A planner whose output differs from the record.
     fn otherwise(input: &CycleInput) -> CycleOutput {
         let mut output = tidegate_planner::cycle(input);
-        output.report.alarms.push(Alarm::NoPlace { class: ClassIx(0) });
+        output.report.alarms.push(Alarm::NoRegion { class: ClassIx(0) });
         output
     }
-    assert!(judged(&entries, end, otherwise).unwrap_err().contains("replays to other bytes"));
+    assert!(check(&entries, end, otherwise).unwrap_err().contains("replays to other bytes"));
 }
 
 #[test]
-fn the_edges_word_bears_out_an_endpoint_and_no_more() {
+fn edge_errors_support_endpoint_verdicts_only() {
     let fleet = fleet();
     let virginia = region(&fleet, "aws/us-east-1");
     let endpoint = fleet.endpoints.iter().position(|e| e.region == virginia).unwrap();
@@ -279,33 +279,33 @@ fn the_edges_word_bears_out_an_endpoint_and_no_more() {
     let (whole, one) = ((service, virginia, None), (service, virginia, Some(endpoint.into())));
     let other = fleet.endpoints.iter().position(|e| e.region != virginia).unwrap();
     let sibling = fleet.endpoints.iter().rposition(|e| e.region == virginia).unwrap();
-    let judged_by = |failing, accused| {
+    let check_with = |failing, subject| {
         let failing = BTreeSet::from([failing]);
         let votes = Vec::new();
         let (health, since) = (Health::Down, Mono(0));
-        let (electorate, eligible, agreeing, agreeing_providers) = (6, 6, 0, 0);
-        let verdict = Verdict { accused, health, since, electorate, eligible, agreeing, agreeing_providers, votes };
-        by_the_rule(&fleet, &verdict, Evidence { reports: &[], now: Mono(1), failing: &failing, cut_off: &[] })
+        let (voters, eligible, agreeing, agreeing_providers) = (6, 6, 0, 0);
+        let verdict = Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes };
+        meets_quorum(&fleet, &verdict, Evidence { reports: &[], now: Mono(1), failing: &failing, cut_off: &[] })
     };
-    let judged = |accused| judged_by(whole, accused);
-    assert_eq!(judged(Accused::Endpoint(endpoint.into())), Ok(()));
-    assert_eq!(judged(Accused::Endpoint(sibling.into())), Ok(()));
-    assert_eq!(judged_by(one, Accused::Endpoint(endpoint.into())), Ok(()));
-    assert!(judged_by(one, Accused::Endpoint(sibling.into())).is_err());
-    for accused in [Accused::Endpoint(other.into()), Accused::Region(virginia)] {
-        assert!(judged(accused).unwrap_err().starts_with("I15"), "{accused:?}");
+    let check = |subject| check_with(whole, subject);
+    assert_eq!(check(Subject::Endpoint(endpoint.into())), Ok(()));
+    assert_eq!(check(Subject::Endpoint(sibling.into())), Ok(()));
+    assert_eq!(check_with(one, Subject::Endpoint(endpoint.into())), Ok(()));
+    assert!(check_with(one, Subject::Endpoint(sibling.into())).is_err());
+    for subject in [Subject::Endpoint(other.into()), Subject::Region(virginia)] {
+        assert!(check(subject).unwrap_err().starts_with("I15"), "{subject:?}");
     }
 }
 
 /// A cut-off prober neither supports nor blocks a verdict.
 #[test]
-fn who_is_cut_off_does_not_count() {
+fn cut_off_probers_do_not_vote() {
     let fleet = fleet();
     let aws = fleet.providers.iter().position(|p| p.name.as_str() == "aws").map(ProviderIx::from).unwrap();
     let (votes, failing) = (Vec::new(), BTreeSet::new());
-    let (accused, health, since) = (Accused::Provider(aws), Health::Down, Mono(0));
-    let (electorate, eligible, agreeing, agreeing_providers) = (6, 5, 4, 2);
-    let verdict = Verdict { accused, health, since, electorate, eligible, agreeing, agreeing_providers, votes };
+    let (subject, health, since) = (Subject::Provider(aws), Health::Down, Mono(0));
+    let (voters, eligible, agreeing, agreeing_providers) = (6, 5, 4, 2);
+    let verdict = Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes };
     let mut reports = reports(&fleet, aws);
     let outside: Vec<usize> =
         (0..reports.len()).filter(|v| fleet.provider_of(fleet.vantages[*v].region) != aws).collect();
@@ -313,27 +313,27 @@ fn who_is_cut_off_does_not_count() {
     for v in &outside[..3] {
         reports[*v].as_mut().unwrap().targets.fill(TargetState::Ok);
     }
-    let cut = |v: &usize| CutOff {
+    let cut = |v: &usize| CutOffProber {
         vantage: (*v).into(),
         since: Mono(0),
         cause: tidegate_domain::CutOffCause::References { reached: 0 },
-        well_since: None,
+        healthy_since: None,
     };
-    let all: Vec<CutOff> = outside[..2].iter().map(cut).collect();
-    let judged = |cut_off: &[CutOff]| {
-        by_the_rule(
+    let all: Vec<CutOffProber> = outside[..2].iter().map(cut).collect();
+    let check = |cut_off: &[CutOffProber]| {
+        meets_quorum(
             &fleet,
             &verdict,
             Evidence { reports: &reports, now: Mono(5_100_000_000), failing: &failing, cut_off },
         )
     };
-    assert!(judged(&[]).unwrap_err().starts_with("I15"));
-    assert_eq!(judged(&all), Ok(()));
+    assert!(check(&[]).unwrap_err().starts_with("I15"));
+    assert_eq!(check(&all), Ok(()));
 }
 
 /// In a large fleet the region's probers decide, but only while half of all vantages report.
 #[test]
-fn few_speak_for_a_large_fleet_only_while_most_are_heard() {
+fn large_fleet_verdict_needs_half_of_all_vantages_reporting() {
     let mut fleet = fleet();
     for copy in 1..4 {
         for v in 0..8 {
@@ -347,11 +347,11 @@ fn few_speak_for_a_large_fleet_only_while_most_are_heard() {
     let probers = assigned(&fleet, virginia);
     let outside: Vec<usize> = (0..fleet.vantages.len()).filter(|v| fleet.vantages[*v].region != virginia).collect();
     let (votes, failing) = (Vec::new(), BTreeSet::new());
-    let (accused, health, since) = (Accused::Region(virginia), Health::Down, Mono(0));
-    let (electorate, eligible, agreeing, agreeing_providers) = (7, 7, 7, 3);
-    let verdict = Verdict { accused, health, since, electorate, eligible, agreeing, agreeing_providers, votes };
-    let judged = |reports: &[Option<VantageReport>]| {
-        by_the_rule(&fleet, &verdict, Evidence { reports, now: Mono(5_100_000_000), failing: &failing, cut_off: &[] })
+    let (subject, health, since) = (Subject::Region(virginia), Health::Down, Mono(0));
+    let (voters, eligible, agreeing, agreeing_providers) = (7, 7, 7, 3);
+    let verdict = Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes };
+    let check = |reports: &[Option<VantageReport>]| {
+        meets_quorum(&fleet, &verdict, Evidence { reports, now: Mono(5_100_000_000), failing: &failing, cut_off: &[] })
     };
     // Only one region fails, so no provider verdict supports it.
     let failing_there = || {
@@ -366,15 +366,15 @@ fn few_speak_for_a_large_fleet_only_while_most_are_heard() {
     for v in outside.iter().filter(|v| !probers.contains(v)) {
         few[*v].as_mut().unwrap().targets.fill(TargetState::Unseen);
     }
-    assert_eq!((probers.len(), judged(&few)), (7, Ok(())));
-    let mut heard = outside.len();
+    assert_eq!((probers.len(), check(&few)), (7, Ok(())));
+    let mut reporting = outside.len();
     for v in outside.iter().filter(|v| !probers.contains(v)) {
         few[*v] = None;
-        heard -= 1;
-        assert_eq!(judged(&few).is_ok(), heard * 2 >= outside.len(), "{heard} of {}", outside.len());
+        reporting -= 1;
+        assert_eq!(check(&few).is_ok(), reporting * 2 >= outside.len(), "{reporting} of {}", outside.len());
     }
     // Too many of the seven disagree.
     let mut all = failing_there();
     probers[..3].iter().for_each(|v| all[*v].as_mut().unwrap().targets.fill(TargetState::Ok));
-    assert!(judged(&all).unwrap_err().starts_with("I15"));
+    assert!(check(&all).unwrap_err().starts_with("I15"));
 }

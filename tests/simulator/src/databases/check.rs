@@ -1,14 +1,16 @@
 //! Database invariants, checked against ground truth: real time, every gate, and which log holds which write. Does not
 //! use the planner, which is the code under test.
 
-use super::scenario::{Part, What};
+use super::scenario::{DbFaultKind, MemberProcess};
 use super::wal::{Point, RECORD};
 use super::world::{World, id};
 use crate::units::{Length, MILLI, Nanos, SECOND};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Epoch, Loss, MemberId, Obstacle, Phase, Record, Refusal, Stamp};
-use tidegate_failover::core::agent::{Effect, Session};
-use tidegate_failover::core::{Limits, Times};
+use tidegate_domain::{
+    CandidateRejection, DataLoss, DatabaseRecord, Epoch, EpochStamp, FailoverBlocker, FailoverPhase, MemberId,
+};
+use tidegate_failover::core::agent::{AgentEffect, GateSession};
+use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 
 /// A checked invariant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +28,7 @@ pub(super) enum Rule {
     /// A promotion in a forbidden location.
     I6,
     /// A local commit on the old primary while its watchdog was running.
-    Guarded,
+    Watchdog,
     /// An acknowledged write was lost where no loss is allowed.
     Lost,
     /// More was lost than the record says.
@@ -46,7 +48,7 @@ pub(super) enum Mutation {
     NoLagLimit,
     RoutesEarly,
     NoResidency,
-    NoGuard,
+    NoWatchdog,
     WaitsForNobody,
     DeniesLoss,
     NeverRewinds,
@@ -63,13 +65,13 @@ pub(super) struct Checks {
     /// The member whose gate was open in each epoch.
     opened: BTreeMap<Epoch, usize>,
     /// The record by which the candidate of each epoch was chosen.
-    chosen: BTreeMap<Epoch, Record>,
+    chosen: BTreeMap<Epoch, DatabaseRecord>,
     /// The highest stamp each member has acted on, across agent restarts.
-    highest: BTreeMap<usize, Stamp>,
+    highest: BTreeMap<usize, EpochStamp>,
     /// Excludes writes that were lost.
     acknowledged: Vec<Acknowledged>,
-    pub(super) writable: BTreeSet<(Stamp, MemberId)>,
-    pub(super) guard_woke: Nanos,
+    pub(super) writable: BTreeSet<(EpochStamp, MemberId)>,
+    pub(super) watchdog_woke: Nanos,
 }
 
 impl Checks {
@@ -85,8 +87,8 @@ impl Checks {
 
 impl World {
     /// Records a violation, once per rule.
-    pub(super) fn broke(&mut self, rule: Rule, what: &str) {
-        if self.outcome.broken.iter().all(|(told, _)| *told != rule) {
+    pub(super) fn violate(&mut self, rule: Rule, what: &str) {
+        if self.outcome.broken.iter().all(|(seen, _)| *seen != rule) {
             self.trace.note(self.now, || format!("BROKEN {rule:?}: {what}"));
             self.outcome.broken.push((rule, format!("{}: {what}", Length(self.now / MILLI * MILLI))));
         }
@@ -96,14 +98,14 @@ impl World {
     pub(super) fn check_gate(&mut self, host: usize) {
         let Some(epoch) = self.open_gate(host).map(|session| session.stamp.epoch) else { return };
         if let Some(other) = (0..self.members.len()).find(|other| *other != host && self.open_gate(*other).is_some()) {
-            self.broke(Rule::I1, &format!("the gates of members {host} and {other} are open at once"));
+            self.violate(Rule::I1, &format!("the gates of members {host} and {other} are open at once"));
         }
         if self.checks.chosen.keys().any(|chosen| *chosen > epoch) {
-            self.broke(Rule::I3, &format!("member {host} serves epoch {epoch} after its successor was chosen"));
+            self.violate(Rule::I3, &format!("member {host} serves epoch {epoch} after its successor was chosen"));
         }
         match self.checks.opened.insert(epoch, host) {
             Some(other) if other != host => {
-                self.broke(Rule::I1, &format!("members {host} and {other} serve epoch {epoch}"))
+                self.violate(Rule::I1, &format!("members {host} and {other} serve epoch {epoch}"))
             }
             Some(_) => {}
             None => {
@@ -116,10 +118,10 @@ impl World {
     /// Checks which acknowledged writes a new primary lacks.
     fn check_loss(&mut self, host: usize, epoch: Epoch) {
         let Some(record) = self.checks.chosen.get(&epoch).cloned() else { return };
-        let Some(choice) = record.choice else { return self.broke(Rule::Bound, "a promotion has no record") };
+        let Some(choice) = record.last_promotion else { return self.violate(Rule::Bound, "a promotion has no record") };
         self.outcome.promotions += 1;
         self.outcome.switchovers += u64::from(choice.planned);
-        let tip = self.members[host].folder.tip;
+        let tip = self.members[host].data_dir.tip;
         let lacks = |write: &mut Acknowledged| !tip.is_some_and(|tip| self.wal.holds(tip, write.record));
         let lost: Vec<Acknowledged> = self.checks.acknowledged.extract_if(.., lacks).collect();
         let (Some(first), Some(last)) = (lost.first(), lost.last()) else { return };
@@ -129,19 +131,20 @@ impl World {
         // serves.
         let served = self.checks.opened.range(..epoch).next_back().map_or(Epoch(0), |(served, _)| *served);
         let mut attempts = self.checks.chosen.range(served.next()..=epoch).map(|(_, attempt)| attempt);
-        let consented = attempts.clone().any(|attempt| attempt.glass.is_some());
-        let covers = |loss: Loss| match loss {
-            Loss::Nothing => false,
-            Loss::Bounded { safe_until, span: recorded, bytes } => {
+        let consented = attempts.clone().any(|attempt| attempt.accepted_loss.is_some());
+        let covers = |loss: DataLoss| match loss {
+            DataLoss::Nothing => false,
+            DataLoss::Bounded { safe_until, span: recorded, bytes } => {
                 let is_dated_later = |write: &Acknowledged| write.record.heartbeat >= Some(safe_until);
                 lost.iter().all(is_dated_later) && span <= recorded.0 * MILLI && count * RECORD <= bytes
             }
-            Loss::Unknown => consented || record.tried.len() > 1,
+            DataLoss::Unknown => consented || record.tried.len() > 1,
         };
         // A restore removes the record of such an attempt, and its loss bound with it.
-        let was_covered = choice.from.is_none() && attempts.any(|a| a.choice.as_ref().is_some_and(|c| covers(c.loss)));
+        let was_covered =
+            choice.from.is_none() && attempts.any(|a| a.last_promotion.as_ref().is_some_and(|c| covers(c.loss)));
         if !covers(choice.loss) && !was_covered {
-            self.broke(Rule::Bound, &format!("{what}, and the record says {:?}", choice.loss));
+            self.violate(Rule::Bound, &format!("{what}, and the record says {:?}", choice.loss));
         }
         if consented {
             self.outcome.lost_by_consent += count;
@@ -149,18 +152,18 @@ impl World {
         }
         self.outcome.lost += count;
         if self.outcome.synchronous || choice.planned {
-            self.broke(Rule::Lost, &what);
+            self.violate(Rule::Lost, &what);
         }
         // Lag is measured at the primary's last heartbeat, after which it may serve for one more lease.
-        if span > (Limits::DEFAULT.lag.0 + Times::DEFAULT.wait().0) * MILLI {
-            self.broke(Rule::I4, &what);
+        if span > (FailoverLimits::DEFAULT.lag.0 + LeaseTimes::DEFAULT.wait().0) * MILLI {
+            self.violate(Rule::I4, &what);
         }
     }
 
-    pub(super) fn check_acknowledged(&mut self, host: usize, session: Session, record: Point) {
+    pub(super) fn check_acknowledged(&mut self, host: usize, session: GateSession, record: Point) {
         let epoch = session.stamp.epoch;
         if self.checks.is_old(epoch) {
-            self.broke(Rule::I1, &format!("member {host} acknowledges a write under the old epoch {epoch}"));
+            self.violate(Rule::I1, &format!("member {host} acknowledges a write under the old epoch {epoch}"));
         }
         self.trace.event(self.now, "acknowledged", host, &record.position.lsn.0.to_be_bytes());
         let pause = self.checks.acknowledged.last().map_or(0, |before| self.now - before.at);
@@ -169,22 +172,22 @@ impl World {
         self.checks.acknowledged.push(Acknowledged { record, at: self.now });
     }
 
-    pub(super) fn check_commit(&mut self, host: usize, session: Session) {
-        let slept = !self.runs(host, Part::Guard) || self.checks.guard_woke == self.now;
+    pub(super) fn check_commit(&mut self, host: usize, session: GateSession) {
+        let slept = !self.runs(host, MemberProcess::Watchdog) || self.checks.watchdog_woke == self.now;
         if self.checks.is_old(session.stamp.epoch) && !slept {
-            self.broke(Rule::Guarded, &format!("member {host} commits while its successor serves"));
+            self.violate(Rule::Watchdog, &format!("member {host} commits while its successor serves"));
         }
     }
 
-    pub(super) fn check_effect(&mut self, host: usize, effect: Effect) {
+    pub(super) fn check_effect(&mut self, host: usize, effect: AgentEffect) {
         let stamp = match effect {
-            Effect::Keep(stamp) => stamp,
-            Effect::Claim { claim, .. } => claim.stamp,
-            Effect::Call(call, _) | Effect::Confirm(call) => call.stamp,
+            AgentEffect::Persist(stamp) => stamp,
+            AgentEffect::Claim { claim, .. } => claim.stamp,
+            AgentEffect::RequestConfirmation(call, _) | AgentEffect::Confirm(call) => call.stamp,
             _ => return,
         };
         if let Some(highest) = self.checks.highest.insert(host, stamp).filter(|highest| !stamp.follows(*highest)) {
-            self.broke(
+            self.violate(
                 Rule::I2,
                 &format!("member {host} acts under epoch {} after epoch {}", stamp.epoch, highest.epoch),
             );
@@ -192,35 +195,35 @@ impl World {
     }
 
     /// Checks a new epoch or phase before the store writes it.
-    pub(super) fn check_step(&mut self, next: &Record) {
-        let (before, epoch) = (self.store.kept.record.stamp, next.stamp.epoch);
+    pub(super) fn check_step(&mut self, next: &DatabaseRecord) {
+        let (before, epoch) = (self.store.current.record.stamp, next.stamp.epoch);
         if !next.stamp.follows(before) {
-            self.broke(Rule::I2, &format!("the record falls from epoch {} to {epoch}", before.epoch));
+            self.violate(Rule::I2, &format!("the record falls from epoch {} to {epoch}", before.epoch));
         }
         match &next.phase {
-            Phase::Promoting(candidate) => {
+            FailoverPhase::Promoting(candidate) => {
                 self.checks.chosen.insert(epoch, next.clone());
                 if let Some(open) = (0..self.members.len()).find(|host| self.open_gate(*host).is_some()) {
-                    self.broke(Rule::I3, &format!("{candidate} is chosen while the gate of member {open} is open"));
+                    self.violate(Rule::I3, &format!("{candidate} is chosen while the gate of member {open} is open"));
                 }
             }
-            Phase::Blocked(why) => self.count_refusal(why),
-            Phase::Steady | Phase::Fencing | Phase::Routing | Phase::Rebuilding => {}
+            FailoverPhase::Blocked(why) => self.count_refusal(why),
+            FailoverPhase::Steady | FailoverPhase::Fencing | FailoverPhase::Routing | FailoverPhase::Rebuilding => {}
         }
     }
 
     /// Checked when the controller decides, because a location may become forbidden while the write is in flight.
-    pub(super) fn check_residency(&mut self, next: &Record) {
-        if let Phase::Promoting(candidate) = next.phase
-            && self.has(usize::from(candidate.0), What::Forbid)
+    pub(super) fn check_residency(&mut self, next: &DatabaseRecord) {
+        if let FailoverPhase::Promoting(candidate) = next.phase
+            && self.has(usize::from(candidate.0), DbFaultKind::Forbid)
         {
-            self.broke(Rule::I6, &format!("{candidate} is chosen in a forbidden location"));
+            self.violate(Rule::I6, &format!("{candidate} is chosen in a forbidden location"));
         }
     }
 
-    pub(super) fn check_route(&mut self, stamp: Stamp, member: MemberId) {
+    pub(super) fn check_route(&mut self, stamp: EpochStamp, member: MemberId) {
         if stamp.epoch > Epoch(1) && !self.checks.writable.contains(&(stamp, member)) {
-            self.broke(
+            self.violate(
                 Rule::I5,
                 &format!("writes are routed to {member} before it is promoted under epoch {}", stamp.epoch),
             );
@@ -229,27 +232,27 @@ impl World {
 
     /// Whether the database has recovered: STEADY, acknowledging writes, and every live member is counted and at most a
     /// second behind.
-    pub(super) fn is_whole(&self) -> bool {
-        let (kept, writes) = (&self.store.kept, &self.checks.acknowledged);
+    pub(super) fn is_recovered(&self) -> bool {
+        let (stored, writes) = (&self.store.current, &self.checks.acknowledged);
         let settled = writes.iter().rev().find(|write| write.at + SECOND < self.now);
         let Some(write) = settled.filter(|write| write.at > self.faults.last) else { return false };
         let follows = |host: usize| {
-            let holds = self.members[host].folder.tip.is_some_and(|tip| self.wal.holds(tip, write.record));
-            let belongs = self.is_configured(host) && self.runs(host, Part::Agent);
-            !belongs || (holds && kept.record.roster.acknowledged.has(id(host)))
+            let holds = self.members[host].data_dir.tip.is_some_and(|tip| self.wal.holds(tip, write.record));
+            let belongs = self.is_configured(host) && self.runs(host, MemberProcess::Agent);
+            !belongs || (holds && stored.record.membership.acknowledged.contains(id(host)))
         };
-        let serves = kept.standing().is_some() && self.open_gate(self.checks.primary()).is_some();
-        serves && kept.record.phase == Phase::Steady && (0..self.members.len()).all(follows)
+        let serves = stored.standing().is_some() && self.open_gate(self.checks.primary()).is_some();
+        serves && stored.record.phase == FailoverPhase::Steady && (0..self.members.len()).all(follows)
     }
 
     /// Counts the reasons that block promotion, ignoring those about the lost primary itself.
-    pub(super) fn count_refusal(&mut self, why: &Obstacle) {
-        let (blocked, lost) = (&mut self.outcome.blocked, self.store.kept.record.primary);
+    pub(super) fn count_refusal(&mut self, why: &FailoverBlocker) {
+        let (blocked, lost) = (&mut self.outcome.blocked, self.store.current.record.primary);
         match why {
-            Obstacle::Unheard(_) => blocked.extend(["no contact after a restore"]),
-            Obstacle::Uncut(_) => blocked.extend(["routes not cut"]),
-            Obstacle::TooFewRead { .. } => blocked.extend(["too few standbys read"]),
-            Obstacle::NoCandidate(all) => {
+            FailoverBlocker::MembersUnreachable(_) => blocked.extend(["no contact after a restore"]),
+            FailoverBlocker::ProxiesUnconfirmed(_) => blocked.extend(["routes not cut"]),
+            FailoverBlocker::TooFewPositions { .. } => blocked.extend(["too few standbys read"]),
+            FailoverBlocker::NoCandidate(all) => {
                 let others = all.iter().filter(|(member, _)| Some(*member) != lost);
                 blocked.extend(others.flat_map(|(_, refusals)| refusals).map(reason));
             }
@@ -257,21 +260,21 @@ impl World {
     }
 }
 
-fn reason(refusal: &Refusal) -> &'static str {
+fn reason(refusal: &CandidateRejection) -> &'static str {
     match refusal {
-        Refusal::Forbidden(_) => "forbidden location",
-        Refusal::Unwell(_) => "candidate down",
-        Refusal::Unacknowledged => "never counted",
-        Refusal::Silent => "agent silent",
-        Refusal::Promised => "under a promise",
-        Refusal::NoPosition => "no position",
-        Refusal::OtherSystem { .. } => "other system identifier",
-        Refusal::OtherTimeline { .. } => "other timeline",
-        Refusal::NothingRecorded => "nothing recorded",
-        Refusal::RecordedTooEarly { .. } => "recorded too early",
-        Refusal::LagUnknown => "lag unknown",
-        Refusal::Lagging { .. } => "lagging",
-        Refusal::Behind { .. } => "behind another standby",
-        Refusal::CapacityUnknown | Refusal::TooSmall { .. } => "capacity",
+        CandidateRejection::Forbidden(_) => "forbidden location",
+        CandidateRejection::Unhealthy(_) => "candidate down",
+        CandidateRejection::Unacknowledged => "never counted",
+        CandidateRejection::Unresponsive => "agent silent",
+        CandidateRejection::Promised => "under a promise",
+        CandidateRejection::NoPosition => "no position",
+        CandidateRejection::OtherSystem { .. } => "other system identifier",
+        CandidateRejection::OtherTimeline { .. } => "other timeline",
+        CandidateRejection::NothingRecorded => "nothing recorded",
+        CandidateRejection::RecordTooOld { .. } => "recorded too early",
+        CandidateRejection::LagUnknown => "lag unknown",
+        CandidateRejection::Lagging { .. } => "lagging",
+        CandidateRejection::Behind { .. } => "behind another standby",
+        CandidateRejection::CapacityUnknown | CandidateRejection::TooSmall { .. } => "capacity",
     }
 }

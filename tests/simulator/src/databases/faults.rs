@@ -1,14 +1,14 @@
 //! Injects and heals faults and operator actions.
 
 use super::guard;
-use super::scenario::{Fault, Part, Spec, What, When, Whom};
+use super::scenario::{DbFaultKind, DbFaultTarget, Fault, MemberProcess, Spec, TriggerPhase};
 use super::world::{Event, World, id};
 use crate::units::{Nanos, Share};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::mem::take;
-use tidegate_domain::{LossBound, Lsn, Members, Phase, Position};
-use tidegate_failover::core::Wish;
+use tidegate_domain::{FailoverPhase, LossBound, Lsn, MemberSet, WalPosition};
+use tidegate_failover::core::OperatorRequest;
 
 /// Size of a wall-clock step, in milliseconds.
 const STEP: i64 = 300_000;
@@ -23,7 +23,7 @@ pub(super) struct Faults {
 
 pub(super) enum Input {
     Begin(Fault),
-    End(What, Vec<Part>),
+    End(DbFaultKind, Vec<MemberProcess>),
 }
 
 impl World {
@@ -56,13 +56,13 @@ impl World {
     }
 
     /// Schedules the faults that were waiting for this phase.
-    pub(super) fn release_faults(&mut self, phase: &Phase) {
+    pub(super) fn release_faults(&mut self, phase: &FailoverPhase) {
         let now = match phase {
-            Phase::Fencing => When::Fencing,
-            Phase::Promoting(_) => When::Promoting,
-            Phase::Routing => When::Routing,
-            Phase::Blocked(_) => When::Blocked,
-            Phase::Steady | Phase::Rebuilding => return,
+            FailoverPhase::Fencing => TriggerPhase::Fencing,
+            FailoverPhase::Promoting(_) => TriggerPhase::Promoting,
+            FailoverPhase::Routing => TriggerPhase::Routing,
+            FailoverPhase::Blocked(_) => TriggerPhase::Blocked,
+            FailoverPhase::Steady | FailoverPhase::Rebuilding => return,
         };
         for (same, fault) in take(&mut self.faults.waiting) {
             self.plan(same, Fault { when: fault.when.filter(|when| *when != now), ..fault });
@@ -70,38 +70,39 @@ impl World {
     }
 
     pub(super) fn is_configured(&self, host: usize) -> bool {
-        (host < usize::from(self.shape.members) || self.has(host, What::Add)) && !self.has(host, What::Remove)
+        (host < usize::from(self.shape.members) || self.has(host, DbFaultKind::Add))
+            && !self.has(host, DbFaultKind::Remove)
     }
 
     /// Current operator requests. Each is repeated for as long as its action `lasts`.
-    pub(super) fn wishes(&self) -> Vec<Wish> {
-        let wish = |host, what| match what {
-            What::Switchover => Some(Wish::Switchover(Members::only(id(host)))),
-            What::Vouch => Some(Wish::Vouch(Members::only(id(host)))),
-            What::BreakGlass => Some(Wish::Promote { among: None, loss: Some(LossBound::Whatever) }),
+    pub(super) fn operator_requests(&self) -> Vec<OperatorRequest> {
+        let request = |host, what| match what {
+            DbFaultKind::Switchover => Some(OperatorRequest::Switchover(MemberSet::only(id(host)))),
+            DbFaultKind::Attest => Some(OperatorRequest::AttestDestroyed(MemberSet::only(id(host)))),
+            DbFaultKind::BreakGlass => Some(OperatorRequest::Promote { among: None, loss: Some(LossBound::Unbounded) }),
             _ => None,
         };
         let all = self.hosts.iter().enumerate();
-        all.flat_map(|(at, host)| host.troubles.iter().filter_map(move |what| wish(at, *what))).collect()
+        all.flat_map(|(at, host)| host.active_faults.iter().filter_map(move |what| request(at, *what))).collect()
     }
 
-    fn victims(&mut self, whom: Whom, same: usize) -> Vec<usize> {
+    fn victims(&mut self, whom: DbFaultTarget, same: usize) -> Vec<usize> {
         let primary = self.checks.primary();
-        let candidate = match self.store.kept.record.phase {
-            Phase::Promoting(candidate) => usize::from(candidate.0),
+        let candidate = match self.store.current.record.phase {
+            FailoverPhase::Promoting(candidate) => usize::from(candidate.0),
             _ => primary,
         };
         let is_standby = |host: &usize| self.is_configured(*host) && ![primary, candidate].contains(host);
         let all: Vec<usize> = match whom {
-            Whom::Primary => vec![primary],
-            Whom::Candidate => vec![candidate],
-            Whom::Standby | Whom::Standbys => (0..self.members.len()).filter(is_standby).collect(),
-            Whom::Spare => vec![self.members.len() - 1],
-            Whom::Same => vec![same],
-            Whom::Controller | Whom::Controllers => self.controller_hosts().collect(),
-            Whom::Store => vec![self.store_host()],
+            DbFaultTarget::Primary => vec![primary],
+            DbFaultTarget::Candidate => vec![candidate],
+            DbFaultTarget::Standby | DbFaultTarget::Standbys => (0..self.members.len()).filter(is_standby).collect(),
+            DbFaultTarget::Spare => vec![self.members.len() - 1],
+            DbFaultTarget::Same => vec![same],
+            DbFaultTarget::Controller | DbFaultTarget::Controllers => self.controller_hosts().collect(),
+            DbFaultTarget::Store => vec![self.store_host()],
         };
-        let one = matches!(whom, Whom::Standby | Whom::Controller);
+        let one = matches!(whom, DbFaultTarget::Standby | DbFaultTarget::Controller);
         if one { all.choose(&mut self.rng).copied().into_iter().collect() } else { all }
     }
 
@@ -118,70 +119,70 @@ impl World {
         }
     }
 
-    pub(super) fn inject(&mut self, host: usize, what: What, only: Vec<Part>, lasts: Option<Nanos>) {
+    pub(super) fn inject(&mut self, host: usize, what: DbFaultKind, only: Vec<MemberProcess>, lasts: Option<Nanos>) {
         self.trace.event(self.now, "fault", host, &[what as u8]);
         self.note(
             host,
             || if only.is_empty() { format!("FAULT {what:?}") } else { format!("FAULT {what:?} {only:?}") },
         );
         self.outcome.injected.push(what);
-        self.hosts[host].troubles.push(what);
+        self.hosts[host].active_faults.push(what);
         let parts = match only {
-            _ if host >= self.members.len() => vec![Part::Agent],
-            only if only.is_empty() => vec![Part::Agent, Part::Guard, Part::Postgres],
+            _ if host >= self.members.len() => vec![MemberProcess::Agent],
+            only if only.is_empty() => vec![MemberProcess::Agent, MemberProcess::Watchdog, MemberProcess::Postgres],
             only => only,
         };
         match what {
-            What::Kill => parts.iter().for_each(|part| self.kill(host, *part)),
-            What::Pause => parts.iter().for_each(|part| self.process(host, *part).paused += 1),
-            What::ClockForward => self.hosts[host].clock.step(STEP),
-            What::ClockBack => self.hosts[host].clock.step(-STEP),
-            What::WrongTimeline | What::WrongSystem => self.estrange(host, what),
-            What::Backup => self.store.backup = self.store.kept.record.clone(),
-            What::Restore => self.store.restore(),
-            What::Add => self.start(host),
+            DbFaultKind::Kill => parts.iter().for_each(|part| self.kill(host, *part)),
+            DbFaultKind::Pause => parts.iter().for_each(|part| self.process(host, *part).paused += 1),
+            DbFaultKind::ClockForward => self.hosts[host].clock.step(STEP),
+            DbFaultKind::ClockBack => self.hosts[host].clock.step(-STEP),
+            DbFaultKind::WrongTimeline | DbFaultKind::WrongSystem => self.swap_in_foreign_data(host, what),
+            DbFaultKind::Backup => self.store.backup = self.store.current.record.clone(),
+            DbFaultKind::Restore => self.store.restore(),
+            DbFaultKind::Add => self.start(host),
             // Controllers read these as operator requests.
-            What::BreakGlass | What::Switchover | What::Vouch => {}
+            DbFaultKind::BreakGlass | DbFaultKind::Switchover | DbFaultKind::Attest => {}
             // These are checked where they take effect.
-            What::CutFromStore
-            | What::CutFromMembers
-            | What::CutOff
-            | What::SlowNetwork
-            | What::Behind
-            | What::ReplayPaused
-            | What::WalsenderStopped
-            | What::DiskFull
-            | What::Idle
-            | What::Remove
-            | What::Forbid => {}
+            DbFaultKind::CutFromStore
+            | DbFaultKind::CutFromMembers
+            | DbFaultKind::CutOff
+            | DbFaultKind::SlowNetwork
+            | DbFaultKind::Behind
+            | DbFaultKind::ReplayPaused
+            | DbFaultKind::WalsenderStopped
+            | DbFaultKind::DiskFull
+            | DbFaultKind::Idle
+            | DbFaultKind::Remove
+            | DbFaultKind::Forbid => {}
         }
         if let Some(lasts) = lasts {
             self.schedule(lasts, host, Input::End(what, parts));
         }
     }
 
-    fn heal(&mut self, host: usize, what: What, parts: &[Part]) {
+    fn heal(&mut self, host: usize, what: DbFaultKind, parts: &[MemberProcess]) {
         self.note(host, || format!("{what:?} is over"));
-        let troubles = &mut self.hosts[host].troubles;
-        if let Some(at) = troubles.iter().position(|trouble| *trouble == what) {
-            troubles.remove(at);
+        let active = &mut self.hosts[host].active_faults;
+        if let Some(at) = active.iter().position(|fault| *fault == what) {
+            active.remove(at);
         }
         match what {
-            What::Kill => {
+            DbFaultKind::Kill => {
                 parts.iter().for_each(|part| self.process(host, *part).killed -= 1);
-                if parts.iter().any(|part| *part != Part::Postgres && self.process(host, *part).killed == 0) {
+                if parts.iter().any(|part| *part != MemberProcess::Postgres && self.process(host, *part).killed == 0) {
                     self.start(host);
                 }
             }
-            What::Pause => self.wake(host, parts),
-            What::ClockForward => self.hosts[host].clock.step(-STEP),
-            What::ClockBack => self.hosts[host].clock.step(STEP),
-            What::WrongTimeline | What::WrongSystem => {
+            DbFaultKind::Pause => self.wake(host, parts),
+            DbFaultKind::ClockForward => self.hosts[host].clock.step(-STEP),
+            DbFaultKind::ClockBack => self.hosts[host].clock.step(STEP),
+            DbFaultKind::WrongTimeline | DbFaultKind::WrongSystem => {
                 let member = &mut self.members[host];
                 if let Some((wrong, own)) = member.set_aside.take()
-                    && member.folder.tip.is_some_and(|tip| tip == wrong || tip.system != own.system)
+                    && member.data_dir.tip.is_some_and(|tip| tip == wrong || tip.system != own.system)
                 {
-                    member.folder.tip = Some(own);
+                    member.data_dir.tip = Some(own);
                     self.crash_postgres(host);
                 }
             }
@@ -190,48 +191,51 @@ impl World {
     }
 
     /// PostgreSQL wakes first, the worst case: it commits before its watchdog can stop it.
-    fn wake(&mut self, host: usize, parts: &[Part]) {
-        for part in [Part::Postgres, Part::Agent, Part::Guard].into_iter().filter(|part| parts.contains(part)) {
+    fn wake(&mut self, host: usize, parts: &[MemberProcess]) {
+        for part in [MemberProcess::Postgres, MemberProcess::Agent, MemberProcess::Watchdog]
+            .into_iter()
+            .filter(|part| parts.contains(part))
+        {
             self.process(host, part).paused -= 1;
             take(&mut self.process(host, part).held).into_iter().for_each(|event| self.post(0, host, event));
-            if part == Part::Guard {
-                self.checks.guard_woke = self.now;
+            if part == MemberProcess::Watchdog {
+                self.checks.watchdog_woke = self.now;
             }
         }
     }
 
     fn start(&mut self, host: usize) {
         if host < self.members.len() {
-            self.hand(host, Event::Guard(guard::Input::Greet));
+            self.send_local(host, Event::Watchdog(guard::Input::Connected));
         } else if host < self.store_host() {
             self.start_controller(host);
         }
     }
 
-    fn kill(&mut self, host: usize, part: Part) {
+    fn kill(&mut self, host: usize, part: MemberProcess) {
         self.process(host, part).killed += 1;
         self.process(host, part).end();
         let Some(member) = self.members.get_mut(host) else { return };
         match part {
-            Part::Agent => member.agent = None,
-            Part::Guard => {
-                member.guard.rest();
+            MemberProcess::Agent => member.agent = None,
+            MemberProcess::Watchdog => {
+                member.watchdog.disarm();
                 self.end_postgres(host);
             }
-            Part::Postgres => self.crash_postgres(host),
+            MemberProcess::Postgres => self.crash_postgres(host),
         }
     }
 
     /// Replaces a standby's data with foreign data that appears further ahead. Healing restores its own.
-    fn estrange(&mut self, host: usize, what: What) {
+    fn swap_in_foreign_data(&mut self, host: usize, what: DbFaultKind) {
         let member = &mut self.members[host];
-        let Some(own) = member.folder.tip.filter(|_| member.set_aside.is_none()) else { return };
-        let Position { timeline, lsn } = own.position;
+        let Some(own) = member.data_dir.tip.filter(|_| member.set_aside.is_none()) else { return };
+        let WalPosition { timeline, lsn } = own.position;
         let wrong = match what {
-            What::WrongSystem => self.wal.initdb(Position { timeline, lsn: Lsn(lsn.0 * 2) }),
+            DbFaultKind::WrongSystem => self.wal.initdb(WalPosition { timeline, lsn: Lsn(lsn.0 * 2) }),
             _ => self.wal.fork(own, timeline + 1),
         };
-        (member.folder.tip, member.set_aside) = (Some(wrong), Some((wrong, own)));
+        (member.data_dir.tip, member.set_aside) = (Some(wrong), Some((wrong, own)));
         self.crash_postgres(host);
     }
 }

@@ -1,4 +1,4 @@
-//! Simulates the process around the real [`tidegate_failover::core::agent::Guard`], which starts and stops PostgreSQL
+//! Simulates the process around the real [`tidegate_failover::core::agent::Watchdog`], which starts and stops PostgreSQL
 //! and notifies the agent.
 
 use super::check::Mutation;
@@ -9,7 +9,7 @@ use tidegate_domain::Mono;
 #[derive(Clone, Copy)]
 pub(super) enum Input {
     /// An agent has connected.
-    Greet,
+    Connected,
     Start(Option<Mono>),
     Allow(Mono),
     ShutDown,
@@ -18,29 +18,29 @@ pub(super) enum Input {
 }
 
 impl World {
-    pub(super) fn at_guard(&mut self, host: usize, input: Input) {
+    pub(super) fn at_watchdog(&mut self, host: usize, input: Input) {
         let runs = self.members[host].postgres.is_some();
         match input {
-            Input::Greet => self.hand(host, Event::Agent(member::Input::Met { runs })),
+            Input::Connected => self.send_local(host, Event::Agent(member::Input::WatchdogReady { runs })),
             Input::Start(_) if runs => {}
             Input::Start(until) => {
-                self.members[host].guard.rest();
-                until.into_iter().for_each(|until| self.at_guard(host, Input::Allow(until)));
+                self.members[host].watchdog.disarm();
+                until.into_iter().for_each(|until| self.at_watchdog(host, Input::Allow(until)));
                 self.start_postgres(host);
             }
             Input::Allow(until) => {
-                self.members[host].guard.allow(until);
+                self.members[host].watchdog.allow(until);
                 // PostgreSQL takes a moment to stop.
                 let after = self.until(host, until) + self.millis(1..300);
-                self.post(after, host, Event::Guard(Input::Due));
+                self.post(after, host, Event::Watchdog(Input::Due));
             }
-            Input::ShutDown if runs => self.hand(host, Event::Postgres(postgres::Input::ShutDown)),
-            Input::Due if self.mutation == Some(Mutation::NoGuard) => {}
-            Input::Due if !self.members[host].guard.must_stop(self.mono(host)) => {}
+            Input::ShutDown if runs => self.send_local(host, Event::Postgres(postgres::Input::ShutDown)),
+            Input::Due if self.mutation == Some(Mutation::NoWatchdog) => {}
+            Input::Due if !self.members[host].watchdog.must_stop(self.mono(host)) => {}
             Input::Due | Input::Stop | Input::ShutDown => {
                 self.end_postgres(host);
-                self.members[host].guard.rest();
-                self.hand(host, Event::Agent(member::Input::Stopped));
+                self.members[host].watchdog.disarm();
+                self.send_local(host, Event::Agent(member::Input::Stopped));
             }
         }
     }

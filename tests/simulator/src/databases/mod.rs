@@ -20,7 +20,7 @@ mod world;
 pub use report::Report;
 pub use scenario::Scenario;
 
-use crate::caught::caught;
+use crate::caught::catch_panic;
 use crate::units::{Nanos, SECOND};
 use check::Rule;
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ pub struct Outcome {
     synchronous: bool,
     lasted: Nanos,
     broken: Vec<(Rule, String)>,
-    injected: Vec<scenario::What>,
+    injected: Vec<scenario::DbFaultKind>,
     /// Crash points that controllers reached after the first fault.
     points: BTreeSet<controller::CrashPoint>,
     blocked: BTreeSet<&'static str>,
@@ -66,19 +66,19 @@ pub fn run_all(scenario: &Scenario, seeds: &[u64]) -> Vec<Outcome> {
 
 impl World {
     fn play(mut self, spec: &scenario::Spec) -> Self {
-        let within = spec.expect.whole_within;
-        let played = caught(|| {
+        let within = spec.expect.recovered_within;
+        let played = catch_panic(|| {
             self.begin(spec);
-            while self.outcome.broken.is_empty() && !self.is_whole() {
+            while self.outcome.broken.is_empty() && !self.is_recovered() {
                 if self.now > self.faults.last + within.0 {
-                    let phase = &self.store.kept.record.phase;
-                    self.broke(Rule::Recovery, &format!("not recovered {within} after the last fault: {phase:?}"));
+                    let phase = &self.store.current.record.phase;
+                    self.violate(Rule::Recovery, &format!("not recovered {within} after the last fault: {phase:?}"));
                 }
-                self.play_until(self.now + SECOND);
+                self.run_until(self.now + SECOND);
             }
         });
         if let Err(panic) = played {
-            self.broke(Rule::Panic, &panic);
+            self.violate(Rule::Panic, &panic);
         }
         (self.outcome.hash, self.outcome.lines, self.outcome.lasted) =
             (self.trace.hash(), self.trace.lines(), self.now);

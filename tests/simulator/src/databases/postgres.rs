@@ -2,15 +2,15 @@
 //!
 //! It knows nothing of leases and epochs: like the real one, a primary commits whatever reaches it for as long as it runs.
 
-use super::scenario::{Part, What};
+use super::scenario::{DbFaultKind, MemberProcess};
 use super::wal::Point;
 use super::world::{Event, World, id};
 use super::{guard, member};
 use crate::units::{MILLI, Nanos, SECOND};
 use std::collections::{BTreeMap, VecDeque};
-use tidegate_domain::{Lsn, MemberId, Members, Sample, Stamp, SyncMode, Wall};
-use tidegate_failover::core::Replica;
-use tidegate_failover::core::agent::{Door, Senses, Session};
+use tidegate_domain::{EpochStamp, Lsn, MemberId, MemberSet, PrimarySample, SyncMode, Wall};
+use tidegate_failover::core::ReplicaStatus;
+use tidegate_failover::core::agent::{GateAccess, GateSession, PrimaryStatus};
 
 /// Size of a WAL segment, in bytes.
 const SEGMENT: u64 = 16 << 20;
@@ -23,13 +23,13 @@ const WAITING_MAX: usize = 100;
 
 /// The data directory, which outlives the processes.
 #[derive(Default)]
-pub(super) struct Folder {
+pub(super) struct DataDir {
     /// The end of the flushed WAL. `None` if there is no data.
     pub(super) tip: Option<Point>,
     /// `standby.signal`.
     pub(super) standby: bool,
     /// It was a primary and has not followed another or been rewound since.
-    pub(super) led: bool,
+    pub(super) was_primary: bool,
     /// `primary_conninfo`.
     pub(super) follows: Option<usize>,
     /// `synchronous_standby_names`.
@@ -46,17 +46,17 @@ pub(super) struct Postgres {
     shuts_down: bool,
     /// `pg_stat_replication`: each standby's flush position and when it was reported.
     flushed: BTreeMap<MemberId, (Lsn, Nanos)>,
-    waiting: VecDeque<(Session, Point)>,
+    waiting: VecDeque<(GateSession, Point)>,
     /// The position and the synchronous standbys at the previous heartbeat.
-    before: Option<(Lsn, Members)>,
+    before: Option<(Lsn, MemberSet)>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Input {
     Ready,
     ShutDown,
-    Promote(Stamp),
-    Commit(Session),
+    Promote(EpochStamp),
+    Commit(GateSession),
     Heartbeat(Wall),
     /// WAL from this primary, up to this point.
     Log(usize, Point),
@@ -66,12 +66,12 @@ pub(super) enum Input {
 impl World {
     pub(super) fn start_postgres(&mut self, host: usize) {
         let after = self.millis(50..400);
-        let can = self.process(host, Part::Postgres).killed == 0 && !self.has(host, What::DiskFull);
-        let Some(replayed) = self.members[host].folder.tip.filter(|_| can) else {
-            return self.post(after, host, Event::Guard(guard::Input::Stop));
+        let can = self.process(host, MemberProcess::Postgres).killed == 0 && !self.has(host, DbFaultKind::DiskFull);
+        let Some(replayed) = self.members[host].data_dir.tip.filter(|_| can) else {
+            return self.post(after, host, Event::Watchdog(guard::Input::Stop));
         };
         // Drop statements queued while the server was down.
-        self.process(host, Part::Postgres).end();
+        self.process(host, MemberProcess::Postgres).end();
         let (flushed, waiting) = (BTreeMap::new(), VecDeque::new());
         self.members[host].postgres = Some(Postgres {
             ready: false,
@@ -86,7 +86,7 @@ impl World {
     }
 
     pub(super) fn end_postgres(&mut self, host: usize) {
-        self.process(host, Part::Postgres).end();
+        self.process(host, MemberProcess::Postgres).end();
         if self.members[host].postgres.take().is_some() {
             self.note(host, || "PostgreSQL ends".to_owned());
         }
@@ -96,22 +96,25 @@ impl World {
     pub(super) fn crash_postgres(&mut self, host: usize) {
         if self.members[host].postgres.is_some() {
             self.end_postgres(host);
-            self.hand(host, Event::Guard(guard::Input::Stop));
+            self.send_local(host, Event::Watchdog(guard::Input::Stop));
         }
     }
 
     /// The member's PostgreSQL, if it would answer a query now.
     fn answering(&self, host: usize) -> Option<&Postgres> {
-        self.members[host].postgres.as_ref().filter(|postgres| postgres.ready && self.runs(host, Part::Postgres))
+        self.members[host]
+            .postgres
+            .as_ref()
+            .filter(|postgres| postgres.ready && self.runs(host, MemberProcess::Postgres))
     }
 
     /// A standby's reported status.
-    pub(super) fn replica(&self, host: usize) -> Option<Replica> {
-        let (postgres, folder) = (self.answering(host)?, &self.members[host].folder);
-        let tip = folder.tip.filter(|_| folder.standby)?;
+    pub(super) fn replica(&self, host: usize) -> Option<ReplicaStatus> {
+        let (postgres, data_dir) = (self.answering(host)?, &self.members[host].data_dir);
+        let tip = data_dir.tip.filter(|_| data_dir.standby)?;
         let lsn = tip.position.lsn;
-        Some(Replica {
-            system: tip.system,
+        Some(ReplicaStatus {
+            system_id: tip.system,
             timeline: tip.position.timeline,
             received: Some(if postgres.has_streamed { lsn } else { Lsn(lsn.0 / SEGMENT * SEGMENT) }),
             replayed: Some(postgres.replayed.position.lsn),
@@ -120,16 +123,16 @@ impl World {
     }
 
     /// The WAL of the primary on `host`, if its gate currently admits connections at `door`.
-    pub(super) fn log_behind(&self, host: usize, door: Door) -> Option<Point> {
+    pub(super) fn log_behind(&self, host: usize, listener: GateAccess) -> Option<Point> {
         let member = &self.members[host];
-        self.answering(host).filter(|_| !member.folder.standby && self.runs(host, Part::Agent))?;
-        member.agent.as_ref()?.admit(door, self.mono(host)).ok().and(member.folder.tip)
+        self.answering(host).filter(|_| !member.data_dir.standby && self.runs(host, MemberProcess::Agent))?;
+        member.agent.as_ref()?.admit(listener, self.mono(host)).ok().and(member.data_dir.tip)
     }
 
     pub(super) fn at_postgres(&mut self, host: usize, input: Input) {
-        let (full, member) = (self.has(host, What::DiskFull), &mut self.members[host]);
-        let (Some(postgres), Some(tip)) = (&mut member.postgres, member.folder.tip) else { return };
-        match (input, member.folder.standby) {
+        let (full, member) = (self.has(host, DbFaultKind::DiskFull), &mut self.members[host]);
+        let (Some(postgres), Some(tip)) = (&mut member.postgres, member.data_dir.tip) else { return };
+        match (input, member.data_dir.standby) {
             (Input::Ready, standby) => {
                 postgres.ready = true;
                 let role = if standby { "standby" } else { "primary" };
@@ -143,8 +146,8 @@ impl World {
             // Failing to write WAL is a PANIC.
             _ if full => self.crash_postgres(host),
             (Input::Promote(stamp), true) => {
-                member.folder.tip = Some(self.wal.fork(tip, stamp.epoch.0 as u32));
-                member.folder.standby = false;
+                member.data_dir.tip = Some(self.wal.fork(tip, stamp.epoch.0 as u32));
+                member.data_dir.standby = false;
                 self.checks.writable.insert((stamp, id(host)));
                 self.note(host, || format!("promoted at {}", tip.position));
             }
@@ -162,7 +165,7 @@ impl World {
                 self.check_commit(host, session);
                 self.flush(host, record);
             }
-            (Input::Heartbeat(taken), false) => self.heartbeat(host, tip, taken),
+            (Input::Heartbeat(taken_at), false) => self.heartbeat(host, tip, taken_at),
             (Input::Flushed(by, log), false) => {
                 if self.wal.holds(tip, log) {
                     let flushed = postgres.flushed.entry(id(by)).or_default();
@@ -176,35 +179,37 @@ impl World {
         }
     }
 
-    fn heartbeat(&mut self, host: usize, tip: Point, taken: Wall) {
+    fn heartbeat(&mut self, host: usize, tip: Point, taken_at: Wall) {
         let mut record = self.wal.append(tip);
-        record.heartbeat = Some(taken);
+        record.heartbeat = Some(taken_at);
         let member = &mut self.members[host];
         let Some(postgres) = &mut member.postgres else { return };
-        let sample = Some(Sample { position: record.position, system: record.system, taken });
-        let (mut senses, waits_for) = (Senses { sample, ..Senses::default() }, member.folder.sync.of);
-        postgres.flushed.retain(|_, (_, said)| self.now < *said + SENDER_TIMEOUT);
+        let sample = Some(PrimarySample { position: record.position, system_id: record.system, taken_at });
+        let (mut observed, waits_for) =
+            (PrimaryStatus { sample, ..PrimaryStatus::default() }, member.data_dir.sync.standbys);
+        postgres.flushed.retain(|_, (_, reported)| self.now < *reported + SENDER_TIMEOUT);
         if let Some((written, waited_for)) = postgres.before.replace((record.position.lsn, waits_for)) {
-            senses.waits_for = waits_for.and(waited_for);
-            senses.caught_up =
+            observed.waits_for = waits_for.union(waited_for);
+            observed.caught_up =
                 postgres.flushed.iter().filter(|(_, (lsn, _))| *lsn >= written).map(|(m, _)| *m).collect();
         }
-        self.post(MILLI, host, Event::Agent(member::Input::Beat(senses)));
+        self.post(MILLI, host, Event::Agent(member::Input::Heartbeat(observed)));
         self.flush(host, record);
     }
 
     fn flush(&mut self, host: usize, record: Point) {
-        self.members[host].folder.tip = Some(record);
+        self.members[host].data_dir.tip = Some(record);
         self.release_commits(host);
-        if self.log_behind(host, Door::Replication).is_none() {
+        if self.log_behind(host, GateAccess::Replication).is_none() {
             return;
         }
         for standby in 0..self.members.len() {
-            if self.members[standby].folder.follows != Some(host) || self.has(standby, What::WalsenderStopped) {
+            if self.members[standby].data_dir.follows != Some(host) || self.has(standby, DbFaultKind::WalsenderStopped)
+            {
                 continue;
             }
             let log = Event::Postgres(Input::Log(host, record));
-            if self.has(standby, What::Behind) && self.reaches(host, standby) {
+            if self.has(standby, DbFaultKind::Behind) && self.reaches(host, standby) {
                 self.post(BEHIND, standby, log);
             } else {
                 self.send(host, standby, log);
@@ -214,11 +219,11 @@ impl World {
 
     /// A standby only accepts WAL that continues its own.
     fn receive(&mut self, host: usize, from: usize, tip: Point, log: Point) {
-        let (replays, member) = (!self.has(host, What::ReplayPaused), &mut self.members[host]);
+        let (replays, member) = (!self.has(host, DbFaultKind::ReplayPaused), &mut self.members[host]);
         let Some(postgres) = &mut member.postgres else { return };
-        if member.folder.follows == Some(from) && self.wal.holds(log, tip) {
-            (member.folder.tip, postgres.has_streamed) = (Some(log), true);
-            member.folder.led = false;
+        if member.data_dir.follows == Some(from) && self.wal.holds(log, tip) {
+            (member.data_dir.tip, postgres.has_streamed) = (Some(log), true);
+            member.data_dir.was_primary = false;
             if replays {
                 postgres.replayed = log;
             }
@@ -228,14 +233,14 @@ impl World {
 
     /// Acknowledges the commits that enough standbys have flushed.
     fn release_commits(&mut self, host: usize) {
-        let sync = self.members[host].folder.sync;
+        let sync = self.members[host].data_dir.sync;
         while let Some(Postgres { waiting, flushed, .. }) = &mut self.members[host].postgres
             && let Some((session, record)) = waiting.front().copied()
-            && flushed.iter().filter(|(m, (lsn, _))| sync.of.has(**m) && *lsn >= record.position.lsn).count()
+            && flushed.iter().filter(|(m, (lsn, _))| sync.standbys.contains(**m) && *lsn >= record.position.lsn).count()
                 >= usize::from(sync.quorum)
         {
             waiting.pop_front();
-            self.hand(host, Event::Agent(member::Input::Committed(session, record)));
+            self.send_local(host, Event::Agent(member::Input::Committed(session, record)));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Maximum number of failing seeds printed in detail.
-const TOLD: usize = 5;
+const DETAILED_FAILURES: usize = 5;
 
 /// Totals over many seeds, with the command to reproduce each failure.
 #[derive(Debug, Clone, Copy)]
@@ -69,7 +69,7 @@ impl fmt::Display for Report<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.counts(f)?;
         let mut broken = self.outcomes.iter().filter(|o| !o.broken.is_empty());
-        for Outcome { seed, broken, .. } in broken.by_ref().take(TOLD) {
+        for Outcome { seed, broken, .. } in broken.by_ref().take(DETAILED_FAILURES) {
             for (rule, what) in broken {
                 writeln!(f, "  seed {seed} breaks {rule:?} at {what}")?;
             }

@@ -54,7 +54,8 @@ pub(super) struct Draw {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Expect {
     /// From the end of the last fault.
-    pub(super) whole_within: Length,
+    #[serde(rename = "wholeWithin")]
+    pub(super) recovered_within: Length,
     pub(super) never_attempted_below: Option<Share>,
 }
 
@@ -63,14 +64,14 @@ pub(super) struct Expect {
 pub(super) struct Fault {
     /// Offset from the start, from `when`, or from the parent fault.
     pub(super) at: Span,
-    pub(super) when: Option<When>,
+    pub(super) when: Option<TriggerPhase>,
     /// `None` means forever.
     pub(super) lasts: Option<Span>,
-    pub(super) what: What,
-    pub(super) of: Whom,
+    pub(super) what: DbFaultKind,
+    pub(super) of: DbFaultTarget,
     /// The member's processes to kill or pause. Empty means all.
     #[serde(default)]
-    pub(super) only: Vec<Part>,
+    pub(super) only: Vec<MemberProcess>,
     #[serde(default)]
     pub(super) then: Vec<Fault>,
 }
@@ -78,7 +79,7 @@ pub(super) struct Fault {
 /// The next time that the record is written in this phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum When {
+pub(super) enum TriggerPhase {
     Fencing,
     Promoting,
     Routing,
@@ -87,7 +88,7 @@ pub(super) enum When {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum What {
+pub(super) enum DbFaultKind {
     Kill,
     Pause,
     CutFromStore,
@@ -105,7 +106,8 @@ pub(super) enum What {
     Idle,
     Backup,
     Restore,
-    Vouch,
+    #[serde(rename = "vouch")]
+    Attest,
     Add,
     Remove,
     Forbid,
@@ -115,7 +117,7 @@ pub(super) enum What {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Whom {
+pub(super) enum DbFaultTarget {
     Primary,
     Standby,
     Standbys,
@@ -131,9 +133,10 @@ pub(super) enum Whom {
 /// A process on a member's host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Part {
+pub(super) enum MemberProcess {
     Agent,
-    Guard,
+    #[serde(rename = "guard")]
+    Watchdog,
     Postgres,
 }
 
@@ -179,32 +182,38 @@ impl Scenario {
 }
 
 /// Rejects faults that do not apply to their target.
-fn check(faults: &[Fault], key: &str, before: Option<Whom>) -> Result<()> {
+fn check(faults: &[Fault], key: &str, before: Option<DbFaultTarget>) -> Result<()> {
     for (i, fault) in faults.iter().enumerate() {
-        let of = if fault.of == Whom::Same { before } else { Some(fault.of) };
+        let of = if fault.of == DbFaultTarget::Same { before } else { Some(fault.of) };
         let of = of.with_context(|| format!("{key}[{i}].of: `same` is only valid under `then`; name a target"))?;
-        let member = !matches!(of, Whom::Controller | Whom::Controllers | Whom::Store);
+        let member = !matches!(of, DbFaultTarget::Controller | DbFaultTarget::Controllers | DbFaultTarget::Store);
         let (fits, fix) = match fault.what {
-            What::Kill | What::Pause | What::CutOff | What::CutFromMembers | What::SlowNetwork => (true, ""),
-            What::CutFromStore => (of != Whom::Store, "a member or a controller"),
-            What::Backup | What::Restore | What::BreakGlass => (of == Whom::Store, "`store`"),
-            What::Add => (of == Whom::Spare, "`spare`"),
-            What::ClockForward
-            | What::ClockBack
-            | What::Behind
-            | What::ReplayPaused
-            | What::WalsenderStopped
-            | What::WrongTimeline
-            | What::WrongSystem
-            | What::DiskFull
-            | What::Idle
-            | What::Vouch
-            | What::Remove
-            | What::Forbid
-            | What::Switchover => (member, "a member, such as `standby`"),
+            DbFaultKind::Kill
+            | DbFaultKind::Pause
+            | DbFaultKind::CutOff
+            | DbFaultKind::CutFromMembers
+            | DbFaultKind::SlowNetwork => (true, ""),
+            DbFaultKind::CutFromStore => (of != DbFaultTarget::Store, "a member or a controller"),
+            DbFaultKind::Backup | DbFaultKind::Restore | DbFaultKind::BreakGlass => {
+                (of == DbFaultTarget::Store, "`store`")
+            }
+            DbFaultKind::Add => (of == DbFaultTarget::Spare, "`spare`"),
+            DbFaultKind::ClockForward
+            | DbFaultKind::ClockBack
+            | DbFaultKind::Behind
+            | DbFaultKind::ReplayPaused
+            | DbFaultKind::WalsenderStopped
+            | DbFaultKind::WrongTimeline
+            | DbFaultKind::WrongSystem
+            | DbFaultKind::DiskFull
+            | DbFaultKind::Idle
+            | DbFaultKind::Attest
+            | DbFaultKind::Remove
+            | DbFaultKind::Forbid
+            | DbFaultKind::Switchover => (member, "a member, such as `standby`"),
         };
         ensure!(fits, "{key}[{i}].of: this fault needs {fix}");
-        let has_parts = member && matches!(fault.what, What::Kill | What::Pause);
+        let has_parts = member && matches!(fault.what, DbFaultKind::Kill | DbFaultKind::Pause);
         ensure!(
             has_parts || fault.only.is_empty(),
             "{key}[{i}].only: is for `kill` and `pause` of a member; remove it"

@@ -4,62 +4,69 @@ use super::check::Mutation;
 use super::scenario::Shape;
 use super::world::{Caller, Event, World};
 use super::{controller, member};
-use tidegate_domain::{Epoch, FencedBy, Incarnation, MemberId, Members, Mono, Phase, Record, Roster, Stamp, SyncMode};
-use tidegate_failover::core::{Claim, Standing, renew};
+use tidegate_domain::{
+    DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverPhase, FencedBy, Incarnation, MemberId, MemberSet,
+    Mono, SyncMode,
+};
+use tidegate_failover::core::{LeaseClaim, RecordSummary, renew};
 
 /// The record at one revision.
 #[derive(Clone)]
-pub(super) struct Kept {
-    pub(super) record: Record,
-    pub(super) life: Incarnation,
+pub(super) struct StoredRecord {
+    pub(super) record: DatabaseRecord,
+    pub(super) incarnation: Incarnation,
     pub(super) revision: u64,
 }
 
-impl Kept {
-    pub(super) fn standing(&self) -> Option<Standing> {
-        Standing::of(&self.record, self.life)
+impl StoredRecord {
+    pub(super) fn standing(&self) -> Option<RecordSummary> {
+        RecordSummary::of(&self.record, self.incarnation)
     }
 }
 
 pub(super) struct Store {
-    pub(super) kept: Kept,
-    pub(super) backup: Record,
+    pub(super) current: StoredRecord,
+    pub(super) backup: DatabaseRecord,
 }
 
 /// Each request carries a number or time by which the caller matches the response.
 pub(super) enum Input {
     Read(Caller, u64),
     /// The next record, with the revision it must replace.
-    Keep(Caller, u64, Box<Kept>),
-    Renew(Caller, Mono, Claim),
+    Write(Caller, u64, Box<StoredRecord>),
+    Renew(Caller, Mono, LeaseClaim),
 }
 
 impl Store {
     /// The state after `replica-agent found`.
     pub(super) fn found(shape: Shape) -> Self {
-        let (life, first) = (Incarnation(0), MemberId(0));
+        let (incarnation, first) = (Incarnation(0), MemberId(0));
         let members = (0..shape.members).map(MemberId).collect();
-        let record = Record {
-            stamp: Stamp { incarnation: life, epoch: Epoch(1) },
-            phase: Phase::Steady,
+        let record = DatabaseRecord {
+            stamp: EpochStamp { incarnation, epoch: Epoch(1) },
+            phase: FailoverPhase::Steady,
             primary: Some(first),
-            tried: Members::NONE,
-            roster: Roster { members, acknowledged: Members::only(first), leaving: Members::NONE },
+            tried: MemberSet::NONE,
+            membership: DatabaseMembership { members, acknowledged: MemberSet::only(first), leaving: MemberSet::NONE },
             sample: None,
-            sync: SyncMode { quorum: shape.writes_wait_for, of: Members::NONE },
+            sync: SyncMode { quorum: shape.writes_wait_for, standbys: MemberSet::NONE },
             fenced_by: FencedBy::Lease,
-            glass: None,
-            heir: None,
-            choice: None,
+            accepted_loss: None,
+            switchover_target: None,
+            last_promotion: None,
             peak_rate: 0,
         };
-        Self { backup: record.clone(), kept: Kept { record, life, revision: 1 } }
+        Self { backup: record.clone(), current: StoredRecord { record, incarnation, revision: 1 } }
     }
 
     /// Restores the backup under a new incarnation.
     pub(super) fn restore(&mut self) {
-        let Kept { life, revision, .. } = self.kept;
-        self.kept = Kept { record: self.backup.clone(), life: Incarnation(life.0 + 1), revision: revision + 1 };
+        let StoredRecord { incarnation, revision, .. } = self.current;
+        self.current = StoredRecord {
+            record: self.backup.clone(),
+            incarnation: Incarnation(incarnation.0 + 1),
+            revision: revision + 1,
+        };
     }
 }
 
@@ -67,42 +74,43 @@ impl World {
     pub(super) fn at_store(&mut self, input: Input) {
         let (caller, answer) = match input {
             Input::Read(caller, call) => {
-                let kept = Box::new(self.store.kept.clone());
+                let stored = Box::new(self.store.current.clone());
                 if caller.host < self.members.len() {
-                    (caller, Event::Agent(member::Input::Read(call, kept)))
+                    (caller, Event::Agent(member::Input::Read(call, stored)))
                 } else {
-                    (caller, Event::Controller(controller::Input::Read(call, kept)))
+                    (caller, Event::Controller(controller::Input::Read(call, stored)))
                 }
             }
-            Input::Keep(caller, call, next) => {
-                let stands = next.revision == self.store.kept.revision || self.mutation == Some(Mutation::NoCompare);
-                let kept = stands.then(|| self.keep(next.record));
-                (caller, Event::Controller(controller::Input::Kept(call, kept)))
+            Input::Write(caller, call, next) => {
+                let matches =
+                    next.revision == self.store.current.revision || self.mutation == Some(Mutation::NoCompare);
+                let stored = matches.then(|| self.write_record(next.record));
+                (caller, Event::Controller(controller::Input::Stored(call, stored)))
             }
             Input::Renew(caller, sent, claim) => {
-                let next = renew(&self.store.kept.record, self.store.kept.life, &claim);
-                (caller, Event::Agent(member::Input::Claimed(sent, next.ok().map(|next| self.keep(next)))))
+                let next = renew(&self.store.current.record, self.store.current.incarnation, &claim);
+                (caller, Event::Agent(member::Input::Claimed(sent, next.ok().map(|next| self.write_record(next)))))
             }
         };
         self.reply(self.store_host(), caller, answer);
     }
 
-    fn keep(&mut self, next: Record) -> Box<Kept> {
-        let old = &self.store.kept.record;
+    fn write_record(&mut self, next: DatabaseRecord) -> Box<StoredRecord> {
+        let old = &self.store.current.record;
         let moved = (old.stamp, &old.phase) != (next.stamp, &next.phase);
-        if moved || old.roster != next.roster {
-            let Roster { acknowledged, leaving, .. } = next.roster;
-            let said =
+        if moved || old.membership != next.membership {
+            let DatabaseMembership { acknowledged, leaving, .. } = next.membership;
+            let description =
                 format!("epoch {} {:?}, counted {acknowledged:?}, leaving {leaving:?}", next.stamp.epoch, next.phase);
-            self.trace.event(self.now, "kept", 0, said.as_bytes());
-            self.note(self.store_host(), || said);
+            self.trace.event(self.now, "kept", 0, description.as_bytes());
+            self.note(self.store_host(), || description);
         }
         if moved {
             self.check_step(&next);
             self.release_faults(&next.phase);
         }
-        self.store.kept.record = next;
-        self.store.kept.revision += 1;
-        Box::new(self.store.kept.clone())
+        self.store.current.record = next;
+        self.store.current.revision += 1;
+        Box::new(self.store.current.clone())
     }
 }

@@ -1,14 +1,14 @@
 //! Many seeds, a mutation for each checker, and scenarios that would take days or luck with real components.
 
 use super::check::{Mutation, Rule};
-use super::controller::{CrashPoint, Deed, Trap};
-use super::scenario::What;
+use super::controller::{ControllerAction, CrashPoint, Trap};
+use super::scenario::DbFaultKind;
 use super::world::{World, id};
 use super::{Outcome, Report, Scenario, run, run_all};
 use crate::units::SECOND;
 use std::collections::BTreeSet;
-use tidegate_domain::{Epoch, Members, Record};
-use tidegate_failover::core::Cue;
+use tidegate_domain::{DatabaseRecord, Epoch, MemberSet};
+use tidegate_failover::core::FailoverTrigger;
 
 const SHIPPED: &str = include_str!("../../scenarios/databases/promotion.yaml");
 const SYNC: &str = "{ members: 3, writesWaitFor: 1, controllers: 1 }";
@@ -18,7 +18,7 @@ const KILLED: &str = "{ at: 30s, lasts: 40s, what: kill, of: primary }";
 const GONE: &str = "{ at: 30s, what: kill, of: primary }";
 const SWITCHOVER: &str = "{ at: 30s, lasts: 10s, what: switchover, of: standby }";
 
-fn story(shape: &str, faults: &[&str]) -> Scenario {
+fn scenario_with(shape: &str, faults: &[&str]) -> Scenario {
     let faults = faults.join(", ");
     let spec =
         format!("about: a, shapes: [{shape}], delay: 1ms..5ms, faults: [{faults}], expect: {{ wholeWithin: 30s }}");
@@ -27,30 +27,30 @@ fn story(shape: &str, faults: &[&str]) -> Scenario {
 }
 
 /// Runs a scenario and asserts that no rule is violated.
-fn played(scenario: &Scenario, seed: u64, trap: Option<Trap>) -> (Outcome, Record) {
+fn run_clean(scenario: &Scenario, seed: u64, trap: Option<Trap>) -> (Outcome, DatabaseRecord) {
     let mut world = World::new(&scenario.spec, seed, true);
     world.trap = trap;
     let World { outcome, store, trap: unsprung, .. } = world.play(&scenario.spec);
     assert!(outcome.broken.is_empty() && unsprung.is_none(), "seed {seed}, {trap:?}:\n{}", outcome.lines.join("\n"));
-    (outcome, store.kept.record)
+    (outcome, store.current.record)
 }
 
-fn for_some_seeds(shapes: &[&str], faults: &[&str], holds: impl Fn(&Outcome, &Record) -> bool) {
-    let scenario = story(&shapes.join(", "), faults);
+fn for_some_seeds(shapes: &[&str], faults: &[&str], holds: impl Fn(&Outcome, &DatabaseRecord) -> bool) {
+    let scenario = scenario_with(&shapes.join(", "), faults);
     for seed in 0..6 {
-        let (outcome, record) = played(&scenario, seed, None);
+        let (outcome, record) = run_clean(&scenario, seed, None);
         assert!(holds(&outcome, &record), "seed {seed}: {record:?}\n{}", outcome.lines.join("\n"));
     }
 }
 
 #[test]
-fn a_hundred_seeds_hold_and_meet_every_kind_of_fault() {
+fn hundred_seeds_pass_and_cover_every_fault_kind() {
     let scenario = Scenario::parse(SHIPPED).unwrap();
     let outcomes = run_all(&scenario, &(0..100).collect::<Vec<_>>());
     let report = Report { scenario: &scenario, named: "promotion", outcomes: &outcomes };
     assert!(report.holds(), "{report}");
-    let met: BTreeSet<&What> = outcomes.iter().flat_map(|outcome| &outcome.injected).collect();
-    assert_eq!(met.len(), What::Switchover as usize + 1, "{met:?}");
+    let met: BTreeSet<&DbFaultKind> = outcomes.iter().flat_map(|outcome| &outcome.injected).collect();
+    assert_eq!(met.len(), DbFaultKind::Switchover as usize + 1, "{met:?}");
 }
 
 #[test]
@@ -79,13 +79,13 @@ fn every_checker_is_tripped_by_a_mutation() {
         (Rule::I4, Mutation::NoLagLimit, ASYNC, &[starved, KILLED]),
         (Rule::I5, Mutation::RoutesEarly, SYNC, &[KILLED]),
         (Rule::I6, Mutation::NoResidency, SYNC, &[forbidden, KILLED]),
-        (Rule::Guarded, Mutation::NoGuard, ASYNC, &[agent_dead]),
+        (Rule::Watchdog, Mutation::NoWatchdog, ASYNC, &[agent_dead]),
         (Rule::Lost, Mutation::WaitsForNobody, SYNC, &[cut]),
         (Rule::Bound, Mutation::DeniesLoss, ASYNC, &[behind, KILLED]),
         (Rule::Recovery, Mutation::NeverRewinds, SYNC, &[cut]),
     ];
     for (rule, mutation, shape, faults) in cases {
-        let scenario = story(shape, faults);
+        let scenario = scenario_with(shape, faults);
         let mut mutants = (0..100).map(|seed| {
             let mut world = World::new(&scenario.spec, seed, false);
             world.mutation = Some(mutation);
@@ -94,7 +94,7 @@ fn every_checker_is_tripped_by_a_mutation() {
         let tripped = mutants.find(|outcome| outcome.broken.iter().any(|(broken, _)| *broken == rule));
         let tripped = tripped.unwrap_or_else(|| panic!("{mutation:?} does not trip {rule:?}"));
         let again = format!("--scenario my.yaml --seeds {}..{} --trace", tripped.seed, tripped.seed + 1);
-        played(&scenario, tripped.seed, None);
+        run_clean(&scenario, tripped.seed, None);
         let report = Report { scenario: &scenario, named: "my.yaml", outcomes: &[tripped] };
         assert!(!report.holds() && report.to_string().contains(&again), "{report}");
     }
@@ -102,33 +102,35 @@ fn every_checker_is_tripped_by_a_mutation() {
 
 #[test]
 fn seeds_that_attempt_nothing_do_not_hold() {
-    let (scenario, outcomes) = (Scenario::parse(SHIPPED).unwrap(), run_all(&story(SYNC, &[]), &[0, 1]));
+    let (scenario, outcomes) = (Scenario::parse(SHIPPED).unwrap(), run_all(&scenario_with(SYNC, &[]), &[0, 1]));
     let report = Report { scenario: &scenario, named: "promotion", outcomes: &outcomes };
     assert!(!report.holds() && report.to_string().contains("never attempted: 2 seeds"), "{report}");
 }
 
 /// Runs each scenario undisturbed, then once per crash point reached, injecting `what` there.
-fn at_every_point(shape: &str, what: What, seconds: u64) {
+fn at_every_point(shape: &str, what: DbFaultKind, seconds: u64) {
     // With a single viable standby, the choice does not depend on which received the last record.
-    let no_rival = "{ at: 10s, lasts: 25s, what: walsender-stopped, of: standby }";
+    let one_candidate = "{ at: 10s, lasts: 25s, what: walsender-stopped, of: standby }";
     let blocked = "{ when: fencing, at: 0s, lasts: 20s, what: forbid, of: standbys }";
     let candidate_dies = "{ when: promoting, at: 0s, lasts: 20s, what: kill, of: candidate }";
     let (backup, restore) = ("{ at: 10s, what: backup, of: store }", "{ at: 30s, what: restore, of: store }");
     let only_the_primary = "{ at: 10s, what: forbid, of: standbys }";
-    let stories: [&[&str]; 5] = [
-        &[no_rival, KILLED],
-        &[no_rival, KILLED, blocked],
-        &[no_rival, KILLED, candidate_dies],
+    let scenarios: [&[&str]; 5] = [
+        &[one_candidate, KILLED],
+        &[one_candidate, KILLED, blocked],
+        &[one_candidate, KILLED, candidate_dies],
         &[SWITCHOVER],
         &[backup, only_the_primary, restore],
     ];
-    let end = |(_, record): (Outcome, Record)| (record.stamp, record.phase, record.primary, record.roster, record.sync);
+    let end = |(_, record): (Outcome, DatabaseRecord)| {
+        (record.stamp, record.phase, record.primary, record.membership, record.sync)
+    };
     let (mut tried, mut count) = (BTreeSet::new(), 0);
-    for faults in stories {
-        let scenario = story(shape, faults);
-        let undisturbed = played(&scenario, 0, None);
+    for faults in scenarios {
+        let scenario = scenario_with(shape, faults);
+        let undisturbed = run_clean(&scenario, 0, None);
         for point in undisturbed.0.points.iter().copied() {
-            let disturbed = played(&scenario, 0, Some(Trap { point, what, lasts: seconds * SECOND }));
+            let disturbed = run_clean(&scenario, 0, Some(Trap { point, what, lasts: seconds * SECOND }));
             assert_eq!(end(disturbed), end(undisturbed.clone()), "{point:?} in {faults:?}");
             tried.insert(point);
             count += 1;
@@ -136,26 +138,29 @@ fn at_every_point(shape: &str, what: What, seconds: u64) {
     }
     println!("{what:?} at {count} points");
     // The agent stores the first lease.
-    for cue in tidegate_failover::core::TABLE.iter().map(|row| row.cue).filter(|cue| *cue != Cue::Leased) {
-        let around = [CrashPoint::Before(Deed::Keep(cue)), CrashPoint::After(Deed::Keep(cue))];
+    for cue in
+        tidegate_failover::core::TRANSITIONS.iter().map(|row| row.trigger).filter(|cue| *cue != FailoverTrigger::Leased)
+    {
+        let around =
+            [CrashPoint::Before(ControllerAction::Store(cue)), CrashPoint::After(ControllerAction::Store(cue))];
         assert!(around.iter().all(|point| tried.contains(point)), "no scenario has the step {cue:?}");
     }
 }
 
 #[test]
 fn a_controller_killed_before_or_after_any_step_or_effect_ends_in_the_same_state() {
-    at_every_point(SYNC, What::Kill, 1);
+    at_every_point(SYNC, DbFaultKind::Kill, 1);
 }
 
 #[test]
 fn a_second_controller_that_wakes_late_at_any_point_changes_nothing() {
-    at_every_point(TWO_CONTROLLERS, What::Pause, 90);
+    at_every_point(TWO_CONTROLLERS, DbFaultKind::Pause, 90);
 }
 
 #[test]
 fn a_primary_that_was_idle_for_an_hour_has_no_lag() {
     let faults = ["{ at: 20s, what: idle, of: primary, then: [{ at: 1h, what: kill, of: same }] }"];
-    let (outcome, record) = played(&story(ASYNC, &faults), 0, None);
+    let (outcome, record) = run_clean(&scenario_with(ASYNC, &faults), 0, None);
     assert!(outcome.longest_pause > 3580 * SECOND && outcome.blocked.is_empty(), "{outcome:?}");
     assert_eq!((record.stamp.epoch, outcome.promotions, outcome.lost), (Epoch(2), 1, 0));
 }
@@ -164,18 +169,25 @@ fn a_primary_that_was_idle_for_an_hour_has_no_lag() {
 fn an_agent_that_is_dead_for_days_does_not_cost_the_primary_when_the_store_goes() {
     let store_goes_after = |time: &str| {
         let then = format!("then: [{{ at: {time}, lasts: 30s, what: kill, of: store }}]");
-        played(&story(SYNC, &[&format!("{{ at: 20s, what: kill, of: standby, only: [agent], {then} }}")]), 0, None)
+        run_clean(
+            &scenario_with(SYNC, &[&format!("{{ at: 20s, what: kill, of: standby, only: [agent], {then} }}")]),
+            0,
+            None,
+        )
     };
     let (outcome, record) = store_goes_after("48h");
-    assert_eq!((record.stamp.epoch, record.roster.acknowledged.len()), (Epoch(1), 2));
+    assert_eq!((record.stamp.epoch, record.membership.acknowledged.len()), (Epoch(1), 2));
     assert!(!outcome.lines.iter().any(|line| line.contains("the gate closes")) && outcome.longest_pause < 2 * SECOND);
-    assert!(store_goes_after("1s").0.longest_pause > 25 * SECOND, "before the standby is removed from the quorum, it does");
+    assert!(
+        store_goes_after("1s").0.longest_pause > 25 * SECOND,
+        "before the standby is removed from the quorum, it does"
+    );
 }
 
 #[test]
 fn a_standby_added_during_a_failover_is_not_promoted_and_follows_afterwards() {
     for_some_seeds(&[SYNC, ASYNC], &[GONE, "{ when: fencing, at: 0s..4s, what: add, of: spare }"], |_, record| {
-        record.primary != Some(id(3)) && record.roster.acknowledged == (1..=3).map(id).collect::<Members>()
+        record.primary != Some(id(3)) && record.membership.acknowledged == (1..=3).map(id).collect::<MemberSet>()
     });
 }
 
@@ -184,7 +196,7 @@ fn a_standby_removed_during_a_failover_is_missed_only_if_it_may_hold_acknowledge
     let swap = "{ when: fencing, at: 0s..4s, what: remove, of: standby, then: [{ at: 0s, what: add, of: spare }] }";
     for_some_seeds(&[SYNC, ASYNC], &[KILLED, swap], |outcome, record| {
         outcome.blocked.contains("too few standbys read") == outcome.synchronous
-            && record.roster.acknowledged.len() == 3
+            && record.membership.acknowledged.len() == 3
     });
 }
 
@@ -207,14 +219,14 @@ fn a_wall_clock_that_steps_neither_hides_a_lag_nor_invents_one() {
 }
 
 #[test]
-fn a_faulty_file_is_refused_with_its_key() {
-    for (right, wrong, said) in [
+fn invalid_file_is_rejected_with_its_key() {
+    for (right, wrong, message) in [
         ("members: 3", "members: 1", "spec.shapes[0].members: write 2 to 9"),
         ("backup, of: store", "backup, of: primary", "spec.faults[0].of: this fault needs `store`"),
         ("kill, of: primary }", "kill, of: same }", "spec.random[0].among[0].of: `same` is only valid under `then`"),
         ("delay:", "dealy:", "dealy"),
     ] {
         let error = Scenario::parse(&SHIPPED.replacen(right, wrong, 1)).unwrap_err().to_string();
-        assert!(error.contains(said), "{error}");
+        assert!(error.contains(message), "{error}");
     }
 }

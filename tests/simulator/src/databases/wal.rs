@@ -1,7 +1,7 @@
 //! All write-ahead logs of a run as one tree. Each promotion starts a branch, and a data directory is a point in the
 //! tree.
 
-use tidegate_domain::{Lsn, Position, Wall};
+use tidegate_domain::{Lsn, WalPosition, Wall};
 
 /// The size of every record, in bytes.
 pub(super) const RECORD: u64 = 128;
@@ -11,7 +11,7 @@ pub(super) const RECORD: u64 = 128;
 pub(super) struct Point {
     branch: usize,
     pub(super) system: u64,
-    pub(super) position: Position,
+    pub(super) position: WalPosition,
     /// The value of the heartbeat row at this point.
     pub(super) heartbeat: Option<Wall>,
 }
@@ -28,7 +28,7 @@ pub(super) struct Wal {
 
 impl Wal {
     /// Creates a database with a new system identifier and WAL up to `position`.
-    pub(super) fn initdb(&mut self, position: Position) -> Point {
+    pub(super) fn initdb(&mut self, position: WalPosition) -> Point {
         let branch = self.branches.len();
         self.branches.push(Branch { from: None, end: position.lsn });
         Point { branch, system: 7000 + branch as u64, position, heartbeat: None }
@@ -38,7 +38,7 @@ impl Wal {
     pub(super) fn fork(&mut self, from: Point, timeline: u32) -> Point {
         let lsn = Lsn(from.position.lsn.0 + RECORD);
         self.branches.push(Branch { from: Some(from), end: lsn });
-        Point { branch: self.branches.len() - 1, position: Position { timeline, lsn }, ..from }
+        Point { branch: self.branches.len() - 1, position: WalPosition { timeline, lsn }, ..from }
     }
 
     /// Appends a record. Writing where another server already wrote forks the history within the same timeline.
@@ -63,9 +63,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_branch_holds_what_was_before_it_and_nothing_beside_it() {
+    fn branch_contains_its_ancestors_but_not_its_siblings() {
         let mut wal = Wal::default();
-        let shared = wal.initdb(Position::default());
+        let shared = wal.initdb(WalPosition::default());
         let (old, new) = (wal.append(shared), wal.fork(shared, 2));
         assert!(wal.holds(old, shared) && wal.holds(new, shared));
         assert!(!wal.holds(new, old) && !wal.holds(old, new) && !wal.holds(shared, old));

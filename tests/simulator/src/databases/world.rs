@@ -7,7 +7,7 @@ use super::check::{Checks, Mutation};
 use super::controller::{Controller, Trap};
 use super::faults::Faults;
 use super::member::Member;
-use super::scenario::{Part, Shape, Spec, What};
+use super::scenario::{DbFaultKind, MemberProcess, Shape, Spec};
 use super::store::Store;
 use super::wal::Wal;
 use super::{Outcome, controller, faults, guard, member, postgres, store};
@@ -19,8 +19,8 @@ use rand::{RngExt, SeedableRng};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::Range;
-use tidegate_domain::{Lsn, MemberId, Mono, Position, Wall};
-use tidegate_failover::core::Times;
+use tidegate_domain::{Lsn, MemberId, Mono, WalPosition, Wall};
+use tidegate_failover::core::LeaseTimes;
 
 /// Latency between two processes on one host.
 const LOCAL: Nanos = MILLI / 10;
@@ -30,7 +30,7 @@ const BEGIN: i64 = 1_800_000_000_000;
 /// An event, tagged with the process that handles it.
 pub(super) enum Event {
     Agent(member::Input),
-    Guard(guard::Input),
+    Watchdog(guard::Input),
     Postgres(postgres::Input),
     Controller(controller::Input),
     Store(store::Input),
@@ -42,9 +42,9 @@ impl Event {
     /// process.
     fn process(&self) -> Option<usize> {
         match self {
-            Self::Agent(_) | Self::Controller(_) | Self::Store(_) => Some(Part::Agent as usize),
-            Self::Guard(_) => Some(Part::Guard as usize),
-            Self::Postgres(_) => Some(Part::Postgres as usize),
+            Self::Agent(_) | Self::Controller(_) | Self::Store(_) => Some(MemberProcess::Agent as usize),
+            Self::Watchdog(_) => Some(MemberProcess::Watchdog as usize),
+            Self::Postgres(_) => Some(MemberProcess::Postgres as usize),
             Self::Fault(_) => None,
         }
     }
@@ -55,7 +55,7 @@ pub(super) struct Process {
     /// Number of active faults that have killed it.
     pub(super) killed: u32,
     pub(super) paused: u32,
-    pub(super) life: u32,
+    pub(super) incarnation: u32,
     pub(super) held: Vec<Event>,
 }
 
@@ -66,7 +66,7 @@ impl Process {
 
     /// Starts a new incarnation, dropping all pending events.
     pub(super) fn end(&mut self) {
-        self.life += 1;
+        self.incarnation += 1;
         self.held.clear();
     }
 }
@@ -76,14 +76,14 @@ pub(super) struct Host {
     pub(super) clock: Clock,
     pub(super) processes: [Process; 3],
     /// The active faults.
-    pub(super) troubles: Vec<What>,
+    pub(super) active_faults: Vec<DbFaultKind>,
 }
 
 /// The incarnation of an agent or controller that is waiting for a response.
 #[derive(Clone, Copy)]
 pub(super) struct Caller {
     pub(super) host: usize,
-    life: u32,
+    incarnation: u32,
 }
 
 /// Events ordered by time, then by posting order. They are large, so the heap holds slot indexes.
@@ -125,7 +125,7 @@ impl World {
     pub(super) fn new(spec: &Spec, seed: u64, dense: bool) -> Self {
         let shape = spec.shapes[(seed % spec.shapes.len() as u64) as usize];
         let (mut rng, mut wal) = (StdRng::seed_from_u64(seed), Wal::default());
-        let drift = Times::DEFAULT.drift_ppm as i32;
+        let drift = LeaseTimes::DEFAULT.drift_ppm as i32;
         let host = |_| {
             let mut clock = Clock::new(rng.random_range(SECOND..1_000_000 * SECOND));
             clock.drift(rng.random_range(-drift..=drift), 0);
@@ -133,7 +133,7 @@ impl World {
         };
         let hosts = (0..usize::from(shape.members) + usize::from(shape.controllers) + 2).map(host).collect();
         let mut members: Vec<Member> = (0..=shape.members).map(|_| Member::default()).collect();
-        members[0].folder.tip = Some(wal.initdb(Position { timeline: 1, lsn: Lsn(1 << 24) }));
+        members[0].data_dir.tip = Some(wal.initdb(WalPosition { timeline: 1, lsn: Lsn(1 << 24) }));
         Self {
             now: 0,
             rng,
@@ -141,7 +141,7 @@ impl World {
             shape,
             hosts,
             members,
-            controllers: (0..shape.controllers).map(|_| Controller::new(Times::DEFAULT, Mono(0))).collect(),
+            controllers: (0..shape.controllers).map(|_| Controller::new(LeaseTimes::DEFAULT, Mono(0))).collect(),
             store: Store::found(shape),
             wal,
             faults: Faults::default(),
@@ -162,16 +162,16 @@ impl World {
         self.members.len()..self.store_host()
     }
 
-    pub(super) fn process(&mut self, host: usize, part: Part) -> &mut Process {
+    pub(super) fn process(&mut self, host: usize, part: MemberProcess) -> &mut Process {
         &mut self.hosts[host].processes[part as usize]
     }
 
-    pub(super) fn runs(&self, host: usize, part: Part) -> bool {
+    pub(super) fn runs(&self, host: usize, part: MemberProcess) -> bool {
         self.hosts[host].processes[part as usize].runs()
     }
 
-    pub(super) fn has(&self, host: usize, what: What) -> bool {
-        self.hosts[host].troubles.contains(&what)
+    pub(super) fn has(&self, host: usize, what: DbFaultKind) -> bool {
+        self.hosts[host].active_faults.contains(&what)
     }
 
     pub(super) fn mono(&self, host: usize) -> Mono {
@@ -206,27 +206,27 @@ impl World {
 
     /// Schedules `event` on `host` after a delay.
     pub(super) fn post(&mut self, after: Nanos, host: usize, event: Event) {
-        let life = event.process().map_or(0, |process| self.hosts[host].processes[process].life);
+        let incarnation = event.process().map_or(0, |process| self.hosts[host].processes[process].incarnation);
         let queue = &mut self.queue;
         let slot = queue.free.pop().unwrap_or_else(|| {
             queue.slots.push(None);
             queue.slots.len() - 1
         });
-        queue.slots[slot] = Some((host, life, event));
+        queue.slots[slot] = Some((host, incarnation, event));
         queue.posted += 1;
         queue.due.push(Reverse((self.now + after, queue.posted, slot)));
     }
 
     /// Sends to another process on the same host, in order and without loss.
-    pub(super) fn hand(&mut self, host: usize, event: Event) {
+    pub(super) fn send_local(&mut self, host: usize, event: Event) {
         self.post(LOCAL, host, event);
     }
 
     pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
         let cut = |a: usize, b: usize| {
-            self.has(a, What::CutOff)
-                || (b == self.store_host() && self.has(a, What::CutFromStore))
-                || (b < self.members.len() && self.has(a, What::CutFromMembers))
+            self.has(a, DbFaultKind::CutOff)
+                || (b == self.store_host() && self.has(a, DbFaultKind::CutFromStore))
+                || (b < self.members.len() && self.has(a, DbFaultKind::CutFromMembers))
         };
         !cut(from, to) && !cut(to, from)
     }
@@ -234,7 +234,7 @@ impl World {
     /// Sends over the network, which may reorder messages.
     pub(super) fn send(&mut self, from: usize, to: usize, event: Event) {
         if self.reaches(from, to) {
-            let slow = self.has(from, What::SlowNetwork) || self.has(to, What::SlowNetwork);
+            let slow = self.has(from, DbFaultKind::SlowNetwork) || self.has(to, DbFaultKind::SlowNetwork);
             let delay =
                 if slow && self.rng.random_ratio(1, 3) { self.millis(100..6000) } else { self.draw(self.delay) };
             self.post(delay, to, event);
@@ -242,33 +242,33 @@ impl World {
     }
 
     pub(super) fn caller(&self, host: usize) -> Caller {
-        Caller { host, life: self.hosts[host].processes[Part::Agent as usize].life }
+        Caller { host, incarnation: self.hosts[host].processes[MemberProcess::Agent as usize].incarnation }
     }
 
     /// A connection does not outlive the process that opened it.
     pub(super) fn reply(&mut self, from: usize, to: Caller, event: Event) {
-        if self.caller(to.host).life == to.life {
+        if self.caller(to.host).incarnation == to.incarnation {
             self.send(from, to.host, event);
         }
     }
 
     /// Processes all events up to `end`.
-    pub(super) fn play_until(&mut self, end: Nanos) {
+    pub(super) fn run_until(&mut self, end: Nanos) {
         while let Some(Reverse((at, _, slot))) = self.queue.due.peek().copied().filter(|next| next.0.0 <= end) {
             self.queue.due.pop();
             self.queue.free.push(slot);
             self.now = at;
-            if let Some((host, life, event)) = self.queue.slots[slot].take() {
-                self.deliver(host, life, event);
+            if let Some((host, incarnation, event)) = self.queue.slots[slot].take() {
+                self.deliver(host, incarnation, event);
             }
         }
         self.now = end;
         self.trace.event(end, "posted", 0, &self.queue.posted.to_be_bytes());
     }
 
-    fn deliver(&mut self, host: usize, life: u32, event: Event) {
+    fn deliver(&mut self, host: usize, incarnation: u32, event: Event) {
         if let Some(process) = event.process().map(|process| &mut self.hosts[host].processes[process]) {
-            if process.killed > 0 || process.life != life {
+            if process.killed > 0 || process.incarnation != incarnation {
                 return;
             }
             if process.paused > 0 {
@@ -277,7 +277,7 @@ impl World {
         }
         match event {
             Event::Agent(input) => self.at_agent(host, input),
-            Event::Guard(input) => self.at_guard(host, input),
+            Event::Watchdog(input) => self.at_watchdog(host, input),
             Event::Postgres(input) => self.at_postgres(host, input),
             Event::Controller(input) => self.at_controller(host, input),
             Event::Store(input) => self.at_store(input),

@@ -10,7 +10,7 @@ use tidegate_store::record::{output_hash, read_input};
 const SILENT_MS: u64 = 6_000;
 
 fn permitted(fleet: &Fleet, classes: &[ClassIx], region: RegionIx) -> bool {
-    classes.iter().all(|class| fleet.classes[class.at()].permitted.holds(fleet.regions[region.at()].jurisdiction))
+    classes.iter().all(|class| fleet.classes[class.at()].permitted.contains(fleet.regions[region.at()].jurisdiction))
 }
 
 impl World {

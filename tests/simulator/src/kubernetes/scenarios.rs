@@ -5,7 +5,7 @@ use crate::run::on_all_cores;
 use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tidegate_domain::{Accused, Bps, Millis, Serving};
+use tidegate_domain::{Bps, Millis, Serving, Subject};
 
 /// A scenario that is written as code.
 #[derive(Debug, Clone, Copy)]
@@ -168,18 +168,18 @@ fn cold_start(_: u64) -> Result<(World, String)> {
         world.run_until(900, World::serves_everything).context("the first pods did not start")?;
         let model = world.model();
         let aws = model.fleet.providers.iter().position(|p| p.name.as_str() == "aws").context("no aws")?;
-        let loss = tidegate_planner::contingencies(&model.fleet, &model.mask, &[vec![Accused::Provider(aws.into())]]);
+        let loss = tidegate_planner::contingencies(&model.fleet, &model.mask, &[vec![Subject::Provider(aws.into())]]);
         let start = loss.iter().flat_map(|loss| &loss.starts).max_by_key(|start| start.pods).context("no estimate")?;
         world.set_provider_down("aws", true);
         let took = world.run_until(900, World::serves_everything).context("the pods did not start elsewhere")?;
         ensure!(
-            took.abs_diff(start.takes.0) * 10 <= took,
+            took.abs_diff(start.duration.0) * 10 <= took,
             "the estimate of {} is more than 10 % off {}",
-            start.takes,
+            start.duration,
             Millis(took)
         );
         ensure!(world.violations.is_empty(), "{:?}", world.violations);
-        let (pods, estimate) = (start.pods, start.takes.0 / 1_000);
+        let (pods, estimate) = (start.pods, start.duration.0 / 1_000);
         lines.push(format!(
             "simulated: {pods} pods at {rate}/s serve {} s after the outage; estimated {estimate} s",
             took / 1_000

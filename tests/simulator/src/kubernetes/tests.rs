@@ -198,9 +198,9 @@ fn price_spike_moves_pods_and_then_traffic() {
 fn standby_pods_are_booked_as_cost() {
     let cents_in_six_minutes = |edit| {
         let world = &mut priced(edit).0;
-        let before = world.model().economy.books.spent[0].running;
+        let before = world.model().economy.cost_state.spent[0].running;
         world.run(360);
-        (world.model().economy.books.spent[0].running - before).0 / PicoDollars::DOLLAR.part(1, 100).0
+        (world.model().economy.cost_state.spent[0].running - before).0 / PicoDollars::DOLLAR.mul_div(1, 100).0
     };
     let extra = cents_in_six_minutes((EU, "scaledBy: tidegate\n  standby: 50 %")) - cents_in_six_minutes((EU, EU));
     assert!((390..=410).contains(&extra), "20 pods at $2 for a tenth of an hour, not {extra} cents");
@@ -460,10 +460,10 @@ fn loss_is_planned_while_no_other_cluster_can_start_a_pod() {
         ["aws-de", "azure-nl", "gcp-nl", "gcp-be"].into_iter().for_each(|cluster| world.agent_down(cluster, true));
         world.run(30);
         let model = world.model();
-        let view = View { pods: (*model.pods).clone(), ..View::default() };
+        let view = Observations { pods: (*model.pods).clone(), ..Observations::default() };
         let input =
             CycleInput { fleet: model.fleet, mask: model.mask, state: (*model.state).clone(), view, now: model.cycled };
-        let loss = tidegate_planner::what_if(&input, &[Accused::Provider(0.into())]);
+        let loss = tidegate_planner::what_if(&input, &[Subject::Provider(0.into())]);
         assert!(loss.plan.is_some(), "{:?}", loss.gaps);
         world.set_provider_down("aws", true);
         world.run(10);
@@ -519,7 +519,7 @@ fn what_if_names_the_pods_that_must_start_and_a_missed_move_within() {
     let live =
         model.what_if(&["aws".to_owned()], tidegate_controller::Now { mono: now, wall: model.cycled_at }).unwrap();
     let offline =
-        tidegate_planner::contingencies(&model.fleet, &model.mask, &[vec![Accused::Provider(0.into())]]).remove(0);
+        tidegate_planner::contingencies(&model.fleet, &model.mask, &[vec![Subject::Provider(0.into())]]).remove(0);
     for (starts, gaps) in [(live.starts, live.gaps), (offline.starts, offline.gaps)] {
         let [start] = starts[..] else { panic!("{starts:?}") };
         assert_eq!(
@@ -542,7 +542,7 @@ fn checker_detects_pods_removed_under_load_and_pods_in_a_forbidden_cluster() {
 
 #[test]
 fn linter_refuses_replicas_and_weights_that_break_a_rule() {
-    use tidegate_planner::lint::{Rule, check};
+    use tidegate_planner::lint::{LintRule, check};
     let world = settled(&[]);
     let decision =
         tidegate_controller::history::decision(&world.store, world.model().decision.unwrap().id).unwrap().unwrap();
@@ -560,16 +560,16 @@ fn linter_refuses_replicas_and_weights_that_break_a_rule() {
         check(input, &output).into_iter().map(|fault| fault.rule).collect::<Vec<_>>()
     };
     assert_eq!(rules(&input, "shop/eu in aws-de", 41), []);
-    assert_eq!(rules(&input, "shop/eu in aws-de", 10), [Rule::ScaleDown]);
-    assert_eq!(rules(&input, "shop/eu in gcp-be", 1), [Rule::Permitted]);
+    assert_eq!(rules(&input, "shop/eu in aws-de", 10), [LintRule::ScaleDown]);
+    assert_eq!(rules(&input, "shop/eu in gcp-be", 1), [LintRule::Permitted]);
     let mut silent = input.clone();
     silent.view.pods.pools[pool("mailer in aws-de").at()].fresh = false;
-    assert_eq!(rules(&silent, "mailer in aws-de", 5), [Rule::ScaleDown]);
+    assert_eq!(rules(&silent, "mailer in aws-de", 5), [LintRule::ScaleDown]);
 
     let mut output = tidegate_planner::cycle(&input);
     let split = &mut output.state.plan.as_mut().unwrap().splits[0];
     split.weights[0].region = input.fleet.region(&RegionName::new(AZURE).unwrap()).unwrap();
-    assert!(check(&input, &output).iter().any(|fault| fault.rule == Rule::Limit), "a weight without ready pods");
+    assert!(check(&input, &output).iter().any(|fault| fault.rule == LintRule::Limit), "a weight without ready pods");
 }
 
 #[test]

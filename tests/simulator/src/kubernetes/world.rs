@@ -5,14 +5,14 @@ use anyhow::{Result, anyhow};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tidegate_controller::{
-    Answer, Ask, Candidate, ClassLoad, ClusterUpdate, Controller, Denial, Effect, EndpointLoads, First, Input, LoadIn,
-    Model, Now, PlaceLoad, ReportIn, Ticket, persist,
+    Candidate, ClassLoad, ClusterUpdate, CommandReply, Controller, Denial, Effect, EndpointLoads, IncomingReport,
+    Input, LoadEvent, Model, Now, OperatorCommand, RegionLoad, RolloutMode, Ticket, persist,
 };
 use tidegate_domain::{
-    ClassSplit, Fleet, Millis, Mono, Name, Plan, PoolIx, RegionIx, RttClass, Serving, TargetState, VantageSelf, Wall,
+    ClassSplit, Fleet, Millis, Mono, Name, Plan, PoolIx, RegionIx, RttClass, Serving, TargetState, VantageHealth, Wall,
 };
 use tidegate_store::Memory;
-use tidegate_store::conformance::Hand;
+use tidegate_store::conformance::ManualClock;
 
 const FLEET: &str = include_str!("../../scenarios/fleets/kubernetes/fleet.yaml");
 /// Virtual time advances by this much. Proxies and agents follow a plan one step after it is published.
@@ -46,7 +46,7 @@ pub(super) struct World {
     pub(super) violations: Vec<String>,
     candidate: Candidate,
     controller: Controller,
-    answer: Option<Result<Answer, Denial>>,
+    answer: Option<Result<CommandReply, Denial>>,
     /// By endpoint name: the state that probers report, and the results in a row that contradict it.
     probes: BTreeMap<Name, (TargetState, u8)>,
 }
@@ -56,7 +56,7 @@ impl World {
         let candidate = candidate(edits)?;
         let mut world = Self {
             now: 0,
-            store: Memory::new(Hand::default().clock(), 64),
+            store: Memory::new(ManualClock::default().clock(), 64),
             clusters: candidate
                 .fleet
                 .kubernetes
@@ -102,8 +102,13 @@ impl World {
     }
 
     /// Sends an operator's request and waits for its answer.
-    pub(super) fn request(&mut self, ask: Ask) -> Result<Answer, Denial> {
-        self.feed(vec![Input::Ask { ticket: Ticket(self.now), by: "sre".to_owned(), reason: "test".to_owned(), ask }]);
+    pub(super) fn request(&mut self, request: OperatorCommand) -> Result<CommandReply, Denial> {
+        self.feed(vec![Input::Command {
+            ticket: Ticket(self.now),
+            by: "sre".to_owned(),
+            reason: "test".to_owned(),
+            command: request,
+        }]);
         loop {
             match self.answer.take() {
                 Some(answer) => return answer,
@@ -115,33 +120,37 @@ impl World {
     /// Reports a region's spot price, which stays fresh for a day.
     #[cfg(test)]
     pub(super) fn quote(&mut self, region: &str, cents: u64) {
-        use tidegate_domain::{Fact, PicoDollars, Reading, RegionName, Signal};
-        let fact = Fact::Region(RegionName::new(region).unwrap(), Signal::Spot(PicoDollars::DOLLAR.part(cents, 100)));
+        use tidegate_domain::{FeedFact, FeedReading, FeedValue, PicoDollars, RegionName};
+        let fact = FeedFact::Region(
+            RegionName::new(region).unwrap(),
+            FeedValue::Spot(PicoDollars::DOLLAR.mul_div(cents, 100)),
+        );
         let at = self.model().cycled_at;
-        let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(86_400_000) };
+        let reading = FeedReading { fact, at, available_at: at, fresh_until: at + Millis(86_400_000) };
         self.feed(vec![Input::Readings(vec![reading.arrive(at).unwrap()])]);
     }
 
-    pub(super) fn drain(&mut self, place: &str) -> Result<Answer, Denial> {
-        self.request(Ask::Drain {
-            place: place.to_owned(),
+    pub(super) fn drain(&mut self, place: &str) -> Result<CommandReply, Denial> {
+        self.request(OperatorCommand::Drain {
+            location: place.to_owned(),
             service: None,
-            lasting: None,
+            duration: None,
             grace: Millis(0),
             dry_run: false,
         })
     }
 
-    pub(super) fn restore(&mut self, place: &str) -> Result<Answer, Denial> {
-        self.request(Ask::Restore { place: place.to_owned(), service: None, dry_run: false })
+    pub(super) fn restore(&mut self, place: &str) -> Result<CommandReply, Denial> {
+        self.request(OperatorCommand::Restore { location: place.to_owned(), service: None, dry_run: false })
     }
 
     /// Replaces the configuration by the shipped fleet with these edits.
     pub(super) fn reconfigure(&mut self, edits: &[(&str, &str)]) -> Result<()> {
         let (next, from) = (candidate(edits)?, self.candidate.fleet.revision);
         let (candidate, removals, changes) = (Box::new(next.clone()), Vec::new(), Vec::new());
-        let (yes_remove, accept_gap, first, dry_run) = (true, true, First::All, false);
-        let reload = Ask::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run };
+        let (yes_remove, accept_gap, first, dry_run) = (true, true, RolloutMode::All, false);
+        let reload =
+            OperatorCommand::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run };
         self.request(reload).map_err(|denial| anyhow!("the configuration was refused: {}", denial.why))?;
         self.candidate = next;
         Ok(())
@@ -260,12 +269,12 @@ impl World {
             targets[endpoint.at()] = *state;
         }
         let alive = fleet.vantages.iter().filter(|vantage| !is_down(self, vantage.region));
-        let report = |vantage: &tidegate_domain::Vantage| ReportIn {
+        let report = |vantage: &tidegate_domain::Vantage| IncomingReport {
             vantage: vantage.name.to_string(),
             incarnation: 1,
             sequence: now,
             revision: fleet.revision.short(),
-            own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             rtt: vec![RttClass(3); targets.len()],
             targets: targets.clone(),
             causes: Vec::new(),
@@ -285,17 +294,17 @@ impl World {
                 let lost = !listed && !here.any(|pool| self.answers(fleet, pool));
                 let (issued, region) =
                     (self.sent(fleet, split, region) / 1_000, fleet.regions[region.at()].name.to_string());
-                PlaceLoad { region, issued, errors: if lost { issued } else { 0 }, open: 0, timed: 0, took: Millis(0) }
+                RegionLoad { region, issued, errors: if lost { issued } else { 0 }, open: 0, timed: 0, took: Millis(0) }
             };
-            let places: Vec<PlaceLoad> = split.receivers().map(place).collect();
+            let regions: Vec<RegionLoad> = split.receivers().map(place).collect();
             let demand = fleet.demand(split.class, split.group).0 * self.demand_percent / 100_000;
-            let dropped = demand.saturating_sub(places.iter().map(|place| place.issued).sum());
-            ClassLoad { class: fleet.class_name(split.class), interval: Millis(1_000), dropped, places }
+            let dropped = demand.saturating_sub(regions.iter().map(|place| place.issued).sum());
+            ClassLoad { class: fleet.class_name(split.class), interval: Millis(1_000), dropped, regions }
         };
         let report = |(i, group): (usize, &tidegate_domain::ClientGroup)| {
             let classes = plan.splits.iter().filter(|split| split.group.at() == i).map(class).collect();
             let (edge, group) = (group.name.to_string(), group.name.to_string());
-            Input::Load(LoadIn::Reported { edge, group, stream: 1, classes, endpoints: EndpointLoads::default() })
+            Input::Load(LoadEvent::Reported { edge, group, stream: 1, classes, endpoints: EndpointLoads::default() })
         };
         fleet.groups.iter().enumerate().map(report).collect()
     }
@@ -318,8 +327,10 @@ impl World {
                         self.check_plan(&fleet, &plan);
                         self.published = Some((fleet, plan));
                     }
-                    Effect::Tell(told) if told.kind != "acked" => self.record(&format!("{} {}", told.kind, told.text)),
-                    Effect::Answer { answer, .. } => self.answer = Some(answer),
+                    Effect::Notify(event) if event.kind != "acked" => {
+                        self.record(&format!("{} {}", event.kind, event.text))
+                    }
+                    Effect::Reply { answer, .. } => self.answer = Some(answer),
                     _ => {}
                 }
             }

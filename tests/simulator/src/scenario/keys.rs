@@ -1,7 +1,7 @@
 //! A fault as written in the file. A key that does not apply to the fault's kind is rejected with its line number,
 //! since its author expected it to have an effect.
 
-use super::{Fault, How, What};
+use super::{FailureMode, Fault, FaultKind};
 use crate::units::{Drift, Length, Share, Span, whole};
 use serde::Deserialize;
 use serde_saphyr::Spanned;
@@ -23,9 +23,9 @@ pub(super) struct Written {
     at: Span,
     #[serde(default)]
     lasts: Span,
-    what: What,
+    what: FaultKind,
     of: String,
-    how: Key<How>,
+    how: Key<FailureMode>,
     share: Key<Share>,
     times: Key<Count>,
     step: Key<Length>,
@@ -37,24 +37,28 @@ pub(super) struct Written {
 }
 
 /// The kinds each key applies to, and the message when it is used with another.
-const OWN: &[(&str, &[What], &str)] = &[
-    ("how", &[What::Down, What::Api, What::StoreAway], "only `down`, `api` and `store-away` happen in several ways"),
+const KEY_KINDS: &[(&str, &[FaultKind], &str)] = &[
+    (
+        "how",
+        &[FaultKind::Down, FaultKind::Api, FaultKind::StoreAway],
+        "only `down`, `api` and `store-away` happen in several ways",
+    ),
     (
         "share",
-        &[What::Errs, What::Lies, What::Follows, What::Lossy],
+        &[FaultKind::Errors, FaultKind::Lies, FaultKind::Follows, FaultKind::Lossy],
         "only of `errs`, `lies`, `follows` and `lossy` a share fails",
     ),
-    ("times", &[What::Slow, What::Lies], "only `slow` and `lies` make answers late"),
-    ("step", &[What::Clock], "only a `clock` steps"),
-    ("drift", &[What::Clock], "only a `clock` drifts"),
-    ("back", &[What::Clock], "only a `clock` goes backwards"),
-    ("from", &[What::Path], "only `path` has a side; `of` says whom the fault is about"),
+    ("times", &[FaultKind::Slow, FaultKind::Lies], "only `slow` and `lies` make answers late"),
+    ("step", &[FaultKind::Clock], "only a `clock` steps"),
+    ("drift", &[FaultKind::Clock], "only a `clock` drifts"),
+    ("back", &[FaultKind::Clock], "only a `clock` goes backwards"),
+    ("from", &[FaultKind::Path], "only `path` has a side; `of` says whom the fault is about"),
     (
         "oneWay",
-        &[What::Path, What::Cut],
+        &[FaultKind::Path, FaultKind::Cut],
         "only `path` and `cut` have two ways; `mute` and `deaf` are those of one process",
     ),
-    ("regions", &[What::Split], "only a `split` has a smaller side"),
+    ("regions", &[FaultKind::Split], "only a `split` has a smaller side"),
 ];
 
 impl From<Written> for Fault {
@@ -87,8 +91,8 @@ impl From<Written> for Fault {
 
 impl Fault {
     /// The first key that does not apply to this kind: its line and an error message.
-    pub(super) fn foreign(&self) -> Option<(u64, String)> {
-        let own = |name: &str| OWN.iter().find(|(key, ..)| *key == name);
+    pub(super) fn inapplicable_key(&self) -> Option<(u64, String)> {
+        let own = |name: &str| KEY_KINDS.iter().find(|(key, ..)| *key == name);
         self.keys.iter().find_map(|(name, line)| {
             let (_, kinds, why) = own(name)?;
             (!kinds.contains(&self.what)).then(|| (*line, format!("{name}: {why}: take it out")))

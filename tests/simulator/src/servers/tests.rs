@@ -35,35 +35,38 @@ fn changed(faults: &str, seed: u64, change: fn(&mut World)) -> (World, String) {
     world.run_until(30 * SECOND).unwrap();
     change(&mut world);
     world.run_until(scenario.spec.lasts.0).unwrap();
-    let said = world.watch.faults.join("; ");
-    (world, said)
+    let output = world.monitor.violations.join("; ");
+    (world, output)
 }
 
 #[test]
-fn a_driver_that_dies_is_followed_and_no_weight_moves_by_it() {
+fn crashed_leader_is_replaced_without_moving_traffic() {
     let crash = "{ at: 35s, lasts: 10s, what: crash, of: driver }";
     for seed in 0..3 {
         let outcome = play(crash, seed);
         assert_eq!((outcome.broken, outcome.moves), (vec![], 0), "seed {seed}");
-        let waited = outcome.drivers[0];
-        assert!(outcome.drivers.len() == 1 && waited > SECOND, "the election waited for a heartbeat timeout: {waited} ns");
+        let waited = outcome.leader_changes[0];
+        assert!(
+            outcome.leader_changes.len() == 1 && waited > SECOND,
+            "the election waited for a heartbeat timeout: {waited} ns"
+        );
     }
     assert_eq!(play(crash, 7).hash, play(crash, 7).hash, "one seed gives one trace");
 }
 
 #[test]
-fn the_cloud_of_the_driver_dies_with_it_and_every_edge_has_left_it_in_time() {
+fn edges_leave_the_leaders_failed_provider_in_time() {
     for (seed, how) in ["refuse", "hang", "black-hole"].into_iter().enumerate() {
         let outcome =
             play(&format!("{{ at: 35s, lasts: 25s, what: down, of: driver-provider, how: {how} }}"), seed as u64);
-        assert_eq!((outcome.broken, outcome.losses.len(), outcome.drivers.len()), (vec![], 1, 1), "{how}");
+        assert_eq!((outcome.broken, outcome.losses.len(), outcome.leader_changes.len()), (vec![], 1, 1), "{how}");
         assert!(outcome.losses[0].found.is_some(), "{how}: it has its verdict");
     }
 }
 
 /// A store request takes up to 200 ms here: to the store's leader, then to a majority.
 #[test]
-fn servers_far_from_each_other_take_over_in_time_and_send_no_edge_away() {
+fn distant_servers_fail_over_in_time_and_keep_their_edges() {
     let far = |faults: &str| {
         let text = TEXT.replace("FAULTS", faults).replace("delay: 1ms..4ms", "delay: 40ms..50ms");
         Scenario::parse(&text, Path::new("several.yaml")).unwrap()
@@ -71,7 +74,7 @@ fn servers_far_from_each_other_take_over_in_time_and_send_no_edge_away() {
     for seed in 0..3 {
         let scenario = far("{ at: 35s, lasts: 20s, what: down, of: driver-provider, how: hang }");
         let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), seed, false).unwrap();
-        assert_eq!((outcome.broken, outcome.drivers.len()), (vec![], 1), "seed {seed}");
+        assert_eq!((outcome.broken, outcome.leader_changes.len()), (vec![], 1), "seed {seed}");
     }
     // All servers stay up while new plans are published.
     let scenario = far("{ at: 35s, lasts: 15s, what: down, of: gcp/us-east4, how: refuse }");
@@ -81,7 +84,7 @@ fn servers_far_from_each_other_take_over_in_time_and_send_no_edge_away() {
     let before = generation(&world);
     for tenth in 300..650 {
         world.run_until(tenth * SECOND / 10).unwrap();
-        let behind = world.servers.iter().position(|server| server.shell.elsewhere.lasts);
+        let behind = world.servers.iter().position(|server| server.io.elsewhere.lag_persists);
         assert_eq!(behind, None, "after {} ms", tenth * 100);
     }
     assert!(generation(&world) > before, "there was nothing to follow");
@@ -97,76 +100,76 @@ fn a_store_that_stalls_for_two_seconds_moves_nothing() {
 
 /// These runs produce real late writes, which a store without comparisons accepts.
 #[test]
-fn i2_a_store_that_keeps_what_comes_late_trips() {
+fn i2_store_accepting_late_writes_trips() {
     let pause = "{ at: 35s, lasts: 8s, what: pause, of: driver }";
     for seed in 0..6 {
-        let (world, said) = changed(pause, seed, |_| {});
-        assert_eq!(said, "", "seed {seed}");
+        let (world, output) = changed(pause, seed, |_| {});
+        assert_eq!(output, "", "seed {seed}");
         // The seed picks the store call at which the leader pauses. If none came, it never paused.
-        if world.watch.terms.late == 0 {
+        if world.monitor.terms.late == 0 {
             continue;
         }
-        assert!(world.watch.terms.newest >= 2, "seed {seed}: another took over");
-        let (_, said) = changed(pause, seed, |world| world.shelf.careless = true);
-        return assert!(said.contains("I2: term 1 had a write accepted"), "seed {seed}: {said}");
+        assert!(world.monitor.terms.newest >= 2, "seed {seed}: another took over");
+        let (_, output) = changed(pause, seed, |world| world.store.ignore_compares = true);
+        return assert!(output.contains("I2: term 1 had a write accepted"), "seed {seed}: {output}");
     }
     panic!("no leader resumed with a pending write");
 }
 
 /// Some servers lose the store while the others move traffic. Then the others die and the edges reconnect.
 #[test]
-fn i2_edges_that_take_what_is_older_trip() {
+fn i2_edges_accepting_older_plans_trip() {
     for second in ["at: 46s, lasts: 10s, what: crash", "at: 32s, lasts: 30s, what: store-away, how: refuse"] {
         let faults = format!(
             "{{ at: 32s, lasts: 30s, what: store-away, of: server-1, how: refuse }}, {{ {second}, of: server-2 }},
     {{ at: 38s, lasts: 25s, what: down, of: gcp/us-east4, how: refuse }}, {{ at: 46s, lasts: 10s, what: crash, of: server-3 }}"
         );
         assert_eq!(changed(&faults, 1, |_| {}).1, "", "a server that cannot confirm freshness offers them nothing");
-        let (_, said) = changed(&faults, 1, |world| world.watch.terms.credulous = true);
-        assert!(said.contains("I2: an edge goes from generation"), "{said}");
+        let (_, output) = changed(&faults, 1, |world| world.monitor.terms.credulous = true);
+        assert!(output.contains("I2: an edge goes from generation"), "{output}");
     }
 }
 
 #[test]
-fn moves_for_nothing_and_a_long_time_without_a_driver_are_told() {
+fn needless_moves_and_long_leaderless_time_are_reported() {
     let text = TEXT.replace("FAULTS", "{ at: 50s, lasts: 5s, what: crash, of: driver }").replace("3s", "1s");
     let scenario = Scenario::parse(&text, Path::new("several.yaml")).unwrap();
     let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
     world.run_until(40 * SECOND).unwrap();
     let fleet = Arc::clone(&world.fleet);
-    assert_eq!(world.watch.unmet(&fleet, 0), Vec::<String>::new());
-    let mut other = (**world.watch.plan.as_ref().unwrap()).clone();
+    assert_eq!(world.monitor.unmet(&fleet, 0), Vec::<String>::new());
+    let mut other = (**world.monitor.plan.as_ref().unwrap()).clone();
     other.splits[0].weights.rotate_left(1);
-    world.watch.plan(&fleet, &Arc::new(other), 40 * SECOND);
-    let unmet = world.watch.unmet(&fleet, 0).join("; ");
+    world.monitor.plan(&fleet, &Arc::new(other), 40 * SECOND);
+    let unmet = world.monitor.unmet(&fleet, 0).join("; ");
     assert!(unmet.contains("1 moves before any location had a fault, expected at most 0"), "{unmet}");
     world.run_until(60 * SECOND).unwrap();
-    let unmet = world.watch.unmet(&fleet, 0).join("; ");
+    let unmet = world.monitor.unmet(&fleet, 0).join("; ");
     assert!(unmet.contains("from 50 s there was no leader for"), "{unmet}");
 }
 
 /// A leader cut off from the store is replaced, and becomes a follower when it reconnects.
 #[test]
-fn a_driver_without_a_way_to_the_store_is_followed_and_then_follows() {
+fn leader_cut_off_from_store_is_replaced_and_rejoins_as_follower() {
     for what in ["store-away, how: refuse", "store-away, how: hang", "mute", "deaf"] {
         let fault = format!("{{ at: 35s, lasts: 12s, what: {what}, of: driver }}");
-        let (world, said) = changed(&fault, 3, |_| {});
-        assert_eq!(said, "", "{what}");
-        let drives = world.servers.iter().filter(|s| s.controller.drives()).count();
-        assert_eq!((drives, world.watch.terms.newest), (1, 2), "{what}");
-        assert_eq!(world.watch.unmet(&world.fleet, 0), Vec::<String>::new(), "{what}");
+        let (world, output) = changed(&fault, 3, |_| {});
+        assert_eq!(output, "", "{what}");
+        let leaders = world.servers.iter().filter(|s| s.controller.is_leader()).count();
+        assert_eq!((leaders, world.monitor.terms.newest), (1, 2), "{what}");
+        assert_eq!(world.monitor.unmet(&world.fleet, 0), Vec::<String>::new(), "{what}");
     }
 }
 
 #[test]
-fn a_file_with_several_servers_that_does_not_fit_says_how() {
+fn invalid_multi_server_file_explains_the_fix() {
     let refused = |from: &str, to: &str| {
         let text = TEXT.replace("FAULTS", "{ at: 35s, lasts: 1s, what: crash, of: driver }").replace(from, to);
         let read = Scenario::parse(&text, Path::new("several.yaml"));
         let run = read.and_then(|s| run::run(&s, &run::fleet(&s)?, 0, false));
         run.map_or_else(|error| format!("{error:#}"), |_| String::new())
     };
-    for (from, to, words) in [
+    for (from, to, fragment) in [
         (
             "  servers: [",
             "  server: aws/eu-central-1\n  servers: [",
@@ -195,8 +198,8 @@ fn a_file_with_several_servers_that_does_not_fit_says_how() {
             "does not fit `of: server-1`: it applies to `server`",
         ),
     ] {
-        let said = refused(from, to);
-        assert!(said.contains(words) && said.contains("several.yaml"), "{to}: {said}");
+        let output = refused(from, to);
+        assert!(output.contains(fragment) && output.contains("several.yaml"), "{to}: {output}");
     }
     let alone =
         TEXT.replace("servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]", "server: azure/westeurope");
@@ -205,13 +208,13 @@ fn a_file_with_several_servers_that_does_not_fit_says_how() {
 }
 
 #[test]
-fn weight_that_never_went_is_late_only_where_a_server_could_act() {
+fn unmoved_weight_is_late_only_if_a_server_could_act() {
     let down = "{ at: 40s, lasts: 12s, what: down, of: gcp/us-east4, how: refuse }";
     let crashes = (1..=3).map(|n| format!(", {{ at: 38s, lasts: 16s, what: crash, of: server-{n} }}"));
-    let unmet = |world: &World| world.watch.unmet(&world.fleet, 0).join("; ");
+    let unmet = |world: &World| world.monitor.unmet(&world.fleet, 0).join("; ");
     let (world, _) = changed(&(down.to_owned() + &crashes.collect::<String>()), 1, |_| {});
     assert!(!unmet(&world).contains("after never"), "{}", unmet(&world));
     let (mut world, _) = changed(down, 1, |_| {});
-    world.watch.losses.iter_mut().for_each(|loss| loss.moved = None);
+    world.monitor.losses.iter_mut().for_each(|loss| loss.moved = None);
     assert!(unmet(&world).contains("after never"), "{}", unmet(&world));
 }

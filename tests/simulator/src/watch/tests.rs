@@ -32,12 +32,12 @@ struct Forged {
     plan: Plan,
     kind: MoveKind,
     /// Whether its moves are recorded.
-    told: bool,
+    recorded: bool,
 }
 
 impl Forged {
     /// Sets the weights of the first class at the first client group, in basis points.
-    fn weigh(&mut self, weights: &[(&str, u64)]) {
+    fn set_weights(&mut self, weights: &[(&str, u64)]) {
         let weight = |(name, share): &(&str, u64)| Weight {
             region: place(&self.input.fleet, name),
             share: Bps::clamped(*share),
@@ -54,19 +54,19 @@ fn place(fleet: &Fleet, name: &str) -> RegionIx {
 
 /// Forges a decision `after` the last cycle, stores it as the controller does, and publishes it.
 fn decide(world: &mut World, after: Millis, change: impl FnOnce(&mut Forged)) {
-    let server = world.driver();
+    let server = world.leader();
     let model = world.servers[server].controller.model().unwrap();
-    let last = world.shelf.committed().unwrap().unwrap();
-    let (mut decision, mut input) = world.shelf.decided(last.decision).unwrap().unwrap();
+    let last = world.store.committed().unwrap().unwrap();
+    let (mut decision, mut input) = world.store.decided(last.decision).unwrap().unwrap();
     (input.state, input.now) = ((*model.state).clone(), model.cycled + after);
     input.view.reports.clone_from(&model.reports);
     for report in input.view.reports.iter_mut().flatten() {
         report.arrived = input.now;
     }
-    let mut forged = Forged { input, plan: last.plan.clone(), kind: MoveKind::Voluntary, told: true };
+    let mut forged = Forged { input, plan: last.plan.clone(), kind: MoveKind::Voluntary, recorded: true };
     change(&mut forged);
-    let Forged { input, plan, kind, told } = forged;
-    let moved = plan.splits.iter().filter(|s| told && last.plan.split(s.class, s.group) != Some(s));
+    let Forged { input, plan, kind, recorded } = forged;
+    let moved = plan.splits.iter().filter(|s| recorded && last.plan.split(s.class, s.group) != Some(s));
     let summary = |s: &tidegate_domain::ClassSplit| MoveSummary {
         class: input.fleet.class_name(s.class),
         group: input.fleet.groups[s.group.at()].name.clone(),
@@ -83,9 +83,9 @@ fn decide(world: &mut World, after: Millis, change: impl FnOnce(&mut Forged)) {
     let committed = CommittedPlan { generation, decision: id, plan, ..last };
     let body = chunk(&encode_committed_plan(&committed)).unwrap();
     for (_, blob) in parts.blobs.into_iter().chain(body.blobs) {
-        world.shelf.store.put_blob(&blob, Urgency::Ordinary).unwrap();
+        world.store.memory.put_blob(&blob, Urgency::Ordinary).unwrap();
     }
-    let entry = Entry::following(&world.shelf.end().unwrap(), decision.at, EntryBody::Decision(decision));
+    let entry = Entry::following(&world.store.end().unwrap(), decision.at, EntryBody::Decision(decision));
     let puts = [
         (keys::journal(entry.sequence), encode_entry(&entry)),
         (keys::decision(id), entry.sequence.to_be_bytes().to_vec()),
@@ -93,17 +93,17 @@ fn decide(world: &mut World, after: Millis, change: impl FnOnce(&mut Forged)) {
         (keys::PLAN.to_owned(), body.root.0.to_vec()),
     ];
     let ops = puts.into_iter().map(|(key, value)| Op::put(&key, value)).collect();
-    assert!(world.shelf.transact(Txn::of(ops)).unwrap().succeeded);
+    assert!(world.store.transact(Txn::of(ops)).unwrap().succeeded);
     publish(world, committed.plan, generation, id);
 }
 
 fn publish(world: &mut World, plan: Plan, generation: u64, decision: u64) {
-    let (server, fleet) = (world.driver(), Arc::clone(&world.fleet));
+    let (server, fleet) = (world.leader(), Arc::clone(&world.fleet));
     world.effect(server, Effect::Publish { fleet, plan: Arc::new(plan), generation, decision }).unwrap();
 }
 
 /// The violations of a run after `slip` has tampered with it.
-fn said(servers: &str, slip: impl FnOnce(&mut World)) -> Vec<String> {
+fn violations(servers: &str, slip: impl FnOnce(&mut World)) -> Vec<String> {
     let scenario = Scenario::parse(&TEXT.replace("SERVERS", servers), Path::new("doors.yaml")).unwrap();
     let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
     world.run_until(scenario.spec.lasts.0).unwrap();
@@ -116,25 +116,25 @@ type Change = fn(&mut Forged);
 
 /// A step that any kind of move may make: from 60 % aws and 40 % gcp, a tenth goes to azure.
 fn good(forged: &mut Forged) {
-    forged.weigh(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 1_000)]);
+    forged.set_weights(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 1_000)]);
 }
 
 #[test]
-fn what_may_never_be_is_told_whoever_publishes_it() {
+fn violations_are_reported_with_one_or_several_servers() {
     let bad: [(&str, Change); 8] = [
         ("I6: payroll/eu at gcp/europe-west1 for edge-de", |f| {
-            f.weigh(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("gcp/europe-west1", 1_000)]);
+            f.set_weights(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("gcp/europe-west1", 1_000)]);
         }),
         ("I8: aws/eu-central-1 carries", |f| {
             let whole = Weight { region: place(&f.input.fleet, "aws/eu-central-1"), share: Bps::FULL };
             f.plan.splits.iter_mut().filter(|s| !s.weights.is_empty()).for_each(|s| s.weights = vec![whole]);
         }),
         ("I8: payroll/eu at edge-de: gcp gets 7000 of 10,000", |f| {
-            f.weigh(&[("aws/eu-central-1", 3_000), ("gcp/europe-west4", 7_000)]);
+            f.set_weights(&[("aws/eu-central-1", 3_000), ("gcp/europe-west4", 7_000)]);
         }),
         ("I9: payroll/eu at edge-de: moves, and no move of it is on record", |f| {
             good(f);
-            f.told = false;
+            f.recorded = false;
         }),
         ("I9: payroll/eu at edge-de: a safety move that nothing forces", |f| {
             good(f);
@@ -156,52 +156,52 @@ fn what_may_never_be_is_told_whoever_publishes_it() {
     ];
     for servers in [ALONE, AMONG] {
         for kind in [MoveKind::Voluntary, MoveKind::Economic] {
-            let well = |f: &mut Forged| {
+            let valid = |f: &mut Forged| {
                 good(f);
                 f.kind = kind;
             };
-            assert_eq!(said(servers, |world| decide(world, Millis(0), well)), Vec::<String>::new(), "{servers}");
+            assert_eq!(violations(servers, |world| decide(world, Millis(0), valid)), Vec::<String>::new(), "{servers}");
         }
-        for (words, change) in bad {
-            let said = said(servers, |world| decide(world, Millis(0), change));
-            assert!(said.iter().any(|s| s.contains(words)), "{servers}: {words}: {said:?}");
+        for (fragment, change) in bad {
+            let said = violations(servers, |world| decide(world, Millis(0), change));
+            assert!(said.iter().any(|s| s.contains(fragment)), "{servers}: {fragment}: {said:?}");
         }
     }
 }
 
 #[test]
-fn i10_a_class_that_moves_again_for_money_is_told() {
+fn i10_economic_move_within_dwell_time_is_reported() {
     for servers in [ALONE, AMONG] {
-        let said = said(servers, |world| {
+        let said = violations(servers, |world| {
             decide(world, Millis(0), good);
             decide(world, Millis(60_000), |f| {
-                f.weigh(&[("aws/eu-central-1", 4_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 2_000)]);
+                f.set_weights(&[("aws/eu-central-1", 4_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 2_000)]);
                 f.kind = MoveKind::Economic;
             });
         });
-        let words = "I10: payroll/eu at edge-de: an economic move within minimum residency";
-        assert!(said.len() == 1 && said[0].contains(words), "{servers}: {said:?}");
+        let fragment = "I10: payroll/eu at edge-de: an economic move within minimum residency";
+        assert!(said.len() == 1 && said[0].contains(fragment), "{servers}: {said:?}");
     }
 }
 
 #[test]
-fn what_is_not_kept_or_goes_back_is_told() {
-    let last = |world: &World| world.shelf.committed().unwrap().unwrap();
+fn uncommitted_or_regressing_plans_are_reported() {
+    let last = |world: &World| world.store.committed().unwrap().unwrap();
     for servers in [ALONE, AMONG] {
-        let said = said(servers, |world| {
+        let said = violations(servers, |world| {
             let CommittedPlan { mut plan, generation, decision, .. } = last(world);
             plan.splits[0].weights.pop();
             publish(world, plan, generation, decision);
         });
         assert!(said.iter().any(|s| s.contains("I11: generation 1 was published")), "{servers}: {said:?}");
     }
-    let said = said(ALONE, |world| {
+    let said = violations(ALONE, |world| {
         decide(world, Millis(0), good);
         let CommittedPlan { plan, generation, decision, .. } = last(world);
         publish(world, plan.clone(), generation - 1, decision);
         publish(world, plan, generation + 1, decision + 1);
     });
-    for words in ["I2: generation 1, decided under term 1, was published", "I12: decision 3 is not stored"] {
-        assert!(said.iter().any(|s| s.contains(words)), "{words}: {said:?}");
+    for fragment in ["I2: generation 1, decided under term 1, was published", "I12: decision 3 is not stored"] {
+        assert!(said.iter().any(|s| s.contains(fragment)), "{fragment}: {said:?}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tidegate_simulator::run::{self, Outcome, Together};
+use tidegate_simulator::run::{self, AggregateFailure, Outcome};
 use tidegate_simulator::scenario::Scenario;
 use tidegate_simulator::units::SECOND;
 
@@ -12,7 +12,7 @@ use tidegate_simulator::units::SECOND;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Edits that shrink the expensive scenarios to a few seconds per seed. Expectations are unchanged.
-const LIGHTER: &[(&str, &[(&str, &str)])] = &[
+const SMALLER: &[(&str, &[(&str, &str)])] = &[
     // One of its three splits.
     ("split", &[("lasts: 10min", "lasts: 2min"), ("    - { at: 240s", "    # "), ("    - { at: 420s", "    # ")]),
     // Thirty vantages and a tenth of the endpoints in the same regions. It ends before full recovery.
@@ -34,13 +34,13 @@ fn seeds(scenarios: usize) -> u64 {
 
 fn holds(scenario: &Scenario, outcomes: &[Outcome]) {
     println!("{}", run::line(&scenario.name, outcomes));
-    assert_eq!(run::over_all(scenario, outcomes), Vec::<Together>::new(), "`{}`", scenario.name);
+    assert_eq!(run::over_all(scenario, outcomes), Vec::<AggregateFailure>::new(), "`{}`", scenario.name);
     for outcome in outcomes {
         assert_eq!(outcome.broken, Vec::<String>::new(), "`{}`, seed {}", scenario.name, outcome.seed);
     }
 }
 
-fn judge(scenario: &Scenario, outcomes: &[Outcome]) {
+fn check_outcomes(scenario: &Scenario, outcomes: &[Outcome]) {
     holds(scenario, outcomes);
     for outcome in outcomes {
         let (name, seed, injected) = (&scenario.name, outcome.seed, outcome.injected());
@@ -67,7 +67,7 @@ fn every_scenario_holds_over_its_seeds() {
                     let mine = (1_000..1_000 + seeds(scenarios.len())).filter(|s| *s as usize % scenarios.len() == i);
                     let outcomes: Vec<Outcome> =
                         mine.map(|seed| run::run(scenario, &candidate, seed, false).unwrap()).collect();
-                    judge(scenario, &outcomes);
+                    check_outcomes(scenario, &outcomes);
                 }
             });
         }
@@ -75,7 +75,7 @@ fn every_scenario_holds_over_its_seeds() {
 }
 
 /// Seeds that found a bug no other test covers.
-const FOUND: &[(&str, u64)] = &[
+const REGRESSION_SEEDS: &[(&str, u64)] = &[
     // While moving back, a class put 66 % on one provider where 60 % is allowed.
     ("follows", 7),
     // A live member was declared down.
@@ -87,15 +87,15 @@ const FOUND: &[(&str, u64)] = &[
 ];
 
 #[test]
-fn seeds_that_once_found_a_fault_hold() {
-    for (name, seed) in FOUND {
+fn regression_seeds_pass() {
+    for (name, seed) in REGRESSION_SEEDS {
         let scenario = Scenario::read(&Path::new(tidegate_simulator::SHIPPED).join(format!("{name}.yaml"))).unwrap();
         let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), *seed, false).unwrap();
         holds(&scenario, &[outcome]);
     }
 }
 
-fn lighter(file: &Path, changes: &[(&str, &str)]) -> Scenario {
+fn shrunk(file: &Path, changes: &[(&str, &str)]) -> Scenario {
     let mut text = std::fs::read_to_string(file).unwrap();
     for (from, to) in changes {
         assert!(text.contains(from), "{}: no `{from}`", file.display());
@@ -105,20 +105,20 @@ fn lighter(file: &Path, changes: &[(&str, &str)]) -> Scenario {
 }
 
 #[test]
-fn every_scenario_that_is_played_alone_holds_in_a_lighter_form() {
+fn expensive_scenarios_pass_in_a_smaller_form() {
     for file in files() {
         let whole = Scenario::read(&file).unwrap();
         let name = whole.name.as_str();
         if !whole.spec.alone {
             continue;
         }
-        let changes = LIGHTER.iter().find(|(of, _)| *of == name);
-        let (_, changes) =
-            changes.unwrap_or_else(|| panic!("no test runs `{name}`: add a smaller variant for it"));
-        let scenario = lighter(&file, changes);
+        let changes = SMALLER.iter().find(|(of, _)| *of == name);
+        let (_, changes) = changes.unwrap_or_else(|| panic!("no test runs `{name}`: add a smaller variant for it"));
+        let scenario = shrunk(&file, changes);
         let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), 1_000, false).unwrap();
         // The scenario's event happened: an outage was detected, or a partition healed.
-        let found = outcome.losses.iter().filter(|l| l.found.is_some()).count() + outcome.met.iter().flatten().count();
+        let found =
+            outcome.losses.iter().filter(|l| l.found.is_some()).count() + outcome.convergences.iter().flatten().count();
         assert_eq!((outcome.faults, found), (1, 1), "`{name}`");
         holds(&scenario, &[outcome]);
     }

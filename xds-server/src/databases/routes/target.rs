@@ -3,58 +3,62 @@
 //! INVARIANT (I5): writers are routed only to a member that the store has granted a lease in the current epoch.
 
 use tidegate_config::{Database, DatabaseMember};
-use tidegate_domain::{Epoch, Incarnation, MemberId, Members, Record, Stamp};
-use tidegate_failover::core::Standing;
+use tidegate_domain::{DatabaseRecord, Epoch, EpochStamp, Incarnation, MemberId, MemberSet};
+use tidegate_failover::core::RecordSummary;
 use tidegate_proto::v1::ToldRoute;
 use tidegate_translate::databases::{DatabaseRoute, Role, Upstream};
 
 /// The writer route's target. Ordered by age: an epoch starts without a primary and has at most one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) struct Turn {
-    pub(crate) stamp: Stamp,
+pub(crate) struct WriterTarget {
+    pub(crate) stamp: EpochStamp,
     pub(crate) primary: Option<MemberId>,
 }
 
 /// The parts of a record that routes depend on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Target {
-    pub(crate) turn: Turn,
+    pub(crate) writer: WriterTarget,
     /// The standbys that the current or last primary counts.
-    pub(crate) standbys: Members,
+    pub(crate) standbys: MemberSet,
 }
 
 impl Target {
-    pub(crate) fn of(record: &Record, store: Incarnation) -> Self {
-        let primary = Standing::of(record, store).and_then(|standing| standing.primary);
-        let standbys = record.roster.acknowledged.but(record.roster.leaving).but(record.primary.into_iter().collect());
-        Self { turn: Turn { stamp: record.stamp, primary }, standbys }
+    pub(crate) fn of(record: &DatabaseRecord, store: Incarnation) -> Self {
+        let primary = RecordSummary::of(record, store).and_then(|current| current.primary);
+        let standbys = record
+            .membership
+            .acknowledged
+            .difference(record.membership.leaving)
+            .difference(record.primary.into_iter().collect());
+        Self { writer: WriterTarget { stamp: record.stamp, primary }, standbys }
     }
 
     /// Converts from another server's report.
-    pub(crate) fn heard(told: &ToldRoute) -> Self {
-        let stamp = Stamp { incarnation: Incarnation(told.incarnation), epoch: Epoch(told.epoch) };
-        let primary = told.primary.and_then(|number| u8::try_from(number).ok()).map(MemberId);
-        Self { turn: Turn { stamp, primary }, standbys: Members::of_bits(told.standbys) }
+    pub(crate) fn from_report(report: &ToldRoute) -> Self {
+        let stamp = EpochStamp { incarnation: Incarnation(report.incarnation), epoch: Epoch(report.epoch) };
+        let primary = report.primary.and_then(|number| u8::try_from(number).ok()).map(MemberId);
+        Self { writer: WriterTarget { stamp, primary }, standbys: MemberSet::from_bits(report.standbys) }
     }
 
     /// Converts to a report for other servers, without proxy counts.
-    pub(crate) fn told(self, database: &Database) -> ToldRoute {
+    pub(crate) fn to_report(self, database: &Database) -> ToldRoute {
         ToldRoute {
             database: database.name.to_string(),
-            incarnation: self.turn.stamp.incarnation.0,
-            epoch: self.turn.stamp.epoch.0,
-            primary: self.turn.primary.map(|id| id.0.into()),
+            incarnation: self.writer.stamp.incarnation.0,
+            epoch: self.writer.stamp.epoch.0,
+            primary: self.writer.primary.map(|id| id.0.into()),
             standbys: self.standbys.bits(),
             ..ToldRoute::default()
         }
     }
 
     /// Builds the declared routes. Readers go to `permitted` standbys, or to the primary if there are none.
-    pub(crate) fn routes(self, database: &Database, permitted: Members) -> Vec<DatabaseRoute> {
-        let primary: Members = self.turn.primary.into_iter().collect();
-        let among = |set: Members| database.members.iter().filter(move |member| set.has(member.id));
-        let readers = |set: Members| -> Vec<Upstream> {
-            among(set.both(permitted)).filter_map(|member| upstream(member, member.reader.as_ref()?)).collect()
+    pub(crate) fn routes(self, database: &Database, permitted: MemberSet) -> Vec<DatabaseRoute> {
+        let primary: MemberSet = self.writer.primary.into_iter().collect();
+        let among = |set: MemberSet| database.members.iter().filter(move |member| set.contains(member.id));
+        let readers = |set: MemberSet| -> Vec<Upstream> {
+            among(set.intersection(permitted)).filter_map(|member| upstream(member, member.reader.as_ref()?)).collect()
         };
         let route = |role, listen, upstreams| {
             let class = database.class.clone().unwrap_or_default();
@@ -62,7 +66,7 @@ impl Target {
         };
         let writer = database.routes.writer.map(|listen| {
             let upstreams = among(primary).filter_map(|member| upstream(member, &member.writer)).collect();
-            route(Role::Writer(self.turn.stamp.epoch), listen, upstreams)
+            route(Role::Writer(self.writer.stamp.epoch), listen, upstreams)
         });
         let reader = database.routes.reader.map(|listen| {
             let standbys = readers(self.standbys);
@@ -72,8 +76,8 @@ impl Target {
     }
 }
 
-fn upstream(member: &DatabaseMember, door: &str) -> Option<Upstream> {
-    let (host, port) = door.rsplit_once(':')?;
+fn upstream(member: &DatabaseMember, address: &str) -> Option<Upstream> {
+    let (host, port) = address.rsplit_once(':')?;
     let (host, port) = (host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?);
     Some(Upstream { member: member.name.clone(), region: member.region.clone()?, host, port })
 }

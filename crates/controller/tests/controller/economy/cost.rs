@@ -3,13 +3,13 @@
 use crate::economy::desk::*;
 use crate::economy::support::rps;
 use tidegate_domain::*;
-use tidegate_planner::weigh::Costing;
+use tidegate_planner::weigh::CostModel;
 
 fn with_state() -> Fleet {
-    let mills = |n| PicoDollars::DOLLAR.part(n, 1_000);
+    let mills = |n| PicoDollars::DOLLAR.mul_div(n, 1_000);
     let tariff = |provider| Tariff {
         provider: ProviderIx(provider),
-        internet: vec![Tier { from_gb: 0, per_gb: mills(90) }, Tier { from_gb: 10_240, per_gb: mills(50) }],
+        internet: vec![PriceTier { from_gb: 0, per_gb: mills(90) }, PriceTier { from_gb: 10_240, per_gb: mills(50) }],
         base_gb: 0,
         same_area: mills(20),
         other_area: mills(80),
@@ -20,10 +20,14 @@ fn with_state() -> Fleet {
         snapshot_per_gb: mills(73),
     };
     let mut fleet = fleet(1);
-    let e = money(&mut fleet);
+    let e = economics_mut(&mut fleet);
     (e.tariffs, e.carbon_price) = ((0..3).map(tariff).collect(), cents(10_000));
-    e.pools[0] =
-        Pool { spot_share: Bps::clamped(5_000), spare: Bps::clamped(2_000), carbon: Some(400_000), ..e.pools[0] };
+    e.pools[0] = InstancePool {
+        spot_share: Bps::clamped(5_000),
+        spare: Bps::clamped(2_000),
+        carbon: Some(400_000),
+        ..e.pools[0]
+    };
     e.workloads[0] = Workload {
         response_bytes: GB / 8_192,
         behind_nat: true,
@@ -35,27 +39,27 @@ fn with_state() -> Fleet {
         replication_cpu: Bps::clamped(500),
         overlap: Millis(1_800_000),
         latency_price: cents(1),
-        ..Workload::plain(ClassIx(0), rps(25))
+        ..Workload::compute_only(ClassIx(0), rps(25))
     };
     fleet
 }
 
-fn printed(terms: &Terms) -> String {
-    let each = Term::ALL.into_iter().filter(|t| terms[*t].0 != 0).map(|t| format!("{} {}", t.word(), terms[t]));
+fn printed(terms: &CostTerms) -> String {
+    let each = CostTerm::ALL.into_iter().filter(|t| terms[*t].0 != 0).map(|t| format!("{} {}", t.as_str(), terms[t]));
     each.collect::<Vec<_>>().join(", ")
 }
 
 #[test]
-fn a_sheet_has_every_term_and_says_what_is_barred_and_what_decides() {
-    let desk = crate::economy::after(with_state(), [100, 100, 0, 10], 3);
-    let lines = desk.model().sheets(Some(ServiceIx(0)), desk.now()).remove(0).lines;
+fn breakdown_lists_every_term_barred_regions_and_the_deciding_term() {
+    let fixture = crate::economy::after(with_state(), [100, 100, 0, 10], 3);
+    let lines = fixture.model().cost_breakdowns(Some(ServiceIx(0)), fixture.now()).remove(0).lines;
     // Four instances at 1.50 + 0.60; 32,080 GB a month, 10,240 of them at 9 cents and the rest at 5.
     let hour = "compute $8.40, egress $2.76, nat $0.1450, dns $0.0144, replication $0.60, snapshots $0.2048, carbon $0.16, \
                 latency $0.0432";
     assert_eq!((printed(&lines[0].hourly).as_str(), lines[0].carbon), (hour, 1_600_000));
     let moving =
         "egress $184.32, nat $92.16, replication $0.30, snapshots $4.92, double-running $6.00, migration $2.00";
-    assert_eq!((printed(&lines[1].moving).as_str(), lines[1].decides), (moving, Some(Term::Compute)));
+    assert_eq!((printed(&lines[1].moving).as_str(), lines[1].deciding_term), (moving, Some(CostTerm::Compute)));
     assert_eq!(lines[2].barred.as_deref(), Some("no feed has reported its spot price or carbon intensity"));
     assert_eq!(lines[3].barred.as_deref(), Some("BE is outside the class's permitted set"));
 }
@@ -67,10 +71,10 @@ fn a_copy_is_priced_by_its_pair_and_by_the_tier_that_the_account_has_reached() {
         change(&mut fleet);
         let economics = fleet.economics.as_ref().unwrap();
         let costing =
-            Costing { fleet: &fleet, economics, workload: &economics.workloads[0], demand: rps(1), whole: rps(1) };
-        costing.moving(GCP, to)[Term::Egress]
+            CostModel { fleet: &fleet, economics, workload: &economics.workloads[0], demand: rps(1), whole: rps(1) };
+        costing.moving(GCP, to)[CostTerm::Egress]
     };
     assert_eq!(egress(|_| {}, BELGIUM), cents(2_048 * 2));
     assert_eq!(egress(|f| f.regions[3].area = AreaIx(1), BELGIUM), cents(2_048 * 8));
-    assert_eq!(egress(|f| money(f).tariffs[2].base_gb = 9_216, AWS), cents(1_024 * 9 + 1_024 * 5));
+    assert_eq!(egress(|f| economics_mut(f).tariffs[2].base_gb = 9_216, AWS), cents(1_024 * 9 + 1_024 * 5));
 }

@@ -17,7 +17,7 @@ pub(crate) const BELGIUM: RegionIx = RegionIx(3);
 pub(crate) const START: Wall = Wall(1_796_083_200_000);
 
 pub(crate) fn cents(cents: u64) -> PicoDollars {
-    PicoDollars::DOLLAR.part(cents, 100)
+    PicoDollars::DOLLAR.mul_div(cents, 100)
 }
 
 /// Services of one instance each that start in AWS and are forbidden in Belgium. A region fits eight, and a move costs
@@ -41,7 +41,7 @@ pub(crate) fn fleet(services: usize) -> Fleet {
     }
     let mut fleet = b.build();
     fleet.classes.iter_mut().for_each(|c| c.migration_cost = cents(200));
-    let pool = |region| Pool {
+    let pool = |region| InstancePool {
         region,
         list_price: cents(300),
         spot_share: Bps::FULL,
@@ -51,13 +51,13 @@ pub(crate) fn fleet(services: usize) -> Fleet {
     };
     fleet.economics = Some(Economics {
         pools: [AWS, AZURE, GCP, BELGIUM].map(pool).into(),
-        workloads: (0..services).map(|c| Workload::plain(c.into(), rps(100))).collect(),
+        workloads: (0..services).map(|c| Workload::compute_only(c.into(), rps(100))).collect(),
         ..Economics::default()
     });
     fleet
 }
 
-pub(crate) fn money(fleet: &mut Fleet) -> &mut Economics {
+pub(crate) fn economics_mut(fleet: &mut Fleet) -> &mut Economics {
     fleet.economics.as_mut().unwrap()
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Step {
     pub(crate) begins: bool,
 }
 
-pub(crate) struct Desk {
+pub(crate) struct EconomyFixture {
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) controller: Controller,
     pub(crate) start: Wall,
@@ -91,7 +91,7 @@ pub(crate) struct Desk {
     blobs: BTreeMap<BlobHash, Vec<u8>>,
 }
 
-impl Desk {
+impl EconomyFixture {
     pub(crate) fn new(fleet: Fleet, spot: [u64; 4]) -> Self {
         let fleet = Arc::new(fleet);
         let policy = vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())];
@@ -100,8 +100,8 @@ impl Desk {
             bundle: Arc::new(Bundle::compile(policy).unwrap()),
             sources: Vec::new(),
         };
-        let loaded = Loaded::empty(candidate.clone(), "");
-        let mut desk = Self {
+        let loaded = LoadedState::empty(candidate.clone(), "");
+        let mut fixture = Self {
             fleet,
             controller: Controller::new(),
             start: START,
@@ -118,61 +118,66 @@ impl Desk {
             input: None,
             blobs: BTreeMap::new(),
         };
-        desk.tell(Input::Loaded(Box::new(loaded)));
-        desk
+        fixture.send(Input::Loaded(Box::new(loaded)));
+        fixture
     }
     pub(crate) fn now(&self) -> Now {
         Now { mono: at(self.second * 1_000), wall: self.start + Millis(self.second * 1_000) }
     }
-    pub(crate) fn tell(&mut self, input: Input) {
+    pub(crate) fn send(&mut self, input: Input) {
         let effects = self.controller.handle(input, self.now());
         self.act(effects);
     }
     /// Feeds a reading that is fresh for five minutes.
-    pub(crate) fn read(&mut self, fact: Fact) {
+    pub(crate) fn read(&mut self, fact: FeedFact) {
         let at = self.now().wall;
-        let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(300_000) };
-        self.tell(Input::Readings(vec![reading.arrive(at).unwrap()]));
+        let reading = FeedReading { fact, at, available_at: at, fresh_until: at + Millis(300_000) };
+        self.send(Input::Readings(vec![reading.arrive(at).unwrap()]));
     }
-    pub(crate) fn quote(&mut self, region: RegionIx, signal: Signal) {
-        self.read(Fact::Region(self.fleet.regions[region.at()].name.clone(), signal));
+    pub(crate) fn quote(&mut self, region: RegionIx, signal: FeedValue) {
+        self.read(FeedFact::Region(self.fleet.regions[region.at()].name.clone(), signal));
     }
     pub(crate) fn evict(&mut self, region: RegionIx, which: std::ops::Range<usize>) {
         for e in &endpoints_in(&self.fleet, region)[which] {
-            self.read(Fact::Eviction { endpoint: self.fleet.endpoints[e.at()].name.to_string() });
+            self.read(FeedFact::Eviction { endpoint: self.fleet.endpoints[e.at()].name.to_string() });
         }
     }
-    pub(crate) fn ask(&mut self, ask: Ask) {
-        self.tell(Input::Ask { ticket: Ticket(self.second), by: "ada".to_owned(), reason: "test".to_owned(), ask });
+    pub(crate) fn command(&mut self, ask: OperatorCommand) {
+        self.send(Input::Command {
+            ticket: Ticket(self.second),
+            by: "ada".to_owned(),
+            reason: "test".to_owned(),
+            command: ask,
+        });
     }
     /// Reloads the same fleet under another revision.
     pub(crate) fn reload(&mut self) {
         let (from, fleet) =
             (self.fleet.revision, Arc::new(Fleet { revision: Revision([2; 32]), ..(*self.fleet).clone() }));
         let candidate = Box::new(Candidate { fleet: Arc::clone(&fleet), ..self.candidate.clone() });
-        self.ask(Ask::Reload {
+        self.command(OperatorCommand::Reload {
             candidate,
             from,
             removals: Vec::new(),
             yes_remove: false,
             accept_gap: true,
             changes: Vec::new(),
-            first: First::All,
+            first: RolloutMode::All,
             dry_run: false,
         });
-        self.leap(1);
+        self.advance(1);
         assert_eq!(self.model().fleet, fleet);
         self.fleet = fleet;
     }
     pub(crate) fn minutes(&mut self, minutes: u64) {
-        (0..minutes).for_each(|_| self.leap(60));
+        (0..minutes).for_each(|_| self.advance(60));
     }
-    pub(crate) fn leap(&mut self, seconds: u64) {
+    pub(crate) fn advance(&mut self, seconds: u64) {
         self.second += seconds;
         for r in 0..4 {
             if self.spot[r] > 0 {
-                self.quote(r.into(), Signal::Spot(cents(self.spot[r])));
-                self.quote(r.into(), Signal::Available(self.available[r]));
+                self.quote(r.into(), FeedValue::Spot(cents(self.spot[r])));
+                self.quote(r.into(), FeedValue::Available(self.available[r]));
             }
         }
         let fleet = Arc::clone(&self.fleet);
@@ -186,12 +191,12 @@ impl Desk {
                     TargetState::Ok
                 }
             };
-            self.tell(Input::Report(ReportIn {
+            self.send(Input::Report(IncomingReport {
                 vantage: vantage.name.to_string(),
                 incarnation: 1,
                 sequence: self.second,
                 revision: fleet.revision.short(),
-                own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+                own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
                 targets: fleet.endpoints.iter().map(sees).collect(),
                 rtt: fleet.endpoints.iter().map(|e| RttClass(self.rtt[e.region.at()])).collect(),
                 causes: Vec::new(),
@@ -210,7 +215,7 @@ impl Desk {
                     puts.iter()
                         .filter(|(key, _)| key.starts_with(keys::JOURNAL))
                         .for_each(|(_, entry)| self.audit(entry));
-                    self.tell(Input::Stored { number, answer: Stored::Done { revision: number } });
+                    self.send(Input::Stored { number, answer: WriteResult::Done { revision: number } });
                 }
                 Effect::Publish { plan, .. } => self.plans.push(plan),
                 _ => {}
@@ -243,11 +248,11 @@ impl Desk {
         self.steps.iter().filter(|s| s.begins && s.made.kind == MoveKind::Economic).map(|s| s.second / 60).collect()
     }
     #[track_caller]
-    pub(crate) fn waits_for(&self, words: &str) {
+    pub(crate) fn waits_for(&self, fragment: &str) {
         let waits = self.model().waits();
-        assert!(waits.iter().any(|w| w.contains(words)), "`{words}` is not in {waits:#?}");
+        assert!(waits.iter().any(|w| w.contains(fragment)), "`{fragment}` is not in {waits:#?}");
     }
-    pub(crate) fn totals(&self) -> Totals {
-        self.controller.economy().books.accounts[0].totals
+    pub(crate) fn totals(&self) -> CostTotals {
+        self.controller.economy().cost_state.accounts[0].totals
     }
 }

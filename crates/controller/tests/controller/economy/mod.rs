@@ -10,49 +10,49 @@ mod support;
 use desk::*;
 use std::sync::Arc;
 use support::*;
-use tidegate_controller::{Ask, Input, RampAsk, Repriced};
+use tidegate_controller::{Input, OperatorCommand, PriceChange, RampCommand};
 use tidegate_domain::*;
-use tidegate_planner::why::sentence;
-use tidegate_store::record::{KeptBooks, decode_kept_books, encode_kept_books};
+use tidegate_planner::why::reason_message;
+use tidegate_store::record::{SavedCostState, decode_kept_books, encode_kept_books};
 
 /// AWS costs $2 an hour more than Azure; Belgium next to nothing.
 const SPIKE: [u64; 4] = [300, 100, 150, 10];
 const CALM: [u64; 4] = [90, 100, 150, 10];
 
-fn after(fleet: Fleet, spot: [u64; 4], minutes: u64) -> Desk {
-    let mut desk = Desk::new(fleet, spot);
-    desk.minutes(minutes);
-    desk
+fn after(fleet: Fleet, spot: [u64; 4], minutes: u64) -> EconomyFixture {
+    let mut fixture = EconomyFixture::new(fleet, spot);
+    fixture.minutes(minutes);
+    fixture
 }
 
 #[test]
-fn a_spike_that_lasts_is_left_once_and_one_that_passes_is_sat_out() {
-    let mut desk = after(fleet(1), SPIKE, 60);
-    desk.waits_for("not to azure/westeurope: the evidence needs 1.15 M, has 0.");
-    desk.spot = [50, 200, 250, 10];
-    desk.minutes(120);
-    assert_eq!((desk.moves(), desk.model().waits()), (vec![], vec![]));
-    desk.spot = SPIKE;
-    desk.minutes(240);
-    assert_eq!((desk.moves().len(), desk.steps.len(), desk.shares(0)), (1, 3, [0, 100, 0, 0]));
-    let why = sentence(&desk.steps[0].made.cause, &desk.fleet);
+fn lasting_spike_moves_traffic_once_and_brief_spike_does_not() {
+    let mut fixture = after(fleet(1), SPIKE, 60);
+    fixture.waits_for("not to azure/westeurope: the evidence needs 1.15 M, has 0.");
+    fixture.spot = [50, 200, 250, 10];
+    fixture.minutes(120);
+    assert_eq!((fixture.moves(), fixture.model().waits()), (vec![], vec![]));
+    fixture.spot = SPIKE;
+    fixture.minutes(240);
+    assert_eq!((fixture.moves().len(), fixture.steps.len(), fixture.shares(0)), (1, 3, [0, 100, 0, 0]));
+    let why = reason_message(&fixture.steps[0].made.cause, &fixture.fleet);
     assert!(why.contains("the move costs $2.00 and is forecast to save $"), "{why}");
-    let totals = desk.totals();
+    let totals = fixture.totals();
     assert_eq!((totals.moves, totals.moving), (1, cents(200)));
     assert!(totals.floor < totals.best && totals.best < totals.paid && totals.paid < totals.bound(), "{totals:?}");
 }
 
 #[test]
-fn residency_and_the_return_budget_refuse_with_their_numbers() {
+fn dwell_time_and_return_budget_block_moves_and_report_numbers() {
     let mut cheap = fleet(1);
     cheap.classes[0].migration_cost = cents(5);
-    let mut desk = after(cheap.clone(), SPIKE, 10);
-    desk.spot = [300, 300, 100, 10];
-    desk.minutes(desk.steps[2].second / 60 + 2);
-    desk.waits_for("residency 12 of 30 min");
-    desk.minutes(22);
-    assert_eq!(desk.shares(0), [0, 0, 100, 0]);
-    assert!(desk.totals().forgone > cents(60), "{:?}", desk.totals());
+    let mut fixture = after(cheap.clone(), SPIKE, 10);
+    fixture.spot = [300, 300, 100, 10];
+    fixture.minutes(fixture.steps[2].second / 60 + 2);
+    fixture.waits_for("residency 12 of 30 min");
+    fixture.minutes(22);
+    assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
+    assert!(fixture.totals().forgone > cents(60), "{:?}", fixture.totals());
 
     // The hindsight optimum left AWS four hours ago and may return without flapping. We were frozen, so we may not.
     cheap.rules.freeze.push(FreezeWindow {
@@ -60,294 +60,307 @@ fn residency_and_the_return_budget_refuse_with_their_numbers() {
         until: START + Millis(14_400_000),
         reason: "holidays".to_owned(),
     });
-    let mut desk = after(cheap, SPIKE, 230);
-    desk.waits_for("a freeze window is open: holidays");
-    desk.minutes(60);
-    desk.spot = [50, 200, 250, 10];
-    desk.minutes(30);
-    desk.waits_for("return budget 0, for 162 min more");
-    desk.minutes(170);
-    assert_eq!(desk.moves(), [240, 482]);
+    let mut fixture = after(cheap, SPIKE, 230);
+    fixture.waits_for("a freeze window is open: holidays");
+    fixture.minutes(60);
+    fixture.spot = [50, 200, 250, 10];
+    fixture.minutes(30);
+    fixture.waits_for("return budget 0, for 162 min more");
+    fixture.minutes(170);
+    assert_eq!(fixture.moves(), [240, 482]);
 }
 
 #[test]
-fn i13_what_is_stale_or_absurd_moves_nothing() {
-    let mut desk = after(fleet(1), SPIKE, 30);
-    desk.spot[0] = 0;
-    desk.minutes(180);
-    desk.waits_for("feed data for aws/eu-central-1 is stale");
-    desk.spot = [300, 0, 300, 10];
+fn i13_stale_or_implausible_readings_move_nothing() {
+    let mut fixture = after(fleet(1), SPIKE, 30);
+    fixture.spot[0] = 0;
+    fixture.minutes(180);
+    fixture.waits_for("feed data for aws/eu-central-1 is stale");
+    fixture.spot = [300, 0, 300, 10];
     for _ in 0..180 {
-        desk.quote(AZURE, Signal::Spot(PicoDollars::ZERO));
-        desk.minutes(1);
+        fixture.quote(AZURE, FeedValue::Spot(PicoDollars::ZERO));
+        fixture.minutes(1);
     }
-    desk.quote(AZURE, Signal::Carbon(1, CarbonMethod::Marginal));
-    assert_eq!(desk.moves().first(), None);
-    assert_eq!(desk.controller.economy().unbelieved, [(Unbelieved::Absurd, 180), (Unbelieved::OtherMethod, 1)].into());
+    fixture.quote(AZURE, FeedValue::Carbon(1, CarbonMethod::Marginal));
+    assert_eq!(fixture.moves().first(), None);
+    assert_eq!(
+        fixture.controller.economy().rejected,
+        [(ReadingRejection::Implausible, 180), (ReadingRejection::OtherMethod, 1)].into()
+    );
 }
 
 #[test]
-fn a_budget_holds_until_the_month_turns_and_over_a_restart() {
+fn budget_holds_until_month_end_and_across_restart() {
     let mut fleet = fleet(1);
-    money(&mut fleet).budgets.push(Budget { service: ServiceIx(0), moves: Some(cents(300)), total: None });
+    economics_mut(&mut fleet).budgets.push(Budget { service: ServiceIx(0), moves: Some(cents(300)), total: None });
     let first = after(fleet.clone(), SPIKE, 400);
-    let kept = KeptBooks { fleet: Arc::clone(&first.fleet), books: Arc::clone(&first.controller.economy().books) };
+    let saved = SavedCostState {
+        fleet: Arc::clone(&first.fleet),
+        cost_state: Arc::clone(&first.controller.economy().cost_state),
+    };
     fleet.regions[AZURE.at()].cost_per_million = PicoDollars(1);
-    let mut desk = Desk::new(fleet, [300, 300, 50, 10]);
-    desk.tell(Input::Books(decode_kept_books(&encode_kept_books(&kept)).unwrap()));
-    desk.minutes(200);
-    desk.waits_for("the month's budget for moves has $1.00 left");
-    desk.leap(31 * 86_400);
-    desk.minutes(3);
-    assert_eq!((desk.shares(0), desk.totals().moves), ([0, 0, 100, 0], 2));
+    let mut fixture = EconomyFixture::new(fleet, [300, 300, 50, 10]);
+    fixture.send(Input::CostState(decode_kept_books(&encode_kept_books(&saved)).unwrap()));
+    fixture.minutes(200);
+    fixture.waits_for("the month's budget for moves has $1.00 left");
+    fixture.advance(31 * 86_400);
+    fixture.minutes(3);
+    assert_eq!((fixture.shares(0), fixture.totals().moves), ([0, 0, 100, 0], 2));
 }
 
 #[test]
-fn carbon_decides_only_at_a_price() {
+fn carbon_matters_only_with_a_carbon_price() {
     let end = |dollars: u64| {
         let mut fleet = fleet(1);
-        money(&mut fleet).carbon_price = cents(dollars * 100);
-        money(&mut fleet).pools[0].carbon = Some(800_000);
+        economics_mut(&mut fleet).carbon_price = cents(dollars * 100);
+        economics_mut(&mut fleet).pools[0].carbon = Some(800_000);
         after(fleet, CALM, 360).shares(0)
     };
     assert_eq!([end(0), end(1_000)], [[100, 0, 0, 0], [0, 100, 0, 0]]);
 }
 
 #[test]
-fn shares_keep_to_providers_room_and_round_trips() {
+fn shares_respect_provider_capacity_and_latency_limits() {
     let end = |change: fn(&mut Fleet)| {
         let mut fleet = fleet(1);
         change(&mut fleet);
-        let mut desk = Desk::new(fleet, SPIKE);
-        desk.rtt = [4, 6, 4, 4];
-        desk.minutes(300);
-        desk.shares(0)
+        let mut fixture = EconomyFixture::new(fleet, SPIKE);
+        fixture.rtt = [4, 6, 4, 4];
+        fixture.minutes(300);
+        fixture.shares(0)
     };
     assert_eq!(end(|f| f.classes[0].provider_share_max = Bps::clamped(6_000)), [0, 60, 40, 0]);
     assert_eq!(end(|f| f.regions[1].capacity = rps(100)), [0, 80, 20, 0]);
-    assert_eq!(end(|f| f.rules.min_regions_on = 2), [0, 95, 5, 0]);
+    assert_eq!(end(|f| f.rules.min_serving_regions = 2), [0, 95, 5, 0]);
     assert_eq!(end(|f| f.regions[1].area = AreaIx(1)), [0, 0, 100, 0]);
     // 48 ms against 12.
-    assert_eq!(end(|f| money(f).workloads[0].rtt_mean_max = Some(Millis(21))), [0, 25, 75, 0]);
-    assert_eq!(end(|f| money(f).workloads[0].rtt_max = Some(Millis(21))), [0, 0, 100, 0]);
-    let spare = |f: &mut Fleet| (f.regions[1].capacity, money(f).pools[1].spare) = (rps(100), Bps::clamped(2_500));
+    assert_eq!(end(|f| economics_mut(f).workloads[0].rtt_mean_max = Some(Millis(21))), [0, 25, 75, 0]);
+    assert_eq!(end(|f| economics_mut(f).workloads[0].rtt_max = Some(Millis(21))), [0, 0, 100, 0]);
+    let spare =
+        |f: &mut Fleet| (f.regions[1].capacity, economics_mut(f).pools[1].spare) = (rps(100), Bps::clamped(2_500));
     assert_eq!(end(spare), [0, 64, 36, 0]);
 }
 
 #[test]
-fn what_has_one_site_moves_whole_or_not_there() {
+fn single_site_workload_moves_only_where_it_fits_whole() {
     let mut fleet = FleetBuilder { fleet: fleet(1) }.group("edge-nl", "NL", "europe").build();
     fleet.classes[0].demand.push(Demand { group: GroupIx(1), load: rps(50) });
     fleet.regions[AZURE.at()].capacity = rps(150);
-    money(&mut fleet).workloads[0].one_site = true;
-    let mut desk = after(fleet, SPIKE, 200);
-    assert_eq!([desk.shares(0), desk.shares(1)], [[0, 0, 100, 0]; 2]);
-    assert_eq!(desk.totals().moving, cents(200));
-    desk.evict(GCP, 0..5);
-    desk.leap(1);
-    assert_eq!([desk.shares(0), desk.shares(1)], [[100, 0, 0, 0]; 2]);
+    economics_mut(&mut fleet).workloads[0].single_site = true;
+    let mut fixture = after(fleet, SPIKE, 200);
+    assert_eq!([fixture.shares(0), fixture.shares(1)], [[0, 0, 100, 0]; 2]);
+    assert_eq!(fixture.totals().moving, cents(200));
+    fixture.evict(GCP, 0..5);
+    fixture.advance(1);
+    assert_eq!([fixture.shares(0), fixture.shares(1)], [[100, 0, 0, 0]; 2]);
 }
 
 #[test]
-fn two_are_never_ruled_into_the_room_of_one() {
+fn two_classes_never_get_the_same_headroom() {
     let mut fleet = fleet(3);
     fleet.regions[AZURE.at()].capacity = rps(125);
-    let desk = after(fleet, SPIKE, 240);
-    assert_eq!([0, 1, 2].map(|s| desk.shares(s)), [[0, 100, 0, 0], [0, 0, 100, 0], [0, 0, 100, 0]]);
-    assert_eq!(desk.moves().len(), 3);
+    let fixture = after(fleet, SPIKE, 240);
+    assert_eq!([0, 1, 2].map(|s| fixture.shares(s)), [[0, 100, 0, 0], [0, 0, 100, 0], [0, 0, 100, 0]]);
+    assert_eq!(fixture.moves().len(), 3);
 }
 
 #[test]
-fn an_outage_goes_where_it_is_cheap_now_and_comes_back_only_if_that_pays() {
-    let mut desk = after(fleet(1), [100, 300, 100, 10], 5);
-    desk.dead = vec![AWS];
-    (0..3).for_each(|_| desk.leap(1));
-    assert_eq!(desk.shares(0), [0, 0, 100, 0]);
-    desk.dead.clear();
-    desk.minutes(60);
-    assert_eq!(desk.moves().first(), None);
-    desk.spot = [100, 300, 300, 10];
-    desk.minutes(120);
-    assert_eq!(desk.shares(0), [100, 0, 0, 0]);
+fn failover_picks_cheapest_region_and_returns_only_if_it_pays() {
+    let mut fixture = after(fleet(1), [100, 300, 100, 10], 5);
+    fixture.dead = vec![AWS];
+    (0..3).for_each(|_| fixture.advance(1));
+    assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
+    fixture.dead.clear();
+    fixture.minutes(60);
+    assert_eq!(fixture.moves().first(), None);
+    fixture.spot = [100, 300, 300, 10];
+    fixture.minutes(120);
+    assert_eq!(fixture.shares(0), [100, 0, 0, 0]);
 }
 
 #[test]
-fn a_providers_share_is_kept_again_whatever_it_costs() {
+fn provider_share_limit_is_restored_regardless_of_cost() {
     let mut fleet = fleet(1);
     fleet.classes[0].provider_share_max = Bps::clamped(4_000);
-    let mut desk = after(fleet, [200, 100, 100, 10], 5);
-    desk.dead = vec![AWS];
-    desk.minutes(3);
-    desk.dead.clear();
-    desk.minutes(40);
-    assert_eq!(desk.shares(0), [20, 40, 40, 0]);
+    let mut fixture = after(fleet, [200, 100, 100, 10], 5);
+    fixture.dead = vec![AWS];
+    fixture.minutes(3);
+    fixture.dead.clear();
+    fixture.minutes(40);
+    assert_eq!(fixture.shares(0), [20, 40, 40, 0]);
 }
 
 #[test]
-fn a_restore_brings_back_what_a_drain_took() {
-    let (mut desk, place) = (after(fleet(1), SPIKE, 120), || "azure".to_owned());
-    desk.ask(Ask::Drain { place: place(), service: None, lasting: None, grace: Millis(0), dry_run: false });
-    desk.minutes(6);
-    assert_eq!(desk.shares(0), [0, 0, 100, 0]);
-    desk.ask(Ask::Restore { place: place(), service: None, dry_run: false });
-    desk.minutes(6);
-    assert_eq!((desk.shares(0), desk.moves().len()), ([0, 100, 0, 0], 1));
-    assert_eq!(desk.totals().moving, cents(600));
+fn restore_returns_drained_traffic() {
+    let (mut fixture, place) = (after(fleet(1), SPIKE, 120), || "azure".to_owned());
+    fixture.command(OperatorCommand::Drain {
+        location: place(),
+        service: None,
+        duration: None,
+        grace: Millis(0),
+        dry_run: false,
+    });
+    fixture.minutes(6);
+    assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
+    fixture.command(OperatorCommand::Restore { location: place(), service: None, dry_run: false });
+    fixture.minutes(6);
+    assert_eq!((fixture.shares(0), fixture.moves().len()), ([0, 100, 0, 0], 1));
+    assert_eq!(fixture.totals().moving, cents(600));
 }
 
 /// The first third has just left AWS.
-fn in_mid_ramp(fleet: Fleet) -> Desk {
-    let mut desk = after(fleet, SPIKE, 60);
-    while desk.steps.is_empty() && desk.second < 10_000 {
-        desk.minutes(1);
+fn in_mid_ramp(fleet: Fleet) -> EconomyFixture {
+    let mut fixture = after(fleet, SPIKE, 60);
+    while fixture.steps.is_empty() && fixture.second < 10_000 {
+        fixture.minutes(1);
     }
-    assert_eq!(desk.shares(0), [66, 34, 0, 0]);
-    desk
+    assert_eq!(fixture.shares(0), [66, 34, 0, 0]);
+    fixture
 }
 
 #[test]
 fn a_ramp_outlives_a_reload() {
-    let mut desk = in_mid_ramp(fleet(1));
-    desk.reload();
-    desk.minutes(4);
-    assert_eq!((desk.shares(0), desk.moves().len(), desk.totals().moving), ([0, 100, 0, 0], 1, cents(200)));
+    let mut fixture = in_mid_ramp(fleet(1));
+    fixture.reload();
+    fixture.minutes(4);
+    assert_eq!((fixture.shares(0), fixture.moves().len(), fixture.totals().moving), ([0, 100, 0, 0], 1, cents(200)));
 }
 
 #[test]
-fn a_ramp_that_was_held_does_not_go_on_by_old_evidence() {
-    let mut desk = in_mid_ramp(fleet(1));
-    desk.ask(Ask::Ramp(RampAsk::Pause));
-    desk.leap(1);
-    desk.spot = [100, 300, 300, 10];
-    desk.minutes(40);
-    desk.ask(Ask::Ramp(RampAsk::Resume));
-    desk.minutes(5);
-    assert_eq!((desk.shares(0), desk.totals().moving), ([66, 34, 0, 0], cents(68)));
+fn paused_ramp_does_not_resume_on_stale_evidence() {
+    let mut fixture = in_mid_ramp(fleet(1));
+    fixture.command(OperatorCommand::Ramp(RampCommand::Pause));
+    fixture.advance(1);
+    fixture.spot = [100, 300, 300, 10];
+    fixture.minutes(40);
+    fixture.command(OperatorCommand::Ramp(RampCommand::Resume));
+    fixture.minutes(5);
+    assert_eq!((fixture.shares(0), fixture.totals().moving), ([66, 34, 0, 0], cents(68)));
 }
 
 #[test]
-fn a_feed_that_falters_for_minutes_costs_minutes_and_not_all_regret() {
-    let mut desk = after(fleet(1), [300, 100, 300, 10], 70);
-    desk.spot[1] = 0;
-    desk.minutes(8);
-    desk.spot[1] = 100;
-    desk.minutes(60);
-    assert_eq!(desk.moves(), [in_mid_ramp(fleet(1)).moves()[0] + 4]);
+fn brief_feed_gap_delays_move_without_resetting_regret() {
+    let mut fixture = after(fleet(1), [300, 100, 300, 10], 70);
+    fixture.spot[1] = 0;
+    fixture.minutes(8);
+    fixture.spot[1] = 100;
+    fixture.minutes(60);
+    assert_eq!(fixture.moves(), [in_mid_ramp(fleet(1)).moves()[0] + 4]);
 }
 
 #[test]
-fn a_notice_drives_nobody_to_the_dead_nor_to_the_unknown() {
+fn eviction_notice_never_moves_traffic_to_down_or_unknown_regions() {
     for (dead, unseen) in [(vec![AWS, GCP], vec![]), (vec![AWS], vec![GCP])] {
-        let mut desk = after(fleet(1), CALM, 5);
-        (desk.dead, desk.unseen) = (dead, unseen);
-        (0..8).for_each(|_| desk.leap(1));
-        desk.evict(AZURE, 0..5);
-        desk.leap(1);
-        let serving = desk.plans.last().unwrap().splits[0].serving;
-        assert_eq!((desk.shares(0), serving), ([0, 100, 0, 0], Serving::Routed { shed: Bps::ZERO }));
+        let mut fixture = after(fleet(1), CALM, 5);
+        (fixture.dead, fixture.unseen) = (dead, unseen);
+        (0..8).for_each(|_| fixture.advance(1));
+        fixture.evict(AZURE, 0..5);
+        fixture.advance(1);
+        let serving = fixture.plans.last().unwrap().splits[0].serving;
+        assert_eq!((fixture.shares(0), serving), ([0, 100, 0, 0], Serving::Routed { shed: Bps::ZERO }));
     }
 }
 
 #[test]
-fn a_storm_of_notices_is_left_at_once_and_in_every_direction() {
+fn eviction_storm_spreads_traffic_immediately() {
     let mut fleet = fleet(1);
     fleet.regions[AWS.at()].capacity = rps(125);
-    let mut desk = after(fleet, CALM, 5);
+    let mut fixture = after(fleet, CALM, 5);
     for (notice, left) in [80, 60, 40].into_iter().enumerate() {
-        desk.evict(AWS, notice..notice + 1);
-        desk.leap(0);
-        assert_eq!(desk.shares(0), [left, (100 - left) / 2, (100 - left) / 2, 0]);
-        assert_eq!(desk.plans.last().unwrap().endpoints_out.len(), notice + 1);
-        desk.leap(30);
+        fixture.evict(AWS, notice..notice + 1);
+        fixture.advance(0);
+        assert_eq!(fixture.shares(0), [left, (100 - left) / 2, (100 - left) / 2, 0]);
+        assert_eq!(fixture.plans.last().unwrap().excluded_endpoints.len(), notice + 1);
+        fixture.advance(30);
     }
-    let last = &desk.steps.last().unwrap().made;
-    assert_eq!((last.kind, &last.cause), (MoveKind::Safety, &Reason::Evicted { endpoints: 3, of: 5 }));
-    desk.minutes(6);
-    assert_eq!(desk.plans.last().unwrap().endpoints_out, [], "the instances were not evicted after all");
+    let last = &fixture.steps.last().unwrap().made;
+    assert_eq!((last.kind, &last.cause), (MoveKind::Safety, &Reason::Evicted { endpoints: 3, total: 5 }));
+    fixture.minutes(6);
+    assert_eq!(fixture.plans.last().unwrap().excluded_endpoints, [], "the instances were not evicted after all");
 }
 
 #[test]
-fn machines_that_go_after_their_notice_take_no_survivor_along() {
+fn announced_evictions_do_not_fail_the_region() {
     for (noticed, stays) in [(3, 100), (0, 0)] {
-        let mut desk = after(fleet(1), CALM, 5);
-        desk.evict(AWS, 0..noticed);
-        desk.gone = 3;
-        (0..8).for_each(|_| desk.leap(1));
-        assert_eq!(desk.shares(0)[0], stays);
+        let mut fixture = after(fleet(1), CALM, 5);
+        fixture.evict(AWS, 0..noticed);
+        fixture.gone = 3;
+        (0..8).for_each(|_| fixture.advance(1));
+        assert_eq!(fixture.shares(0)[0], stays);
     }
 }
 
 #[test]
 fn a_pool_is_priced_on_demand_only_when_most_of_it_has_a_notice() {
     let paid = |noticed| {
-        let mut desk = after(fleet(1), CALM, 5);
-        desk.evict(AWS, 0..noticed);
-        desk.minutes(3);
-        desk.totals().paid
+        let mut fixture = after(fleet(1), CALM, 5);
+        fixture.evict(AWS, 0..noticed);
+        fixture.minutes(3);
+        fixture.totals().paid
     };
     assert!(paid(0) == paid(1) && paid(1) < paid(3));
 }
 
 #[test]
 fn notices_for_everything_leave_the_weights_where_they_are() {
-    let mut desk = after(fleet(1), CALM, 5);
-    [AWS, AZURE, GCP].into_iter().for_each(|region| desk.evict(region, 0..5));
-    desk.leap(1);
-    assert_eq!((desk.shares(0), desk.plans.last().unwrap().endpoints_out.len()), ([100, 0, 0, 0], 0));
+    let mut fixture = after(fleet(1), CALM, 5);
+    [AWS, AZURE, GCP].into_iter().for_each(|region| fixture.evict(region, 0..5));
+    fixture.advance(1);
+    assert_eq!((fixture.shares(0), fixture.plans.last().unwrap().excluded_endpoints.len()), ([100, 0, 0, 0], 0));
 }
 
 #[test]
-fn what_is_foreseen_is_what_then_happens() {
-    let mut desk = after(fleet(1), [100, 110, 150, 10], 60);
-    let triple = |place: &str| [Repriced { place: place.to_owned(), per_cent: 300 }];
-    let lost = desk.model().foresee(&["aws".to_owned()], &triple("azure/westeurope"), desk.now()).unwrap();
-    assert_eq!(lost.at_once.after.unwrap().splits[0].share(GCP), Bps::FULL);
+fn forecast_matches_actual_moves() {
+    let mut fixture = after(fleet(1), [100, 110, 150, 10], 60);
+    let triple = |place: &str| [PriceChange { place: place.to_owned(), per_cent: 300 }];
+    let lost = fixture.model().forecast(&["aws".to_owned()], &triple("azure/westeurope"), fixture.now()).unwrap();
+    assert_eq!(lost.immediate.after.unwrap().splits[0].share(GCP), Bps::FULL);
     assert_eq!((lost.moves, lost.hourly), (vec![], [100, 150, 150].map(cents)));
-    let dear = desk.model().foresee(&[], &triple("aws"), desk.now()).unwrap();
-    desk.spot[0] = 300;
-    desk.minutes(180);
-    assert_eq!(dear.end.splits, desk.plans.last().unwrap().splits);
+    let expensive = fixture.model().forecast(&[], &triple("aws"), fixture.now()).unwrap();
+    fixture.spot[0] = 300;
+    fixture.minutes(180);
+    assert_eq!(expensive.end.splits, fixture.plans.last().unwrap().splits);
     assert!(
-        (60 + dear.moves[0].after.0 / 60_000).abs_diff(desk.moves()[0]) <= 5,
+        (60 + expensive.moves[0].after.0 / 60_000).abs_diff(fixture.moves()[0]) <= 5,
         "{:?} {:?}",
-        dear.moves,
-        desk.moves()
+        expensive.moves,
+        fixture.moves()
     );
-    assert!(desk.model().foresee(&[], &triple("north"), desk.now()).unwrap_err().why.contains("no pool"));
+    assert!(fixture.model().forecast(&[], &triple("north"), fixture.now()).unwrap_err().why.contains("no pool"));
 }
 
 #[test]
 fn a_notice_ends_by_a_withdrawal_and_not_by_an_older_one() {
-    let mut desk = after(fleet(1), CALM, 5);
-    desk.evict(AWS, 0..1);
-    for (at, out) in [(START, 1), (desk.now().wall, 0)] {
-        let fact = Fact::Eviction { endpoint: desk.fleet.endpoints[0].name.to_string() };
-        let reading = Reading { fact, at, available_at: at, fresh_until: at + Millis(out) };
-        desk.tell(Input::Readings(vec![reading.arrive(at).unwrap()]));
-        desk.leap(1);
-        assert_eq!(desk.plans.last().unwrap().endpoints_out.len() as u64, out);
+    let mut fixture = after(fleet(1), CALM, 5);
+    fixture.evict(AWS, 0..1);
+    for (at, out) in [(START, 1), (fixture.now().wall, 0)] {
+        let fact = FeedFact::Eviction { endpoint: fixture.fleet.endpoints[0].name.to_string() };
+        let reading = FeedReading { fact, at, available_at: at, fresh_until: at + Millis(out) };
+        fixture.send(Input::Readings(vec![reading.arrive(at).unwrap()]));
+        fixture.advance(1);
+        assert_eq!(fixture.plans.last().unwrap().excluded_endpoints.len() as u64, out);
     }
 }
 
 #[test]
-fn a_ramp_to_one_site_that_loses_its_ruling_neither_returns_nor_turns() {
+fn single_site_ramp_without_its_decision_neither_reverses_nor_retargets() {
     for (then, ends) in [([100, 100, 300, 10], [0, 100, 0, 0]), ([300, 290, 10, 10], [66, 34, 0, 0])] {
         let mut fleet = fleet(1);
-        money(&mut fleet).workloads[0].one_site = true;
-        let mut desk = in_mid_ramp(fleet);
-        desk.spot = then;
-        desk.reload();
-        desk.minutes(10);
-        assert_eq!(desk.shares(0), ends, "{then:?}");
+        economics_mut(&mut fleet).workloads[0].single_site = true;
+        let mut fixture = in_mid_ramp(fleet);
+        fixture.spot = then;
+        fixture.reload();
+        fixture.minutes(10);
+        assert_eq!(fixture.shares(0), ends, "{then:?}");
     }
 }
 
 #[test]
-fn what_a_ramp_has_still_to_pay_is_not_granted_to_a_sibling() {
+fn budget_reserved_by_a_ramp_is_not_spent_on_another_class() {
     let mut fleet = fleet(1);
     fleet.classes.push(Class { name: name("other"), ..fleet.classes[0].clone() });
     fleet.services[0].classes.push(ClassIx(1));
-    money(&mut fleet).workloads.push(Workload::plain(ClassIx(1), rps(100)));
-    money(&mut fleet).budgets.push(Budget { service: ServiceIx(0), moves: Some(cents(300)), total: None });
+    economics_mut(&mut fleet).workloads.push(Workload::compute_only(ClassIx(1), rps(100)));
+    economics_mut(&mut fleet).budgets.push(Budget { service: ServiceIx(0), moves: Some(cents(300)), total: None });
     assert_eq!(after(fleet, SPIKE, 400).moves().len(), 1, "two moves of $2 do not fit into $3");
 }

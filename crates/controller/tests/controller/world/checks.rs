@@ -1,13 +1,13 @@
 //! Invariant checks. Each returns a description of the violation.
 
 use super::World;
-use super::shell::Shelf;
+use super::shell::SimulatedStore;
 use tidegate_domain::*;
 use tidegate_store::record::*;
 
 /// Checks that the published plan is the committed one.
-pub fn publish(shelf: &Shelf, generation: u64, plan: &Plan) -> Result<(), String> {
-    let committed = shelf.committed().ok_or("published, and nothing is committed")?;
+pub fn publish(store: &SimulatedStore, generation: u64, plan: &Plan) -> Result<(), String> {
+    let committed = store.committed().ok_or("published, and nothing is committed")?;
     if committed.generation != generation {
         return Err(format!("published generation {generation}, committed is {}", committed.generation));
     }
@@ -28,8 +28,8 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
         let places = split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied());
         for region in places {
             if !fleet.permits(split.class, region) || !fleet.permits_group(split.class, split.group) {
-                let (class, place) = (fleet.class_name(split.class), &fleet.regions[region.at()].name);
-                return Err(format!("I6: {class} at {place} for {}", fleet.groups[split.group.at()].name));
+                let (class, location) = (fleet.class_name(split.class), &fleet.regions[region.at()].name);
+                return Err(format!("I6: {class} at {location} for {}", fleet.groups[split.group.at()].name));
             }
         }
     }
@@ -37,10 +37,10 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
 }
 
 /// Checks that the journal is one chain up to the stored end, and returns its entries.
-pub fn journal(shelf: &Shelf) -> Result<Vec<Entry>, String> {
-    let entries = shelf.entries();
-    let end = verify_chain_from(Link::default(), &entries).map_err(|e| e.to_string())?;
-    if end == shelf.end().0 {
+pub fn journal(store: &SimulatedStore) -> Result<Vec<Entry>, String> {
+    let entries = store.entries();
+    let end = verify_chain_from(ChainLink::default(), &entries).map_err(|e| e.to_string())?;
+    if end == store.end().0 {
         Ok(entries)
     } else {
         Err(format!("the chain ends at {}, the head says otherwise", end.sequence))
@@ -48,11 +48,11 @@ pub fn journal(shelf: &Shelf) -> Result<Vec<Entry>, String> {
 }
 
 /// I12: every decision replays to the same bytes, decisions are consecutive, and each names the events since the last.
-pub fn replays(shelf: &Shelf, run: impl Fn(&CycleInput) -> CycleOutput) -> Result<usize, String> {
+pub fn replays(store: &SimulatedStore, run: impl Fn(&CycleInput) -> CycleOutput) -> Result<usize, String> {
     let (mut count, mut last) = (0, (0, 0));
-    for entry in journal(shelf)? {
+    for entry in journal(store)? {
         let EntryBody::Decision(decision) = entry.body else { continue };
-        let outcome = replay(&decision, |hash| shelf.store.get_blob(hash).unwrap(), tidegate_planner::VERSION, &run)
+        let outcome = replay(&decision, |hash| store.store.get_blob(hash).unwrap(), tidegate_planner::VERSION, &run)
             .map_err(|e| e.to_string())?;
         if !outcome.same {
             return Err(format!("I12: decision {} replays to other bytes", decision.id));
@@ -70,18 +70,18 @@ pub fn replays(shelf: &Shelf, run: impl Fn(&CycleInput) -> CycleOutput) -> Resul
 
 /// Runs all checks. All writes must have been answered.
 pub fn whole(world: &World) -> Result<usize, String> {
-    let count = replays(&world.shelf, tidegate_planner::cycle)?;
-    if let (Some(last), Some(committed)) = (world.published.last(), world.shelf.committed())
+    let count = replays(&world.sim_store, tidegate_planner::cycle)?;
+    if let (Some(last), Some(committed)) = (world.published.last(), world.sim_store.committed())
         && last.generation > committed.generation
     {
         return Err(format!("published {} is ahead of the committed {}", last.generation, committed.generation));
     }
     let mut ids: Vec<u64> = Vec::new();
-    for entry in world.shelf.entries() {
-        if let EntryBody::Event(Event { kind: EventKind::DrainRequested { id, place, .. }, .. }) = entry.body {
+    for entry in world.sim_store.entries() {
+        if let EntryBody::Event(Event { kind: EventKind::DrainRequested { id, location, .. }, .. }) = entry.body {
             ids.push(id);
-            let standing = world.shelf.intents().unwrap_or_default();
-            if standing.drains.iter().any(|d| d.id == id && d.place != place) {
+            let active = world.sim_store.intents().unwrap_or_default();
+            if active.drains.iter().any(|d| d.id == id && d.location != location) {
                 return Err(format!("drain #{id} names two places"));
             }
         }

@@ -5,7 +5,7 @@
 pub mod checks;
 pub mod shell;
 
-use shell::{Fault, Shelf};
+use shell::{SimulatedStore, StoreFault};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_controller::policy::Bundle;
@@ -59,7 +59,7 @@ pub struct Published {
 #[derive(Debug)]
 pub struct World {
     pub candidate: Candidate,
-    pub shelf: Shelf,
+    pub sim_store: SimulatedStore,
     pub controller: Controller,
     /// Milliseconds since the start.
     pub clock: u64,
@@ -80,27 +80,27 @@ pub struct World {
     /// Two edges of each group send what the plan says and report every second.
     pub edges: bool,
     /// Request error rate per mille by region, whatever the probers see.
-    pub erring: BTreeMap<RegionIx, u64>,
+    pub error_rates: BTreeMap<RegionIx, u64>,
     /// Response latency in milliseconds by region. The default is 20.
-    pub answers_in: BTreeMap<RegionIx, u64>,
+    pub latency_ms: BTreeMap<RegionIx, u64>,
     /// Makes a restarted server ignore stored intents, to test the checks.
     pub forgetful: bool,
     /// Stops the probers and the server while the clock keeps running.
     pub stalled: bool,
     probers: Vec<Prober>,
     /// Inputs in flight, by arrival time.
-    mail: BTreeMap<(u64, u64), Input>,
+    inbox: BTreeMap<(u64, u64), Input>,
     mails: u64,
     tickets: u64,
-    pub answers: BTreeMap<u64, Result<Answer, Denial>>,
+    pub answers: BTreeMap<u64, Result<CommandReply, Denial>>,
     pub published: Vec<Published>,
-    pub told: Vec<(u64, Told)>,
+    pub notifications: Vec<(u64, EventNotification)>,
     pub targets: usize,
     /// Canary plans with their times. `None` ends a canary.
-    pub trials: Vec<(u64, Option<Trial>)>,
+    pub canaries: Vec<(u64, Option<CanaryPlan>)>,
     pub acked: Vec<(u64, Millis)>,
     /// Detection latencies.
-    pub detected: Vec<Detected>,
+    pub detected: Vec<DetectionLatency>,
     pub stopped: bool,
     /// A write that the store has not answered.
     hung: Option<Effect>,
@@ -110,7 +110,7 @@ impl World {
     pub fn new(candidate: Candidate) -> Self {
         let mut world = Self {
             probers: vec![],
-            shelf: Shelf::memory(),
+            sim_store: SimulatedStore::memory(),
             controller: Controller::new(),
             clock: 0,
             base: 1_000_000_000_000,
@@ -121,18 +121,18 @@ impl World {
             silent: BTreeSet::new(),
             blind: BTreeMap::new(),
             edges: false,
-            erring: BTreeMap::new(),
-            answers_in: BTreeMap::new(),
+            error_rates: BTreeMap::new(),
+            latency_ms: BTreeMap::new(),
             stalled: false,
             forgetful: false,
-            mail: BTreeMap::new(),
+            inbox: BTreeMap::new(),
             mails: 0,
             tickets: 0,
             answers: BTreeMap::new(),
             published: Vec::new(),
-            told: Vec::new(),
+            notifications: Vec::new(),
             targets: 0,
-            trials: Vec::new(),
+            canaries: Vec::new(),
             acked: Vec::new(),
             detected: Vec::new(),
             hung: None,
@@ -175,7 +175,7 @@ impl World {
     /// Starts a server from the stored state.
     pub fn start(&mut self) {
         self.controller = Controller::new();
-        let mut loaded = self.shelf.load(self.candidate.clone());
+        let mut loaded = self.sim_store.load(self.candidate.clone());
         if self.forgetful {
             loaded.intents = None;
         }
@@ -184,11 +184,11 @@ impl World {
 
     /// Kills the server, losing its memory and pending inputs, and starts another.
     pub fn restart(&mut self) {
-        self.mail.retain(|_, input| matches!(input, Input::Report(_)));
+        self.inbox.retain(|_, input| matches!(input, Input::Report(_)));
         self.base = self.base / 2 + 77_000_000_000;
         self.stopped = false;
         // A new process serves no canary.
-        self.trials.clear();
+        self.canaries.clear();
         self.start();
     }
 
@@ -207,36 +207,36 @@ impl World {
 
     fn send(&mut self, after: u64, input: Input) {
         self.mails += 1;
-        self.mail.insert((self.clock + after, self.mails), input);
+        self.inbox.insert((self.clock + after, self.mails), input);
     }
 
     fn run_effect(&mut self, effect: Effect) {
         match effect {
-            hung @ Effect::Persist { .. } if self.shelf.fault == Fault::Hung => self.hung = Some(hung),
+            hung @ Effect::Persist { .. } if self.sim_store.fault == StoreFault::Hung => self.hung = Some(hung),
             Effect::Persist { number, end_revision, puts, blobs, safety, .. } => {
-                let answer = self.shelf.write(end_revision, puts, &blobs, safety);
+                let answer = self.sim_store.write(end_revision, puts, &blobs, safety);
                 self.send(STEP_MS, Input::Stored { number, answer });
             }
             Effect::ReadHead { number } => {
-                let head = self.shelf.head();
+                let head = self.sim_store.head();
                 self.send(STEP_MS, Input::Head { number, head });
             }
             Effect::Publish { fleet, plan, generation, decision } => {
-                checks::publish(&self.shelf, generation, &plan).unwrap();
+                checks::publish(&self.sim_store, generation, &plan).unwrap();
                 checks::rises(self.published.last().map(|p| p.generation), generation).unwrap();
                 checks::permitted(&fleet, &plan).unwrap();
                 self.published.push(Published { at: self.clock, generation, decision, fleet, plan });
             }
-            Effect::Try(trial) => self.trials.push((self.clock, trial)),
+            Effect::Canary(canary) => self.canaries.push((self.clock, canary)),
             Effect::Targets(_) => self.targets += 1,
-            Effect::Tell(told) => self.told.push((self.clock, told)),
-            Effect::Answer { ticket, answer } => {
+            Effect::Notify(notification) => self.notifications.push((self.clock, notification)),
+            Effect::Reply { ticket, answer } => {
                 assert!(self.answers.insert(ticket.0, answer).is_none(), "each command gets one reply");
             }
             Effect::Detected(detected) => self.detected.push(detected),
             Effect::Acked { decision, after } => self.acked.push((decision, after)),
             Effect::Stop { .. } => self.stopped = true,
-            Effect::Lead { .. } | Effect::Beat { .. } | Effect::Follow => panic!("this server is standalone"),
+            Effect::Campaign { .. } | Effect::Heartbeat { .. } | Effect::Follow => panic!("this server is standalone"),
         }
     }
 
@@ -249,9 +249,9 @@ impl World {
                 continue;
             }
             self.probe();
-            self.drive();
-            let later = self.mail.split_off(&(self.clock + 1, 0));
-            let mut batch: Vec<Input> = std::mem::replace(&mut self.mail, later).into_values().collect();
+            self.report_load();
+            let later = self.inbox.split_off(&(self.clock + 1, 0));
+            let mut batch: Vec<Input> = std::mem::replace(&mut self.inbox, later).into_values().collect();
             if batch.is_empty() && self.controller.next_deadline().is_some_and(|d| d <= self.now().mono) {
                 batch.push(Input::Tick);
             }
@@ -314,7 +314,7 @@ impl World {
     }
 
     /// Every edge reports what it sent in the last second.
-    fn drive(&mut self) {
+    fn report_load(&mut self) {
         let Some(plan) = self.published.last().map(|p| Arc::clone(&p.plan)) else { return };
         if !self.edges || !self.clock.is_multiple_of(1_000) {
             return;
@@ -326,35 +326,35 @@ impl World {
                 class: fleet.class_name(s.class),
                 interval: Millis(1_000),
                 dropped: 0,
-                places: s.weights.iter().map(|w| self.place_load(&fleet, s, *w)).collect(),
+                regions: s.weights.iter().map(|w| self.place_load(&fleet, s, *w)).collect(),
             };
             let classes: Vec<ClassLoad> = plan.splits.iter().filter(of).map(load).collect();
             let name = group.name.to_string();
             for edge in [format!("{name}-1"), format!("{name}-2")] {
                 let (group, classes, endpoints) = (name.clone(), classes.clone(), EndpointLoads::default());
-                let load = LoadIn::Reported { edge, group, stream: 1, classes, endpoints };
+                let load = LoadEvent::Reported { edge, group, stream: 1, classes, endpoints };
                 self.send(GOSSIP_MS, Input::Load(load));
             }
         }
     }
 
-    fn place_load(&self, fleet: &Fleet, s: &ClassSplit, w: Weight) -> PlaceLoad {
+    fn place_load(&self, fleet: &Fleet, s: &ClassSplit, w: Weight) -> RegionLoad {
         let issued = fleet.demand(s.class, s.group).0 * u64::from(w.share.get()) / 10_000 / 1_000 / 2;
-        let errors = issued * self.erring.get(&w.region).copied().unwrap_or(0) / 1_000;
+        let errors = issued * self.error_rates.get(&w.region).copied().unwrap_or(0) / 1_000;
         let (region, timed) = (fleet.regions[w.region.at()].name.to_string(), issued - errors);
-        let took = Millis(timed * self.answers_in.get(&w.region).copied().unwrap_or(20));
-        PlaceLoad { region, issued, errors, open: 0, timed, took }
+        let took = Millis(timed * self.latency_ms.get(&w.region).copied().unwrap_or(20));
+        RegionLoad { region, issued, errors, open: 0, timed, took }
     }
 
     /// Returns the current report of prober `v`.
-    pub fn report(&self, v: usize) -> ReportIn {
+    pub fn report(&self, v: usize) -> IncomingReport {
         let p = &self.probers[v];
-        ReportIn {
+        IncomingReport {
             vantage: self.candidate.fleet.vantages[v].name.to_string(),
             incarnation: 1,
             sequence: p.sequence,
             revision: self.candidate.fleet.revision.short(),
-            own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             targets: p.seen.clone(),
             rtt: vec![RttClass(4); p.seen.len()],
             causes: Vec::new(),
@@ -385,21 +385,21 @@ impl World {
 
     /// Sends a command and waits for the reply.
     #[track_caller]
-    pub fn ask(&mut self, ask: Ask) -> Result<Answer, Denial> {
-        let ticket = self.ask_only(ask);
+    pub fn command(&mut self, ask: OperatorCommand) -> Result<CommandReply, Denial> {
+        let ticket = self.send_command(ask);
         self.until(2_000, "answered", |w| w.answers.contains_key(&ticket));
         self.answers[&ticket].clone()
     }
     /// Sends a command without waiting, and returns its ticket.
-    pub fn ask_only(&mut self, ask: Ask) -> u64 {
+    pub fn send_command(&mut self, ask: OperatorCommand) -> u64 {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        self.feed(vec![Input::Ask { ticket, by: "ann".to_owned(), reason: "test".to_owned(), ask }]);
+        self.feed(vec![Input::Command { ticket, by: "ann".to_owned(), reason: "test".to_owned(), command: ask }]);
         self.tickets
     }
     /// Submits a configuration as `config reload` does.
-    pub fn reload(&mut self, candidate: &Candidate) -> Result<Answer, Denial> {
-        let answer = self.ask(reload(candidate, self.model().fleet.revision));
+    pub fn reload(&mut self, candidate: &Candidate) -> Result<CommandReply, Denial> {
+        let answer = self.command(reload(candidate, self.model().fleet.revision));
         if answer.is_ok() {
             self.candidate = candidate.clone();
             self.forget_probes_but_count();
@@ -441,39 +441,48 @@ impl World {
         let of = |w: &&Weight| fleet.provider_of(w.region) == cloud;
         self.plan().splits.iter().flat_map(|s| &s.weights).filter(of).map(|w| u32::from(w.share.get())).sum()
     }
-    pub fn told_of(&self, kind: &str) -> Vec<&Told> {
-        self.told.iter().map(|t| &t.1).filter(|t| t.kind == kind).collect()
+    pub fn notifications_of(&self, kind: &str) -> Vec<&EventNotification> {
+        self.notifications.iter().map(|t| &t.1).filter(|t| t.kind == kind).collect()
     }
     /// Unblocks the disk, completing the hung write.
     pub fn unhang(&mut self) {
-        self.shelf.fault = Fault::None;
+        self.sim_store.fault = StoreFault::None;
         if let Some(effect) = self.hung.take() {
             self.run_effect(effect);
         }
     }
-    pub fn fault(&mut self, fault: Fault) {
-        self.shelf.fault = fault;
+    pub fn fault(&mut self, fault: StoreFault) {
+        self.sim_store.fault = fault;
     }
 }
 
 /// Builds a drain command.
-pub fn drain(place: &str) -> Ask {
+pub fn drain(place: &str) -> OperatorCommand {
     drain_for(place, None)
 }
 /// Builds a drain command with an optional expiry.
-pub fn drain_for(place: &str, lasting: Option<Millis>) -> Ask {
-    Ask::Drain { place: place.to_owned(), service: None, lasting, grace: Millis(0), dry_run: false }
+pub fn drain_for(place: &str, duration: Option<Millis>) -> OperatorCommand {
+    OperatorCommand::Drain { location: place.to_owned(), service: None, duration, grace: Millis(0), dry_run: false }
 }
 /// Builds a reload that was compared with revision `from` and removes nothing.
-pub fn reload(candidate: &Candidate, from: Revision) -> Ask {
-    reload_first(candidate, from, First::All)
+pub fn reload(candidate: &Candidate, from: Revision) -> OperatorCommand {
+    reload_first(candidate, from, RolloutMode::All)
 }
 /// Like `reload`, with a rollout mode.
-pub fn reload_first(candidate: &Candidate, from: Revision, first: First) -> Ask {
+pub fn reload_first(candidate: &Candidate, from: Revision, first: RolloutMode) -> OperatorCommand {
     let (candidate, removals, changes) = (Box::new(candidate.clone()), Vec::new(), vec!["it is new".to_owned()]);
-    Ask::Reload { candidate, from, removals, yes_remove: false, accept_gap: false, changes, first, dry_run: false }
+    OperatorCommand::Reload {
+        candidate,
+        from,
+        removals,
+        yes_remove: false,
+        accept_gap: false,
+        changes,
+        first,
+        dry_run: false,
+    }
 }
 /// Builds a restore command.
-pub fn restore(place: &str) -> Ask {
-    Ask::Restore { place: place.to_owned(), service: None, dry_run: false }
+pub fn restore(place: &str) -> OperatorCommand {
+    OperatorCommand::Restore { location: place.to_owned(), service: None, dry_run: false }
 }

@@ -2,14 +2,14 @@
 
 use std::fmt;
 use std::sync::Arc;
-use tidegate_controller::{Candidate, Head, Loaded, Stored, keys};
-use tidegate_store::conformance::Hand;
+use tidegate_controller::{Candidate, HeadRead, LoadedState, WriteResult, keys};
+use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::*;
 use tidegate_store::{Condition, Memory, Op, Store, Txn};
 
 /// An injected store fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum StoreFault {
     /// Writes succeed.
     None,
     /// The disk is full; the reserve takes safety moves.
@@ -17,7 +17,7 @@ pub enum Fault {
     /// The reserve is used up too.
     FullForAll,
     /// Writes time out. `kept` says whether they are persisted anyway, and `head` whether the head can be read.
-    Away { kept: bool, head: bool },
+    Timeout { kept: bool, head: bool },
     /// Hangs: there is no answer until [`super::World::unhang`].
     Hung,
     /// Reports success but writes nothing, to test the checks.
@@ -28,27 +28,27 @@ pub enum Fault {
 
 /// The simulated store.
 #[derive(Clone)]
-pub struct Shelf {
+pub struct SimulatedStore {
     pub store: Arc<dyn Store>,
-    pub fault: Fault,
+    pub fault: StoreFault,
     /// Writes attempted, and writes persisted.
     pub writes: usize,
     pub kept: usize,
     /// Kills the server at this write number. The flag says whether that write is persisted. No later one is.
     pub cut: Option<(usize, bool)>,
 }
-impl fmt::Debug for Shelf {
+impl fmt::Debug for SimulatedStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shelf").field("fault", &self.fault).finish_non_exhaustive()
     }
 }
 
-impl Shelf {
+impl SimulatedStore {
     pub fn memory() -> Self {
-        Self::on(Arc::new(Memory::new(Hand::default().clock(), 64)))
+        Self::on(Arc::new(Memory::new(ManualClock::default().clock(), 64)))
     }
     pub fn on(store: Arc<dyn Store>) -> Self {
-        Self { store, fault: Fault::None, writes: 0, kept: 0, cut: None }
+        Self { store, fault: StoreFault::None, writes: 0, kept: 0, cut: None }
     }
 
     pub fn write(
@@ -57,7 +57,7 @@ impl Shelf {
         puts: Vec<(String, Vec<u8>)>,
         blobs: &[(BlobHash, Vec<u8>)],
         safety: bool,
-    ) -> Stored {
+    ) -> WriteResult {
         self.writes += 1;
         if let Some((at, kept)) = self.cut
             && self.writes >= at
@@ -65,28 +65,28 @@ impl Shelf {
             if self.writes == at && kept {
                 self.keep(end_revision, puts, blobs);
             }
-            return Stored::Unavailable { words: "killed".to_owned() };
+            return WriteResult::Unavailable { message: "killed".to_owned() };
         }
-        let words = || "no space left on device".to_owned();
+        let message = || "no space left on device".to_owned();
         match self.fault {
-            Fault::Liar => Stored::Done { revision: end_revision + 1 },
-            Fault::Full if !safety => Stored::Full { words: words() },
-            Fault::FullForAll => Stored::Full { words: words() },
-            Fault::None | Fault::Full | Fault::Hung => self.keep(end_revision, puts, blobs),
-            Fault::Torn => {
+            StoreFault::Liar => WriteResult::Done { revision: end_revision + 1 },
+            StoreFault::Full if !safety => WriteResult::Full { message: message() },
+            StoreFault::FullForAll => WriteResult::Full { message: message() },
+            StoreFault::None | StoreFault::Full | StoreFault::Hung => self.keep(end_revision, puts, blobs),
+            StoreFault::Torn => {
                 let rest = puts.into_iter().filter(|(key, _)| key != keys::PLAN);
                 self.keep(end_revision, rest.collect(), blobs)
             }
-            Fault::Away { kept, .. } => {
+            StoreFault::Timeout { kept, .. } => {
                 if kept {
                     self.keep(end_revision, puts, blobs);
                 }
-                Stored::Unavailable { words: "time-out".to_owned() }
+                WriteResult::Unavailable { message: "time-out".to_owned() }
             }
         }
     }
 
-    fn keep(&mut self, end_revision: u64, puts: Vec<(String, Vec<u8>)>, blobs: &[(BlobHash, Vec<u8>)]) -> Stored {
+    fn keep(&mut self, end_revision: u64, puts: Vec<(String, Vec<u8>)>, blobs: &[(BlobHash, Vec<u8>)]) -> WriteResult {
         for (hash, bytes) in blobs {
             assert_eq!(self.store.put_blob(bytes, tidegate_store::Urgency::Ordinary).unwrap(), *hash);
         }
@@ -94,23 +94,23 @@ impl Shelf {
         let ops = puts.into_iter().map(|(key, value)| Op::put(key, value)).collect();
         let outcome = self.store.txn(Txn::of(ops).when(keys::END, condition)).unwrap();
         self.kept += usize::from(outcome.succeeded);
-        if outcome.succeeded { Stored::Done { revision: outcome.revision } } else { Stored::Lost }
+        if outcome.succeeded { WriteResult::Done { revision: outcome.revision } } else { WriteResult::Conflict }
     }
 
-    pub fn head(&self) -> Head {
+    pub fn head(&self) -> HeadRead {
         match self.fault {
-            Fault::Away { head: false, .. } => Head::Unreadable,
-            _ => Head::Is { end: self.end().0, revision: self.end().1 },
+            StoreFault::Timeout { head: false, .. } => HeadRead::Unreadable,
+            _ => HeadRead::Found { end: self.end().0, revision: self.end().1 },
         }
     }
 
-    pub fn end(&self) -> (Link, u64) {
+    pub fn end(&self) -> (ChainLink, u64) {
         let row = self.store.get(keys::END).unwrap();
-        row.map_or((Link::default(), 0), |row| (keys::decode_end(&row.value).unwrap(), row.modified))
+        row.map_or((ChainLink::default(), 0), |row| (keys::decode_end(&row.value).unwrap(), row.modified))
     }
     /// Simulates a write by another server.
-    pub fn usurp(&self) {
-        let other = Link { sequence: 1 << 40, hash: [9; 32] };
+    pub fn foreign_write(&self) {
+        let other = ChainLink { sequence: 1 << 40, hash: [9; 32] };
         self.store.txn(Txn::of(vec![Op::put(keys::END, keys::encode_end(&other))])).unwrap();
     }
 
@@ -134,16 +134,16 @@ impl Shelf {
         self.store.range(keys::JOURNAL).unwrap().1.iter().map(|(_, row)| decode_entry(&row.value).unwrap()).collect()
     }
 
-    pub fn load(&self, candidate: Candidate) -> Loaded {
+    pub fn load(&self, candidate: Candidate) -> LoadedState {
         let (end, end_revision) = self.end();
         let committed = self.committed();
         let number =
             |key: &str| self.store.get(key).unwrap().map_or(0, |row| u64::from_be_bytes(row.value.try_into().unwrap()));
-        Loaded {
+        LoadedState {
             end_revision,
             end,
             term: number(keys::TERM),
-            fleet_then: committed.as_ref().map(|c| decode_fleet(&self.body(c.fleet_blob)).unwrap()),
+            committed_fleet: committed.as_ref().map(|c| decode_fleet(&self.body(c.fleet_blob)).unwrap()),
             decision_sequence: committed.as_ref().map_or(0, |c| number(&keys::decision(c.decision))),
             decision: committed.as_ref().and_then(|c| {
                 self.entries().into_iter().find_map(|e| match e.body {
@@ -154,7 +154,7 @@ impl Shelf {
             committed,
             intents: self.intents(),
             rollout: self.rollout(),
-            trial: None,
+            canary: None,
             documents: self.root(keys::DOCUMENTS),
             candidate,
             version: "test".to_owned(),

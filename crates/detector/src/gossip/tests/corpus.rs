@@ -6,7 +6,7 @@ use crate::gossip::fuzzing;
 mod replay;
 
 #[test]
-fn the_corpus_is_taken_or_refused_as_its_names_say() {
+fn corpus_entries_are_accepted_or_rejected_as_named() {
     replay::replay("gossip_datagram", fuzzing::datagram);
     replay::replay("gossip_report", fuzzing::report);
     replay::replay("gossip_codec", fuzzing::codec);

@@ -7,7 +7,7 @@ use tidegate_domain::Mono;
 /// Kills one of 32 members at 5 % loss. Returns when the first and last peer noticed, in ms.
 fn kill_one(seed: u64) -> (u64, u64) {
     let mut world = World::new(32, 5, seed);
-    world.run_until_whole(20_000);
+    world.run_until_converged(20_000);
     world.run(3_000 + seed * 37 % 500);
     let victim = 2 + seed as usize % 30;
     world.outputs.clear();
@@ -46,12 +46,12 @@ fn a_quarter_of_the_fleet_that_dies_at_once_is_seen_by_all_others() {
     let mut slowest = 0;
     for seed in 0..3 {
         let mut world = World::new(32, 5, 200 + seed);
-        world.run_until_whole(20_000);
+        world.run_until_converged(20_000);
         world.outputs.clear();
         (8..16).for_each(|i| world.nodes[i] = None);
         let killed = world.now;
         // Many probes go unanswered, so local health is poor for a while, but it must recover.
-        while !world.whole() {
+        while !world.is_converged() {
             world.run(20);
             assert!(world.now.since(killed).0 < 10_000, "seed {seed}");
         }
@@ -63,10 +63,10 @@ fn a_quarter_of_the_fleet_that_dies_at_once_is_seen_by_all_others() {
 }
 
 #[test]
-fn no_live_member_is_ever_called_down_and_none_rejoins_for_nothing() {
+fn packet_loss_causes_no_false_downs_or_rejoins() {
     // 32 members for 45 minutes: 24 node-hours at 5 % loss.
     let mut world = World::new(32, 5, 7);
-    world.run_until_whole(20_000);
+    world.run_until_converged(20_000);
     world.run(45 * 60_000);
     assert_eq!(world.downs(), Vec::new());
     let counted =
@@ -80,42 +80,42 @@ fn no_live_member_is_ever_called_down_and_none_rejoins_for_nothing() {
     eprintln!("{refuted} refuted suspicions, {sealed} B/s per node with UDP and IP headers, {before} before sealing");
     assert!(sealed <= 650, "{sealed} B/s per node");
     assert!(before <= 350, "{before} B/s per node before sealing");
-    assert!(world.whole());
+    assert!(world.is_converged());
 }
 
 #[test]
 fn a_member_that_comes_back_or_loses_all_others_heals() {
     let mut world = World::new(5, 5, 3);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     // All but the last die; it is alone, and foca has stopped every timer.
     (0..4).for_each(|i| world.nodes[i] = None);
     world.run(15_000);
     assert_eq!(world.nodes[4].as_ref().unwrap().members(), Vec::new());
     (0..4).for_each(|i| world.restart(i));
-    let healed = world.run_until_whole(15_000);
+    let healed = world.run_until_converged(15_000);
     eprintln!("from zero members to converged in {healed} ms");
     // A member that restarts before its failure is detected.
     world.restart(2);
-    world.run_until_whole(15_000);
+    world.run_until_converged(15_000);
     world.run(10_000);
-    assert!(world.whole());
+    assert!(world.is_converged());
 }
 
 #[test]
-fn members_that_start_again_and_again_leave_no_names_behind() {
+fn repeated_restarts_do_not_leak_identities() {
     let mut world = World::new(4, 0, 33);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     for _ in 0..12 {
         world.restart(3);
-        world.run_until_whole(20_000);
+        world.run_until_converged(20_000);
         world.run(2_000);
     }
-    let known = world.nodes[0].as_mut().unwrap().post_mut().names_known();
+    let known = world.nodes[0].as_mut().unwrap().transport_mut().names_known();
     assert!((3..=5).contains(&known), "{known} names of 3 members");
 }
 
 #[test]
-fn seeds_that_come_later_are_met_at_once() {
+fn new_seeds_are_contacted_immediately() {
     let mut world = World::new(3, 0, 19);
     // Their first announcements are lost.
     world.cut = Box::new(|_, _| true);
@@ -129,10 +129,10 @@ fn seeds_that_come_later_are_met_at_once() {
 }
 
 #[test]
-fn who_starts_with_a_wrong_clock_is_met_as_soon_as_it_is_set() {
+fn member_with_wrong_clock_joins_once_it_is_corrected() {
     let mut world = World::new(5, 0, 7);
     (world.nodes[1], world.nodes[4]) = (None, None);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     // One clock is reset to 1970, and one is decades ahead.
     for (i, wall_ms) in [(1, 1_000), (4, 2 * START_MS)] {
         world.restart(i);
@@ -142,50 +142,50 @@ fn who_starts_with_a_wrong_clock_is_met_as_soon_as_it_is_set() {
     assert!(world.live().all(|(i, node)| node.members().len() == if [1, 4].contains(&i) { 0 } else { 2 }));
     let right = START_MS + world.now.0 / 1_000_000;
     [1, 4].into_iter().for_each(|i| world.event(i, Event::Clock(right)));
-    world.run_until_whole(6_000);
+    world.run_until_converged(6_000);
 }
 
 #[test]
 fn a_partition_heals_quickly() {
     let mut world = World::new(12, 1, 11);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     // Both seeds are on the same side.
     world.cut = Box::new(|from, to| (from < 4) != (to < 4));
     world.run(20_000);
-    assert!(!world.whole());
+    assert!(!world.is_converged());
     world.cut = Box::new(|_, _| false);
-    let healed = world.run_until_whole(15_000);
+    let healed = world.run_until_converged(15_000);
     eprintln!("4|8 partition of 20 s healed in {healed} ms");
 }
 
 #[test]
 fn a_leaving_member_is_gone_at_once() {
     let mut world = World::new(8, 5, 5);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     world.event(3, Event::Leave);
     assert_eq!(world.nodes[3].as_ref().unwrap().next_deadline(), None);
     world.nodes[3] = None;
     world.run(1_500);
-    assert!(world.whole(), "a graceful leave must not wait for failure detection");
+    assert!(world.is_converged(), "a graceful leave must not wait for failure detection");
 }
 
 #[test]
-fn a_stalled_member_accuses_nobody() {
+fn stalled_member_declares_nobody_down() {
     let mut world = World::new(8, 0, 9);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     world.outputs.clear();
     // Node 5 stalls for 1.5 s, then gets its overdue timers and queued datagrams at once.
     world.pause(5, 1_500);
     world.run(6_000);
     assert_eq!(world.nodes[5].as_ref().unwrap().counters().stalls, 1);
     assert_eq!(world.downs(), Vec::new());
-    assert!(world.whole());
+    assert!(world.is_converged());
 }
 
 #[test]
-fn a_member_with_nothing_to_say_wakes_seldom_and_says_news_at_its_pace() {
+fn idle_member_wakes_rarely_and_still_gossips_promptly() {
     let mut world = World::new(8, 0, 21);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     world.run(20_000);
     world.ticks = 0;
     world.run(100_000);
@@ -195,7 +195,7 @@ fn a_member_with_nothing_to_say_wakes_seldom_and_says_news_at_its_pace() {
     world.event(3, Event::Leave);
     world.nodes[3] = None;
     world.run(400);
-    assert!(world.whole(), "the update must spread within four gossip rounds");
+    assert!(world.is_converged(), "the update must spread within four gossip rounds");
 }
 
 #[test]

@@ -3,11 +3,11 @@
 
 use super::world::{KEY, START_MS, name};
 use crate::gossip::identity::{BROADCAST, Id, Role, WireCodec, parts_of, tag_of};
-use crate::gossip::join::{Invitations, Joining, NONCE_BYTES, TOKEN_BYTES};
-use crate::gossip::report::{Unread, decode, encode_digest, encode_full};
+use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
+use crate::gossip::report::{DecodeReportError, decode, encode_digest, encode_full};
 use crate::gossip::seal::Sealer;
-use crate::gossip::spread::{Heard, ReportSpread};
-use crate::gossip::wire::{Content, Named, Rest, Update, read, write};
+use crate::gossip::spread::{ReportCache, ReportEvent};
+use crate::gossip::wire::{Content, ContentBody, MemberRef, Update, read, write};
 use crate::gossip::{DropReason, Keyring, OwnReport};
 use foca::{BroadcastHandler, Codec, Header, Member, Message, State};
 use prost::Message as _;
@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
-use tidegate_domain::{Cause, Millis, Mono, Name, RttClass, TargetState, VantageSelf};
+use tidegate_domain::{Millis, Mono, Name, ProbeFailure, RttClass, TargetState, VantageHealth};
 use tidegate_proto::v1::{JoinReply, JoinRequest};
 
 type Lines = Vec<(String, Vec<u8>)>;
@@ -35,13 +35,13 @@ fn golden(file: &str, made: &Lines) -> Lines {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
-    let kept = std::fs::read_to_string(&path).unwrap();
-    for (made, kept) in text.lines().zip(kept.lines()) {
-        assert_eq!(made, kept, "{file}");
+    let stored = std::fs::read_to_string(&path).unwrap();
+    for (made, stored) in text.lines().zip(stored.lines()) {
+        assert_eq!(made, stored, "{file}");
     }
-    assert_eq!(text.lines().count(), kept.lines().count(), "{file}");
+    assert_eq!(text.lines().count(), stored.lines().count(), "{file}");
     let split = |line: &str| line.split_once(' ').map(|(name, hex)| (name.to_owned(), unhex(hex)));
-    kept.lines().filter_map(split).collect()
+    stored.lines().filter_map(split).collect()
 }
 
 fn id(name: &str, addr: &str, generation: u64, role: Role) -> Id {
@@ -87,7 +87,7 @@ fn members() -> Vec<(String, Member<Id>)> {
 /// Every message as datagram content, alternating full identities and hashes, with and without incarnation and body.
 fn contents() -> Vec<(String, Content<'static>)> {
     let of = |(at, (name, header)): (usize, (String, Header<Id>))| {
-        let named = |id: &Id| if at % 2 == 0 { Named::Whole(id.clone()) } else { Named::Hash(id.hash()) };
+        let named = |id: &Id| if at % 2 == 0 { MemberRef::Full(id.clone()) } else { MemberRef::Hash(id.hash()) };
         let update = |(_, member): (String, Member<Id>)| Update {
             who: named(member.id()),
             incarnation: member.incarnation(),
@@ -96,9 +96,9 @@ fn contents() -> Vec<(String, Content<'static>)> {
         let (number, about) = parts_of(&header.message);
         let (tag, number, about) = (tag_of(&header.message), number.unwrap_or(0), about.map(named));
         let rest = match (tag == BROADCAST, at % 3) {
-            (true, _) => Rest::Broadcast(&[0, 1, 0xee]),
-            (false, 0) => Rest::Updates(members().into_iter().map(update).collect()),
-            (false, _) => Rest::Updates(Vec::new()),
+            (true, _) => ContentBody::Broadcast(&[0, 1, 0xee]),
+            (false, 0) => ContentBody::Updates(members().into_iter().map(update).collect()),
+            (false, _) => ContentBody::Updates(Vec::new()),
         };
         let whole = (at % 2 == 0).then_some((header.src, START_MS + 40));
         let incarnation = if at % 4 < 2 { header.src_incarnation } else { 0 };
@@ -108,7 +108,7 @@ fn contents() -> Vec<(String, Content<'static>)> {
 }
 
 #[test]
-fn foca_reads_its_own_headers_again() {
+fn headers_round_trip() {
     for (name, header) in headers() {
         let mut bytes = Vec::new();
         WireCodec.encode_header(&header, &mut bytes).unwrap();
@@ -127,10 +127,10 @@ fn contents_and_members_keep_their_bytes() {
         WireCodec.encode_member(&member, &mut bytes).unwrap();
         made.push((name, bytes));
     }
-    let kept = golden("codec.txt", &made);
+    let stored = golden("codec.txt", &made);
     let (contents, mut members) = (contents(), members().into_iter());
     let mut contents = contents.into_iter();
-    for (name, bytes) in kept {
+    for (name, bytes) in stored {
         let mut rest = &bytes[..];
         let mut again = Vec::new();
         if name.starts_with("header-") {
@@ -158,7 +158,7 @@ fn report(targets: usize) -> OwnReport {
     let state = |i: usize| [TargetState::Ok, TargetState::Slow, TargetState::Failing, TargetState::Unseen][i % 4];
     OwnReport {
         revision_short: 0x0102_0304_0506_0708,
-        own: VantageSelf { references_reached: 3, reference_networks: 2, self_doubt: targets % 2 == 1 },
+        own: VantageHealth { references_reached: 3, reference_networks: 2, unreliable: targets % 2 == 1 },
         states: (0..targets).map(state).collect(),
         rtt: (0..targets).map(|i| RttClass((i % 16) as u8)).collect(),
         causes: Vec::new(),
@@ -170,7 +170,7 @@ fn reports_keep_their_bytes() {
     let bare = OwnReport { rtt: Vec::new(), ..report(6) };
     let mut user_path = report(9);
     user_path.states[5] = TargetState::UserPath;
-    let causes = vec![(2, Cause::Refused), (5, Cause::Status(503)), (6, Cause::NoAnswer)];
+    let causes = vec![(2, ProbeFailure::Refused), (5, ProbeFailure::Status(503)), (6, ProbeFailure::NoAnswer)];
     let because = OwnReport { causes, ..report(9) };
     let made = vec![
         ("full".to_owned(), encode_full("aws-1", START_MS, 1, &report(9)).unwrap()),
@@ -180,9 +180,9 @@ fn reports_keep_their_bytes() {
         ("full-user-path".to_owned(), encode_full("aws-1", START_MS, 4, &user_path).unwrap()),
         ("full-causes".to_owned(), encode_full("aws-1", START_MS, 5, &because).unwrap()),
     ];
-    let kept = golden("report.txt", &made);
+    let stored = golden("report.txt", &made);
     let sent = [report(9), bare, report(0), report(9), user_path, because];
-    for ((name, bytes), sent) in kept.iter().zip(&sent) {
+    for ((name, bytes), sent) in stored.iter().zip(&sent) {
         let parsed = decode(bytes).unwrap();
         let (vantage, revision_short) = (parsed.vantage.as_str(), parsed.revision);
         let again = if let Some((states, rtt, causes)) = parsed.body.clone() {
@@ -191,7 +191,7 @@ fn reports_keep_their_bytes() {
             encode_full(vantage, parsed.incarnation, parsed.sequence, &own).unwrap()
         } else {
             let own = OwnReport { revision_short, own: parsed.own, ..sent.clone() };
-            assert_eq!(Some(parsed.hash), decode(&kept[0].1).ok().map(|full| full.hash), "{name}");
+            assert_eq!(Some(parsed.hash), decode(&stored[0].1).ok().map(|full| full.hash), "{name}");
             encode_digest(vantage, parsed.incarnation, parsed.sequence, &own, 1)
         };
         assert_eq!(&again, bytes, "{name}");
@@ -199,27 +199,31 @@ fn reports_keep_their_bytes() {
 }
 
 #[test]
-fn a_report_of_another_format_is_dropped_and_told_apart() {
+fn other_report_format_is_dropped_with_its_own_reason() {
     let full = encode_full("v1", 5, 1, &report(3)).unwrap();
-    for (format, expected) in [(0, Unread::OtherFormat), (1, Unread::OtherFormat), (u32::MAX, Unread::OtherFormat)] {
+    for (format, expected) in [
+        (0, DecodeReportError::OtherFormat),
+        (1, DecodeReportError::OtherFormat),
+        (u32::MAX, DecodeReportError::OtherFormat),
+    ] {
         let mut wire = tidegate_proto::v1::VantageReport::decode(&full[..]).unwrap();
         wire.format = format;
         // A later format may give every field another meaning.
         wire.target_count = 77;
         let bytes = wire.encode_to_vec();
         assert_eq!(decode(&bytes), Err(expected));
-        let (tell, heard) = channel();
+        let (events_tx, events) = channel();
         let sender = ids()[0].clone();
-        let mut spread = ReportSpread::new(name(0), Role::Prober, tell);
+        let mut spread = ReportCache::new(name(0), Role::Prober, events_tx);
         assert!(matches!(spread.receive_item(&bytes, Some(&sender)), Ok(None)));
-        assert!(matches!(heard.try_recv(), Ok(Heard::Unread(Unread::OtherFormat))));
-        assert!(heard.try_recv().is_err(), "it must not be relayed");
+        assert!(matches!(events.try_recv(), Ok(ReportEvent::Undecodable(DecodeReportError::OtherFormat))));
+        assert!(events.try_recv().is_err(), "it must not be relayed");
     }
-    assert_eq!(decode(&full[..full.len() - 1]), Err(Unread::Malformed));
+    assert_eq!(decode(&full[..full.len() - 1]), Err(DecodeReportError::Malformed));
     // Reports written by format version 1.
-    let kept = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/report-1.txt")).unwrap();
-    let old: Vec<_> = kept.lines().map(|line| decode(&unhex(line.split_once(' ').unwrap().1))).collect();
-    assert_eq!(old, vec![Err(Unread::OtherFormat); 4]);
+    let stored = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/report-1.txt")).unwrap();
+    let old: Vec<_> = stored.lines().map(|line| decode(&unhex(line.split_once(' ').unwrap().1))).collect();
+    assert_eq!(old, vec![Err(DecodeReportError::OtherFormat); 4]);
 }
 
 #[test]
@@ -230,9 +234,9 @@ fn sealed_datagrams_keep_their_bytes() {
     let mut sealer = Sealer::new(Keyring::parse(KEY).unwrap(), from.hash());
     let seal = |(name, payload): (&str, &[u8])| (format!("sealed-{name}"), sealer.seal(payload, to.hash()).unwrap());
     let made: Lines = payloads.into_iter().map(seal).collect();
-    let kept = golden("sealed.txt", &made);
+    let stored = golden("sealed.txt", &made);
     let receiver = Sealer::new(Keyring::parse(KEY).unwrap(), to.hash());
-    for (i, ((name, bytes), (_, payload))) in kept.iter().zip(payloads).enumerate() {
+    for (i, ((name, bytes), (_, payload))) in stored.iter().zip(payloads).enumerate() {
         let opened = receiver.open(bytes, &[to.hash()]).unwrap();
         assert_eq!((opened.from, opened.counter), (from.hash(), i as u32 + 1), "{name}");
         assert_eq!(opened.content, payload, "{name}");
@@ -247,11 +251,11 @@ fn sealed_datagrams_keep_their_bytes() {
 
 /// Datagrams written by format version 1 with a key we hold.
 #[test]
-fn datagrams_of_the_version_before_are_refused_as_such() {
-    let kept = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/sealed-1.txt")).unwrap();
+fn version_1_datagrams_are_dropped_as_old_format() {
+    let stored = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/sealed-1.txt")).unwrap();
     let mut node = super::world::node(0, START_MS, 1, tidegate_domain::Mono(1));
     let mut count = 0;
-    for bytes in kept.lines().map(|line| unhex(line.split_once(' ').unwrap().1)) {
+    for bytes in stored.lines().map(|line| unhex(line.split_once(' ').unwrap().1)) {
         let event = crate::gossip::Event::Datagram { from: super::world::addr(1), bytes: &bytes };
         node.handle(event, tidegate_domain::Mono(1));
         count += 1;
@@ -263,7 +267,7 @@ fn datagrams_of_the_version_before_are_refused_as_such() {
 /// `golden/keyring` exercises the keyring syntax. Key IDs must stay stable, or members of different versions could not
 /// decrypt each other's datagrams.
 #[test]
-fn a_keyring_file_is_read_as_ever() {
+fn keyring_file_keeps_its_key_ids() {
     let keyring = Keyring::parse(include_str!("../../../golden/keyring")).unwrap();
     let ids: Vec<u32> = keyring.keys().map(|(id, _)| id).collect();
     assert_eq!(ids, [0x0ad8_ba6e, 0x8df3_259b, 0x8ec6_44ec]);
@@ -277,25 +281,25 @@ fn join_messages_keep_their_bytes() {
     const NOW: Mono = Mono(5_000_000_000);
     let vantage = Name::new("aws-3").unwrap();
     let invited = || {
-        let mut all = Invitations::default();
+        let mut all = JoinTokens::default();
         let random: [u8; TOKEN_BYTES] = std::array::from_fn(|i| i as u8);
-        let token = all.invite(vantage.clone(), Millis(60_000), random, NOW).unwrap();
+        let token = all.issue(vantage.clone(), Millis(60_000), random, NOW).unwrap();
         (all, token)
     };
-    let ask = |token: &str| Joining::new(token, &vantage, [0x5a; NONCE_BYTES]).unwrap();
+    let new_attempt = |token: &str| JoinAttempt::new(token, &vantage, [0x5a; NONCE_BYTES]).unwrap();
     let (mut all, token) = invited();
-    let request = ask(&token).request();
+    let request = new_attempt(&token).request();
     let (_, reply) = all.redeem(&request, RING, NOW).unwrap();
     let made = vec![
         ("token".to_owned(), token.into_bytes()),
         ("request".to_owned(), request.encode_to_vec()),
         ("reply".to_owned(), reply.encode_to_vec()),
     ];
-    let kept = golden("join.txt", &made);
-    let [(_, token), (_, request), (_, reply)] = &kept[..] else { panic!("three lines") };
+    let stored = golden("join.txt", &made);
+    let [(_, token), (_, request), (_, reply)] = &stored[..] else { panic!("three lines") };
     let (mut all, _) = invited();
     let request = JoinRequest::decode(&request[..]).unwrap();
     assert_eq!(all.redeem(&request, RING, NOW).map(|(who, _)| who), Ok(vantage.clone()));
-    let asked = ask(std::str::from_utf8(token).unwrap());
-    assert_eq!(asked.open(&JoinReply::decode(&reply[..]).unwrap()).unwrap(), RING);
+    let attempt = new_attempt(std::str::from_utf8(token).unwrap());
+    assert_eq!(attempt.open(&JoinReply::decode(&reply[..]).unwrap()).unwrap(), RING);
 }

@@ -2,11 +2,11 @@
 
 use super::seal::id;
 use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
-use crate::gossip::flood::{BURST, FAILING_MAX, Flood, PER_SECOND};
+use crate::gossip::flood::{BURST, FAILING_MAX, FloodLimiter, PER_SECOND};
 use crate::gossip::identity::Id;
-use crate::gossip::post::{Moment, Post};
+use crate::gossip::post::{ClockReading, Transport};
 use crate::gossip::seal::{OVERHEAD, Sealer};
-use crate::gossip::wire::{Content, Rest, read, write};
+use crate::gossip::wire::{Content, ContentBody, read, write};
 use crate::gossip::{DropReason, Effect, Event, Keyring, MAX_DATAGRAM, MemberInfo, Node};
 use foca::{Codec, Header, Message};
 use proptest::prelude::*;
@@ -14,11 +14,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tidegate_domain::{Millis, Mono};
 
 /// A small converged fleet, and a valid announcement from a new node that nobody has seen.
-fn scene(seed: u64) -> (World, Vec<u8>) {
+fn setup(seed: u64) -> (World, Vec<u8>) {
     let mut world = World::new(4, 0, seed);
-    world.run_until_whole(10_000);
-    let mut stranger = node(9, START_MS + world.now.0 / 1_000_000, seed, world.now);
-    let sent = stranger.handle(Event::Tick, world.now);
+    world.run_until_converged(10_000);
+    let mut outsider = node(9, START_MS + world.now.0 / 1_000_000, seed, world.now);
+    let sent = outsider.handle(Event::Tick, world.now);
     let bytes = sent.iter().find_map(|effect| match effect {
         Effect::Send { bytes, .. } => Some(bytes.clone()),
         Effect::Confirm { .. } | Effect::Output(_) => None,
@@ -28,11 +28,11 @@ fn scene(seed: u64) -> (World, Vec<u8>) {
 
 /// An announcement from `src` to node 0's address.
 fn announcement(keys: &str, src: &Id, wall_ms: u64) -> Vec<u8> {
-    let mut post = Post::new(Keyring::parse(keys).unwrap(), src.clone());
-    let mut said = Vec::new();
+    let mut transport = Transport::new(Keyring::parse(keys).unwrap(), src.clone());
+    let mut message = Vec::new();
     let header = Header { src: src.clone(), src_incarnation: 0, dst: Id::at(addr(0)), message: Message::Announce };
-    crate::gossip::identity::WireCodec.encode_header(&header, &mut said).unwrap();
-    post.seal(&said, Moment { now: Mono(1), wall_ms }).unwrap().bytes
+    crate::gossip::identity::WireCodec.encode_header(&header, &mut message).unwrap();
+    transport.seal(&message, ClockReading { now: Mono(1), wall_ms }).unwrap().bytes
 }
 
 struct Victim<'a> {
@@ -73,8 +73,8 @@ impl<'a> Victim<'a> {
 }
 
 #[test]
-fn every_shortening_is_dropped() {
-    let (mut world, good) = scene(71);
+fn every_truncation_is_dropped() {
+    let (mut world, good) = setup(71);
     let mut victim = Victim::of(&mut world);
     for length in 0..good.len() {
         let expected = if length < OVERHEAD { DropReason::Truncated } else { DropReason::Forged };
@@ -85,7 +85,7 @@ fn every_shortening_is_dropped() {
 
 #[test]
 fn every_flipped_bit_is_dropped() {
-    let (mut world, good) = scene(73);
+    let (mut world, good) = setup(73);
     let mut victim = Victim::of(&mut world);
     let mut seen = Vec::new();
     for bit in 0..good.len() * 8 {
@@ -106,8 +106,8 @@ fn every_flipped_bit_is_dropped() {
 }
 
 #[test]
-fn replays_strangers_and_giants_are_dropped() {
-    let (mut world, good) = scene(79);
+fn replayed_unknown_key_and_oversized_datagrams_are_dropped() {
+    let (mut world, good) = setup(79);
     let mut victim = Victim::of(&mut world);
     assert_eq!(victim.take(&[good.as_slice(), &[0; MAX_DATAGRAM]].concat()), Some(DropReason::Oversized));
     assert_eq!(victim.take(&[]), Some(DropReason::Truncated));
@@ -122,8 +122,8 @@ fn replays_strangers_and_giants_are_dropped() {
 }
 
 #[test]
-fn what_is_far_away_in_time_is_dropped() {
-    let (mut world, _) = scene(83);
+fn new_sender_with_large_clock_skew_is_dropped() {
+    let (mut world, _) = setup(83);
     let mut victim = Victim::of(&mut world);
     let now_ms = START_MS + victim.now.0 / 1_000_000;
     for (i, wall) in [0, 1, now_ms - 3_600_000, now_ms + 3_600_000, u64::MAX].into_iter().enumerate() {
@@ -133,15 +133,15 @@ fn what_is_far_away_in_time_is_dropped() {
 }
 
 #[test]
-fn a_source_that_fails_is_bounded_and_members_are_heard_meanwhile() {
+fn failing_source_is_rate_limited_without_affecting_members() {
     let mut world = World::new(4, 0, 89);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     world.run(1_000);
-    let (rubbish, stranger) = ([2_u8; 200], SocketAddr::from(([203, 0, 113, 9], 1)));
+    let (rubbish, outsider) = ([2_u8; 200], SocketAddr::from(([203, 0, 113, 9], 1)));
     let started = world.now;
     // 1,000 a second for ten seconds, half of them under a member's own address.
     for _ in 0..10_000 {
-        world.event(0, Event::Datagram { from: stranger, bytes: &rubbish });
+        world.event(0, Event::Datagram { from: outsider, bytes: &rubbish });
         world.event(0, Event::Datagram { from: addr(1), bytes: &rubbish });
         world.run(1);
     }
@@ -151,15 +151,15 @@ fn a_source_that_fails_is_bounded_and_members_are_heard_meanwhile() {
     assert!(tried <= u64::from(BURST) + u64::from(PER_SECOND) * seconds, "{tried} tried");
     assert!(tried >= u64::from(BURST) + u64::from(PER_SECOND) * (seconds - 2), "{tried} tried");
     assert_eq!(tried + node.counters().dropped(DropReason::Flood), 10_000);
-    assert!(world.whole());
+    assert!(world.is_converged());
     assert_eq!(world.downs(), Vec::new());
 }
 
 /// Spoofing addresses is free, and a node that has just started has not received anything valid yet.
 #[test]
-fn a_node_that_starts_under_a_flood_hears_those_that_it_calls() {
+fn node_started_under_flood_receives_seed_replies() {
     let mut world = World::new(4, 0, 101);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     world.restart(0);
     let mut forged = (0_u32..).map(|n| SocketAddr::from((Ipv4Addr::from_bits(0x0a10_0000 + n), 7)));
     let mut flood = |world: &mut World, count: usize| {
@@ -176,24 +176,24 @@ fn a_node_that_starts_under_a_flood_hears_those_that_it_calls() {
 }
 
 #[test]
-fn a_member_that_others_name_is_heard_under_a_flood() {
-    let (mut world, _) = scene(103);
+fn member_address_is_exempt_under_flood() {
+    let (mut world, _) = setup(103);
     let mut victim = Victim::of(&mut world);
     let wall = START_MS + victim.now.0 / 1_000_000;
     let at = SocketAddr::from(([10, 9, 9, 9], 7));
-    let said = announcement(KEY, &Id { addr: at, ..id("x", wall) }, wall);
-    assert_eq!(victim.take(&said), None);
+    let message = announcement(KEY, &Id { addr: at, ..id("x", wall) }, wall);
+    assert_eq!(victim.take(&message), None);
     victim.members = victim.node.members();
     while victim.take(&[2; 200]) != Some(DropReason::Flood) {}
-    assert_eq!(victim.take(&said), Some(DropReason::Flood), "from anywhere else");
-    assert_eq!(victim.take_from(at, &said), Some(DropReason::Replayed), "it was decrypted");
+    assert_eq!(victim.take(&message), Some(DropReason::Flood), "from anywhere else");
+    assert_eq!(victim.take_from(at, &message), Some(DropReason::Replayed), "it was decrypted");
 }
 
 #[test]
-fn the_memory_of_sources_is_bounded_and_quiet_ones_are_forgotten() {
+fn source_table_is_bounded_and_evicts_idle_sources() {
     let ip = |n: u32| IpAddr::V4(Ipv4Addr::from_bits(n));
     let at = |ms: u64| Mono(1_000_000_000) + Millis(ms);
-    let mut flood = Flood::new(at(0));
+    let mut flood = FloodLimiter::new(at(0));
     let mut tried = 0;
     // Every datagram from another address, 100 a millisecond.
     for n in 0..100_000 {
@@ -203,7 +203,7 @@ fn the_memory_of_sources_is_bounded_and_quiet_ones_are_forgotten() {
             flood.failed(ip(n), now);
         }
     }
-    assert!(flood.remembered().0 <= FAILING_MAX);
+    assert!(flood.table_sizes().0 <= FAILING_MAX);
     assert!(tried <= FAILING_MAX + BURST as usize + PER_SECOND as usize + 1, "{tried} tried");
     // An address that sent a valid datagram is exempt for one minute.
     flood.trust(ip(7), at(2_000));
@@ -215,11 +215,11 @@ fn the_memory_of_sources_is_bounded_and_quiet_ones_are_forgotten() {
     assert!(!flood.may_try(ip(7), at(62_000)));
     // Idle addresses are swept to make room.
     flood.failed(ip(200_000), at(120_000));
-    assert!(flood.remembered().0 <= 2, "{:?}", flood.remembered());
+    assert!(flood.table_sizes().0 <= 2, "{:?}", flood.table_sizes());
     for n in 0..10_000 {
         flood.trust(ip(n), at(120_000));
     }
-    assert!(flood.remembered().1 <= 4096);
+    assert!(flood.table_sizes().1 <= 4096);
 }
 
 proptest! {
@@ -243,9 +243,9 @@ proptest! {
         }
         prop_assert!(!contents.is_empty());
         let content = read(&contents[0]).unwrap();
-        prop_assert!(matches!(&content.rest, Rest::Updates(updates) if !updates.is_empty()), "a leave is sent as an update");
+        prop_assert!(matches!(&content.rest, ContentBody::Updates(updates) if !updates.is_empty()), "a leave is sent as an update");
         let mallory = id("mallory", START_MS + 9_000);
-        let head_length = write(&Content { rest: Rest::Updates(Vec::new()), whole: Some((mallory.clone(), START_MS)), ..content.clone() }).len();
+        let head_length = write(&Content { rest: ContentBody::Updates(Vec::new()), whole: Some((mallory.clone(), START_MS)), ..content.clone() }).len();
         let mut bytes = write(&Content { whole: Some((mallory.clone(), START_MS)), ..content });
         // Mutate anywhere, or only the updates.
         let begins = if head { 0 } else { head_length };

@@ -1,7 +1,7 @@
 //! Issuing and redeeming join tokens.
 
 use crate::gossip::join::{
-    Invitations, InviteError, JoinError, JoinRefusal, Joining, LASTS_MAX, NONCE_BYTES, TOKEN_BYTES,
+    IssueTokenError, JoinAttempt, JoinError, JoinTokens, NONCE_BYTES, RedeemTokenError, TOKEN_BYTES, TOKEN_TTL_MAX,
 };
 use tidegate_domain::{Millis, Mono, Name};
 use tidegate_proto::v1::{JoinReply, JoinRequest};
@@ -14,14 +14,14 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-fn joining(token: &str, vantage: &str, nonce: u8) -> Joining {
-    Joining::new(token, &name(vantage), [nonce; NONCE_BYTES]).unwrap()
+fn joining(token: &str, vantage: &str, nonce: u8) -> JoinAttempt {
+    JoinAttempt::new(token, &name(vantage), [nonce; NONCE_BYTES]).unwrap()
 }
 
-fn invited() -> (Invitations, String) {
-    let mut all = Invitations::default();
+fn invited() -> (JoinTokens, String) {
+    let mut all = JoinTokens::default();
     let random = std::array::from_fn(|i| u8::try_from(i).unwrap());
-    let token = all.invite(name("aws-3"), HOUR, random, NOW).unwrap();
+    let token = all.issue(name("aws-3"), HOUR, random, NOW).unwrap();
     (all, token)
 }
 
@@ -36,24 +36,27 @@ fn a_token_lets_one_prober_in_once() {
     // A retry of the same request gets the same reply; a different request is rejected.
     assert_eq!(all.redeem(&new.request(), "another ring by now", NOW).unwrap().1, reply);
     let thief = joining(&token, "aws-3", 2);
-    assert_eq!(all.redeem(&thief.request(), RING, NOW).unwrap_err(), JoinRefusal::Used);
+    assert_eq!(all.redeem(&thief.request(), RING, NOW).unwrap_err(), RedeemTokenError::Used);
 }
 
 #[test]
-fn a_token_is_for_one_vantage_and_for_a_time() {
+fn token_is_bound_to_one_vantage_and_expires() {
     let (mut all, token) = invited();
     let other = joining(&token, "gcp-1", 1).request();
-    assert_eq!(all.redeem(&other, RING, NOW).unwrap_err(), JoinRefusal::Proof { vantage: "gcp-1".to_owned() });
+    assert_eq!(all.redeem(&other, RING, NOW).unwrap_err(), RedeemTokenError::Proof { vantage: "gcp-1".to_owned() });
     let renamed = JoinRequest { vantage: "aws-3".to_owned(), ..other };
-    assert!(matches!(all.redeem(&renamed, RING, NOW), Err(JoinRefusal::Proof { .. })), "the proof covers the name");
+    assert!(
+        matches!(all.redeem(&renamed, RING, NOW), Err(RedeemTokenError::Proof { .. })),
+        "the proof covers the name"
+    );
     let good = joining(&token, "aws-3", 1).request();
-    assert_eq!(all.redeem(&good, RING, NOW + HOUR).unwrap_err(), JoinRefusal::Unknown);
+    assert_eq!(all.redeem(&good, RING, NOW + HOUR).unwrap_err(), RedeemTokenError::Unknown);
     assert!(all.redeem(&good, RING, Mono(NOW.0 + HOUR.0 * 1_000_000 - 1)).is_ok());
-    assert_eq!(Invitations::default().redeem(&good, RING, NOW).unwrap_err(), JoinRefusal::Unknown);
+    assert_eq!(JoinTokens::default().redeem(&good, RING, NOW).unwrap_err(), RedeemTokenError::Unknown);
 }
 
 #[test]
-fn whatever_is_changed_on_the_way_is_refused_and_uses_nothing_up() {
+fn tampered_messages_are_rejected_without_consuming_token() {
     let (mut all, token) = invited();
     let new = joining(&token, "aws-3", 1);
     let good = new.request();
@@ -81,24 +84,27 @@ fn whatever_is_changed_on_the_way_is_refused_and_uses_nothing_up() {
 }
 
 #[test]
-fn what_is_no_token_and_what_is_too_much_is_said() {
+fn malformed_tokens_and_exceeded_limits_are_reported() {
     let cut = &invited().1[..20];
     for bad in ["", "tgj_", "tg_00", cut, &format!("{}0", invited().1), "tgj_zz"] {
-        let error = Joining::new(bad, &name("aws-3"), [0; NONCE_BYTES]).unwrap_err();
-        assert!(matches!(error, JoinError::Form) && error.to_string().contains("80 hexadecimal"), "{bad}: {error}");
+        let error = JoinAttempt::new(bad, &name("aws-3"), [0; NONCE_BYTES]).unwrap_err();
+        assert!(
+            matches!(error, JoinError::Malformed) && error.to_string().contains("80 hexadecimal"),
+            "{bad}: {error}"
+        );
     }
-    let mut all = Invitations::default();
+    let mut all = JoinTokens::default();
     let random = |n: u16| {
         let mut bytes = [9; TOKEN_BYTES];
         bytes[..2].copy_from_slice(&n.to_be_bytes());
         bytes
     };
-    for lasts in [Millis(0), Millis(LASTS_MAX.0 + 1)] {
-        assert_eq!(all.invite(name("a"), lasts, random(0), NOW).unwrap_err(), InviteError::Lasts);
+    for ttl in [Millis(0), Millis(TOKEN_TTL_MAX.0 + 1)] {
+        assert_eq!(all.issue(name("a"), ttl, random(0), NOW).unwrap_err(), IssueTokenError::InvalidTtl);
     }
     for n in 0..256 {
-        all.invite(name("a"), HOUR, random(n), NOW).unwrap();
+        all.issue(name("a"), HOUR, random(n), NOW).unwrap();
     }
-    assert_eq!(all.invite(name("a"), HOUR, random(256), NOW).unwrap_err(), InviteError::TooMany);
-    all.invite(name("a"), HOUR, random(256), NOW + HOUR).expect("expired tokens free their slots");
+    assert_eq!(all.issue(name("a"), HOUR, random(256), NOW).unwrap_err(), IssueTokenError::TooMany);
+    all.issue(name("a"), HOUR, random(256), NOW + HOUR).expect("expired tokens free their slots");
 }

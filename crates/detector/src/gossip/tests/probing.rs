@@ -3,7 +3,7 @@
 use super::world::{World, addr};
 use crate::gossip::Counters;
 use crate::gossip::identity::{Id, Role, WireCodec};
-use crate::gossip::probing::{Over, Probing};
+use crate::gossip::probing::{ProbeEnd, Probing};
 use foca::{Codec, Header, Message, Timer};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ fn id(i: usize) -> Id {
 fn at(ms: u64) -> Mono {
     Mono(1_000_000_000) + Millis(ms)
 }
-fn says(from: usize, to: usize, message: Message<Id>) -> Vec<u8> {
+fn encode(from: usize, to: usize, message: Message<Id>) -> Vec<u8> {
     let mut bytes = Vec::new();
     let header = Header { src: id(from), src_incarnation: 0, dst: id(to), message };
     WireCodec.encode_header(&header, &mut bytes).unwrap();
@@ -29,21 +29,21 @@ fn timers(i: usize) -> [Timer<Id>; 2] {
 /// Member 0 probes `i`. Returns the serial and the delay before indirect probes, in ms.
 fn probe(probing: &mut Probing, i: usize, number: u8, ms: u64) -> (u64, u64) {
     let [ask, next] = timers(i);
-    let sends: [(SocketAddr, Vec<u8>); 1] = [(addr(i), says(0, i, Message::Ping(number)))];
+    let sends: [(SocketAddr, Vec<u8>); 1] = [(addr(i), encode(0, i, Message::Ping(number)))];
     let begun = probing.begin((id(i), ask, next), PERIOD, &sends, at(ms));
     assert_eq!(begun.over, at(ms) + PERIOD);
-    (begun.serial, begun.ask.since(at(ms)).0)
+    (begun.serial, begun.indirect.since(at(ms)).0)
 }
 /// Runs a probe of `i` that is answered after `trip`.
 fn answered(probing: &mut Probing, i: usize, number: u8, ms: u64, trip: u64) {
     let (serial, _) = probe(probing, i, number, ms);
-    assert_eq!(probing.heard(&says(i, 0, Message::Ack(number)), at(ms + trip)), Some(serial));
-    assert_eq!(probing.heard(&says(i, 0, Message::Ack(number)), at(ms + trip)), None, "an answer counts once");
-    assert!(matches!(probing.over(serial, at(ms + trip.max(500))), Over::Fire(..)));
+    assert_eq!(probing.on_message(&encode(i, 0, Message::Ack(number)), at(ms + trip)), Some(serial));
+    assert_eq!(probing.on_message(&encode(i, 0, Message::Ack(number)), at(ms + trip)), None, "an answer counts once");
+    assert!(matches!(probing.over(serial, at(ms + trip.max(500))), ProbeEnd::Fire(..)));
 }
 
 #[test]
-fn others_are_asked_after_the_round_trip_that_was_learned() {
+fn indirect_probe_delay_follows_measured_round_trip() {
     let mut probing = Probing::default();
     // An unknown member is assumed to be 200 ms away.
     assert_eq!(probe(&mut probing, 1, 1, 0).1, 350);
@@ -65,75 +65,75 @@ fn others_are_asked_after_the_round_trip_that_was_learned() {
 }
 
 #[test]
-fn an_answer_that_is_late_or_of_another_teaches_only_what_it_may() {
+fn late_or_mismatched_acks_do_not_answer_the_probe() {
     let mut probing = Probing::default();
     let (first, _) = probe(&mut probing, 1, 1, 0);
-    assert_eq!(probing.heard(&says(2, 0, Message::Ack(1)), at(10)), None);
-    assert_eq!(probing.heard(&says(1, 0, Message::Ack(2)), at(10)), None);
+    assert_eq!(probing.on_message(&encode(2, 0, Message::Ack(1)), at(10)), None);
+    assert_eq!(probing.on_message(&encode(1, 0, Message::Ack(2)), at(10)), None);
     assert_eq!(probing.known(), 0);
     assert_eq!(probing.abandon().len(), 2);
     let (second, _) = probe(&mut probing, 2, 2, 500);
     // Too late for its own probe, and no answer to the second.
-    assert_eq!(probing.heard(&says(1, 0, Message::Ack(1)), at(700)), None);
+    assert_eq!(probing.on_message(&encode(1, 0, Message::Ack(1)), at(700)), None);
     assert_eq!(probing.known(), 1);
-    assert_eq!(probing.over(first, at(2_000)), Over::Nothing);
-    assert_eq!(probing.over(second, at(999)), Over::At(at(1_000)));
+    assert_eq!(probing.over(first, at(2_000)), ProbeEnd::Nothing);
+    assert_eq!(probing.over(second, at(999)), ProbeEnd::At(at(1_000)));
     // An ack received during a stall answers the probe but is not sampled.
-    probing.stood_still(1_000_000_000);
-    assert_eq!(probing.heard(&says(2, 0, Message::Ack(2)), at(2_100)), Some(second));
+    probing.compensate_stall(1_000_000_000);
+    assert_eq!(probing.on_message(&encode(2, 0, Message::Ack(2)), at(2_100)), Some(second));
     assert_eq!(probing.known(), 1);
 }
 
 #[test]
-fn the_answer_to_a_ping_beside_the_probes_is_none_of_theirs() {
+fn ack_to_non_probe_ping_is_ignored() {
     let mut probing = Probing::default();
     for number in 0..=u8::MAX {
         let (serial, _) = probe(&mut probing, 1, number, 1_000 * u64::from(number));
-        let beside = Message::Ack(probing.beside());
-        assert_eq!(probing.heard(&says(1, 0, beside), at(1_000 * u64::from(number) + 5)), None);
+        let beside = Message::Ack(probing.unused_number());
+        assert_eq!(probing.on_message(&encode(1, 0, beside), at(1_000 * u64::from(number) + 5)), None);
         assert_eq!(probing.known(), 0, "the ack is not sampled");
-        assert!(matches!(probing.over(serial, at(1_000 * u64::from(number) + 500)), Over::Fire(..)));
+        assert!(matches!(probing.over(serial, at(1_000 * u64::from(number) + 500)), ProbeEnd::Fire(..)));
     }
 }
 
 #[test]
-fn a_probe_ends_after_the_way_over_those_that_were_asked() {
+fn probe_deadline_covers_the_indirect_path() {
     let mut probing = Probing::default();
     (0..40).for_each(|n| answered(&mut probing, 1, n, 1_000 * u64::from(n), 300));
     (0..40).for_each(|n| answered(&mut probing, 2, n, 100_000 + 1_000 * u64::from(n), 100));
-    let (serial, asks) = probe(&mut probing, 1, 50, 200_000);
-    assert_eq!(asks, 500);
+    let (serial, delay) = probe(&mut probing, 1, 50, 200_000);
+    assert_eq!(delay, 500);
     // A probe never ends before its indirect probes, or foca would discard it.
-    assert_eq!(probing.over(serial, at(200_500)), Over::At(at(200_550)));
-    assert_eq!(probing.ask(serial), Some(timers(1)[0].clone()));
-    assert_eq!(probing.ask(serial), None);
+    assert_eq!(probing.over(serial, at(200_500)), ProbeEnd::At(at(200_550)));
+    assert_eq!(probing.take_indirect_timer(serial), Some(timers(1)[0].clone()));
+    assert_eq!(probing.take_indirect_timer(serial), None);
     // 500 ms, plus twice the helper's round trip (200), the member's (300) and the margin (50).
-    probing.asked(&[addr(2)], at(200_500));
-    assert_eq!(probing.over(serial, at(200_550)), Over::At(at(201_050)));
+    probing.extend_for_indirect(&[addr(2)], at(200_500));
+    assert_eq!(probing.over(serial, at(200_550)), ProbeEnd::At(at(201_050)));
     assert_eq!(
-        probing.heard(&says(2, 0, Message::ForwardedAck { origin: id(3), probe_number: 50 }), at(200_600)),
+        probing.on_message(&encode(2, 0, Message::ForwardedAck { origin: id(3), probe_number: 50 }), at(200_600)),
         None
     );
     let forwarded = Message::ForwardedAck { origin: id(1), probe_number: 50 };
-    assert_eq!(probing.heard(&says(2, 0, forwarded), at(200_700)), Some(serial));
-    assert_eq!(probing.over(serial, at(200_700)), Over::Fire(Millis(700), vec![timers(1)[1].clone()]));
-    assert_eq!(probing.over(serial, at(200_700)), Over::Nothing);
+    assert_eq!(probing.on_message(&encode(2, 0, forwarded), at(200_700)), Some(serial));
+    assert_eq!(probing.over(serial, at(200_700)), ProbeEnd::Fire(Millis(700), vec![timers(1)[1].clone()]));
+    assert_eq!(probing.over(serial, at(200_700)), ProbeEnd::Nothing);
     // However distant the helpers, a probe takes at most two seconds.
     answered(&mut probing, 3, 60, 300_000, 1_500);
-    let (serial, asks) = probe(&mut probing, 1, 61, 310_000);
-    assert!(probing.ask(serial).is_some());
-    probing.asked(&[addr(3)], at(310_000 + asks));
-    assert_eq!(probing.over(serial, at(311_999)), Over::At(at(312_000)));
-    assert_eq!(probing.over(serial, at(312_000)), Over::Fire(Millis(2_000), vec![timers(1)[1].clone()]));
+    let (serial, delay) = probe(&mut probing, 1, 61, 310_000);
+    assert!(probing.take_indirect_timer(serial).is_some());
+    probing.extend_for_indirect(&[addr(3)], at(310_000 + delay));
+    assert_eq!(probing.over(serial, at(311_999)), ProbeEnd::At(at(312_000)));
+    assert_eq!(probing.over(serial, at(312_000)), ProbeEnd::Fire(Millis(2_000), vec![timers(1)[1].clone()]));
 }
 
 #[test]
-fn a_far_fleet_is_as_quiet_as_a_near_one() {
+fn latency_adds_no_traffic_or_suspicions() {
     // Bytes that eight members send in a minute at the given one-way latency.
     let sent = |ms: u64| {
         let mut world = World::new(8, 0, 61);
         world.one_way = Some(Millis(ms));
-        world.run_until_whole(30_000);
+        world.run_until_converged(30_000);
         world.run(60_000);
         let sum =
             |world: &World, pick: fn(&Counters) -> u64| world.live().map(|(_, n)| pick(n.counters())).sum::<u64>();

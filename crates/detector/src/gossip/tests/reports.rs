@@ -3,18 +3,18 @@
 use super::world::{START_MS, World, name};
 use crate::gossip::identity::Id;
 use crate::gossip::report::{REPORT_MAX, decode, encode_digest, encode_full};
-use crate::gossip::spread::{Heard, ReportSpread};
-use crate::gossip::squeeze::{expand, squeeze};
-use crate::gossip::{GossipOutput, OwnReport, PublishError, ReportIn, Role};
+use crate::gossip::spread::{ReportCache, ReportEvent};
+use crate::gossip::squeeze::{rle_decode, rle_encode};
+use crate::gossip::{GossipOutput, OwnReport, PublishError, ReceivedReport, Role};
 use foca::BroadcastHandler;
 use proptest::prelude::*;
 use std::sync::mpsc::{Receiver, channel};
-use tidegate_domain::{Cause, Mono, Revision, RttClass, TargetState, VantageSelf};
+use tidegate_domain::{Mono, ProbeFailure, Revision, RttClass, TargetState, VantageHealth};
 
 fn states(n: usize, of: impl Fn(usize) -> TargetState) -> OwnReport {
     OwnReport {
         revision_short: Revision([7; 32]).short(),
-        own: VantageSelf { references_reached: 3, reference_networks: 2, self_doubt: false },
+        own: VantageHealth { references_reached: 3, reference_networks: 2, unreliable: false },
         states: (0..n).map(of).collect(),
         rtt: (0..n).map(|i| RttClass((i % 16) as u8)).collect(),
         causes: Vec::new(),
@@ -24,7 +24,7 @@ fn all_ok(n: usize) -> OwnReport {
     states(n, |_| TargetState::Ok)
 }
 
-fn reports_of(world: &World, vantage: usize) -> Vec<(Mono, usize, &ReportIn)> {
+fn reports_of(world: &World, vantage: usize) -> Vec<(Mono, usize, &ReceivedReport)> {
     let pick = |(at, i, output): &'_ (Mono, usize, GossipOutput)| match output {
         GossipOutput::Report(report) if report.vantage == name(vantage) => Some((*at, *i)),
         GossipOutput::Report(_) | GossipOutput::MemberUp(_) | GossipOutput::MemberDown(_) => None,
@@ -40,7 +40,7 @@ fn reports_of(world: &World, vantage: usize) -> Vec<(Mono, usize, &ReportIn)> {
 /// A converged fleet in which nodes 0 to 2 are servers and the rest are probers.
 fn served(n: usize, loss_percent: u32, seed: u64) -> World {
     let mut world = World::with_servers(n, 3, loss_percent, seed);
-    world.run_until_whole(20_000);
+    world.run_until_converged(20_000);
     world
 }
 
@@ -58,8 +58,8 @@ fn a_change_reaches_every_server_within_half_a_second() {
         let worse = states(100, |t| if t % 9 == 0 { TargetState::Failing } else { TargetState::Ok });
         world.publish(4, &worse);
         world.run(1_000);
-        let heard = reports_of(&world, 4);
-        let first = |i: usize| heard.iter().find(|(_, at, r)| *at == i && r.states == worse.states).map(|h| h.0);
+        let received = reports_of(&world, 4);
+        let first = |i: usize| received.iter().find(|(_, at, r)| *at == i && r.states == worse.states).map(|h| h.0);
         let times: Vec<Option<u64>> = (0..3).map(|i| Some(first(i)?.since(changed).0)).collect();
         assert!(times.iter().all(Option::is_some), "seed {seed}: {times:?}");
         slowest.extend(times.iter().flatten().max().copied());
@@ -71,7 +71,7 @@ fn a_change_reaches_every_server_within_half_a_second() {
 
 /// A lost report is resent in full, since digests cannot be resolved without it.
 #[test]
-fn a_change_that_was_lost_is_said_again() {
+fn lost_change_is_retransmitted() {
     let mut world = served(6, 0, 9);
     for _ in 0..8 {
         world.publish(3, &all_ok(9));
@@ -83,19 +83,20 @@ fn a_change_that_was_lost_is_said_again() {
     world.publish(3, &worse);
     world.run(200);
     world.cut = Box::new(|_, _| false);
-    let told = reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).count();
-    assert_eq!(told, 0, "every copy was lost");
+    let delivered = reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).count();
+    assert_eq!(delivered, 0, "every copy was lost");
     for _ in 0..6 {
         world.publish(3, &worse);
         world.run(250);
     }
-    let heard: Vec<usize> = reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).map(|h| h.1).collect();
-    assert!((0..3).all(|i| heard.contains(&i)), "{heard:?}");
+    let received: Vec<usize> =
+        reports_of(&world, 3).iter().filter(|h| h.2.states == worse.states).map(|h| h.1).collect();
+    assert!((0..3).all(|i| received.contains(&i)), "{received:?}");
 }
 
 /// A server that a vantage cannot reach gets its reports through relays.
 #[test]
-fn a_report_finds_its_way_round_a_cut() {
+fn report_is_relayed_around_a_partition() {
     let mut world = served(12, 0, 17);
     // Vantage 5 and server 0 cannot reach each other.
     world.cut = Box::new(|from, to| (from, to) == (5, 0) || (from, to) == (0, 5));
@@ -109,26 +110,26 @@ fn a_report_finds_its_way_round_a_cut() {
         world.publish(5, &all_ok(50));
         world.run(250);
     }
-    let heard: Vec<Mono> = reports_of(&world, 5).into_iter().filter(|(_, at, _)| *at == 0).map(|h| h.0).collect();
-    let gaps = std::iter::once(&start).chain(&heard).zip(&heard).map(|(a, b)| b.since(*a).0);
-    assert!(gaps.max().is_some_and(|gap| gap <= 1_500), "a report a second: {heard:?}");
+    let received: Vec<Mono> = reports_of(&world, 5).into_iter().filter(|(_, at, _)| *at == 0).map(|h| h.0).collect();
+    let gaps = std::iter::once(&start).chain(&received).zip(&received).map(|(a, b)| b.since(*a).0);
+    assert!(gaps.max().is_some_and(|gap| gap <= 1_500), "a report a second: {received:?}");
 }
 
 /// A vantage sends its report to the servers and two probers, and relays the reports of two others.
 #[test]
 fn reports_cost_a_few_datagrams_a_second() {
     let mut world = served(33, 0, 23);
-    let beat = |world: &mut World, seconds: u32| {
+    let run_reports = |world: &mut World, seconds: u32| {
         for _ in 0..seconds * 4 {
             (3..33).for_each(|i| world.publish(i, &all_ok(100)));
             world.run(250);
         }
     };
-    beat(&mut world, 20);
+    run_reports(&mut world, 20);
     let sent =
         |world: &World| world.live().map(|(_, n)| (n.counters().sent, n.counters().sent_bytes)).collect::<Vec<_>>();
     let before = sent(&world);
-    beat(&mut world, 60);
+    run_reports(&mut world, 60);
     let after = sent(&world);
     let (datagrams, bytes) =
         before.iter().zip(&after).skip(3).fold((0, 0), |(n, b), (x, y)| (n + y.0 - x.0, b + y.1 - x.1));
@@ -148,13 +149,13 @@ fn digests_keep_reports_fresh_and_silence_ages_them() {
         world.run(250);
     }
     for i in 0..3 {
-        let heard: Vec<_> = reports_of(&world, 4).into_iter().filter(|(_, at, _)| *at == i).collect();
-        assert!(heard.iter().all(|(_, _, r)| r.states == all_ok(50).states && r.rtt == all_ok(50).rtt));
-        assert!(heard.windows(2).all(|w| w[0].2.sequence < w[1].2.sequence), "sequences rise");
-        let settled: Vec<_> = heard.iter().map(|(at, _, _)| *at).collect();
+        let received: Vec<_> = reports_of(&world, 4).into_iter().filter(|(_, at, _)| *at == i).collect();
+        assert!(received.iter().all(|(_, _, r)| r.states == all_ok(50).states && r.rtt == all_ok(50).rtt));
+        assert!(received.windows(2).all(|w| w[0].2.sequence < w[1].2.sequence), "sequences rise");
+        let settled: Vec<_> = received.iter().map(|(at, _, _)| *at).collect();
         let gap = settled.windows(2).map(|w| w[1].since(w[0]).0).max();
         assert!(gap.is_some_and(|gap| gap <= 2_200), "node {i}: a gap of {gap:?} ms");
-        assert!(heard.len() >= 8, "node {i} received {}", heard.len());
+        assert!(received.len() >= 8, "node {i} received {}", received.len());
     }
     // If the prober stalls while gossip keeps running, digests must stop.
     world.run(3_000);
@@ -166,17 +167,17 @@ fn digests_keep_reports_fresh_and_silence_ages_them() {
 #[test]
 fn a_restarted_server_gets_full_reports_again() {
     let mut world = served(6, 5, 31);
-    let beat = |world: &mut World, rounds: u32| {
+    let run_reports = |world: &mut World, rounds: u32| {
         for _ in 0..rounds {
             (3..6).for_each(|i| world.publish(i, &all_ok(9)));
             world.run(250);
         }
     };
-    beat(&mut world, 12);
+    run_reports(&mut world, 12);
     world.restart(0);
     world.outputs.clear();
     let start = world.now;
-    beat(&mut world, 32);
+    run_reports(&mut world, 32);
     for vantage in 3..6 {
         let first = reports_of(&world, vantage).into_iter().find(|(_, at, _)| *at == 0).map(|(at, _, _)| at);
         assert!(first.is_some_and(|at| at.since(start).0 <= 2_500), "vantage {vantage}: {first:?}");
@@ -198,80 +199,80 @@ fn five_hundred_targets_fit_and_too_many_are_refused() {
     assert_eq!(refused, Err(PublishError::TooManyTargets { targets: 5_000 }));
 }
 
-fn spread(role: Role) -> (ReportSpread, Receiver<Heard>) {
-    let (tell, heard) = channel();
-    (ReportSpread::new(name(0), role, tell), heard)
+fn spread(role: Role) -> (ReportCache, Receiver<ReportEvent>) {
+    let (events_tx, received) = channel();
+    (ReportCache::new(name(0), role, events_tx), received)
 }
-fn hear(spread: &mut ReportSpread, from: &str, data: &[u8]) {
+fn receive(spread: &mut ReportCache, from: &str, data: &[u8]) {
     let sender = Id { name: from.into(), ..Id::at(super::world::addr(3)) };
     assert!(matches!(spread.receive_item(data, Some(&sender)), Ok(None)));
 }
 /// The sequence of the delivered report, if any, and the number of relay requests.
-fn came_of(heard: &Receiver<Heard>) -> (Option<u64>, usize) {
-    let (mut told, mut passed) = (None, 0);
-    for heard in heard.try_iter() {
-        match heard {
-            Heard::Report(report) => told = Some(report.sequence),
-            Heard::Pass(_) => passed += 1,
-            Heard::Unresolved | Heard::Unread(_) => {}
+fn drain_events(received: &Receiver<ReportEvent>) -> (Option<u64>, usize) {
+    let (mut delivered, mut relayed) = (None, 0);
+    for received in received.try_iter() {
+        match received {
+            ReportEvent::Report(report) => delivered = Some(report.sequence),
+            ReportEvent::Relay(_) => relayed += 1,
+            ReportEvent::Unresolved | ReportEvent::Undecodable(_) => {}
         }
     }
-    (told, passed)
+    (delivered, relayed)
 }
 
 #[test]
 fn a_digest_counts_only_with_its_states() {
-    let (mut spread, heard) = spread(Role::Prober);
+    let (mut spread, received) = spread(Role::Prober);
     let (a, b) = (all_ok(9), states(9, |_| TargetState::Failing));
     // A digest that precedes its report is relayed, but only delivered once the report arrives.
-    hear(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
-    assert_eq!(came_of(&heard), (None, 1));
-    hear(&mut spread, "v1", &encode_full("v1", 5, 1, &a).unwrap());
-    assert_eq!(came_of(&heard), (Some(2), 1));
+    receive(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
+    assert_eq!(drain_events(&received), (None, 1));
+    receive(&mut spread, "v1", &encode_full("v1", 5, 1, &a).unwrap());
+    assert_eq!(drain_events(&received), (Some(2), 1));
     // A digest of other states is not delivered.
-    hear(&mut spread, "v1", &encode_digest("v1", 5, 4, &b, 3));
-    assert_eq!(came_of(&heard), (None, 1));
+    receive(&mut spread, "v1", &encode_digest("v1", 5, 4, &b, 3));
+    assert_eq!(drain_events(&received), (None, 1));
     // Stale reports, duplicates and earlier incarnations are ignored.
-    hear(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
-    hear(&mut spread, "v1", &encode_full("v1", 4, 9, &b).unwrap());
-    assert_eq!(came_of(&heard), (None, 0));
+    receive(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
+    receive(&mut spread, "v1", &encode_full("v1", 4, 9, &b).unwrap());
+    assert_eq!(drain_events(&received), (None, 0));
     // A new start counts from 1.
-    hear(&mut spread, "v1", &encode_full("v1", 6, 1, &b).unwrap());
-    assert_eq!(came_of(&heard), (Some(1), 1));
+    receive(&mut spread, "v1", &encode_full("v1", 6, 1, &b).unwrap());
+    assert_eq!(drain_events(&received), (Some(1), 1));
     // Reports in our own name are ignored.
-    hear(&mut spread, "v0", &encode_full("v0", 9, 9, &b).unwrap());
-    assert_eq!(came_of(&heard), (None, 0));
+    receive(&mut spread, "v0", &encode_full("v0", 9, 9, &b).unwrap());
+    assert_eq!(drain_events(&received), (None, 0));
 }
 
 /// The replacement's incarnation is lower if the old host's clock was ahead.
 #[test]
-fn a_vantage_on_another_machine_is_heard_once_the_one_before_is_silent() {
-    let (mut spread, heard) = spread(Role::Prober);
-    let mut say = |start, sequence| {
-        hear(&mut spread, "v1", &encode_full("v1", start, sequence, &all_ok(9)).unwrap());
-        came_of(&heard).0
+fn replaced_host_is_accepted_once_the_old_one_is_silent() {
+    let (mut spread, received) = spread(Role::Prober);
+    let mut publish = |start, sequence| {
+        receive(&mut spread, "v1", &encode_full("v1", start, sequence, &all_ok(9)).unwrap());
+        drain_events(&received).0
     };
-    assert_eq!(say(5, 1), Some(1));
-    assert!((1..30).all(|sequence| say(4, sequence).is_none()), "these may just be delayed");
-    assert_eq!(say(5, 2), Some(2), "the old host is still alive");
-    assert!((1..30).all(|sequence| say(4, sequence).is_none()));
-    assert!((1..100).all(|_| say(4, 7).is_none()), "duplicates of one report do not indicate a new host");
-    assert_eq!((say(4, 30), say(4, 31)), (Some(30), Some(31)));
-    assert_eq!(say(5, 3), Some(3), "a later start always counts");
+    assert_eq!(publish(5, 1), Some(1));
+    assert!((1..30).all(|sequence| publish(4, sequence).is_none()), "these may just be delayed");
+    assert_eq!(publish(5, 2), Some(2), "the old host is still alive");
+    assert!((1..30).all(|sequence| publish(4, sequence).is_none()));
+    assert!((1..100).all(|_| publish(4, 7).is_none()), "duplicates of one report do not indicate a new host");
+    assert_eq!((publish(4, 30), publish(4, 31)), (Some(30), Some(31)));
+    assert_eq!(publish(5, 3), Some(3), "a later start always counts");
 }
 
 #[test]
-fn only_a_prober_passes_on_and_only_what_it_has_first_hand() {
-    let (mut prober, heard) = spread(Role::Prober);
-    hear(&mut prober, "v2", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
-    assert_eq!(came_of(&heard), (Some(1), 0), "a relayed report is not relayed again");
-    hear(&mut prober, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
-    assert_eq!(came_of(&heard), (None, 0), "the first-hand copy is then a duplicate");
-    hear(&mut prober, "v1", &encode_full("v1", 5, 2, &all_ok(9)).unwrap());
-    assert_eq!(came_of(&heard), (Some(2), 1));
-    let (mut server, heard) = spread(Role::Observer);
-    hear(&mut server, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
-    assert_eq!(came_of(&heard), (Some(1), 0));
+fn only_probers_relay_and_only_first_hand_reports() {
+    let (mut prober, received) = spread(Role::Prober);
+    receive(&mut prober, "v2", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
+    assert_eq!(drain_events(&received), (Some(1), 0), "a relayed report is not relayed again");
+    receive(&mut prober, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
+    assert_eq!(drain_events(&received), (None, 0), "the first-hand copy is then a duplicate");
+    receive(&mut prober, "v1", &encode_full("v1", 5, 2, &all_ok(9)).unwrap());
+    assert_eq!(drain_events(&received), (Some(2), 1));
+    let (mut server, received) = spread(Role::Observer);
+    receive(&mut server, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
+    assert_eq!(drain_events(&received), (Some(1), 0));
 }
 
 fn any_state() -> impl Strategy<Value = TargetState> {
@@ -293,7 +294,7 @@ fn targets_that_are_not_probed_cost_little() {
 
 /// The user-path flag costs a few bytes and only when set. A member that does not know it reads the target as slow.
 #[test]
-fn a_user_path_is_told_apart_and_older_members_read_slow() {
+fn user_path_round_trips_and_older_members_read_slow() {
     use prost::Message as _;
     let of = |cause: TargetState| states(18, move |i| if i == 2 || i == 3 { cause } else { TargetState::Ok });
     let (slow, user_path) = (of(TargetState::Slow), of(TargetState::UserPath));
@@ -307,32 +308,34 @@ fn a_user_path_is_told_apart_and_older_members_read_slow() {
     wire.user_paths.clear();
     assert_eq!(wire.encode_to_vec(), bytes(&slow), "all else is the same, the hash too");
     // The bit is ignored on targets that are not slow, and a bitmap of the wrong length is rejected.
-    wire.user_paths = squeeze(&[0xff; 3]);
+    wire.user_paths = rle_encode(&[0xff; 3]);
     assert_eq!(
         decode(&wire.encode_to_vec()).unwrap().body,
         Some((user_path.states.clone(), user_path.rtt.clone(), Vec::new()))
     );
-    wire.user_paths = squeeze(&[0xff; 4]);
+    wire.user_paths = rle_encode(&[0xff; 4]);
     assert!(decode(&wire.encode_to_vec()).is_err());
     // The bitmap is omitted if it does not fit.
     let mix = |i: usize| [TargetState::UserPath, TargetState::Slow, TargetState::Ok][i * i % 7 % 3];
     let large = OwnReport { rtt: Vec::new(), ..states(4_000, mix) };
-    let said = decode(&bytes(&large)).unwrap().body.unwrap().0;
+    let decoded = decode(&bytes(&large)).unwrap().body.unwrap().0;
     let plain = |s: &TargetState| if *s == TargetState::UserPath { TargetState::Slow } else { *s };
-    assert!(said == large.states || said == large.states.iter().map(plain).collect::<Vec<_>>());
+    assert!(decoded == large.states || decoded == large.states.iter().map(plain).collect::<Vec<_>>());
 }
 
 /// A run of targets with one cause costs three bytes, and a healthy fleet costs none. The previous version ignores the
 /// field.
 #[test]
-fn a_cause_is_said_of_those_that_fail() {
+fn causes_are_encoded_for_failing_targets() {
     use prost::Message as _;
-    let ill = |i: usize| (100..400).contains(&i);
-    let plain = states(500, |i| if ill(i) { TargetState::Failing } else { TargetState::Ok });
-    let because =
-        |of: &dyn Fn(u32) -> Cause| OwnReport { causes: (100..400).map(|at| (at, of(at))).collect(), ..plain.clone() };
+    let unhealthy = |i: usize| (100..400).contains(&i);
+    let plain = states(500, |i| if unhealthy(i) { TargetState::Failing } else { TargetState::Ok });
+    let because = |of: &dyn Fn(u32) -> ProbeFailure| OwnReport {
+        causes: (100..400).map(|at| (at, of(at))).collect(),
+        ..plain.clone()
+    };
     let bytes = |report: &OwnReport| encode_full("v1", START_MS, 1, report).unwrap();
-    let one = because(&|_| Cause::Status(503));
+    let one = because(&|_| ProbeFailure::Status(503));
     assert_eq!(decode(&bytes(&one)).unwrap().body.unwrap().2, one.causes);
     assert_eq!(bytes(&one).len() - bytes(&plain).len(), 6, "a tag, a length, 503 and 300");
     let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&one)[..]).unwrap();
@@ -353,16 +356,17 @@ fn a_cause_is_said_of_those_that_fail() {
     }
     // With a different cause per target, round-trip times are dropped to make room. In a larger fleet the causes go
     // too.
-    let many = because(&|at| Cause::Status(100 + (at * 7 % 900) as u16));
-    let said = decode(&bytes(&many)).unwrap().body.unwrap();
-    assert!(said.2 == many.causes && said.1.is_empty());
+    let many = because(&|at| ProbeFailure::Status(100 + (at * 7 % 900) as u16));
+    let decoded = decode(&bytes(&many)).unwrap().body.unwrap();
+    assert!(decoded.2 == many.causes && decoded.1.is_empty());
     let all = states(1_000, |_| TargetState::Failing);
-    let all = OwnReport { causes: (0..1_000).map(|at| (at, Cause::Status(100 + (at % 900) as u16))).collect(), ..all };
+    let all =
+        OwnReport { causes: (0..1_000).map(|at| (at, ProbeFailure::Status(100 + (at % 900) as u16))).collect(), ..all };
     assert!(decode(&bytes(&all)).unwrap().body.unwrap().2.is_empty());
 }
 
 #[test]
-fn another_cause_of_the_same_state_is_news() {
+fn change_from_slow_to_user_path_is_sent_at_once() {
     let mut world = served(6, 0, 9);
     let of = |cause: TargetState| states(9, move |i| if i == 2 { cause } else { TargetState::Ok });
     for _ in 0..8 {
@@ -372,35 +376,35 @@ fn another_cause_of_the_same_state_is_news() {
     world.outputs.clear();
     world.publish(3, &of(TargetState::UserPath));
     world.run(500);
-    let heard = reports_of(&world, 3);
-    let told = |i: usize| heard.iter().any(|h| h.1 == i && h.2.states[2] == TargetState::UserPath);
-    assert!((0..3).all(told), "{heard:?}");
+    let received = reports_of(&world, 3);
+    let delivered = |i: usize| received.iter().any(|h| h.1 == i && h.2.states[2] == TargetState::UserPath);
+    assert!((0..3).all(delivered), "{received:?}");
 }
 
 /// A changed cause is delivered soon, and a flapping cause still costs only one report a second.
 #[test]
-fn another_cause_of_a_failure_is_told_with_the_next_word() {
+fn changed_failure_cause_is_sent_with_the_next_report() {
     let mut world = served(6, 0, 9);
-    let because = |cause: Cause| OwnReport {
+    let because = |cause: ProbeFailure| OwnReport {
         causes: vec![(2, cause)],
         ..states(9, |i| if i == 2 { TargetState::Failing } else { TargetState::Ok })
     };
-    let mut say = |ms: u64, cause: &dyn Fn(u64) -> Cause| {
+    let mut publish = |ms: u64, cause: &dyn Fn(u64) -> ProbeFailure| {
         world.outputs.clear();
         for turn in 0..ms / 250 {
             world.publish(3, &because(cause(turn)));
             world.run(250);
         }
-        let heard = reports_of(&world, 3);
-        let by = |server: usize| heard.iter().filter(move |h| h.1 == server).map(|h| h.2.causes.clone());
+        let received = reports_of(&world, 3);
+        let by = |server: usize| received.iter().filter(move |h| h.1 == server).map(|h| h.2.causes.clone());
         [0, 1, 2].map(|server| by(server).collect::<Vec<_>>())
     };
     // Long enough for the three copies of the change, and well before the next periodic full report.
-    say(5_000, &|_| Cause::Refused);
-    let told = say(2_000, &|_| Cause::NoAnswer);
-    assert!(told.iter().all(|by| by.contains(&vec![(2, Cause::NoAnswer)])), "{told:?}");
-    let told = say(6_000, &|turn| if turn % 2 == 0 { Cause::Refused } else { Cause::NoAnswer });
-    assert!(told.iter().all(|by| by.len() <= 7), "{told:?}");
+    publish(5_000, &|_| ProbeFailure::Refused);
+    let delivered = publish(2_000, &|_| ProbeFailure::NoAnswer);
+    assert!(delivered.iter().all(|by| by.contains(&vec![(2, ProbeFailure::NoAnswer)])), "{delivered:?}");
+    let delivered = publish(6_000, &|turn| if turn % 2 == 0 { ProbeFailure::Refused } else { ProbeFailure::NoAnswer });
+    assert!(delivered.iter().all(|by| by.len() <= 7), "{delivered:?}");
 }
 
 #[test]
@@ -413,7 +417,7 @@ fn a_report_cannot_claim_more_targets_than_it_may() {
         (wire.target_count, wire.states, wire.states_hash, wire.rtt) = (count, states, hash, Vec::new());
         decode(&wire.encode_to_vec())
     };
-    let zeros = |bytes: usize| squeeze(&vec![0; bytes]);
+    let zeros = |bytes: usize| rle_encode(&vec![0; bytes]);
     assert!(with(4_400, zeros(1_100)).is_ok());
     assert!(with(4_404, zeros(1_101)).is_err());
     assert!(with(4_400, zeros(1_099)).is_err());
@@ -427,19 +431,19 @@ proptest! {
     ) {
         let runs = parts.into_iter().flat_map(|(byte, times)| std::iter::repeat_n(byte, times));
         let bytes: Vec<u8> = runs.chain(mixed).collect();
-        let small = squeeze(&bytes);
+        let small = rle_encode(&bytes);
         prop_assert!(small.len() <= bytes.len() + bytes.len() / 128 + 1);
-        prop_assert_eq!(expand(&small, bytes.len()), Some(bytes.clone()));
-        prop_assert_eq!(expand(&small, bytes.len() + 1), None);
+        prop_assert_eq!(rle_decode(&small, bytes.len()), Some(bytes.clone()));
+        prop_assert_eq!(rle_decode(&small, bytes.len() + 1), None);
         if !bytes.is_empty() {
-            prop_assert_eq!(expand(&small, bytes.len() - 1), None);
-            prop_assert_eq!(expand(&small[..small.len() - 1], bytes.len()), None);
+            prop_assert_eq!(rle_decode(&small, bytes.len() - 1), None);
+            prop_assert_eq!(rle_decode(&small[..small.len() - 1], bytes.len()), None);
         }
     }
 
     #[test]
     fn no_text_expands_to_more_than_is_asked_for(text in prop::collection::vec(any::<u8>(), 0..200), length in 0..600_usize) {
-        prop_assert!(expand(&text, length).is_none_or(|bytes| bytes.len() == length));
+        prop_assert!(rle_decode(&text, length).is_none_or(|bytes| bytes.len() == length));
     }
 
     #[test]
@@ -448,11 +452,11 @@ proptest! {
         revision: u64, incarnation: u64, sequence in 1..u64::MAX, references: u8, networks: u8, doubt: bool,
         causes in prop::collection::vec(prop_oneof![0..9_u32, Just(503)], 0..600),
     ) {
-        let own = VantageSelf { references_reached: references, reference_networks: networks, self_doubt: doubt };
+        let own = VantageHealth { references_reached: references, reference_networks: networks, unreliable: doubt };
         let (states, rtt): (Vec<_>, Vec<_>) = targets.into_iter().map(|(s, r)| (s, RttClass(r))).unzip();
         let ill = |s: &TargetState| matches!(s, TargetState::Slow | TargetState::UserPath | TargetState::Failing);
         let ill = (0..).zip(&states).filter(|(_, s)| ill(s)).map(|(at, _): (u32, _)| at);
-        let causes = ill.zip(causes).filter_map(|(at, code)| Some((at, Cause::of_code(code)?))).collect();
+        let causes = ill.zip(causes).filter_map(|(at, code)| Some((at, ProbeFailure::from_code(code)?))).collect();
         let report = OwnReport { revision_short: revision, own, states, rtt, causes };
         let parsed = decode(&encode_full("v1", incarnation, sequence, &report).unwrap()).unwrap();
         prop_assert_eq!((parsed.incarnation, parsed.sequence, parsed.revision), (incarnation, sequence, revision));

@@ -2,9 +2,9 @@
 
 use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
 use crate::gossip::identity::{Id, Role, WireCodec};
-use crate::gossip::post::{Moment, Post, Taken};
+use crate::gossip::post::{ClockReading, Inbound, Transport};
 use crate::gossip::seal::{OVERHEAD, Sealer};
-use crate::gossip::wire::{Content, Rest, write};
+use crate::gossip::wire::{Content, ContentBody, write};
 use crate::gossip::{DropReason, Effect, Event, Keyring, KeyringError, MAX_DATAGRAM};
 use foca::{Codec, Header, Member, Message, State};
 use proptest::prelude::*;
@@ -15,14 +15,14 @@ pub(super) fn id(who: &str, generation: u64) -> Id {
     let addr = addr(usize::from(who.as_bytes()[0]));
     Id { name: who.into(), addr, generation, role: Role::Prober, salt: 77 }
 }
-fn post(keys: &str, who: &str, generation: u64) -> Post {
-    Post::new(Keyring::parse(keys).unwrap(), id(who, generation))
+fn transport(keys: &str, who: &str, generation: u64) -> Transport {
+    Transport::new(Keyring::parse(keys).unwrap(), id(who, generation))
 }
-fn at(wall_ms: u64) -> Moment {
-    Moment { now: Mono(9_000_000_000), wall_ms }
+fn at(wall_ms: u64) -> ClockReading {
+    ClockReading { now: Mono(9_000_000_000), wall_ms }
 }
 /// Encodes a message as foca would.
-fn said(src: &Id, dst: &Id, message: Message<Id>, rest: &[u8]) -> Vec<u8> {
+fn encode(src: &Id, dst: &Id, message: Message<Id>, rest: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     let header = Header { src: src.clone(), src_incarnation: 3, dst: dst.clone(), message };
     WireCodec.encode_header(&header, &mut out).unwrap();
@@ -38,23 +38,23 @@ fn among(members: &[Id]) -> impl Fn(u64) -> Option<Id> {
 
 /// Two transports; A sends to B.
 struct Pair {
-    a: Post,
-    b: Post,
+    a: Transport,
+    b: Transport,
     ids: (Id, Id),
 }
 impl Pair {
     fn new() -> Self {
-        Self { a: post(KEY, "a", 1), b: post(KEY, "b", 1), ids: (id("a", 1), id("b", 1)) }
+        Self { a: transport(KEY, "a", 1), b: transport(KEY, "b", 1), ids: (id("a", 1), id("b", 1)) }
     }
     fn seal(&mut self, rest: &[u8]) -> Vec<u8> {
-        self.a.seal(&said(&self.ids.0, &self.ids.1, Message::Broadcast, rest), at(5)).unwrap().bytes
+        self.a.seal(&encode(&self.ids.0, &self.ids.1, Message::Broadcast, rest), at(5)).unwrap().bytes
     }
     fn open(&mut self, bytes: &[u8]) -> Result<Vec<u8>, DropReason> {
         self.b.open(bytes, &nobody, at(5)).map(|taken| taken.payload)
     }
     /// B replies to A, after which A knows that B knows it.
     fn answer(&mut self) -> usize {
-        let answer = said(&self.ids.1, &self.ids.0, Message::Ack(1), &[]);
+        let answer = encode(&self.ids.1, &self.ids.0, Message::Ack(1), &[]);
         let sealed = self.b.seal(&answer, at(5)).unwrap().bytes;
         // A node has every peer it talks to in its member list.
         let members = [self.ids.1.clone()];
@@ -64,9 +64,9 @@ impl Pair {
 }
 
 #[test]
-fn who_has_pinged_for_another_can_read_the_answer() {
+fn indirect_prober_can_read_the_reply() {
     let mut pair = Pair::new();
-    let ping = said(&pair.ids.1, &pair.ids.0, Message::IndirectPing { origin: id("c", 1), probe_number: 1 }, &[]);
+    let ping = encode(&pair.ids.1, &pair.ids.0, Message::IndirectPing { origin: id("c", 1), probe_number: 1 }, &[]);
     let sealed = pair.b.seal(&ping, at(5)).unwrap().bytes;
     pair.a.open(&sealed, &nobody, at(5)).unwrap();
     let answer = pair.seal(b"a report");
@@ -92,7 +92,7 @@ proptest! {
         let cut = &sealed[..place.index(sealed.len())];
         let refused = pair.open(cut).unwrap_err();
         prop_assert!(matches!(refused, DropReason::Truncated | DropReason::Forged));
-        prop_assert_eq!(pair.open(&sealed), Ok(said(&pair.ids.0, &pair.ids.1, Message::Broadcast, &rest)));
+        prop_assert_eq!(pair.open(&sealed), Ok(encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, &rest)));
         prop_assert_eq!(pair.open(&sealed), Err(DropReason::Replayed));
     }
 
@@ -122,7 +122,7 @@ proptest! {
 }
 
 #[test]
-fn what_lies_behind_the_window_is_a_replay() {
+fn counter_behind_the_window_is_a_replay() {
     let mut pair = Pair::new();
     let sealed: Vec<_> = (0..1_026).map(|_| pair.seal(b"x")).collect();
     assert!(pair.open(&sealed[1_025]).is_ok());
@@ -133,7 +133,7 @@ fn what_lies_behind_the_window_is_a_replay() {
     pair.answer();
     let short = pair.seal(b"x");
     pair.ids.0 = id("a", 2);
-    pair.a = post(KEY, "a", 2);
+    pair.a = transport(KEY, "a", 2);
     let newer = pair.seal(b"x");
     assert!(pair.open(&newer).is_ok());
     assert_eq!(pair.open(&sealed[3]), Err(DropReason::Replayed));
@@ -144,13 +144,13 @@ fn what_lies_behind_the_window_is_a_replay() {
 
 #[test]
 fn each_refusal_has_its_reason() {
-    let mut to = post(KEY, "b", 1);
+    let mut to = transport(KEY, "b", 1);
     let (a, b) = (id("a", 1), id("b", 1));
     let seal = |keys: &str, from: &Id, to: &Id| {
-        let mut post = Post::new(Keyring::parse(keys).unwrap(), from.clone());
-        post.seal(&said(from, to, Message::Ping(1), &[]), at(START_MS)).unwrap().bytes
+        let mut post = Transport::new(Keyring::parse(keys).unwrap(), from.clone());
+        post.seal(&encode(from, to, Message::Ping(1), &[]), at(START_MS)).unwrap().bytes
     };
-    let open = |to: &mut Post, bytes: &[u8]| to.open(bytes, &nobody, at(START_MS));
+    let open = |to: &mut Transport, bytes: &[u8]| to.open(bytes, &nobody, at(START_MS));
     let good = seal(KEY, &a, &b);
     assert_eq!(open(&mut to, &[0; MAX_DATAGRAM + 1]), Err(DropReason::Oversized));
     assert_eq!(open(&mut to, &good[..OVERHEAD - 1]), Err(DropReason::Truncated));
@@ -171,11 +171,11 @@ fn each_refusal_has_its_reason() {
     assert!(open(&mut to, &good).is_ok());
     let own = seal(KEY, &b, &b);
     assert_eq!(open(&mut to, &own), Err(DropReason::Malformed));
-    let mut long = Post::new(Keyring::parse(KEY).unwrap(), a.clone());
-    assert!(long.seal(&said(&a, &b, Message::Broadcast, &[0; MAX_DATAGRAM]), at(1)).is_none());
+    let mut long = Transport::new(Keyring::parse(KEY).unwrap(), a.clone());
+    assert!(long.seal(&encode(&a, &b, Message::Broadcast, &[0; MAX_DATAGRAM]), at(1)).is_none());
     // A key holder that uses another member's nonce.
     let mut thief = Sealer::new(Keyring::parse(KEY).unwrap(), id("c", 1).hash());
-    let (whole, rest) = (Some((id("d", 1), START_MS)), Rest::Updates(Vec::new()));
+    let (whole, rest) = (Some((id("d", 1), START_MS)), ContentBody::Updates(Vec::new()));
     let content = write(&Content { whole, incarnation: 0, tag: 0, number: 1, about: None, rest });
     let stolen = thief.seal(&content, b.hash()).unwrap();
     assert_eq!(open(&mut to, &stolen), Err(DropReason::Malformed));
@@ -184,10 +184,10 @@ fn each_refusal_has_its_reason() {
 #[test]
 fn a_datagram_is_for_one_member_and_one_start_of_it() {
     let (a, b) = (id("a", 1), id("b", 1));
-    let mut from = Post::new(Keyring::parse(KEY).unwrap(), a.clone());
-    let sealed = from.seal(&said(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
+    let mut from = Transport::new(Keyring::parse(KEY).unwrap(), a.clone());
+    let sealed = from.seal(&encode(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     for other in [id("c", 1), id("b", 2), Id { salt: 78, ..id("b", 1) }, Id { role: Role::Observer, ..id("b", 1) }] {
-        let mut to = Post::new(Keyring::parse(KEY).unwrap(), other.clone());
+        let mut to = Transport::new(Keyring::parse(KEY).unwrap(), other.clone());
         assert_eq!(to.open(&sealed, &nobody, at(5)), Err(DropReason::Misaddressed));
         // Changing the receiver hint does not change the authenticated receiver.
         let mut bent = sealed.clone();
@@ -196,15 +196,15 @@ fn a_datagram_is_for_one_member_and_one_start_of_it() {
     }
     // Only announcements may be sent to a bare address.
     let stand_in = Id::at(b.addr);
-    let mut to = Post::new(Keyring::parse(KEY).unwrap(), b.clone());
-    let ping = from.seal(&said(&a, &stand_in, Message::Ping(1), &[]), at(5)).unwrap().bytes;
+    let mut to = Transport::new(Keyring::parse(KEY).unwrap(), b.clone());
+    let ping = from.seal(&encode(&a, &stand_in, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     assert_eq!(to.open(&ping, &nobody, at(5)), Err(DropReason::Misaddressed));
-    let announced = from.seal(&said(&a, &stand_in, Message::Announce, &[]), at(5)).unwrap().bytes;
-    assert_eq!(to.open(&announced, &nobody, at(5)).unwrap().payload, said(&a, &b, Message::Announce, &[]));
+    let announced = from.seal(&encode(&a, &stand_in, Message::Announce, &[]), at(5)).unwrap().bytes;
+    assert_eq!(to.open(&announced, &nobody, at(5)).unwrap().payload, encode(&a, &b, Message::Announce, &[]));
 }
 
 #[test]
-fn a_sender_is_named_whole_until_it_is_known() {
+fn sender_includes_full_identity_until_known() {
     let mut pair = Pair::new();
     let whole = pair.seal(b"x");
     assert!(pair.open(&whole).is_ok());
@@ -214,13 +214,16 @@ fn a_sender_is_named_whole_until_it_is_known() {
     assert_eq!(pair.answer(), OVERHEAD + 3, "A addressed B by its full identity");
     let short = pair.seal(b"x");
     assert_eq!(short.len(), shortest);
-    assert_eq!(pair.open(&short), Ok(said(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x")));
+    assert_eq!(pair.open(&short), Ok(encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x")));
     // A new generation of the peer gets the full identity again.
     pair.ids.1 = id("b", 2);
     assert_eq!(pair.seal(b"x").len(), whole.len());
     // So does everyone after our own identity changes.
     pair.ids = (id("a", 2), id("b", 1));
-    assert!(pair.a.seal(&said(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), at(5)).is_none(), "not yet its own");
+    assert!(
+        pair.a.seal(&encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), at(5)).is_none(),
+        "not yet its own"
+    );
     pair.a.set_own(&pair.ids.0);
     let renewed = pair.seal(b"x");
     assert_eq!(renewed.len(), whole.len());
@@ -228,17 +231,17 @@ fn a_sender_is_named_whole_until_it_is_known() {
     pair.answer();
     assert_eq!(pair.seal(b"x").len(), shortest);
     // After ten minutes of silence, assume the peer has forgotten us.
-    let later = Moment { now: Mono(9_000_000_000) + Millis(600_000), wall_ms: 5 };
-    let late = pair.a.seal(&said(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), later).unwrap();
+    let later = ClockReading { now: Mono(9_000_000_000) + Millis(600_000), wall_ms: 5 };
+    let late = pair.a.seal(&encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), later).unwrap();
     assert_eq!(late.bytes.len(), whole.len());
 }
 
 #[test]
-fn a_sender_that_others_have_named_is_known_by_its_hash() {
+fn sender_learned_through_gossip_resolves_by_hash() {
     let mut pair = Pair::new();
     // A and B know each other only through gossip. B sends first.
     let (a, b) = pair.ids.clone();
-    let first = pair.b.seal(&said(&b, &a, Message::Ping(1), &[]), at(5)).unwrap().bytes;
+    let first = pair.b.seal(&encode(&b, &a, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     assert!(pair.a.open(&first, &nobody, at(5)).is_ok());
     let short = pair.seal(b"x");
     assert_eq!(short.len(), OVERHEAD + 3);
@@ -249,7 +252,7 @@ fn a_sender_that_others_have_named_is_known_by_its_hash() {
 }
 
 #[test]
-fn others_are_named_by_hash_once_all_have_heard_of_them() {
+fn members_are_sent_by_hash_after_propagation() {
     let mut pair = Pair::new();
     let first = pair.seal(b"x");
     assert!(pair.open(&first).is_ok());
@@ -259,11 +262,11 @@ fn others_are_named_by_hash_once_all_have_heard_of_them() {
     for member in [Member::new(c.clone(), 7, State::Down), Member::new(b.clone(), 0, State::Suspect)] {
         WireCodec.encode_member(&member, &mut rest).unwrap();
     }
-    let gossip = said(&a, &b, Message::Gossip, &rest);
-    let asks = said(&a, &b, Message::PingReq { target: c.clone(), probe_number: 9 }, &[]);
-    let later = Moment { now: at(5).now + Millis(10_000), wall_ms: 5 };
-    pair.a.is_up(&c, at(5).now);
-    pair.a.is_up(&b, at(5).now);
+    let gossip = encode(&a, &b, Message::Gossip, &rest);
+    let asks = encode(&a, &b, Message::PingReq { target: c.clone(), probe_number: 9 }, &[]);
+    let later = ClockReading { now: at(5).now + Millis(10_000), wall_ms: 5 };
+    pair.a.mark_up(&c, at(5).now);
+    pair.a.mark_up(&b, at(5).now);
     // Nine bytes for an identity of 1 + 1 + 4 + 2 + 1 + 4.
     let saved = 13 - 9;
     for (said, shorter) in [(&gossip, 2 * saved), (&asks, saved)] {
@@ -271,12 +274,12 @@ fn others_are_named_by_hash_once_all_have_heard_of_them() {
         let short = pair.a.seal(said, later).unwrap().bytes;
         assert_eq!(whole.len() - short.len(), shorter);
         let taken = pair.b.open(&whole, &nobody, at(5)).unwrap();
-        assert_eq!((&taken.payload, taken.left_out), (said, 0));
+        assert_eq!((&taken.payload, taken.unknown_updates), (said, 0));
         // A hash resolves if C is known and is dropped otherwise. B always knows itself.
         let taken = pair.b.open(&short, &nobody, at(5));
         if said == &gossip {
             let taken = taken.unwrap();
-            assert_eq!(taken.left_out, 1);
+            assert_eq!(taken.unknown_updates, 1);
             assert!(taken.payload.len() < said.len());
         } else {
             assert_eq!(taken, Err(DropReason::UnknownMember));
@@ -284,9 +287,9 @@ fn others_are_named_by_hash_once_all_have_heard_of_them() {
         let again = pair.a.seal(said, later).unwrap().bytes;
         assert_eq!(
             pair.b.open(&again, &among(std::slice::from_ref(&c)), at(5)).unwrap(),
-            Taken { payload: said.clone(), left_out: 0 }
+            Inbound { payload: said.clone(), unknown_updates: 0 }
         );
-        pair.b = post(KEY, "b", 1);
+        pair.b = transport(KEY, "b", 1);
         pair.a
             .seal(said, at(5))
             .map(|sealed| pair.b.open(&sealed.bytes, &among(std::slice::from_ref(&a)), at(5)))
@@ -295,19 +298,19 @@ fn others_are_named_by_hash_once_all_have_heard_of_them() {
     }
     // A new member gets full identities.
     let young = id("d", 1);
-    pair.a.is_up(&young, later.now);
-    let asks = |dst: &Id| said(&a, dst, Message::IndirectPing { origin: c.clone(), probe_number: 9 }, &[]);
+    pair.a.mark_up(&young, later.now);
+    let asks = |dst: &Id| encode(&a, dst, Message::IndirectPing { origin: c.clone(), probe_number: 9 }, &[]);
     let (to_young, to_old) = (asks(&young), asks(&id("e", 1)));
-    pair.a.is_up(&id("e", 1), at(5).now);
+    pair.a.mark_up(&id("e", 1), at(5).now);
     let lengths = [to_young, to_old].map(|said| pair.a.seal(&said, later).unwrap().bytes.len());
     assert_eq!(lengths[0] - lengths[1], saved);
-    let feed = said(&a, &b, Message::Feed, &rest);
+    let feed = encode(&a, &b, Message::Feed, &rest);
     let fed = pair.a.seal(&feed, later).unwrap().bytes;
     assert_eq!(fed.len(), OVERHEAD + 2 + 2 * 14);
 }
 
 #[test]
-fn who_was_forgotten_must_name_itself_whole() {
+fn evicted_sender_must_send_full_identity() {
     let mut pair = Pair::new();
     let first = pair.seal(b"x");
     assert!(pair.open(&first).is_ok());
@@ -316,8 +319,8 @@ fn who_was_forgotten_must_name_itself_whole() {
     let b = pair.ids.1.clone();
     for n in 0..5_000_u32 {
         let other = Id { salt: n, name: format!("c{n}").into(), ..id("c", 1) };
-        let mut from = Post::new(Keyring::parse(KEY).unwrap(), other.clone());
-        let sealed = from.seal(&said(&other, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
+        let mut from = Transport::new(Keyring::parse(KEY).unwrap(), other.clone());
+        let sealed = from.seal(&encode(&other, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
         assert!(pair.open(&sealed).is_ok(), "{n}");
     }
     let members = [pair.ids.0.clone()];
@@ -328,13 +331,13 @@ fn who_was_forgotten_must_name_itself_whole() {
 fn keys_rotate_without_a_gap() {
     let both = format!("# new first\n{OTHER_KEY}\n{KEY} # old\n");
     let (a, b, c) = (id("a", 1), id("b", 1), id("c", 1));
-    let mut rotated = Post::new(Keyring::parse(&both).unwrap(), b.clone());
-    let mut from = post(KEY, "a", 1);
-    let old = from.seal(&said(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
+    let mut rotated = Transport::new(Keyring::parse(&both).unwrap(), b.clone());
+    let mut from = transport(KEY, "a", 1);
+    let old = from.seal(&encode(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     assert!(rotated.open(&old, &nobody, at(5)).is_ok());
-    let new = rotated.seal(&said(&b, &c, Message::Ping(1), &[]), at(5)).unwrap().bytes;
-    assert!(post(OTHER_KEY, "c", 1).open(&new, &nobody, at(5)).is_ok());
-    assert_eq!(post(KEY, "c", 1).open(&new, &nobody, at(5)), Err(DropReason::UnknownKey));
+    let new = rotated.seal(&encode(&b, &c, Message::Ping(1), &[]), at(5)).unwrap().bytes;
+    assert!(transport(OTHER_KEY, "c", 1).open(&new, &nobody, at(5)).is_ok());
+    assert_eq!(transport(KEY, "c", 1).open(&new, &nobody, at(5)), Err(DropReason::UnknownKey));
 }
 
 #[test]
@@ -368,32 +371,32 @@ fn no_nonce_comes_twice_not_even_after_a_start_at_the_same_millisecond() {
 }
 
 #[test]
-fn a_counter_that_comes_to_its_end_ends_the_identity_and_never_comes_round() {
+fn exhausted_counter_renews_identity_without_wrapping() {
     let mut sealer = Sealer::new(Keyring::parse(KEY).unwrap(), 1);
     sealer.skip_to(u32::MAX - 1);
     assert!(sealer.seal(b"x", 2).is_some());
     assert!(sealer.seal(b"x", 2).is_none());
     let mut world = World::new(4, 0, 91);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     world.run(10_000);
     world.outputs.clear();
     let before = world.nodes[2].as_ref().unwrap().foca().identity().clone();
-    world.nodes[2].as_mut().unwrap().post_mut().sealer_mut().skip_to(u32::MAX - (1 << 19));
+    world.nodes[2].as_mut().unwrap().transport_mut().sealer_mut().skip_to(u32::MAX - (1 << 19));
     world.run(30_000);
     let node = world.nodes[2].as_ref().unwrap();
     assert_eq!(node.foca().identity().generation, before.generation + 1);
     assert_eq!(node.counters().rejoins, 0);
-    assert!(world.whole());
+    assert!(world.is_converged());
     assert_eq!(world.downs(), Vec::new(), "nobody treats the renewal as a failure");
 }
 
 #[test]
 fn a_node_counts_forged_truncated_and_replayed_and_lives_on() {
     let mut world = World::new(3, 0, 17);
-    world.run_until_whole(10_000);
+    world.run_until_converged(10_000);
     let now = world.now + Millis(1);
-    let mut stranger = node(9, START_MS, 1, now);
-    let sends = stranger.handle(Event::Tick, now);
+    let mut outsider = node(9, START_MS, 1, now);
+    let sends = outsider.handle(Event::Tick, now);
     let Some(Effect::Send { bytes, .. }) = sends.first() else { panic!("a node announces itself") };
     let mut forged = bytes.clone();
     forged[40] ^= 1;

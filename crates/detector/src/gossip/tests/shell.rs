@@ -1,7 +1,7 @@
 //! The I/O task on real sockets: discovery, reports, leaving and keyring reloads.
 
 use super::world::{KEY, OTHER_KEY, name};
-use crate::gossip::shell::{Clock, Handle, Ports, Snapshot, Start, StartError, spawn, start as start_shell};
+use crate::gossip::shell::{Clock, GossipOptions, Handle, Ports, Snapshot, StartError, spawn, start as start_shell};
 use crate::gossip::{Config, DropReason, GossipOutput, KeyFile, Keyring, Node, OwnReport, Role, next_start};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -44,8 +44,8 @@ async fn two_nodes_meet_report_and_part() {
     assert_eq!(next(&mut outputs).await, GossipOutput::MemberUp(name(1)));
     let report = OwnReport { revision_short: 9, states: vec![TargetState::Failing], ..OwnReport::default() };
     prober.publish_report(report);
-    let GossipOutput::Report(heard) = next(&mut outputs).await else { panic!("a report") };
-    assert_eq!((heard.vantage, heard.states), (name(1), vec![TargetState::Failing]));
+    let GossipOutput::Report(received) = next(&mut outputs).await else { panic!("a report") };
+    assert_eq!((received.vantage, received.states), (name(1), vec![TargetState::Failing]));
     prober.leave().await;
     prober_task.await.unwrap();
     loop {
@@ -59,7 +59,7 @@ async fn two_nodes_meet_report_and_part() {
 }
 
 #[tokio::test]
-async fn a_connection_to_the_gossip_port_is_taken_and_closed() {
+async fn tcp_connection_to_gossip_port_is_accepted_and_closed() {
     let (address, node, _outputs, task) = start(0, vec![]).await;
     // Connect repeatedly; any that are not accepted at once wait in the backlog.
     for _ in 0..100 {
@@ -74,7 +74,7 @@ async fn a_connection_to_the_gossip_port_is_taken_and_closed() {
 }
 
 #[tokio::test]
-async fn a_port_taken_for_connections_still_carries_datagrams() {
+async fn udp_works_when_tcp_port_is_in_use() {
     // A port that is free for TCP may be in use for UDP; if so, try another.
     let mut tried = Vec::new();
     let ports = loop {
@@ -84,8 +84,8 @@ async fn a_port_taken_for_connections_still_carries_datagrams() {
             Err(error) => assert!(error.kind() == ErrorKind::AddrInUse && tried.len() < 100, "{error}"),
         }
     };
-    assert!(!ports.takes_connections());
-    assert!(Ports::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap().takes_connections());
+    assert!(!ports.accepts_connections());
+    assert!(Ports::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap().accepts_connections());
 }
 
 fn write_keys(path: &std::path::Path, text: &str, mode: u32) {
@@ -104,11 +104,11 @@ async fn until(snapshot: &mut watch::Receiver<Snapshot>, what: &str, holds: impl
 }
 
 #[tokio::test]
-async fn a_changed_keyring_file_is_taken_and_a_bad_one_is_not() {
+async fn valid_keyring_changes_are_loaded_and_invalid_ones_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("gossip.key");
     write_keys(&path, KEY, 0o600);
-    let join = |i: usize, seeds| Start {
+    let join = |i: usize, seeds| GossipOptions {
         name: name(i),
         incarnation: 1_000,
         bind: SocketAddr::from(([127, 0, 0, 1], 0)),
@@ -136,7 +136,7 @@ async fn a_changed_keyring_file_is_taken_and_a_bad_one_is_not() {
     for (taken, keys) in [(1, [KEY, OTHER_KEY]), (2, [OTHER_KEY, KEY])] {
         write_keys(&path, &format!("{}\n{}\n", keys[0], keys[1]), 0o600);
         for snapshot in &mut seen {
-            until(snapshot, "the new keys", |s| s.counters.keyrings_taken == taken).await;
+            until(snapshot, "the new keys", |s| s.counters.keyrings_loaded == taken).await;
         }
     }
     for snapshot in &mut seen {
@@ -151,12 +151,12 @@ async fn a_changed_keyring_file_is_taken_and_a_bad_one_is_not() {
 }
 
 #[tokio::test]
-async fn a_start_says_what_it_lacks() {
+async fn start_reports_bind_and_advertise_errors() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("gossip.key");
     write_keys(&path, KEY, 0o600);
     let taken = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let with = |bind: SocketAddr| Start {
+    let with = |bind: SocketAddr| GossipOptions {
         name: name(0),
         incarnation: 1,
         bind,
@@ -172,10 +172,13 @@ async fn a_start_says_what_it_lacks() {
 }
 
 #[test]
-fn a_start_is_above_all_that_the_last_one_used() {
+fn next_start_exceeds_all_previous_generations() {
     let day = 86_400_000;
     assert_eq!(next_start(None, 50 * day), 50 * day);
     assert_eq!(next_start(Some(49 * day), 50 * day), 50 * day);
     let again = next_start(Some(50 * day), 40 * day);
-    assert!(again > 50 * day + 1_000, "the clock was set back, and the previous process renewed its identity a thousand times");
+    assert!(
+        again > 50 * day + 1_000,
+        "the clock was set back, and the previous process renewed its identity a thousand times"
+    );
 }

@@ -1,6 +1,6 @@
 //! Nodes on a simulated network: seeded loss and delay, no real time.
 
-use crate::gossip::{Config, Effect, Event, GossipOutput, Keyring, Node, OwnReport, QUESTION_TRIES, Role};
+use crate::gossip::{CONFIRM_ATTEMPTS, Config, Effect, Event, GossipOutput, Keyring, Node, OwnReport, Role};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ pub(crate) fn addr(i: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], 1000 + i as u16))
 }
 /// The index of the node at `addr`. Unknown addresses map past the last node.
-fn place(addr: SocketAddr) -> usize {
+fn node_index(addr: SocketAddr) -> usize {
     usize::from(addr.port()).wrapping_sub(1000)
 }
 pub(crate) fn name(i: usize) -> Name {
@@ -45,11 +45,11 @@ pub(crate) fn node_as(role: Role, i: usize, incarnation: u64, seed: u64, now: Mo
 }
 
 /// A message in flight to a node.
-pub(crate) enum Parcel {
+pub(crate) enum Delivery {
     Datagram { from: SocketAddr, bytes: Vec<u8> },
     Answer { number: u64, reached: bool },
 }
-impl Parcel {
+impl Delivery {
     fn event(&self) -> Event<'_> {
         match self {
             Self::Datagram { from, bytes } => Event::Datagram { from: *from, bytes },
@@ -71,8 +71,8 @@ pub(crate) struct World {
     /// The first `servers` nodes are servers.
     servers: usize,
     paused: Option<usize>,
-    held: Vec<Parcel>,
-    wire: BTreeMap<(Mono, u64), (usize, Parcel)>,
+    held: Vec<Delivery>,
+    wire: BTreeMap<(Mono, u64), (usize, Delivery)>,
     sent: u64,
     /// Number of timer wakeups.
     pub(crate) ticks: u64,
@@ -127,8 +127,8 @@ impl World {
     pub(crate) fn event(&mut self, i: usize, event: Event<'_>) {
         if self.paused == Some(i) {
             match event {
-                Event::Datagram { from, bytes } => self.held.push(Parcel::Datagram { from, bytes: bytes.to_vec() }),
-                Event::Confirmed { number, reached } => self.held.push(Parcel::Answer { number, reached }),
+                Event::Datagram { from, bytes } => self.held.push(Delivery::Datagram { from, bytes: bytes.to_vec() }),
+                Event::Confirmed { number, reached } => self.held.push(Delivery::Answer { number, reached }),
                 Event::Tick
                 | Event::Publish(_)
                 | Event::Seeds(_)
@@ -144,13 +144,13 @@ impl World {
                 Effect::Output(output) => self.outputs.push((self.now, i, output)),
                 Effect::Send { to, bytes } => {
                     assert!(bytes.len() <= crate::gossip::MAX_DATAGRAM);
-                    let to = place(to);
+                    let to = node_index(to);
                     if !self.lost(i, to) {
-                        self.carry(to, Parcel::Datagram { from: addr(i), bytes });
+                        self.carry(to, Delivery::Datagram { from: addr(i), bytes });
                     }
                 }
                 Effect::Confirm { to, number } => {
-                    let to = place(to);
+                    let to = node_index(to);
                     self.connect(i, to, number);
                 }
             }
@@ -161,7 +161,7 @@ impl World {
         self.rng.random_range(0..100) < self.loss || (self.cut)(from, to)
     }
 
-    fn carry(&mut self, to: usize, parcel: Parcel) {
+    fn carry(&mut self, to: usize, parcel: Delivery) {
         let near = self.rng.random_range(200_000..2_000_000);
         let delay = self.one_way.map_or(near, |ms| ms.0 * 1_000_000);
         self.sent += 1;
@@ -172,10 +172,10 @@ impl World {
     /// Dead even-numbered members refuse (the process died) and odd ones are silent (the host died). A stalled process
     /// is reachable, because its kernel accepts the connection.
     fn connect(&mut self, from: usize, to: usize, number: u64) {
-        let lost = QUESTION_TRIES.iter().all(|_| self.lost(from, to) || self.lost(to, from));
+        let lost = CONFIRM_ATTEMPTS.iter().all(|_| self.lost(from, to) || self.lost(to, from));
         let reached = self.nodes.get(to).is_some_and(Option::is_some);
         if (reached || to.is_multiple_of(2)) && (self.tcp_passes || !lost) {
-            self.carry(from, Parcel::Answer { number, reached });
+            self.carry(from, Delivery::Answer { number, reached });
         }
     }
 
@@ -223,14 +223,14 @@ impl World {
     }
 
     /// Whether every live node has all other live ones as members.
-    pub(crate) fn whole(&self) -> bool {
+    pub(crate) fn is_converged(&self) -> bool {
         let live = self.live().count();
         self.live().all(|(_, node)| node.members().len() + 1 == live)
     }
 
-    pub(crate) fn run_until_whole(&mut self, within_ms: u64) -> u64 {
+    pub(crate) fn run_until_converged(&mut self, within_ms: u64) -> u64 {
         let start = self.now;
-        while !self.whole() {
+        while !self.is_converged() {
             assert!(self.now.since(start).0 < within_ms, "not converged within {within_ms} ms (seed {})", self.seed);
             self.run(50);
         }

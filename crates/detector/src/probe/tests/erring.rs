@@ -1,25 +1,32 @@
 //! Targets that fail intermittently, and targets that die while doing so.
 
-use crate::probe::judge::{Judge, Outcome, Tuning};
+use crate::probe::judge::{Outcome, TargetTracker, Tuning};
 use tidegate_domain::TargetState::{self, Failing, Ok, Slow};
-use tidegate_domain::{Check, CheckKind, Millis};
+use tidegate_domain::{CheckKind, HealthCheck, Millis};
 
 const OK: Outcome = Outcome::Answered { rtt_us: 2_000 };
 const BAD: Outcome = Outcome::Failed;
 const LOST: Outcome = Outcome::Silent;
 
-fn check(unhealthy_after: u8) -> Check {
+fn check(unhealthy_after: u8) -> HealthCheck {
     let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
-    Check { kind, interval: Millis(500), timeout: Millis(400), unhealthy_after, healthy_after: 3, user_path: None }
+    HealthCheck {
+        kind,
+        interval: Millis(500),
+        timeout: Millis(400),
+        unhealthy_after,
+        healthy_after: 3,
+        user_path: None,
+    }
 }
 
 /// Marsaglia's xorshift (2003): the same numbers on every machine.
-struct Dice(u64);
-impl Dice {
+struct Xorshift(u64);
+impl Xorshift {
     fn of(seed: u64) -> Self {
-        let mut dice = Self((seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        (0..20).for_each(|_| _ = dice.below_hundred());
-        dice
+        let mut rng = Self((seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        (0..20).for_each(|_| _ = rng.below_hundred());
+        rng
     }
     fn below_hundred(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
@@ -33,19 +40,19 @@ impl Dice {
 }
 
 struct Target {
-    judge: Judge,
-    check: Check,
+    tracker: TargetTracker,
+    check: HealthCheck,
 }
 impl Target {
     /// A target with a clean history.
     fn new(unhealthy_after: u8) -> Self {
-        let mut new = Self { judge: Judge::default(), check: check(unhealthy_after) };
+        let mut new = Self { tracker: TargetTracker::default(), check: check(unhealthy_after) };
         (0..64).for_each(|_| _ = new.take(OK));
         new
     }
     fn take(&mut self, outcome: Outcome) -> TargetState {
-        self.judge.take(outcome, &self.check, &Tuning::default());
-        self.judge.state()
+        self.tracker.record(outcome, &self.check, &Tuning::default());
+        self.tracker.state()
     }
     fn all(&mut self, outcomes: &str) -> Vec<TargetState> {
         let one = |c| match c {
@@ -66,10 +73,10 @@ impl Target {
 fn calls(unhealthy_after: u8, percent: u64) -> (u32, u32, u32) {
     let (mut calls, mut streaks, mut slow) = (0, 0, 0);
     for seed in 0..20 {
-        let (mut target, mut dice) = (Target::new(unhealthy_after), Dice::of(seed));
+        let (mut target, mut rng) = (Target::new(unhealthy_after), Xorshift::of(seed));
         let (mut before, mut streak) = (Ok, 0);
         for _ in 0..1_000 {
-            let outcome = dice.result(percent);
+            let outcome = rng.result(percent);
             streak = if outcome == BAD { streak + 1 } else { 0 };
             streaks += u32::from(streak == u32::from(unhealthy_after));
             let state = target.take(outcome);
@@ -82,7 +89,7 @@ fn calls(unhealthy_after: u8, percent: u64) -> (u32, u32, u32) {
 }
 
 #[test]
-fn what_errs_now_and_then_is_not_called_failing() {
+fn intermittent_target_is_not_marked_failing() {
     for unhealthy_after in [2, 3] {
         for percent in [5, 10, 20, 30, 45] {
             let (calls, streaks, slow) = calls(unhealthy_after, percent);
@@ -97,14 +104,14 @@ fn what_errs_now_and_then_is_not_called_failing() {
 }
 
 #[test]
-fn what_mostly_fails_is_called_failing() {
-    let (mut target, mut dice) = (Target::new(2), Dice::of(7));
-    let failing = (0..2_000).filter(|_| target.take(dice.result(80)) == Failing).count();
+fn mostly_failing_target_is_marked_failing() {
+    let (mut target, mut rng) = (Target::new(2), Xorshift::of(7));
+    let failing = (0..2_000).filter(|_| target.take(rng.result(80)) == Failing).count();
     assert!(failing > 1_200, "{failing} of 2,000");
 }
 
 #[test]
-fn a_clean_target_dies_as_fast_as_its_check_says() {
+fn clean_target_fails_at_configured_threshold() {
     for after in [1, 2, 3, 5] {
         assert_eq!(Target::new(after).dies(), usize::from(after));
         // One earlier outage, long or short, does not delay detecting the next.
@@ -115,7 +122,7 @@ fn a_clean_target_dies_as_fast_as_its_check_says() {
             assert_eq!(target.dies(), usize::from(after), "after an outage of {outage}");
         }
         // A few results do not establish a rate.
-        let mut young = Target { judge: Judge::default(), check: check(after) };
+        let mut young = Target { tracker: TargetTracker::default(), check: check(after) };
         young.all(".x.x..");
         assert_eq!(young.dies(), usize::from(after));
     }
@@ -129,14 +136,14 @@ fn a_clean_target_dies_as_fast_as_its_check_says() {
 }
 
 #[test]
-fn a_death_is_found_while_the_target_errs() {
+fn outage_is_detected_on_intermittent_target() {
     for (percent, median, most) in [(10, 4, 8), (30, 7, 10), (45, 10, 10)] {
         let mut took: Vec<usize> = Vec::new();
         for seed in 0..200 {
-            let (mut target, mut dice) = (Target::new(2), Dice::of(seed));
-            (0..200).for_each(|_| _ = target.take(dice.result(percent)));
+            let (mut target, mut rng) = (Target::new(2), Xorshift::of(seed));
+            (0..200).for_each(|_| _ = target.take(rng.result(percent)));
             target.take(OK);
-            if target.judge.state() != Failing {
+            if target.tracker.state() != Failing {
                 took.push(target.dies());
             }
         }
@@ -148,7 +155,7 @@ fn a_death_is_found_while_the_target_errs() {
 }
 
 #[test]
-fn erring_begins_at_three_of_twenty_and_ends_at_one() {
+fn intermittent_begins_at_three_of_twenty_and_ends_at_one() {
     let mut target = Target::new(2);
     assert_eq!(target.all("x...x").last(), Some(&Ok));
     assert_eq!(target.all("...x").last(), Some(&Slow));
@@ -160,13 +167,13 @@ fn erring_begins_at_three_of_twenty_and_ends_at_one() {
     assert_eq!(half.all("xx.x.").last(), Some(&Slow), "marked failing, then intermittent");
     assert!(half.all("x.x.xx.x").iter().all(|s| *s == Slow));
     // Forgetting clears the history.
-    assert!(half.judge.forget());
+    assert!(half.tracker.forget());
     assert_eq!(half.all("..........").last(), Some(&Ok));
     assert_eq!(half.dies(), 2);
 }
 
 #[test]
-fn probes_that_are_lost_on_their_way_make_nobody_erring() {
+fn timeouts_do_not_mark_target_intermittent() {
     let mut target = Target::new(2);
     assert!(target.all(&"-..-.-....".repeat(10)).iter().all(|s| *s == Ok), "one in three is lost");
     // Timeouts lengthen the required streak, so loss does not mark it failing, but a real outage is still detected.
@@ -178,8 +185,8 @@ fn probes_that_are_lost_on_their_way_make_nobody_erring() {
 }
 
 #[test]
-fn what_is_kept_of_a_target_does_not_grow() {
-    assert!(size_of::<Judge>() <= 64, "{}", size_of::<Judge>());
+fn per_target_state_is_bounded() {
+    assert!(size_of::<TargetTracker>() <= 64, "{}", size_of::<TargetTracker>());
     let mut target = Target::new(255);
     assert_eq!(target.dies(), 255, "a streak longer than the history");
 }

@@ -1,9 +1,9 @@
 //! Building and validating target lists.
 
-use crate::probe::{Assignment, List, handout, peers_left_out};
+use crate::probe::{Assignment, ProbeList, build_target_list, skipped_peers};
 use tidegate_domain::{
-    Check, CheckKind, Endpoint, Fleet, Listener, Millis, Name, Provider, ProviderApi, ProviderIx, Reference, RegionIx,
-    Revision, Service, ServiceIx, UserPath, Vantage,
+    CheckKind, Endpoint, Fleet, HealthCheck, Listener, Millis, Name, Provider, ProviderApi, ProviderIx, ReferenceHost,
+    RegionIx, Revision, Service, ServiceIx, UserPath, Vantage,
 };
 use tidegate_proto::v1;
 
@@ -31,7 +31,7 @@ fn bad_lists_are_refused_whole() {
     let refused = |change: fn(&mut v1::TargetList)| {
         let mut list = wire();
         change(&mut list);
-        List::try_from(&list).unwrap_err().to_string()
+        ProbeList::try_from(&list).unwrap_err().to_string()
     };
     assert!(refused(|l| l.format = 2).contains("format 2"));
     assert!(refused(|l| l.revision = vec![1; 8]).contains("8 bytes"));
@@ -45,7 +45,7 @@ fn bad_lists_are_refused_whole() {
     for host in ["", "a b", "a\r\nx: y"] {
         let mut list = wire();
         host.clone_into(&mut list.targets[0].host);
-        assert!(List::try_from(&list).unwrap_err().to_string().contains("the host"), "{host:?}");
+        assert!(ProbeList::try_from(&list).unwrap_err().to_string().contains("the host"), "{host:?}");
     }
     assert!(
         refused(|l| l.references.push(v1::ReferenceHost { address: "[]:53".to_owned(), ..Default::default() }))
@@ -68,13 +68,16 @@ fn bad_lists_are_refused_whole() {
         change(&mut user);
         let mut list = wire();
         list.targets[0].check.as_mut().unwrap().user_path = Some(user);
-        List::try_from(&list).map_or_else(|refused| refused.to_string(), |_| String::new())
+        ProbeList::try_from(&list).map_or_else(|refused| refused.to_string(), |_| String::new())
     };
     assert_eq!(user_path(|_| ()), "");
     assert!(user_path(|u| u.http = None).contains("without a path"));
     assert!(user_path(|u| u.http.as_mut().unwrap().path = "/a b".to_owned()).contains("path"));
     assert!(user_path(|u| u.interval_ms = 0).contains("interval"));
-    assert!(user_path(|u| u.header_value = "eu\r\nx: y".to_owned()).contains("header"), "no header can be injected through the value");
+    assert!(
+        user_path(|u| u.header_value = "eu\r\nx: y".to_owned()).contains("header"),
+        "no header can be injected through the value"
+    );
     assert!(user_path(|u| u.header_name = "host".to_owned()).contains("header"));
     assert!(user_path(|u| u.header_name = String::new()).contains("header"), "a value without a name");
 }
@@ -84,7 +87,7 @@ fn name(text: &str) -> Name {
 }
 
 fn service(of: &str, kind: CheckKind) -> Service {
-    let check = Check {
+    let check = HealthCheck {
         kind,
         interval: Millis(500),
         timeout: Millis(400),
@@ -138,7 +141,11 @@ fn fleet() -> Fleet {
             endpoint(4, "four.example"),
         ],
         vantages: vec![Vantage { name: name("v0"), region: RegionIx(0), gossip: "10.0.0.9:7946".to_owned() }],
-        references: vec![Reference { name: name("r0"), address: "[2001:db8::1]:53".to_owned(), network: name("n0") }],
+        references: vec![ReferenceHost {
+            name: name("r0"),
+            address: "[2001:db8::1]:53".to_owned(),
+            network: name("n0"),
+        }],
         providers: vec![Provider { name: name("aws") }, Provider { name: name("gcp") }],
         apis: ["api.aws.example", "api.gcp.example"].iter().enumerate().map(|(i, host)| api(i, host)).collect(),
         ..Fleet::default()
@@ -148,7 +155,7 @@ fn fleet() -> Fleet {
 fn api(provider: usize, host: &str) -> ProviderApi {
     let kind = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: None };
     let (interval, timeout) = (Millis(5_000), Millis(3_000));
-    let check = Check { kind, interval, timeout, unhealthy_after: 3, healthy_after: 3, user_path: None };
+    let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 3, user_path: None };
     ProviderApi { provider: ProviderIx::from(provider), host: host.to_owned(), port: 443, check }
 }
 
@@ -156,7 +163,7 @@ fn api(provider: usize, host: &str) -> ProviderApi {
 fn providers_apis_follow_the_endpoints() {
     let fleet = fleet();
     let mine = Assignment { regions: vec![true], apis: vec![false, true] };
-    let list = List::try_from(&handout(&fleet, &mine, &[], &Default::default())).unwrap();
+    let list = ProbeList::try_from(&build_target_list(&fleet, &mine, &[], &Default::default())).unwrap();
     assert_eq!(list.targets.len(), fleet.targets());
     let apis: Vec<(&str, &str, bool)> = list.targets[fleet.endpoints.len()..]
         .iter()
@@ -168,15 +175,15 @@ fn providers_apis_follow_the_endpoints() {
 }
 
 #[test]
-fn what_is_handed_out_is_taken_and_says_what_the_fleet_says() {
+fn built_list_is_valid_and_matches_the_fleet() {
     let fleet = fleet();
-    let wire = handout(
+    let wire = build_target_list(
         &fleet,
         &Assignment { regions: vec![true, false], apis: vec![true] },
         &["10.0.0.8:7946".to_owned(), "no address".to_owned()],
         &Default::default(),
     );
-    let list = List::try_from(&wire).unwrap();
+    let list = ProbeList::try_from(&wire).unwrap();
     assert_eq!(list.revision, fleet.revision);
     assert_eq!(
         list.targets.iter().map(|t| t.assigned).collect::<Vec<_>>(),
@@ -196,5 +203,5 @@ fn what_is_handed_out_is_taken_and_says_what_the_fleet_says() {
     let reference = &list.references[0];
     assert_eq!((reference.host.as_str(), reference.port, reference.network.as_str()), ("2001:db8::1", 53, "n0"));
     assert_eq!(list.peers, ["10.0.0.9:7946".parse().unwrap(), "10.0.0.8:7946".parse().unwrap()]);
-    assert_eq!(peers_left_out(&wire).collect::<Vec<_>>(), ["no address"]);
+    assert_eq!(skipped_peers(&wire).collect::<Vec<_>>(), ["no address"]);
 }

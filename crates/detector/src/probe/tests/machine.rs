@@ -2,16 +2,16 @@
 
 use super::world::{World, list, target};
 use crate::gossip::OwnReport;
-use crate::probe::{Asked, Effect, Ended, Event, Prober, RUNNING_MAX, Reference, Skip, Target, Tuning};
+use crate::probe::{Effect, Event, ProbeKind, ProbeResult, Prober, RUNNING_MAX, Reference, SkipReason, Target, Tuning};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::TargetState::{Failing, Ok, Slow, Unseen};
-use tidegate_domain::{Cause, Check, Millis, Mono};
+use tidegate_domain::{HealthCheck, Millis, Mono, ProbeFailure};
 
-const HEALTH: Asked = Asked::Health;
+const HEALTH: ProbeKind = ProbeKind::Health;
 
 fn report_of(effect: Effect) -> Option<OwnReport> {
     match effect {
@@ -20,7 +20,7 @@ fn report_of(effect: Effect) -> Option<OwnReport> {
     }
 }
 
-fn skips(world: &mut World, why: Skip) -> usize {
+fn skips(world: &mut World, why: SkipReason) -> usize {
     world.take(|effect| (effect == Effect::Skipped(HEALTH, why)).then_some(())).len()
 }
 
@@ -47,13 +47,13 @@ fn probes_keep_their_schedule() {
     for of in 0..10 {
         let at: Vec<u64> = starts.iter().filter(|(_, (target, _))| *target == of).map(|(at, _)| *at).collect();
         let first = 50 * of as u64;
-        let wanted: Vec<u64> = (0..).map(|beat| first + 500 * beat).take_while(|at| *at <= 5_000).collect();
+        let wanted: Vec<u64> = (0..).map(|round| first + 500 * round).take_while(|at| *at <= 5_000).collect();
         assert_eq!(at, wanted, "target {of}: on schedule, offset from the others");
     }
 }
 
 #[test]
-fn a_late_tick_says_how_late_it_is_and_the_beat_stays() {
+fn late_tick_reports_lateness_and_keeps_the_phase() {
     let mut world = ten();
     world.run(99);
     world.freeze(30);
@@ -66,32 +66,32 @@ fn a_late_tick_says_how_late_it_is_and_the_beat_stays() {
 }
 
 #[test]
-fn a_pause_voids_what_straddles_it_and_brings_doubt() {
+fn pause_invalidates_probes_and_sets_self_doubt() {
     let mut touchy = target("touchy", 500);
     touchy.check.unhealthy_after = 1;
     let mut world = World::with(list(1, vec![touchy.clone(), target("other", 500)]));
     world.run(1_999);
     // A failing probe is in flight when the pause begins.
-    world.answer = Box::new(|_| Some((Ended::Connect, 40)));
+    world.answer = Box::new(|_| Some((ProbeResult::Connect, 40)));
     world.run(6);
-    world.answer = Box::new(|_| Some((Ended::Ok, 1)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.take(Some);
     world.freeze(900);
     let woken = world.ms();
     world.run(3_000);
-    let told = world.take(Some);
-    assert_eq!(told[..2], [(woken, Effect::Paused), (woken, Effect::Skipped(HEALTH, Skip::Voided))]);
-    let reports: Vec<_> = told.into_iter().filter_map(|(at, effect)| Some((at, report_of(effect)?))).collect();
+    let emitted = world.take(Some);
+    assert_eq!(emitted[..2], [(woken, Effect::Paused), (woken, Effect::Skipped(HEALTH, SkipReason::Voided))]);
+    let reports: Vec<_> = emitted.into_iter().filter_map(|(at, effect)| Some((at, report_of(effect)?))).collect();
     assert!(reports.iter().all(|(_, report)| report.states == [Ok; 2]), "the failure does not count");
-    let (doubt, clear): (Vec<_>, Vec<_>) = reports.iter().partition(|(_, report)| report.own.self_doubt);
-    assert!(doubt.len() >= 4 && doubt.iter().all(|(at, _)| *at < woken + 1_000), "two rounds of 500 ms");
-    assert_eq!(doubt[0].0, woken, "reported at once");
+    let (doubting, clear): (Vec<_>, Vec<_>) = reports.iter().partition(|(_, report)| report.own.unreliable);
+    assert!(doubting.len() >= 4 && doubting.iter().all(|(at, _)| *at < woken + 1_000), "two rounds of 500 ms");
+    assert_eq!(doubting[0].0, woken, "reported at once");
     assert!(clear.iter().all(|(at, _)| *at >= woken + 1_000));
     assert!(clear.first().is_some_and(|(at, _)| *at <= woken + 1_050), "and as soon as it ends");
 }
 
 #[test]
-fn a_report_is_told_at_once_on_a_change_and_confirmed_four_times_a_second() {
+fn changes_are_reported_at_once_and_confirmed_every_250ms() {
     let mut world = ten();
     world.run(2_000);
     world.take_reports();
@@ -100,10 +100,11 @@ fn a_report_is_told_at_once_on_a_change_and_confirmed_four_times_a_second() {
     assert!(steady.windows(2).all(|pair| pair[1].0 - pair[0].0 == 250));
     assert_eq!(steady.len(), 8);
     // The target scheduled at offset 100 ms fails twice in a row.
-    world.answer = Box::new(|name| Some(if name == "e2" { (Ended::Status(503), 7) } else { (Ended::Ok, 1) }));
+    world.answer =
+        Box::new(|name| Some(if name == "e2" { (ProbeResult::Status(503), 7) } else { (ProbeResult::Ok, 1) }));
     world.run(1_000);
-    let told = world.take_reports();
-    let (at, report) = told.iter().find(|(_, report)| report.states[2] == Failing).expect("it fails");
+    let emitted = world.take_reports();
+    let (at, report) = emitted.iter().find(|(_, report)| report.states[2] == Failing).expect("it fails");
     assert_eq!(*at, 4_607, "with the second failure, not with the next confirmation");
     assert_eq!(report.states.iter().filter(|state| **state == Ok).count(), 9);
     assert_eq!(report.rtt.len(), 10);
@@ -116,20 +117,25 @@ fn a_report_says_why_targets_fail() {
     world.run(20_000);
     world.take_reports();
     world.answer = Box::new(|name| match name {
-        "refuses" => Some((Ended::Refused, 1)),
-        "errs" => Some((Ended::Status(503), 1)),
-        "hangs" | "silent" => Some((Ended::Ok, 60_000)),
-        "slow" => Some((Ended::Ok, 200)),
-        _ => Some((Ended::Ok, 1)),
+        "refuses" => Some((ProbeResult::Refused, 1)),
+        "errs" => Some((ProbeResult::Status(503), 1)),
+        "hangs" | "silent" => Some((ProbeResult::Ok, 60_000)),
+        "slow" => Some((ProbeResult::Ok, 200)),
+        _ => Some((ProbeResult::Ok, 1)),
     });
     world.opens = Box::new(|name| (name != "silent" && name != "refuses").then_some(1));
     world.run(5_000);
     let (_, last) = world.take_reports().pop().expect("a report");
     assert_eq!(last.states, [Ok, Failing, Failing, Failing, Failing, Slow]);
-    let causes = [(1, Cause::Refused), (2, Cause::Status(503)), (3, Cause::NoAnswer), (4, Cause::NoConnection)];
+    let causes = [
+        (1, ProbeFailure::Refused),
+        (2, ProbeFailure::Status(503)),
+        (3, ProbeFailure::NoAnswer),
+        (4, ProbeFailure::NoConnection),
+    ];
     assert_eq!(last.causes, causes, "slow and healthy targets have no cause");
     // The cause is cleared when a target recovers.
-    world.answer = Box::new(|_| Some((Ended::Ok, 1)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.run(20_000);
     assert!(world.take_reports().pop().is_some_and(|(_, report)| report.causes.is_empty()));
 }
@@ -141,41 +147,49 @@ fn a_hundred_results_at_once_make_one_report() {
     let mut world = World::with(list(1, targets));
     world.answer = Box::new(|_| None);
     world.run(600);
-    let asked = world.take(|effect| match effect {
+    let requested = world.take(|effect| match effect {
         Effect::Probe { list, target, .. } => Some((list, target)),
         _ => None,
     });
-    assert_eq!(asked.len(), 100);
+    assert_eq!(requested.len(), 100);
     let (started, took) = (world.now(), Duration::from_millis(1));
-    for (_, (list, target)) in asked {
-        world.feed(Event::Probed { list, target, asked: HEALTH, started, ended: Ended::Connect, took, opened: None });
+    for (_, (list, target)) in requested {
+        world.feed(Event::Probed {
+            list,
+            target,
+            kind: HEALTH,
+            started,
+            ended: ProbeResult::Connect,
+            took,
+            opened: None,
+        });
     }
     assert!(world.take_reports().is_empty(), "results alone produce no report");
     assert!(world.prober.next_deadline() <= Some(world.now()), "but a tick is wanted now");
     world.run(0);
-    let told = world.take_reports();
-    assert_eq!(told.len(), 1);
-    assert_eq!(told[0].1.states, [Failing; 100]);
+    let emitted = world.take_reports();
+    assert_eq!(emitted.len(), 1);
+    assert_eq!(emitted[0].1.states, [Failing; 100]);
 }
 
 #[test]
-fn a_list_that_changes_drops_old_results_and_keeps_what_stands_in_both() {
+fn new_list_drops_old_results_and_keeps_unchanged_targets() {
     let (a, b, c) = (target("a", 500), target("b", 500), target("c", 500));
     let mut world = World::with(list(1, vec![a.clone(), b.clone()]));
     world.run(2_000);
-    world.answer = Box::new(|name| (name != "a").then_some((Ended::Ok, 1)));
+    world.answer = Box::new(|name| (name != "a").then_some((ProbeResult::Ok, 1)));
     world.run(600);
-    let asked = |effect| match effect {
+    let requested = |effect| match effect {
         Effect::Probe { list, target: 0, .. } => Some(list),
         _ => None,
     };
-    let number = world.take(asked).last().expect("a is in flight").1;
+    let number = world.take(requested).last().expect("a is in flight").1;
     let mut elsewhere = a.clone();
     elsewhere.port = 81;
     world.feed(Event::List(list(2, vec![c, b, elsewhere])));
     world.run(0);
-    let told = world.take_reports();
-    let report = &told.last().expect("reported at once").1;
+    let emitted = world.take_reports();
+    let report = &emitted.last().expect("reported at once").1;
     assert_eq!(report.revision_short, list(2, vec![]).revision.short());
     assert_eq!(report.states, [Unseen, Ok, Unseen], "an unchanged target keeps its state");
     // The old list's result comes in now: index 0 means another target.
@@ -184,9 +198,9 @@ fn a_list_that_changes_drops_old_results_and_keeps_what_stands_in_both() {
         world.feed(Event::Probed {
             list: number,
             target: 0,
-            asked: HEALTH,
+            kind: HEALTH,
             started,
-            ended: Ended::Connect,
+            ended: ProbeResult::Connect,
             took,
             opened: None,
         });
@@ -202,39 +216,39 @@ fn a_target_of_another_vantage_is_listed_and_not_probed() {
     other.assigned = false;
     let mut world = World::with(list(1, vec![target("a", 500), other]));
     world.run(2_000);
-    assert!(world.told.iter().all(|(_, effect)| !matches!(effect, Effect::Probe { target: 1, .. })));
+    assert!(world.emitted.iter().all(|(_, effect)| !matches!(effect, Effect::Probe { target: 1, .. })));
     assert_eq!(world.take_reports().last().expect("a report").1.states, [Ok, Unseen]);
 }
 
 #[test]
 fn one_probe_of_a_target_is_in_flight() {
     let mut world = World::with(list(1, vec![target("a", 500)]));
-    world.answer = Box::new(|_| Some((Ended::Ok, 800)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 800)));
     world.run(5_200);
-    let told = std::mem::take(&mut world.told);
-    world.told = told.clone();
+    let emitted = std::mem::take(&mut world.emitted);
+    world.emitted = emitted.clone();
     assert_eq!(probes(&mut world, 0), [0, 1_000, 2_000, 3_000, 4_000, 5_000], "each after the last one's end");
-    world.told = told;
-    assert_eq!(skips(&mut world, Skip::StillRunning), 5);
+    world.emitted = emitted;
+    assert_eq!(skips(&mut world, SkipReason::StillRunning), 5);
 }
 
 #[test]
-fn a_target_across_the_world_is_not_accused_for_it() {
+fn distant_target_is_not_marked_failing() {
     let far = |name: &str| Target {
-        check: Check { timeout: Millis(400), unhealthy_after: 2, ..target(name, 500).check },
+        check: HealthCheck { timeout: Millis(400), unhealthy_after: 2, ..target(name, 500).check },
         ..target(name, 500)
     };
     let mut world = World::with(list(1, vec![far("far"), far("hung"), far("near")]));
     // 210 ms away: two round trips and some work do not fit 400 ms. The hung one is as far and answers nothing.
     world.answer = Box::new(|name| match name {
-        "far" => Some((Ended::Ok, 430)),
-        "hung" => Some((Ended::Ok, 60_000)),
-        _ => Some((Ended::Ok, 3)),
+        "far" => Some((ProbeResult::Ok, 430)),
+        "hung" => Some((ProbeResult::Ok, 60_000)),
+        _ => Some((ProbeResult::Ok, 3)),
     });
     world.opens = Box::new(|name| Some(if name == "near" { 1 } else { 210 }));
     world.run(10_000);
     let counted = world.take(Some);
-    let too_far = counted.iter().filter(|(_, e)| *e == Effect::Skipped(HEALTH, Skip::TooFar)).count();
+    let too_far = counted.iter().filter(|(_, e)| *e == Effect::Skipped(HEALTH, SkipReason::TooFar)).count();
     assert_eq!(too_far, 2, "the first probe of each distant target");
     let states = |i: usize| {
         let of = |(at, effect): &(u64, Effect)| match effect {
@@ -253,15 +267,15 @@ fn a_result_counts_once() {
     let mut world = World::with(list(1, vec![target("a", 500)]));
     world.answer = Box::new(|_| None);
     world.run(0);
-    let asked = world.take(|effect| matches!(effect, Effect::Probe { .. }).then_some(()));
-    assert_eq!(asked.len(), 1);
+    let requested = world.take(|effect| matches!(effect, Effect::Probe { .. }).then_some(()));
+    assert_eq!(requested.len(), 1);
     let (started, took) = (world.now(), Duration::from_millis(1));
     let result =
-        |target| Event::Probed { list: 1, target, asked: HEALTH, started, ended: Ended::Ok, took, opened: None };
+        |target| Event::Probed { list: 1, target, kind: HEALTH, started, ended: ProbeResult::Ok, took, opened: None };
     world.feed(result(0));
     assert_eq!(
         world.take(Some),
-        [(0, Effect::Counted { target: 0, asked: HEALTH, ended: Ended::Ok, changed: Some(Ok) })]
+        [(0, Effect::Counted { target: 0, kind: HEALTH, ended: ProbeResult::Ok, changed: Some(Ok) })]
     );
     world.feed(result(0));
     world.feed(result(7));
@@ -269,26 +283,26 @@ fn a_result_counts_once() {
 }
 
 #[test]
-fn what_runs_at_once_is_bounded() {
+fn concurrency_is_bounded() {
     let targets: Vec<_> = (0..3_000).map(|i| target(&format!("e{i}"), 500)).collect();
     let mut world = World::with(list(1, targets));
     world.reached = false;
-    world.answer = Box::new(|_| Some((Ended::Ok, 1_000)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 1_000)));
     world.run(499);
-    let told = world.take(Some);
-    let count = |of: fn(&Effect) -> bool| told.iter().filter(|(_, effect)| of(effect)).count();
+    let emitted = world.take(Some);
+    let count = |of: fn(&Effect) -> bool| emitted.iter().filter(|(_, effect)| of(effect)).count();
     let probes = count(|effect| matches!(effect, Effect::Probe { .. }));
     assert_eq!(probes + count(|effect| matches!(effect, Effect::Reference { .. })), RUNNING_MAX);
-    let refused = count(|effect| *effect == Effect::Skipped(HEALTH, Skip::TooMany));
+    let refused = count(|effect| *effect == Effect::Skipped(HEALTH, SkipReason::TooMany));
     assert_eq!(probes + refused, 2_995, "every start that was due, either way");
     // Slots are released as results come in.
-    world.answer = Box::new(|_| Some((Ended::Ok, 1)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.run(2_000);
     world.take(Some);
     world.run(500);
-    let told = world.take(Some);
-    assert_eq!(told.iter().filter(|(_, effect)| matches!(effect, Effect::Probe { .. })).count(), 3_000);
-    assert!(told.iter().all(|(_, effect)| !matches!(effect, Effect::Skipped(..))));
+    let emitted = world.take(Some);
+    assert_eq!(emitted.iter().filter(|(_, effect)| matches!(effect, Effect::Probe { .. })).count(), 3_000);
+    assert!(emitted.iter().all(|(_, effect)| !matches!(effect, Effect::Skipped(..))));
 }
 
 #[test]
@@ -303,50 +317,50 @@ fn names_are_looked_up_and_a_failed_answer_keeps_the_last_set() {
         _ => None,
     };
     world.run(100);
-    assert_eq!(world.told[0], (0, Effect::Skipped(HEALTH, Skip::Unresolved)));
+    assert_eq!(world.emitted[0], (0, Effect::Skipped(HEALTH, SkipReason::Unresolved)));
     world.take(Some);
     world.run(2_000);
     let used: Vec<IpAddr> = world.take(to).into_iter().map(|(_, ip)| ip).collect();
     assert_eq!(used, [addresses[0], addresses[1], addresses[0], addresses[1]], "round-robin");
     world.found = Vec::new();
     world.run(20_000);
-    let told = world.take(Some);
-    let asked = told.iter().filter(|(_, effect)| matches!(effect, Effect::Resolve { .. })).count();
-    assert_eq!(asked, 9, "5 s after the good answer, then every 2 s");
-    assert!(told.iter().all(|(_, effect)| !matches!(effect, Effect::Skipped(..))), "the addresses stay");
+    let emitted = world.take(Some);
+    let requested = emitted.iter().filter(|(_, effect)| matches!(effect, Effect::Resolve { .. })).count();
+    assert_eq!(requested, 9, "5 s after the good answer, then every 2 s");
+    assert!(emitted.iter().all(|(_, effect)| !matches!(effect, Effect::Skipped(..))), "the addresses stay");
 }
 
 #[test]
-fn a_name_whose_look_up_hangs_is_asked_for_once() {
+fn hanging_lookup_is_not_repeated() {
     let mut named = target("a", 500);
     named.host = "a.example".to_owned();
     let mut prober = Prober::new(Tuning::default());
     let mut now = Mono(1_000_000_000);
-    let mut asked = prober.handle(Event::List(list(1, vec![named])), now);
+    let mut requested = prober.handle(Event::List(list(1, vec![named])), now);
     for _ in 0..1_000 {
-        asked.extend(prober.handle(Event::Tick, now));
+        requested.extend(prober.handle(Event::Tick, now));
         now = now + Millis(50);
     }
-    assert_eq!(asked.iter().filter(|effect| matches!(effect, Effect::Resolve { .. })).count(), 1);
+    assert_eq!(requested.iter().filter(|effect| matches!(effect, Effect::Resolve { .. })).count(), 1);
 }
 
 #[test]
-fn a_question_that_cannot_be_put_says_nothing_of_the_target() {
+fn unsent_probe_does_not_change_target_state() {
     let mut world = World::with(list(1, vec![target("a", 500)]));
     world.answer = Box::new(|_| None);
     world.run(0);
     world.take(Some);
-    world.feed(Event::NotAsked { list: 1, target: 0, asked: HEALTH, why: Skip::BadName });
-    assert_eq!(world.take(Some), [(0, Effect::Skipped(HEALTH, Skip::BadName))]);
+    world.feed(Event::NotSent { list: 1, target: 0, kind: HEALTH, why: SkipReason::BadName });
+    assert_eq!(world.take(Some), [(0, Effect::Skipped(HEALTH, SkipReason::BadName))]);
     world.run(500);
     assert_eq!(probes(&mut world, 0), [500], "its slot is released");
-    world.feed(Event::NotAsked { list: 1, target: 0, asked: HEALTH, why: Skip::BadName });
+    world.feed(Event::NotSent { list: 1, target: 0, kind: HEALTH, why: SkipReason::BadName });
     world.run(300);
     assert_eq!(world.take_reports().last().expect("told").1.states, [Unseen]);
 }
 
 #[test]
-fn of_a_target_that_cannot_be_asked_any_more_nothing_is_known() {
+fn repeatedly_skipped_target_becomes_unseen() {
     let mut world = World::with(list(1, vec![target("e0", 500)]));
     world.run(1_200);
     assert_eq!(world.take_reports().last().expect("told").1.states, [Ok]);
@@ -355,34 +369,37 @@ fn of_a_target_that_cannot_be_asked_any_more_nothing_is_known() {
     let mut states = Vec::new();
     for _ in 0..2 {
         world.run(500);
-        world.feed(Event::NotAsked { list: 1, target: 0, asked: HEALTH, why: Skip::Own });
+        world.feed(Event::NotSent { list: 1, target: 0, kind: HEALTH, why: SkipReason::LocalError });
         world.run(1);
         states.extend(world.take_reports().last().map(|(_, report)| report.states[0]));
     }
     assert_eq!(states, [Ok, Unseen], "one skipped probe keeps the state; two reset it");
-    world.answer = Box::new(|_| Some((Ended::Ok, 1)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.run(1_000);
     assert_eq!(world.take_reports().last().expect("told").1.states, [Ok]);
 }
 
 #[test]
-fn references_are_tried_every_second_and_a_cut_is_told() {
+fn references_are_checked_every_second_and_loss_is_reported() {
     let mut world = ten();
     world.run(10);
     assert_eq!(world.take_reports().last().expect("told").1.own.references_reached, 2);
     world.reached = false;
     world.run(1_900);
-    let told = world.take_reports();
-    assert!(told.iter().all(|(_, report)| report.own.references_reached == 2), "one failure is not a loss of connectivity");
+    let emitted = world.take_reports();
+    assert!(
+        emitted.iter().all(|(_, report)| report.own.references_reached == 2),
+        "one failure is not a loss of connectivity"
+    );
     world.run(1_000);
-    let told = world.take_reports();
-    let cut = told.iter().find(|(_, report)| report.own.references_reached < 2).expect("told");
+    let emitted = world.take_reports();
+    let cut = emitted.iter().find(|(_, report)| report.own.references_reached < 2).expect("told");
     assert_eq!((cut.0, cut.1.own.references_reached, cut.1.own.reference_networks), (2_800, 0, 0));
 }
 
 /// Otherwise a vantage that regains connectivity would vote against healthy targets until each had recovered.
 #[test]
-fn what_was_seen_while_cut_off_is_forgotten() {
+fn failures_seen_while_disconnected_are_cleared() {
     for from_the_start in [false, true] {
         let mut targets: Vec<Target> = (0..10).map(|i| target(&format!("e{i}"), 500)).collect();
         targets[3].check.unhealthy_after = 1;
@@ -390,7 +407,7 @@ fn what_was_seen_while_cut_off_is_forgotten() {
         world.reached = !from_the_start;
         world.run(if from_the_start { 0 } else { 5_000 });
         world.reached = false;
-        world.answer = Box::new(|_| Some((Ended::Timeout, 900)));
+        world.answer = Box::new(|_| Some((ProbeResult::Timeout, 900)));
         world.run(8_000);
         let cut = world.take_reports().pop().expect("told").1;
         assert_eq!((cut.own.references_reached, cut.states), (0, vec![Failing; 10]));
@@ -403,13 +420,17 @@ fn what_was_seen_while_cut_off_is_forgotten() {
         });
         let again = world.ms();
         assert!(waited.is_some(), "the references are reached again");
-        world.answer = Box::new(|name| Some((if name == "e7" { Ended::Status(503) } else { Ended::Ok }, 1)));
+        world.answer =
+            Box::new(|name| Some((if name == "e7" { ProbeResult::Status(503) } else { ProbeResult::Ok }, 1)));
         world.run(4_000);
-        let told = world.take_reports();
+        let emitted = world.take_reports();
         // Probes already in flight are discarded, and no healthy target is reported as bad.
-        assert!(told.iter().all(|(_, r)| (0..10).all(|e| e == 7 || matches!(r.states[e], Ok | Unseen))), "{told:#?}");
-        let (doubt, clear): (Vec<_>, Vec<_>) = told.iter().partition(|(_, r)| r.own.self_doubt);
-        assert!(doubt.iter().all(|(at, _)| *at < again + 1_000), "two rounds");
+        assert!(
+            emitted.iter().all(|(_, r)| (0..10).all(|e| e == 7 || matches!(r.states[e], Ok | Unseen))),
+            "{emitted:#?}"
+        );
+        let (doubting, clear): (Vec<_>, Vec<_>) = emitted.iter().partition(|(_, r)| r.own.unreliable);
+        assert!(doubting.iter().all(|(at, _)| *at < again + 1_000), "two rounds");
         let (at, first) = clear.first().expect("self-doubt ends");
         assert!((again + 1_000..=again + 1_050).contains(at), "{at}");
         assert!((0..10).all(|e| first.states[e] == if e == 7 { Failing } else { Ok }), "{first:?}");
@@ -417,7 +438,7 @@ fn what_was_seen_while_cut_off_is_forgotten() {
 }
 
 #[test]
-fn references_that_are_away_alone_bring_no_doubt() {
+fn reference_outage_alone_causes_no_self_doubt() {
     let mut world = ten();
     world.run(2_000);
     world.reached = false;
@@ -425,44 +446,44 @@ fn references_that_are_away_alone_bring_no_doubt() {
     world.reached = true;
     world.take_reports();
     world.run(4_000);
-    let told = world.take_reports();
-    assert!(told.iter().any(|(_, r)| r.own.references_reached == 0), "connectivity was lost");
-    assert!(told.iter().all(|(_, r)| r.states == [Ok; 10] && !r.own.self_doubt), "{told:#?}");
+    let emitted = world.take_reports();
+    assert!(emitted.iter().any(|(_, r)| r.own.references_reached == 0), "connectivity was lost");
+    assert!(emitted.iter().all(|(_, r)| r.states == [Ok; 10] && !r.own.unreliable), "{emitted:#?}");
 }
 
 #[test]
-fn a_name_server_that_is_away_costs_no_vote_while_other_references_are_enough() {
+fn dns_outage_keeps_vote_while_other_references_suffice() {
     let mut known = Arc::into_inner(list(1, vec![target("e0", 500)])).expect("ours alone");
     let host = "slow.example.com".to_owned();
     known.references.push(Reference { host, port: 53, network: "n3".to_owned() });
     let mut world = World::with(Arc::new(known));
-    world.looks_up = 30_000;
+    world.lookup_ms = 30_000;
     world.run(1_500);
     let own = world.take_reports().last().expect("told").1.own;
-    assert_eq!((own.references_reached, own.self_doubt), (2, false));
-    (world.found, world.looks_up) = (vec!["192.0.2.3".parse().expect("an address")], 3);
+    assert_eq!((own.references_reached, own.unreliable), (2, false));
+    (world.found, world.lookup_ms) = (vec!["192.0.2.3".parse().expect("an address")], 3);
     world.run(40_000);
     assert_eq!(world.take_reports().last().expect("told").1.own.references_reached, 3);
 }
 
 #[test]
-fn without_a_list_nothing_is_done_and_a_tick_is_wanted_all_the_same() {
+fn idle_prober_does_nothing_but_requests_ticks() {
     let mut world = World::new();
     assert_eq!(world.prober.next_deadline(), None);
     world.run(3_000);
-    assert!(world.told.is_empty(), "no pause either: the ticks that it wants are enough");
+    assert!(world.emitted.is_empty(), "no pause either: the ticks that it wants are enough");
 }
 
 /// One step of a misbehaving caller: results for any list and target, stale start times and long gaps.
-fn careless(step: (u8, u64, usize, u64), now: Mono) -> Event {
+fn arbitrary_event(step: (u8, u64, usize, u64), now: Mono) -> Event {
     let (kind, list, target, back) = step;
     let started = Mono(now.0.saturating_sub(back * 1_000_000));
     let took = Duration::from_millis(back);
     match kind {
         0 => Event::List(super::world::list(1, (0..target).map(|i| self::target(&format!("e{i}"), 50)).collect())),
-        1 | 2 => Event::Probed { list, target, asked: HEALTH, started, ended: Ended::Ok, took, opened: None },
-        3 => Event::Probed { list, target, asked: HEALTH, started, ended: Ended::Timeout, took, opened: None },
-        4 => Event::NotAsked { list, target, asked: HEALTH, why: Skip::Own },
+        1 | 2 => Event::Probed { list, target, kind: HEALTH, started, ended: ProbeResult::Ok, took, opened: None },
+        3 => Event::Probed { list, target, kind: HEALTH, started, ended: ProbeResult::Timeout, took, opened: None },
+        4 => Event::NotSent { list, target, kind: HEALTH, why: SkipReason::LocalError },
         5 => Event::Reference { list, index: target, started, reached: back % 2 == 0 },
         6 => Event::Resolved { host: format!("h{target}"), addresses: Vec::new() },
         _ => Event::Tick,
@@ -480,10 +501,10 @@ proptest! {
         let mut in_flight = BTreeSet::new();
         for (step, pass) in steps {
             now = now + Millis(pass);
-            let event = careless(step, now);
+            let event = arbitrary_event(step, now);
             match &event {
                 Event::List(_) => lists += 1,
-                Event::Probed { list, target, .. } | Event::NotAsked { list, target, asked: HEALTH, .. } => {
+                Event::Probed { list, target, .. } | Event::NotSent { list, target, kind: HEALTH, .. } => {
                     in_flight.remove(&(*list, *target));
                 }
                 _ => {}

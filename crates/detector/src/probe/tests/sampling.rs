@@ -2,12 +2,12 @@
 
 use super::world::{World, list, target};
 use crate::probe::list::DISCOVERED_HOST;
-use crate::probe::{Effect, Event, List, Target};
+use crate::probe::{Effect, Event, ProbeList, Target};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-fn sampled(ports: &[u16]) -> Arc<List> {
+fn sampled(ports: &[u16]) -> Arc<ProbeList> {
     let sample = ports.iter().map(|port| SocketAddr::from(([10, 0, 0, 9], *port))).collect();
     list(1, vec![Target { host: DISCOVERED_HOST.to_owned(), sample, ..target("pool", 500) }])
 }

@@ -1,7 +1,7 @@
 //! How user-path probes combine with health checks.
 
 use super::world::{World, list, target};
-use crate::probe::{Asked, Effect, Ended, Skip, Target};
+use crate::probe::{Effect, ProbeKind, ProbeResult, SkipReason, Target};
 use tidegate_domain::TargetState::{self, Failing, Ok, Slow, Unseen, UserPath};
 use tidegate_domain::{Millis, UserPath as Page};
 
@@ -11,57 +11,57 @@ fn page(interval: u64, timeout: u64) -> Page {
 }
 
 /// A target with a health check every 500 ms and a user path every two seconds.
-fn asked(name: &str) -> Target {
+fn with_user_path(name: &str) -> Target {
     let mut target = target(name, 500);
     target.check.user_path = Some(page(2_000, 1_000));
     target
 }
 
-fn starts(world: &mut World, of: Asked) -> Vec<u64> {
-    let start = |effect| matches!(effect, Effect::Probe { asked, .. } if asked == of).then_some(());
+fn starts(world: &mut World, of: ProbeKind) -> Vec<u64> {
+    let start = |effect| matches!(effect, Effect::Probe { kind: asked, .. } if asked == of).then_some(());
     world.take(start).into_iter().map(|(at, ())| at).collect()
 }
 
 /// The sequence of distinct states reported for the first target.
-fn story(world: &mut World) -> Vec<TargetState> {
+fn reported_states(world: &mut World) -> Vec<TargetState> {
     let mut states: Vec<TargetState> = world.take_reports().into_iter().map(|(_, r)| r.states[0]).collect();
     states.dedup();
     states
 }
 
-type Answer = Option<(Ended, u64)>;
+type Answer = Option<(ProbeResult, u64)>;
 
 /// The reported states over 20 s of each combination of answers, after 20 s of health.
 #[test]
 fn liveness_alone_decides_that_a_target_fails() {
-    const WELL: Answer = Some((Ended::Ok, 2));
-    const ERRS: Answer = Some((Ended::Status(503), 2));
-    const HANGS: Answer = Some((Ended::Ok, 60_000));
-    const LATE: Answer = Some((Ended::Ok, 200));
+    const HEALTHY: Answer = Some((ProbeResult::Ok, 2));
+    const ERROR: Answer = Some((ProbeResult::Status(503), 2));
+    const HANGS: Answer = Some((ProbeResult::Ok, 60_000));
+    const LATE: Answer = Some((ProbeResult::Ok, 200));
     let cases: [(&str, Answer, Answer, &[TargetState]); 10] = [
-        ("both healthy", WELL, WELL, &[Ok]),
-        ("the user path returns errors", WELL, ERRS, &[Ok, UserPath]),
-        ("the user path hangs", WELL, HANGS, &[Ok, UserPath]),
-        ("the user path refuses", WELL, Some((Ended::Connect, 1)), &[Ok, UserPath]),
-        ("the user path is slow", WELL, LATE, &[Ok, UserPath]),
-        ("the health path returns errors", ERRS, WELL, &[Ok, Failing]),
-        ("both return errors", ERRS, ERRS, &[Ok, Failing]),
+        ("both healthy", HEALTHY, HEALTHY, &[Ok]),
+        ("the user path returns errors", HEALTHY, ERROR, &[Ok, UserPath]),
+        ("the user path hangs", HEALTHY, HANGS, &[Ok, UserPath]),
+        ("the user path refuses", HEALTHY, Some((ProbeResult::Connect, 1)), &[Ok, UserPath]),
+        ("the user path is slow", HEALTHY, LATE, &[Ok, UserPath]),
+        ("the health path returns errors", ERROR, HEALTHY, &[Ok, Failing]),
+        ("both return errors", ERROR, ERROR, &[Ok, Failing]),
         ("both hang", HANGS, HANGS, &[Ok, Failing]),
-        ("the health path is slow", LATE, WELL, &[Ok, Slow]),
+        ("the health path is slow", LATE, HEALTHY, &[Ok, Slow]),
         ("both are slow", LATE, LATE, &[Ok, Slow]),
     ];
     for (what, health, user_path, expected) in cases {
-        let mut world = World::with(list(1, vec![asked("a")]));
+        let mut world = World::with(list(1, vec![with_user_path("a")]));
         world.run(20_000);
-        assert_eq!(story(&mut world), [Unseen, Ok], "{what}: before");
+        assert_eq!(reported_states(&mut world), [Unseen, Ok], "{what}: before");
         world.answer = Box::new(move |_| health);
         world.user_path = Box::new(move |_| user_path);
         world.run(20_000);
-        assert_eq!(story(&mut world), expected, "{what}");
-        world.answer = Box::new(|_| WELL);
-        world.user_path = Box::new(|_| WELL);
+        assert_eq!(reported_states(&mut world), expected, "{what}");
+        world.answer = Box::new(|_| HEALTHY);
+        world.user_path = Box::new(|_| HEALTHY);
         world.run(60_000);
-        assert_eq!(story(&mut world).last(), Some(&Ok), "{what}: after");
+        assert_eq!(reported_states(&mut world).last(), Some(&Ok), "{what}: after");
     }
 }
 
@@ -69,29 +69,29 @@ fn liveness_alone_decides_that_a_target_fails() {
 #[test]
 fn an_outage_is_not_held_against_the_user_path() {
     for (still, expected) in [(false, &[Failing, Ok][..]), (true, &[Failing, Ok, UserPath])] {
-        let mut world = World::with(list(1, vec![asked("a")]));
+        let mut world = World::with(list(1, vec![with_user_path("a")]));
         world.run(20_000);
-        world.answer = Box::new(|_| Some((Ended::Connect, 1)));
-        world.user_path = Box::new(|_| Some((Ended::Connect, 1)));
+        world.answer = Box::new(|_| Some((ProbeResult::Connect, 1)));
+        world.user_path = Box::new(|_| Some((ProbeResult::Connect, 1)));
         world.run(20_000);
         world.take(Some);
-        world.answer = Box::new(|_| Some((Ended::Ok, 2)));
-        world.user_path = Box::new(move |_| Some((if still { Ended::Status(503) } else { Ended::Ok }, 20)));
+        world.answer = Box::new(|_| Some((ProbeResult::Ok, 2)));
+        world.user_path = Box::new(move |_| Some((if still { ProbeResult::Status(503) } else { ProbeResult::Ok }, 20)));
         world.run(5_200);
-        assert_eq!(story(&mut world), expected, "{still}");
+        assert_eq!(reported_states(&mut world), expected, "{still}");
     }
 }
 
 #[test]
-fn it_is_asked_on_its_own_beat_and_told_by_its_own_streak() {
-    let mut world = World::with(list(1, vec![asked("a"), target("b", 500)]));
+fn user_path_has_its_own_schedule_and_streak() {
+    let mut world = World::with(list(1, vec![with_user_path("a"), target("b", 500)]));
     world.run(8_100);
-    let told = std::mem::take(&mut world.told);
-    world.told.clone_from(&told);
-    assert_eq!(starts(&mut world, Asked::UserPath), [0, 2_000, 4_000, 6_000, 8_000], "and `b` has none");
-    world.told = told;
-    assert_eq!(starts(&mut world, Asked::Health).len(), 33, "the health checks keep their schedule");
-    world.user_path = Box::new(|_| Some((Ended::Status(503), 5)));
+    let emitted = std::mem::take(&mut world.emitted);
+    world.emitted.clone_from(&emitted);
+    assert_eq!(starts(&mut world, ProbeKind::UserPath), [0, 2_000, 4_000, 6_000, 8_000], "and `b` has none");
+    world.emitted = emitted;
+    assert_eq!(starts(&mut world, ProbeKind::Health).len(), 33, "the health checks keep their schedule");
+    world.user_path = Box::new(|_| Some((ProbeResult::Status(503), 5)));
     world.run(10_000);
     let reports = world.take_reports();
     let gray = reports.iter().find(|(_, r)| r.states == [UserPath, Ok]).expect("told");
@@ -100,19 +100,19 @@ fn it_is_asked_on_its_own_beat_and_told_by_its_own_streak() {
 
 /// User-path timeouts allow for network distance too.
 #[test]
-fn a_user_path_across_the_world_is_not_accused_for_it() {
-    let mut far = asked("far");
+fn distant_user_path_is_not_marked_failing() {
+    let mut far = with_user_path("far");
     far.check.timeout = Millis(400);
     far.check.user_path = Some(page(2_000, 400));
     let mut world = World::with(list(1, vec![far]));
-    world.answer = Box::new(|_| Some((Ended::Ok, 430)));
-    world.user_path = Box::new(|_| Some((Ended::Ok, 440)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 430)));
+    world.user_path = Box::new(|_| Some((ProbeResult::Ok, 440)));
     world.opens = Box::new(|_| Some(210));
     world.run(20_000);
-    let told = world.take(Some);
-    let too_far = |of| told.iter().filter(|(_, e)| *e == Effect::Skipped(of, Skip::TooFar)).count();
-    assert_eq!((too_far(Asked::Health), too_far(Asked::UserPath)), (1, 1), "the first probe of each");
-    let states = told.iter().filter_map(|(_, e)| match e {
+    let emitted = world.take(Some);
+    let too_far = |of| emitted.iter().filter(|(_, e)| *e == Effect::Skipped(of, SkipReason::TooFar)).count();
+    assert_eq!((too_far(ProbeKind::Health), too_far(ProbeKind::UserPath)), (1, 1), "the first probe of each");
+    let states = emitted.iter().filter_map(|(_, e)| match e {
         Effect::Counted { changed, .. } => *changed,
         _ => None,
     });
@@ -120,41 +120,41 @@ fn a_user_path_across_the_world_is_not_accused_for_it() {
 }
 
 #[test]
-fn what_was_seen_of_it_while_cut_off_is_forgotten() {
-    let mut world = World::with(list(1, vec![asked("a")]));
+fn user_path_failures_while_disconnected_are_cleared() {
+    let mut world = World::with(list(1, vec![with_user_path("a")]));
     world.run(10_000);
     world.reached = false;
     // The vantage's own network is impaired, and the health probes happen to get through.
-    world.user_path = Box::new(|_| Some((Ended::Timeout, 900)));
+    world.user_path = Box::new(|_| Some((ProbeResult::Timeout, 900)));
     world.run(10_000);
-    assert_eq!(story(&mut world).last(), Some(&UserPath));
+    assert_eq!(reported_states(&mut world).last(), Some(&UserPath));
     world.reached = true;
-    world.user_path = Box::new(|_| Some((Ended::Ok, 20)));
+    world.user_path = Box::new(|_| Some((ProbeResult::Ok, 20)));
     world.run(1_100);
-    let told = world.take_reports();
-    let (_, back) = told.iter().find(|(_, r)| r.own.references_reached == 2).expect("reached again");
-    assert_eq!((back.states[0], back.own.self_doubt), (Ok, true), "its health check never failed");
+    let emitted = world.take_reports();
+    let (_, back) = emitted.iter().find(|(_, r)| r.own.references_reached == 2).expect("reached again");
+    assert_eq!((back.states[0], back.own.unreliable), (Ok, true), "its health check never failed");
     world.run(20_000);
-    assert_eq!(story(&mut world), [Ok]);
+    assert_eq!(reported_states(&mut world), [Ok]);
 }
 
 #[test]
-fn a_list_that_adds_a_user_path_forgets_no_health() {
+fn adding_a_user_path_keeps_health_state() {
     let mut world = World::with(list(1, vec![target("a", 500)]));
-    world.answer = Box::new(|_| Some((Ended::Status(503), 2)));
+    world.answer = Box::new(|_| Some((ProbeResult::Status(503), 2)));
     world.run(5_000);
     world.take(Some);
-    world.feed(crate::probe::Event::List(list(2, vec![asked("a")])));
+    world.feed(crate::probe::Event::List(list(2, vec![with_user_path("a")])));
     world.run(0);
-    assert_eq!(story(&mut world), [Failing]);
+    assert_eq!(reported_states(&mut world), [Failing]);
     // A different header makes it a different check, so the old state is dropped.
-    world.answer = Box::new(|_| Some((Ended::Ok, 2)));
-    world.user_path = Box::new(|_| Some((Ended::Status(503), 2)));
+    world.answer = Box::new(|_| Some((ProbeResult::Ok, 2)));
+    world.user_path = Box::new(|_| Some((ProbeResult::Status(503), 2)));
     world.run(10_000);
-    assert_eq!(story(&mut world).last(), Some(&UserPath));
-    let mut other = asked("a");
+    assert_eq!(reported_states(&mut world).last(), Some(&UserPath));
+    let mut other = with_user_path("a");
     other.check.user_path.as_mut().expect("it has one").header = Some(("x-class".to_owned(), "eu".to_owned()));
     world.feed(crate::probe::Event::List(list(3, vec![other])));
     world.run(0);
-    assert_eq!(story(&mut world), [Ok]);
+    assert_eq!(reported_states(&mut world), [Ok]);
 }

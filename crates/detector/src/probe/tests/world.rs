@@ -1,12 +1,12 @@
 //! Runs a prober in virtual time against scripted targets.
 
 use crate::gossip::OwnReport;
-use crate::probe::{Asked, Effect, Ended, Event, List, Prober, Reference, Target, Tuning};
+use crate::probe::{Effect, Event, ProbeKind, ProbeList, ProbeResult, Prober, Reference, Target, Tuning};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{Check, CheckKind, Millis, Mono, Revision};
+use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, Revision};
 
 /// The start time, so that the clock is never zero.
 const START: Mono = Mono(1_000_000_000);
@@ -16,7 +16,7 @@ pub(crate) fn target(endpoint: &str, interval: u64) -> Target {
         endpoint: endpoint.to_owned(),
         host: "10.0.0.1".to_owned(),
         port: 80,
-        check: Check {
+        check: HealthCheck {
             kind: CheckKind::Tcp,
             interval: Millis(interval),
             timeout: Millis(2 * interval),
@@ -29,9 +29,9 @@ pub(crate) fn target(endpoint: &str, interval: u64) -> Target {
     }
 }
 
-pub(crate) fn list(revision: u8, targets: Vec<Target>) -> Arc<List> {
+pub(crate) fn list(revision: u8, targets: Vec<Target>) -> Arc<ProbeList> {
     let reference = |i: u8| Reference { host: format!("192.0.2.{i}"), port: 53, network: format!("n{i}") };
-    Arc::new(List {
+    Arc::new(ProbeList {
         revision: Revision([revision; 32]),
         targets,
         references: vec![reference(1), reference(2)],
@@ -40,7 +40,7 @@ pub(crate) fn list(revision: u8, targets: Vec<Target>) -> Arc<List> {
 }
 
 /// A target's result and latency by name. `None` means it never answers.
-type Answer = Box<dyn Fn(&str) -> Option<(Ended, u64)>>;
+type Answer = Box<dyn Fn(&str) -> Option<(ProbeResult, u64)>>;
 type Opens = Box<dyn Fn(&str) -> Option<u64>>;
 
 pub(crate) struct World {
@@ -57,9 +57,9 @@ pub(crate) struct World {
     /// The result of every DNS lookup.
     pub(crate) found: Vec<IpAddr>,
     /// Duration of a lookup in ms.
-    pub(crate) looks_up: u64,
+    pub(crate) lookup_ms: u64,
     /// Emitted effects with their time in milliseconds since the start.
-    pub(crate) told: Vec<(u64, Effect)>,
+    pub(crate) emitted: Vec<(u64, Effect)>,
 }
 
 impl World {
@@ -70,17 +70,17 @@ impl World {
             now: START,
             coming: BTreeMap::new(),
             count: 0,
-            answer: Box::new(|_| Some((Ended::Ok, 1))),
-            user_path: Box::new(|_| Some((Ended::Ok, 20))),
+            answer: Box::new(|_| Some((ProbeResult::Ok, 1))),
+            user_path: Box::new(|_| Some((ProbeResult::Ok, 20))),
             opens: Box::new(|_| None),
             reached: true,
             found: Vec::new(),
-            looks_up: 3,
-            told: Vec::new(),
+            lookup_ms: 3,
+            emitted: Vec::new(),
         }
     }
 
-    pub(crate) fn with(list: Arc<List>) -> Self {
+    pub(crate) fn with(list: Arc<ProbeList>) -> Self {
         let mut world = Self::new();
         world.feed(Event::List(list));
         world
@@ -121,29 +121,29 @@ impl World {
 
     pub(crate) fn feed(&mut self, event: Event) {
         for effect in self.prober.handle(event, self.now) {
-            self.told.push((self.ms(), effect.clone()));
-            self.obey(effect);
+            self.emitted.push((self.ms(), effect.clone()));
+            self.perform(effect);
         }
     }
 
-    fn obey(&mut self, effect: Effect) {
+    fn perform(&mut self, effect: Effect) {
         let started = self.now;
         match effect {
-            Effect::Probe { list, target, asked, timeout, .. } => {
+            Effect::Probe { list, target, kind, timeout, .. } => {
                 let name = &self.prober.list().targets[target].endpoint;
-                let answer = if asked == Asked::Health { &self.answer } else { &self.user_path };
+                let answer = if kind == ProbeKind::Health { &self.answer } else { &self.user_path };
                 let Some((ended, ms)) = answer(name) else { return };
-                let (ended, ms) = if ms > timeout.0 { (Ended::Timeout, timeout.0) } else { (ended, ms) };
+                let (ended, ms) = if ms > timeout.0 { (ProbeResult::Timeout, timeout.0) } else { (ended, ms) };
                 let took = Duration::from_millis(ms);
                 let opened = (self.opens)(name).map(Duration::from_millis).filter(|opened| *opened <= took);
-                self.later(ms, Event::Probed { list, target, asked, started, ended, took, opened });
+                self.later(ms, Event::Probed { list, target, kind, started, ended, took, opened });
             }
             Effect::Reference { list, index, timeout, .. } => {
                 let (reached, ms) = (self.reached, if self.reached { 1 } else { timeout.0 });
                 self.later(ms, Event::Reference { list, index, started, reached });
             }
             Effect::Resolve { host } => {
-                self.later(self.looks_up, Event::Resolved { host, addresses: self.found.clone() })
+                self.later(self.lookup_ms, Event::Resolved { host, addresses: self.found.clone() })
             }
             Effect::Report(_) | Effect::Counted { .. } | Effect::Skipped(..) | Effect::Paused => {}
         }
@@ -156,7 +156,7 @@ impl World {
 
     /// Drains the emitted effects and returns those that `pick` selects.
     pub(crate) fn take<T>(&mut self, pick: impl Fn(Effect) -> Option<T>) -> Vec<(u64, T)> {
-        self.told.drain(..).filter_map(|(at, effect)| Some((at, pick(effect)?))).collect()
+        self.emitted.drain(..).filter_map(|(at, effect)| Some((at, pick(effect)?))).collect()
     }
 
     pub(crate) fn take_reports(&mut self) -> Vec<(u64, OwnReport)> {

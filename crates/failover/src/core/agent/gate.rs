@@ -3,13 +3,13 @@
 //! INVARIANT: no reply reaches a writer unless the lease of its session's epoch is still valid. See counterexamples 10
 //! and 11 in `tests/model`.
 
-use super::{Agent, Postgres};
+use super::{Agent, PostgresRole};
 use std::fmt;
-use tidegate_domain::{Mono, Stamp};
+use tidegate_domain::{EpochStamp, Mono};
 
 /// The kind of access that a client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Door {
+pub enum GateAccess {
     /// Writes. Open while the lease is valid.
     Writer,
     /// WAL streaming. Open while PostgreSQL is primary of the latest epoch known here. It needs no lease and stays open
@@ -22,16 +22,16 @@ pub enum Door {
 
 /// An admitted client connection. It belongs to one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Session {
+pub struct GateSession {
     /// The kind of access granted.
-    pub door: Door,
+    pub access: GateAccess,
     /// The stamp under which it was admitted.
-    pub stamp: Stamp,
+    pub stamp: EpochStamp,
 }
 
 /// The reason a client was not admitted. Nothing was changed, and it may retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Closed {
+pub enum GateClosedError {
     /// This member is not primary.
     NotPrimary,
     /// This member is primary, but has no lease.
@@ -39,7 +39,7 @@ pub enum Closed {
     /// PostgreSQL is not running.
     NotRunning,
 }
-impl fmt::Display for Closed {
+impl fmt::Display for GateClosedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotPrimary => "this member is not the primary",
@@ -48,33 +48,37 @@ impl fmt::Display for Closed {
         })
     }
 }
-impl std::error::Error for Closed {}
+impl std::error::Error for GateClosedError {}
 
 impl Agent {
     /// Admits a client. The session gives its effective access, which may differ from what it requested.
     ///
     /// # Errors
     /// When the gate is closed for this kind of access.
-    pub fn admit(&self, door: Door, now: Mono) -> Result<Session, Closed> {
-        let stamp = match (door, self.postgres) {
-            (_, Postgres::Stopped) => return Err(Closed::NotRunning),
-            (Door::Reader, Postgres::Standby) => self.led,
-            (Door::Writer | Door::Replication, Postgres::Standby) => return Err(Closed::NotPrimary),
-            (Door::Replication, Postgres::Primary(stamp)) if stamp == self.seen || self.hands_over => stamp,
-            (Door::Replication, Postgres::Primary(_)) => return Err(Closed::NotPrimary),
-            (Door::Writer | Door::Reader, Postgres::Primary(_)) => match self.lease {
-                Some(lease) if lease.until > now => return Ok(Session { door: Door::Writer, stamp: lease.stamp }),
-                Some(_) | None => return Err(Closed::NoLease),
+    pub fn admit(&self, access: GateAccess, now: Mono) -> Result<GateSession, GateClosedError> {
+        let stamp = match (access, self.postgres) {
+            (_, PostgresRole::Stopped) => return Err(GateClosedError::NotRunning),
+            (GateAccess::Reader, PostgresRole::Standby) => self.last_primary_stamp,
+            (GateAccess::Writer | GateAccess::Replication, PostgresRole::Standby) => {
+                return Err(GateClosedError::NotPrimary);
+            }
+            (GateAccess::Replication, PostgresRole::Primary(stamp)) if stamp == self.seen || self.handing_over => stamp,
+            (GateAccess::Replication, PostgresRole::Primary(_)) => return Err(GateClosedError::NotPrimary),
+            (GateAccess::Writer | GateAccess::Reader, PostgresRole::Primary(_)) => match self.lease {
+                Some(lease) if lease.until > now => {
+                    return Ok(GateSession { access: GateAccess::Writer, stamp: lease.stamp });
+                }
+                Some(_) | None => return Err(GateClosedError::NoLease),
             },
         };
-        Ok(Session { door, stamp })
+        Ok(GateSession { access, stamp })
     }
 
     /// Whether data may pass for `session`. Call this before each forward, **and again before relaying PostgreSQL's
     /// reply**. A process that was suspended in between would otherwise acknowledge a write that its successor does not
     /// have.
     #[must_use]
-    pub fn passes(&self, session: &Session, now: Mono) -> bool {
-        self.admit(session.door, now) == Ok(*session)
+    pub fn passes(&self, session: &GateSession, now: Mono) -> bool {
+        self.admit(session.access, now) == Ok(*session)
     }
 }

@@ -6,16 +6,16 @@ use tidegate_domain::Mono;
 
 /// The deadline until which PostgreSQL may run as primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Guard {
+pub struct Watchdog {
     until: Option<Mono>,
 }
-impl Guard {
-    /// Extends the deadline ([`super::Effect::Guard`]). An older extension that arrives late never shortens it.
+impl Watchdog {
+    /// Extends the deadline ([`super::Effect::ExtendWatchdog`]). An older extension that arrives late never shortens it.
     pub fn allow(&mut self, until: Mono) {
         self.until = self.until.max(Some(until));
     }
     /// Clears the deadline, because PostgreSQL was stopped or is running as a standby.
-    pub fn rest(&mut self) {
+    pub fn disarm(&mut self) {
         self.until = None;
     }
     /// When to check again.

@@ -12,50 +12,50 @@ mod heartbeat;
 mod tests;
 mod words;
 
-pub use gate::{Closed, Door, Session};
-pub use guard::Guard;
+pub use gate::{GateAccess, GateClosedError, GateSession};
+pub use guard::Watchdog;
 pub use heartbeat::HeartbeatClock;
-pub use words::{Call, Effect, Event, Senses, Word};
+pub use words::{AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, PrimaryStatus};
 
-use crate::core::{Claim, Standing, Times};
-use tidegate_domain::{MemberId, Members, Mono, Roster, Stamp, SyncMode, Wall};
+use crate::core::{LeaseClaim, LeaseTimes, RecordSummary};
+use tidegate_domain::{DatabaseMembership, EpochStamp, MemberId, MemberSet, Mono, SyncMode, Wall};
 
 /// The state of the agent's PostgreSQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Postgres {
+pub enum PostgresRole {
     /// Not running.
     Stopped,
     /// A standby.
     Standby,
     /// A primary, or one that is being promoted, under this stamp.
-    Primary(Stamp),
+    Primary(EpochStamp),
 }
 
 /// Permission to serve writers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lease {
     /// The stamp under which it was granted.
-    pub stamp: Stamp,
+    pub stamp: EpochStamp,
     /// Expiry time.
     pub until: Mono,
 }
 
 /// One round of confirmation requests to all members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Round {
+pub struct ConfirmationRound {
     /// The time just before the first request was sent. Every confirmation counts from then.
     pub sent: Mono,
     /// The members that have confirmed.
-    pub confirmed: Members,
+    pub confirmed: MemberSet,
 }
 
 /// An agent's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Settings {
+pub struct AgentSettings {
     /// The agent's own member.
     pub me: MemberId,
     /// Must be the same for all agents and coordinators of the database.
-    pub times: Times,
+    pub times: LeaseTimes,
     /// The synchronous replication mode to use when this member is primary.
     pub sync: SyncMode,
 }
@@ -63,33 +63,33 @@ pub struct Settings {
 /// The agent's state machine. Only [`Agent::handle`] writes its fields; they are public for display and for checking.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Agent {
-    pub settings: Settings,
+    pub settings: AgentSettings,
     /// The latest stamp that it has seen. This is the only state that it persists.
-    pub seen: Stamp,
+    pub seen: EpochStamp,
     /// It has promised not to become primary before this time.
     pub promised: Mono,
-    pub postgres: Postgres,
+    pub postgres: PostgresRole,
     /// The latest stamp under which this member was primary since the agent started. A reader admitted before then
     /// could since have written.
-    pub led: Stamp,
+    pub last_primary_stamp: EpochStamp,
     /// Its permission to serve writers.
     pub lease: Option<Lease>,
     /// Its epoch has ended and its writers are cut. PostgreSQL is sending the rest of its WAL before it exits.
-    pub hands_over: bool,
+    pub handing_over: bool,
     /// The membership from the last record.
-    pub roster: Roster,
+    pub membership: DatabaseMembership,
     /// The members whose confirmations it needs while the store is unreachable: all that could succeed it according to
     /// the record or to a pending claim.
-    pub counts: Members,
+    pub required: MemberSet,
     /// Writes may have been acknowledged that too few standbys have, so it claims no synchronous mode.
     pub unsynced: bool,
     /// When its latest claim was sent.
     pub claimed: Mono,
     /// The current confirmation round.
-    pub round: Option<Round>,
+    pub round: Option<ConfirmationRound>,
     /// When a primary that requested a confirmation was last alive, by that primary's clock. It applies only to the
     /// given stamp.
-    pub alive: Option<(Stamp, Wall)>,
+    pub alive: Option<(EpochStamp, Wall)>,
 }
 
 impl Agent {
@@ -97,52 +97,57 @@ impl Agent {
     /// the restart, so it waits for the length of one. A running primary is stopped, because its lease is unknown (rule
     /// 11).
     #[must_use]
-    pub fn start(settings: Settings, seen: Stamp, postgres: Postgres, now: Mono) -> (Self, Vec<Effect>) {
-        let me = Members::only(settings.me);
+    pub fn start(
+        settings: AgentSettings,
+        seen: EpochStamp,
+        postgres: PostgresRole,
+        now: Mono,
+    ) -> (Self, Vec<AgentEffect>) {
+        let me = MemberSet::only(settings.me);
         let agent = Self {
             settings,
             seen,
             promised: now + settings.times.promise(),
             postgres,
-            led: seen,
+            last_primary_stamp: seen,
             lease: None,
-            hands_over: false,
-            roster: Roster { members: me, acknowledged: me, leaving: Members::NONE },
-            counts: me,
+            handing_over: false,
+            membership: DatabaseMembership { members: me, acknowledged: me, leaving: MemberSet::NONE },
+            required: me,
             unsynced: false,
             claimed: Mono(0),
             round: None,
             alive: None,
         };
         let effects = match postgres {
-            Postgres::Primary(_) => vec![Effect::Cut, Effect::Stop],
-            Postgres::Stopped => vec![Effect::Read],
-            Postgres::Standby => Vec::new(),
+            PostgresRole::Primary(_) => vec![AgentEffect::Cut, AgentEffect::Stop],
+            PostgresRole::Stopped => vec![AgentEffect::Read],
+            PostgresRole::Standby => Vec::new(),
         };
         (agent, effects)
     }
 
     /// Handles an event and returns the effects to run.
-    pub fn handle(&mut self, event: Event, now: Mono) -> Vec<Effect> {
+    pub fn handle(&mut self, event: AgentEvent, now: Mono) -> Vec<AgentEffect> {
         let mut out = Vec::new();
         match event {
-            Event::Tick if self.postgres == Postgres::Stopped => out.push(Effect::Read),
-            Event::Tick => {}
-            Event::Beat(senses) => self.beat(&senses, now, &mut out),
-            Event::Renewed { sent, standing } => self.renewed(sent, standing, now, &mut out),
-            Event::Recorded(standing) => self.recorded(standing, now, &mut out),
-            Event::Seal(stamp) if stamp.follows(self.seen) => self.learn(stamp, &mut out),
-            Event::HandOver(stamp) if stamp.follows(self.seen) => self.hand_over(stamp, &mut out),
+            AgentEvent::Tick if self.postgres == PostgresRole::Stopped => out.push(AgentEffect::Read),
+            AgentEvent::Tick => {}
+            AgentEvent::Heartbeat(status) => self.heartbeat(&status, now, &mut out),
+            AgentEvent::Renewed { sent, summary } => self.renewed(sent, summary, now, &mut out),
+            AgentEvent::Recorded(summary) => self.recorded(summary, now, &mut out),
+            AgentEvent::Seal(stamp) if stamp.follows(self.seen) => self.learn(stamp, &mut out),
+            AgentEvent::HandOver(stamp) if stamp.follows(self.seen) => self.hand_over(stamp, &mut out),
             // A sender with an older stamp learns that from the response.
-            Event::Seal(_) | Event::HandOver(_) => {}
-            Event::Promote(stamp) => self.promote(stamp, now, &mut out),
-            Event::Called(call) => self.called(call, now, &mut out),
-            Event::Confirmed { from, stamp, sent } => self.confirmed(from, stamp, sent, now, &mut out),
-            Event::Stopped => {
-                (self.postgres, self.hands_over) = (Postgres::Stopped, false);
+            AgentEvent::Seal(_) | AgentEvent::HandOver(_) => {}
+            AgentEvent::Promote(stamp) => self.promote(stamp, now, &mut out),
+            AgentEvent::ConfirmationRequested(request) => self.confirmation_requested(request, now, &mut out),
+            AgentEvent::Confirmed { from, stamp, sent } => self.confirmed(from, stamp, sent, now, &mut out),
+            AgentEvent::Stopped => {
+                (self.postgres, self.handing_over) = (PostgresRole::Stopped, false);
                 self.drop_lease(&mut out);
-                self.count_nobody();
-                out.push(Effect::Read);
+                self.reset_membership();
+                out.push(AgentEffect::Read);
             }
         }
         // Checked last, because the event may have been a last-moment renewal.
@@ -152,21 +157,21 @@ impl Agent {
         out
     }
 
-    /// When [`Event::Tick`] is next due, if no other event occurs.
+    /// When [`AgentEvent::Tick`] is next due, if no other event occurs.
     #[must_use]
     pub fn deadline(&self, now: Mono) -> Option<Mono> {
-        let waits = self.postgres == Postgres::Stopped && self.promised > now;
+        let waits = self.postgres == PostgresRole::Stopped && self.promised > now;
         self.lease.map(|lease| lease.until).or(waits.then_some(self.promised))
     }
 
     /// Its status, as reported to a coordinator.
     #[must_use]
-    pub fn word(&self, now: Mono) -> Word {
-        Word {
+    pub fn status(&self, now: Mono) -> AgentReport {
+        AgentReport {
             seen: self.seen,
             promised: self.promised > now,
             leased: self.lease.is_some(),
-            primary: matches!(self.postgres, Postgres::Primary(_)),
+            primary: matches!(self.postgres, PostgresRole::Primary(_)),
             alive: self.alive.map(|(_, at)| at),
         }
     }
@@ -174,156 +179,169 @@ impl Agent {
     /// The standbys that PostgreSQL must wait for: those that could succeed it according to the record. Leaving members
     /// are excluded, unless too few would remain.
     #[must_use]
-    pub fn waits_for(&self) -> Members {
-        let all = self.standbys(self.roster.acknowledged);
-        let rest = all.but(self.roster.leaving);
+    pub fn waits_for(&self) -> MemberSet {
+        let all = self.standbys(self.membership.acknowledged);
+        let rest = all.difference(self.membership.leaving);
         if rest.len() >= u32::from(self.settings.sync.quorum) { rest } else { all }
     }
 
-    fn standbys(&self, of: Members) -> Members {
-        self.settings.sync.of.both(of).but(Members::only(self.settings.me))
+    fn standbys(&self, of: MemberSet) -> MemberSet {
+        self.settings.sync.standbys.intersection(of).difference(MemberSet::only(self.settings.me))
     }
 
     /// Renews the lease, and requests confirmations from the members if the store seems unreachable.
-    fn beat(&mut self, senses: &Senses, now: Mono, out: &mut Vec<Effect>) {
-        let Postgres::Primary(stamp) = self.postgres else { return };
+    fn heartbeat(&mut self, status: &PrimaryStatus, now: Mono, out: &mut Vec<AgentEffect>) {
+        let PostgresRole::Primary(stamp) = self.postgres else { return };
         if stamp != self.seen || self.promised > now {
             return;
         }
         let times = self.settings.times;
         if self.lease.is_none() {
             // No writer is admitted yet, so just show the watchdog that the agent is alive.
-            out.push(Effect::Guard(now + times.lease));
+            out.push(AgentEffect::ExtendWatchdog(now + times.lease));
         }
-        let held = senses.caught_up.both(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
-        self.unsynced = senses.overridden || (self.unsynced && !held);
+        let held = status.caught_up.intersection(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
+        self.unsynced = status.overridden || (self.unsynced && !held);
         // The responses to two claims with the same timestamp could not be told apart.
         if self.claimed < now {
-            let claim = self.claim(stamp, senses);
+            let claim = self.claim(stamp, status);
             // From now on, the store may name these members as candidates.
-            self.counts = self.counts.and(claim.counts);
+            self.required = self.required.union(claim.acknowledged);
             self.claimed = now;
-            out.push(Effect::Claim { claim, sent: now });
+            out.push(AgentEffect::Claim { claim, sent: now });
         }
         // A reachable store answers a renewal long before a quarter of the lease has passed.
         let late = |lease: &Lease| lease.until.since(now).0 * 4 <= times.lease.0 * 3;
         if self.lease.as_ref().is_some_and(late) {
-            self.call(stamp, senses, now, out);
+            self.request_confirmations(stamp, status, now, out);
         }
     }
 
     /// Builds a claim that acknowledges the previous members and those that have caught up, except those that have left
     /// (rule 22).
-    fn claim(&self, stamp: Stamp, senses: &Senses) -> Claim {
-        let Roster { members, acknowledged, leaving } = self.roster;
+    fn claim(&self, stamp: EpochStamp, status: &PrimaryStatus) -> LeaseClaim {
+        let DatabaseMembership { members, acknowledged, leaving } = self.membership;
         let rest = self.waits_for();
         // Leaving members may go once PostgreSQL has stopped waiting for them, and the remaining ones have everything
         // written until then.
-        let may_go = senses.waits_for == rest && rest.both(leaving).is_empty() && rest.within(senses.caught_up);
-        let before = if may_go { acknowledged.but(leaving) } else { acknowledged };
-        let joined = senses.caught_up.both(members).but(leaving);
-        let counts = before.and(joined).and(Members::only(self.settings.me));
+        let may_go =
+            status.waits_for == rest && rest.intersection(leaving).is_empty() && rest.is_subset(status.caught_up);
+        let before = if may_go { acknowledged.difference(leaving) } else { acknowledged };
+        let joined = status.caught_up.intersection(members).difference(leaving);
+        let counted = before.union(joined).union(MemberSet::only(self.settings.me));
         let quorum = if self.unsynced { 0 } else { self.settings.sync.quorum };
-        let sync = SyncMode { quorum, of: self.standbys(counts) };
-        Claim { stamp, member: self.settings.me, counts, sync, sample: senses.sample }
+        let sync = SyncMode { quorum, standbys: self.standbys(counted) };
+        LeaseClaim { stamp, member: self.settings.me, acknowledged: counted, sync, sample: status.sample }
     }
 
     /// Requests confirmations from every member that could succeed it. A round lasts half a lease, and a lost request
     /// is resent with its original time.
-    fn call(&mut self, stamp: Stamp, senses: &Senses, now: Mono, out: &mut Vec<Effect>) {
+    fn request_confirmations(
+        &mut self,
+        stamp: EpochStamp,
+        status: &PrimaryStatus,
+        now: Mono,
+        out: &mut Vec<AgentEffect>,
+    ) {
         let half = tidegate_domain::Millis(self.settings.times.lease.0 / 2);
-        let fresh = Round { sent: now, confirmed: Members::only(self.settings.me) };
+        let fresh = ConfirmationRound { sent: now, confirmed: MemberSet::only(self.settings.me) };
         let round = self.round.filter(|r| r.sent + half > now).unwrap_or(fresh);
         self.round = Some(round);
-        let call = Call { from: self.settings.me, stamp, sent: round.sent, alive: senses.sample.map(|s| s.taken) };
-        let missing = self.counts.but(round.confirmed);
+        let request = ConfirmationRequest {
+            from: self.settings.me,
+            stamp,
+            sent: round.sent,
+            alive: status.sample.map(|s| s.taken_at),
+        };
+        let missing = self.required.difference(round.confirmed);
         if missing.is_empty() {
             self.prolong(round, now, out);
         } else {
-            out.push(Effect::Call(call, missing));
+            out.push(AgentEffect::RequestConfirmation(request, missing));
         }
     }
 
     /// Handles a lease granted by the store. Only this opens the gate (rule 3).
-    fn renewed(&mut self, sent: Mono, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
-        let Standing { stamp, primary, roster, handover: _, quorum: _ } = standing;
+    fn renewed(&mut self, sent: Mono, summary: RecordSummary, now: Mono, out: &mut Vec<AgentEffect>) {
+        let RecordSummary { stamp, primary, membership, handover: _, quorum: _ } = summary;
         let until = sent + self.settings.times.lease;
-        let mine = primary == Some(self.settings.me) && self.postgres == Postgres::Primary(stamp) && stamp == self.seen;
+        let mine =
+            primary == Some(self.settings.me) && self.postgres == PostgresRole::Primary(stamp) && stamp == self.seen;
         if !mine || self.promised > now || until <= now {
             return;
         }
         // The response to an older claim does not reflect what a newer one has written to the store.
         if sent == self.claimed {
-            self.counts = roster.acknowledged;
+            self.required = membership.acknowledged;
         }
         let before = self.waits_for();
-        self.roster = roster;
+        self.membership = membership;
         if self.waits_for() != before || self.lease.is_none() {
-            out.push(Effect::WaitFor(SyncMode { of: self.waits_for(), ..self.settings.sync }));
+            out.push(AgentEffect::WaitFor(SyncMode { standbys: self.waits_for(), ..self.settings.sync }));
         }
         self.extend(Lease { stamp, until }, out);
     }
 
     /// Handles a confirmation. Once all members have promised to wait, an open gate stays open. This never opens a
     /// closed gate (rule 7).
-    fn confirmed(&mut self, from: MemberId, stamp: Stamp, sent: Mono, now: Mono, out: &mut Vec<Effect>) {
+    fn confirmed(&mut self, from: MemberId, stamp: EpochStamp, sent: Mono, now: Mono, out: &mut Vec<AgentEffect>) {
         let Some(mut round) = self.round.filter(|r| r.sent == sent) else { return };
-        if self.postgres != Postgres::Primary(stamp) {
+        if self.postgres != PostgresRole::Primary(stamp) {
             return;
         }
-        round.confirmed = round.confirmed.and(Members::only(from));
+        round.confirmed = round.confirmed.union(MemberSet::only(from));
         self.round = Some(round);
-        if self.counts.within(round.confirmed) {
+        if self.required.is_subset(round.confirmed) {
             self.prolong(round, now, out);
         }
     }
 
-    fn prolong(&mut self, round: Round, now: Mono, out: &mut Vec<Effect>) {
+    fn prolong(&mut self, round: ConfirmationRound, now: Mono, out: &mut Vec<AgentEffect>) {
         let until = round.sent + self.settings.times.lease;
         if let Some(lease) = self.lease.filter(|lease| lease.until > now) {
             self.extend(Lease { until, ..lease }, out);
         }
     }
 
-    fn extend(&mut self, lease: Lease, out: &mut Vec<Effect>) {
+    fn extend(&mut self, lease: Lease, out: &mut Vec<AgentEffect>) {
         if self.lease.is_none_or(|old| old.until < lease.until) {
             self.lease = Some(lease);
-            out.push(Effect::Guard(lease.until));
+            out.push(AgentEffect::ExtendWatchdog(lease.until));
         }
     }
 
     /// Handles a confirmation request from another primary (rules 9 and 10).
-    fn called(&mut self, call: Call, now: Mono, out: &mut Vec<Effect>) {
-        let newer = matches!(self.postgres, Postgres::Primary(mine) if mine.follows(call.stamp));
-        if newer || !call.stamp.follows(self.seen) {
+    fn confirmation_requested(&mut self, request: ConfirmationRequest, now: Mono, out: &mut Vec<AgentEffect>) {
+        let newer = matches!(self.postgres, PostgresRole::Primary(mine) if mine.follows(request.stamp));
+        if newer || !request.stamp.follows(self.seen) {
             return;
         }
-        self.learn(call.stamp, out);
+        self.learn(request.stamp, out);
         self.promised = self.promised.max(now + self.settings.times.promise());
-        self.alive = self.alive.max(call.alive.map(|at| (call.stamp, at)));
-        out.push(Effect::Confirm(call));
+        self.alive = self.alive.max(request.alive.map(|at| (request.stamp, at)));
+        out.push(AgentEffect::Confirm(request));
     }
 
     /// Becomes primary, unless it has seen a newer stamp or has an outstanding promise (rule 19).
-    fn promote(&mut self, stamp: Stamp, now: Mono, out: &mut Vec<Effect>) {
+    fn promote(&mut self, stamp: EpochStamp, now: Mono, out: &mut Vec<AgentEffect>) {
         if !stamp.follows(self.seen) || self.promised > now {
             return;
         }
         self.learn(stamp, out);
-        if self.postgres == Postgres::Standby {
-            (self.postgres, self.led) = (Postgres::Primary(stamp), stamp);
-            self.count_nobody();
+        if self.postgres == PostgresRole::Standby {
+            (self.postgres, self.last_primary_stamp) = (PostgresRole::Primary(stamp), stamp);
+            self.reset_membership();
             // No standby replicates from it yet, and the inherited setting names the old primary's standbys.
-            out.push(Effect::WaitFor(SyncMode { of: Members::NONE, ..self.settings.sync }));
-            out.push(Effect::Guard(now + self.settings.times.lease));
-            out.push(Effect::Promote);
+            out.push(AgentEffect::WaitFor(SyncMode { standbys: MemberSet::NONE, ..self.settings.sync }));
+            out.push(AgentEffect::ExtendWatchdog(now + self.settings.times.lease));
+            out.push(AgentEffect::Promote);
         }
     }
 
     /// Handles a record. Starts a stopped PostgreSQL, as primary only if the record says so and there is no outstanding
     /// promise (rule 13).
-    fn recorded(&mut self, standing: Standing, now: Mono, out: &mut Vec<Effect>) {
-        let Standing { stamp, primary, roster, handover, quorum } = standing;
+    fn recorded(&mut self, summary: RecordSummary, now: Mono, out: &mut Vec<AgentEffect>) {
+        let RecordSummary { stamp, primary, membership, handover, quorum } = summary;
         if !stamp.follows(self.seen) {
             return;
         }
@@ -333,63 +351,64 @@ impl Agent {
         } else {
             self.learn(stamp, out);
         }
-        if self.postgres != Postgres::Stopped {
+        if self.postgres != PostgresRole::Stopped {
             return;
         }
         if primary != Some(self.settings.me) {
             // A candidate that crashed also comes back as a standby, and the coordinator promotes it again.
-            self.postgres = Postgres::Standby;
-            out.push(Effect::StartStandby);
+            self.postgres = PostgresRole::Standby;
+            out.push(AgentEffect::StartStandby);
         } else if self.promised <= now {
-            (self.postgres, self.led) = (Postgres::Primary(stamp), stamp);
-            (self.roster, self.counts) = (roster, roster.acknowledged);
+            (self.postgres, self.last_primary_stamp) = (PostgresRole::Primary(stamp), stamp);
+            (self.membership, self.required) = (membership, membership.acknowledged);
             // Writes acknowledged before this start may have waited for fewer standbys.
             self.unsynced |= quorum < self.settings.sync.quorum;
-            out.push(Effect::WaitFor(SyncMode { of: self.waits_for(), ..self.settings.sync }));
-            out.push(Effect::Guard(now + self.settings.times.lease));
-            out.push(Effect::StartPrimary);
+            out.push(AgentEffect::WaitFor(SyncMode { standbys: self.waits_for(), ..self.settings.sync }));
+            out.push(AgentEffect::ExtendWatchdog(now + self.settings.times.lease));
+            out.push(AgentEffect::StartPrimary);
         }
     }
 
     /// A seal that lets a serving primary shut down cleanly. Writers are cut just as early as with any other seal.
-    fn hand_over(&mut self, stamp: Stamp, out: &mut Vec<Effect>) {
+    fn hand_over(&mut self, stamp: EpochStamp, out: &mut Vec<AgentEffect>) {
         if stamp != self.seen && self.lease.is_some() {
-            (self.seen, self.hands_over) = (stamp, true);
-            out.push(Effect::Keep(stamp));
+            (self.seen, self.handing_over) = (stamp, true);
+            out.push(AgentEffect::Persist(stamp));
             self.drop_lease(out);
-            out.push(Effect::ShutDown);
-        } else if stamp != self.seen || !self.hands_over {
+            out.push(AgentEffect::ShutDown);
+        } else if stamp != self.seen || !self.handing_over {
             self.learn(stamp, out);
         }
     }
 
     /// Adopts a stamp that is current somewhere, and stops a primary that serves under an older one.
-    fn learn(&mut self, stamp: Stamp, out: &mut Vec<Effect>) {
+    fn learn(&mut self, stamp: EpochStamp, out: &mut Vec<AgentEffect>) {
         if stamp != self.seen {
             self.seen = stamp;
-            out.push(Effect::Keep(stamp));
+            out.push(AgentEffect::Persist(stamp));
         }
-        if matches!(self.postgres, Postgres::Primary(mine) if mine != stamp) {
+        if matches!(self.postgres, PostgresRole::Primary(mine) if mine != stamp) {
             self.stop(out);
         }
     }
 
     /// Resets the membership, which is learned from the record again before the gate reopens.
-    fn count_nobody(&mut self) {
-        self.counts = Members::only(self.settings.me);
-        self.roster = Roster { members: self.counts, acknowledged: self.counts, leaving: Members::NONE };
+    fn reset_membership(&mut self) {
+        self.required = MemberSet::only(self.settings.me);
+        self.membership =
+            DatabaseMembership { members: self.required, acknowledged: self.required, leaving: MemberSet::NONE };
     }
 
-    fn stop(&mut self, out: &mut Vec<Effect>) {
-        self.hands_over = false;
+    fn stop(&mut self, out: &mut Vec<AgentEffect>) {
+        self.handing_over = false;
         self.drop_lease(out);
-        out.push(Effect::Stop);
+        out.push(AgentEffect::Stop);
     }
 
-    fn drop_lease(&mut self, out: &mut Vec<Effect>) {
+    fn drop_lease(&mut self, out: &mut Vec<AgentEffect>) {
         self.round = None;
         if self.lease.take().is_some() {
-            out.push(Effect::Cut);
+            out.push(AgentEffect::Cut);
         }
     }
 }

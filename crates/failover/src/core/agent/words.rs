@@ -1,15 +1,15 @@
 //! The agent's input events and output effects.
 
-use crate::core::{Answer, Claim, Replica, Runs, Standing};
-use tidegate_domain::{MemberId, Members, Mono, Sample, Stamp, SyncMode, Wall};
+use crate::core::{AgentStatus, LeaseClaim, PostgresState, RecordSummary, ReplicaStatus};
+use tidegate_domain::{EpochStamp, MemberId, MemberSet, Mono, PrimarySample, SyncMode, Wall};
 
 /// A primary's request, while the store is unreachable, that a member promise not to become primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Call {
+pub struct ConfirmationRequest {
     /// The requesting primary.
     pub from: MemberId,
     /// The stamp under which it serves.
-    pub stamp: Stamp,
+    pub stamp: EpochStamp,
     /// The time just before the first copy was sent, by the requester's clock. It is echoed in the response, and only
     /// the requester interprets it.
     pub sent: Mono,
@@ -19,46 +19,46 @@ pub struct Call {
 
 /// The status of a PostgreSQL that accepts writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Senses {
+pub struct PrimaryStatus {
     /// Its WAL position.
-    pub sample: Option<Sample>,
+    pub sample: Option<PrimarySample>,
     /// The standbys that it was waiting for at the time of reading.
-    pub waits_for: Members,
+    pub waits_for: MemberSet,
     /// The streaming standbys that had all of its flushed WAL at the time of reading.
-    pub caught_up: Members,
+    pub caught_up: MemberSet,
     /// Its effective settings make commits wait for fewer standbys than the database's configuration file specifies.
     pub overridden: bool,
 }
 
 /// An input to the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Event {
+pub enum AgentEvent {
     /// A deadline may have passed: [`super::Agent::deadline`].
     Tick,
     /// Sent every half second while PostgreSQL accepts writes.
-    Beat(Senses),
+    Heartbeat(PrimaryStatus),
     /// The store accepted the claim that was sent at `sent`.
     Renewed {
-        /// As in [`Effect::Claim`].
+        /// As in [`AgentEffect::LeaseClaim`].
         sent: Mono,
         /// The new record.
-        standing: Standing,
+        summary: RecordSummary,
     },
-    /// The record was read: after [`Effect::Read`], or because it changed.
-    Recorded(Standing),
-    /// A coordinator announces the current stamp. Respond with [`super::Agent::word`] once the effects have run.
-    Seal(Stamp),
+    /// The record was read: after [`AgentEffect::Read`], or because it changed.
+    Recorded(RecordSummary),
+    /// A coordinator announces the current stamp. Respond with [`super::Agent::status`] once the effects have run.
+    Seal(EpochStamp),
     /// Like `Seal`, for a switchover: a serving primary sends all of its WAL before it stops.
-    HandOver(Stamp),
+    HandOver(EpochStamp),
     /// A coordinator instructs this member to become primary.
-    Promote(Stamp),
+    Promote(EpochStamp),
     /// A primary requests a confirmation.
-    Called(Call),
+    ConfirmationRequested(ConfirmationRequest),
     /// A member confirmed the request that was sent at `sent`.
     Confirmed {
         from: MemberId,
         /// As in its [`Call`].
-        stamp: Stamp,
+        stamp: EpochStamp,
         /// As in its [`Call`].
         sent: Mono,
     },
@@ -67,19 +67,19 @@ pub enum Event {
 }
 
 /// An action for the I/O task. Effects run in order. A failed one is retried at the next event, and nothing after a
-/// failed [`Effect::Keep`] may run.
+/// failed [`AgentEffect::Persist`] may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum AgentEffect {
     /// Write the stamp to disk, and make it durable before continuing.
-    Keep(Stamp),
+    Persist(EpochStamp),
     /// Close the writers' sessions, and drop the replies that were held for them.
     Cut,
-    /// Stop PostgreSQL at once (`immediate`), then send [`Event::Stopped`].
+    /// Stop PostgreSQL at once (`immediate`), then send [`AgentEvent::Stopped`].
     Stop,
-    /// Let PostgreSQL send all of its WAL to its standbys and exit (`fast`), then send [`Event::Stopped`]. The
+    /// Let PostgreSQL send all of its WAL to its standbys and exit (`fast`), then send [`AgentEvent::Stopped`]. The
     /// watchdog's deadline still applies.
     ShutDown,
-    /// Read the store's record, then send [`Event::Recorded`].
+    /// Read the store's record, then send [`AgentEvent::Recorded`].
     Read,
     /// Start PostgreSQL as a standby of the current primary.
     StartStandby,
@@ -93,25 +93,25 @@ pub enum Effect {
     /// a nonexistent standby; an empty `synchronous_standby_names` would not wait at all.
     WaitFor(SyncMode),
     /// Allow PostgreSQL to run as primary until this time, by extending the watchdog's deadline.
-    Guard(Mono),
+    ExtendWatchdog(Mono),
     /// Renew the lease: compute the record with `kernel::promote::renew`, store it by compare-and-set, then send
-    /// [`Event::Renewed`].
+    /// [`AgentEvent::Renewed`].
     Claim {
-        claim: Claim,
+        claim: LeaseClaim,
         /// The time from which the lease will run.
         sent: Mono,
     },
     /// Send the confirmation request to these members.
-    Call(Call, Members),
+    RequestConfirmation(ConfirmationRequest, MemberSet),
     /// Confirm this request.
-    Confirm(Call),
+    Confirm(ConfirmationRequest),
 }
 
 /// The status that an agent reports to a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Word {
+pub struct AgentReport {
     /// The latest stamp that it has seen.
-    pub seen: Stamp,
+    pub seen: EpochStamp,
     /// It has an outstanding promise not to become primary.
     pub promised: bool,
     /// It holds a lease.
@@ -121,16 +121,16 @@ pub struct Word {
     /// When a primary that requested a confirmation from it was last alive.
     pub alive: Option<Wall>,
 }
-impl Word {
+impl AgentReport {
     /// Converts this report to the form that the planner evaluates. `asked` and `heard` are by the coordinator's clock.
     /// `replica` is the standby's status, which must be read after this report was made.
     #[must_use]
-    pub fn answer(self, asked: Mono, heard: Mono, replica: Option<Replica>) -> Answer {
-        let runs = match replica {
-            _ if self.primary => Runs::Primary,
-            Some(replica) => Runs::Standby(replica),
-            None => Runs::Nothing,
+    pub fn into_status(self, sent_at: Mono, received_at: Mono, replica: Option<ReplicaStatus>) -> AgentStatus {
+        let postgres = match replica {
+            _ if self.primary => PostgresState::Primary,
+            Some(replica) => PostgresState::Standby(replica),
+            None => PostgresState::Stopped,
         };
-        Answer { asked, heard, seen: self.seen, promised: self.promised, leased: self.leased, runs }
+        AgentStatus { sent_at, received_at, seen: self.seen, promised: self.promised, leased: self.leased, postgres }
     }
 }

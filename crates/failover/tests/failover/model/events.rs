@@ -1,23 +1,26 @@
 //! The model's events. Each one feeds an input to a production state machine and applies the effects that it returns.
 
-use crate::model::lies::Lie;
+use crate::model::lies::Mutation;
 use crate::model::search::Model;
 use crate::model::world::{Bounds, LIMITS, NODES, NOW, Restores, TIMES, WRITES, World, Write, id, sample};
 use tidegate_domain::{
-    Health, Incarnation, Jurisdiction, MemberId, Members, MilliRps, Millis, Mono, Obstacle, Phase, Record, Stamp,
-    SyncMode,
+    DatabaseRecord, EpochStamp, FailoverBlocker, FailoverPhase, Health, Incarnation, Jurisdiction, MemberId, MemberSet,
+    MilliRps, Millis, Mono, SyncMode,
 };
-use tidegate_failover::core::agent::{Agent, Call, Door, Effect, Event, Lease, Postgres, Senses, Session};
+use tidegate_failover::core::agent::{
+    Agent, AgentEffect, AgentEvent, ConfirmationRequest, GateAccess, GateSession, Lease, PostgresRole, PrimaryStatus,
+};
 use tidegate_failover::core::{
-    self as promote, Answer, Facts, MemberFacts, Proxies, Question, Runs, Standing, Times, Watch, Wish,
+    self as promote, AgentStatus, FailoverFacts, FailoverQuery, LeaseTimes, MemberFacts, OperatorRequest,
+    PostgresState, ProxyConfirmations, RecordSummary, StageTimer,
 };
 
 /// One event. Its numbers are indexes of nodes, coordinators or writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Happens {
+pub(crate) enum ModelEvent {
     Tick,
     /// An agent checks its clock.
-    Looks(u8),
+    ChecksClock(u8),
     /// A primary's renewal reaches the store, and the response is in flight.
     Claims(u8),
     /// The renewal response arrives.
@@ -31,17 +34,17 @@ pub(crate) enum Happens {
     /// A coordinator finds the primary or the candidate down.
     Suspects(u8),
     /// An operator requests a switchover to this member.
-    Asks(u8),
+    RequestsSwitchover(u8),
     /// A primary that is handing over exits, whether or not it has sent its WAL.
-    Ends(u8),
+    ShutsDown(u8),
     /// A coordinator reads the record.
     Watches(u8),
     /// A coordinator seals a member and receives its status.
-    Hears(u8, u8),
+    Seals(u8, u8),
     /// A coordinator applies the planner's next step.
     Steps(u8),
     /// A promote command arrives.
-    Ordered(u8),
+    PromoteArrives(u8),
     /// A standby receives everything that another member has.
     Streams(u8, u8),
     Forwards(u8, u8),
@@ -56,7 +59,7 @@ pub(crate) enum Happens {
     /// A coordinator has the proxy cut the old primary's clients, and receives the confirmation.
     Cuts(u8),
     /// The proxy routes writers to the new primary.
-    Leads,
+    SwitchesRoute,
     ProxyCrashes,
     /// The store is backed up.
     Saved,
@@ -66,7 +69,7 @@ pub(crate) enum Happens {
 
 impl Model for Bounds {
     type State = World;
-    type Action = Happens;
+    type Action = ModelEvent;
 
     fn first(&self) -> World {
         World::first(self)
@@ -77,219 +80,242 @@ impl Model for Bounds {
         (0..NODES).any(|n| w.gate(n).is_some_and(|session| session.stamp == w.record.stamp))
     }
 
-    fn actions(&self, w: &World, out: &mut Vec<Happens>) {
+    fn actions(&self, w: &World, out: &mut Vec<ModelEvent>) {
         let nodes = 0..self.nodes;
-        out.push(Happens::Tick);
+        out.push(ModelEvent::Tick);
         for n in nodes.clone() {
-            out.extend([Happens::Looks(n), Happens::Claims(n), Happens::Renewed(n), Happens::Reads(n)]);
+            out.extend([
+                ModelEvent::ChecksClock(n),
+                ModelEvent::Claims(n),
+                ModelEvent::Renewed(n),
+                ModelEvent::Reads(n),
+            ]);
             for m in nodes.clone().filter(|m| *m != n) {
-                out.extend([Happens::Calls(n, m), Happens::Confirmed(n, m), Happens::Streams(n, m)]);
+                out.extend([ModelEvent::Calls(n, m), ModelEvent::Confirmed(n, m), ModelEvent::Streams(n, m)]);
             }
-            out.extend((0..self.writes).map(|write| Happens::Forwards(n, write as u8)));
+            out.extend((0..self.writes).map(|write| ModelEvent::Forwards(n, write as u8)));
             if w.crashes > 0 {
-                out.extend([Happens::AgentCrashes(n), Happens::PostgresCrashes(n)]);
+                out.extend([ModelEvent::AgentCrashes(n), ModelEvent::PostgresCrashes(n)]);
             }
             if self.switchovers {
-                out.extend([Happens::Asks(n), Happens::Ends(n)]);
+                out.extend([ModelEvent::RequestsSwitchover(n), ModelEvent::ShutsDown(n)]);
             }
-            if w.musters > 0 {
-                out.push(Happens::Leaves(n));
+            if w.membership_changes > 0 {
+                out.push(ModelEvent::Leaves(n));
             }
         }
-        for d in 0..self.drivers as u8 {
-            out.extend([Happens::Suspects(d), Happens::Watches(d), Happens::Steps(d)]);
-            out.extend(nodes.clone().map(|n| Happens::Hears(d, n)));
+        for d in 0..self.coordinators as u8 {
+            out.extend([ModelEvent::Suspects(d), ModelEvent::Watches(d), ModelEvent::Steps(d)]);
+            out.extend(nodes.clone().map(|n| ModelEvent::Seals(d, n)));
         }
-        out.extend((0..w.orders.len()).map(|order| Happens::Ordered(order as u8)));
+        out.extend((0..w.promote_commands.len()).map(|order| ModelEvent::PromoteArrives(order as u8)));
         for write in 0..self.writes as u8 {
-            out.extend([Happens::Commits(write), Happens::Replies(write), Happens::Relays(write)]);
+            out.extend([ModelEvent::Commits(write), ModelEvent::Replies(write), ModelEvent::Relays(write)]);
         }
-        if w.musters > 0 {
-            out.push(Happens::Joins);
+        if w.membership_changes > 0 {
+            out.push(ModelEvent::Joins);
         }
         if self.proxy {
-            out.extend((0..self.drivers).map(|d| Happens::Cuts(d as u8)));
-            out.extend([Happens::Leads, Happens::ProxyCrashes]);
+            out.extend((0..self.coordinators).map(|d| ModelEvent::Cuts(d as u8)));
+            out.extend([ModelEvent::SwitchesRoute, ModelEvent::ProxyCrashes]);
         }
         if self.restores != Restores::Never {
-            out.extend([Happens::Saved, Happens::Restored]);
+            out.extend([ModelEvent::Saved, ModelEvent::Restored]);
         }
     }
 
-    fn after(&self, w: &World, happens: Happens) -> Result<Option<World>, &'static str> {
+    fn after(&self, w: &World, event: ModelEvent) -> Result<Option<World>, &'static str> {
         // Most events are impossible in most states, so run the cheap check before copying the world.
-        if !self.is_possible(w, happens) {
+        if !self.is_possible(w, event) {
             return Ok(None);
         }
         let mut next = w.clone();
-        match happens {
-            Happens::Tick => next.tick(),
-            Happens::Looks(n) => {
-                let effects = next.nodes[n as usize].agent.handle(Event::Tick, NOW);
-                next.obey(n as usize, effects);
+        match event {
+            ModelEvent::Tick => next.tick(),
+            ModelEvent::ChecksClock(n) => {
+                let effects = next.nodes[n as usize].agent.handle(AgentEvent::Tick, NOW);
+                next.apply_effects(n as usize, effects);
             }
-            Happens::Claims(n) => self.claims(&mut next, n as usize),
-            Happens::Renewed(n) => self.renewed(&mut next, n as usize),
-            Happens::Calls(n, m) => self.calls(&mut next, n as usize, m as usize),
-            Happens::Confirmed(n, m) => self.confirmed(&mut next, n as usize, m as usize),
-            Happens::Reads(n) => self.reads(&mut next, n as usize),
-            Happens::Suspects(d) => self.steps(&mut next, d as usize, true),
-            Happens::Asks(n) => self.asks(&mut next, n as usize),
-            Happens::Ends(n) => next.stop_postgres(n as usize),
-            Happens::Watches(d) => self.watches(&mut next, d as usize),
-            Happens::Hears(d, n) => self.hears(&mut next, d as usize, n as usize),
-            Happens::Steps(d) => self.steps(&mut next, d as usize, false),
-            Happens::Ordered(order) => self.ordered(&mut next, order as usize),
-            Happens::Streams(n, m) => streams(&mut next, n as usize, m as usize),
-            Happens::Forwards(n, write) => self.forwards(&mut next, n as usize, write as usize)?,
-            Happens::Commits(write) => commits(&mut next, write as usize),
-            Happens::Replies(write) => self.replies(&mut next, write as usize),
-            Happens::Relays(write) => self.relays(&mut next, write as usize)?,
-            Happens::AgentCrashes(n) => self.agent_crashes(&mut next, n as usize),
-            Happens::PostgresCrashes(n) => {
+            ModelEvent::Claims(n) => self.claims(&mut next, n as usize),
+            ModelEvent::Renewed(n) => self.renewed(&mut next, n as usize),
+            ModelEvent::Calls(n, m) => self.calls(&mut next, n as usize, m as usize),
+            ModelEvent::Confirmed(n, m) => self.confirmed(&mut next, n as usize, m as usize),
+            ModelEvent::Reads(n) => self.reads(&mut next, n as usize),
+            ModelEvent::Suspects(d) => self.steps(&mut next, d as usize, true),
+            ModelEvent::RequestsSwitchover(n) => self.requests_switchover(&mut next, n as usize),
+            ModelEvent::ShutsDown(n) => next.stop_postgres(n as usize),
+            ModelEvent::Watches(d) => self.watches(&mut next, d as usize),
+            ModelEvent::Seals(d, n) => self.seals(&mut next, d as usize, n as usize),
+            ModelEvent::Steps(d) => self.steps(&mut next, d as usize, false),
+            ModelEvent::PromoteArrives(order) => self.promote_arrives(&mut next, order as usize),
+            ModelEvent::Streams(n, m) => streams(&mut next, n as usize, m as usize),
+            ModelEvent::Forwards(n, write) => self.forwards(&mut next, n as usize, write as usize)?,
+            ModelEvent::Commits(write) => commits(&mut next, write as usize),
+            ModelEvent::Replies(write) => self.replies(&mut next, write as usize),
+            ModelEvent::Relays(write) => self.relays(&mut next, write as usize)?,
+            ModelEvent::AgentCrashes(n) => self.agent_crashes(&mut next, n as usize),
+            ModelEvent::PostgresCrashes(n) => {
                 next.crashes -= 1;
                 next.stop_postgres(n as usize);
             }
-            Happens::Joins => self.musters(&mut next, None),
-            Happens::Leaves(n) => self.musters(&mut next, Some(n as usize)),
-            Happens::Cuts(d) => self.cuts(&mut next, d as usize),
-            Happens::Leads => next.route = next.record.primary,
-            Happens::ProxyCrashes => {
+            ModelEvent::Joins => self.change_membership(&mut next, None),
+            ModelEvent::Leaves(n) => self.change_membership(&mut next, Some(n as usize)),
+            ModelEvent::Cuts(d) => self.cuts(&mut next, d as usize),
+            ModelEvent::SwitchesRoute => next.route = next.record.primary,
+            ModelEvent::ProxyCrashes => {
                 next.crashes -= 1;
                 next.close_sessions();
-                next.route = Some(MemberId(0)).filter(|_| self.lie(Lie::RoutesFromDisk));
+                next.route = Some(MemberId(0)).filter(|_| self.has_mutation(Mutation::RoutesFromDisk));
             }
-            Happens::Saved => next.snapshot = Some(next.record.clone()),
-            Happens::Restored => self.restored(&mut next),
+            ModelEvent::Saved => next.snapshot = Some(next.record.clone()),
+            ModelEvent::Restored => self.restored(&mut next),
         }
         next.check(self)?;
-        next.settle(self);
+        next.normalise(self);
         Ok((next != *w).then_some(next))
     }
 }
 
 impl Bounds {
-    fn is_possible(&self, w: &World, happens: Happens) -> bool {
+    fn is_possible(&self, w: &World, event: ModelEvent) -> bool {
         let node = |n: u8| &w.nodes[n as usize];
-        let is_primary = |n: u8| matches!(node(n).agent.postgres, Postgres::Primary(_));
-        match happens {
-            Happens::Looks(n) => node(n).agent.lease.is_some_and(|lease| lease.until <= NOW),
-            Happens::Claims(n) => is_primary(n),
-            Happens::Calls(n, _) => {
-                self.calls && is_primary(n) && (node(n).agent.lease.is_some() || self.lie(Lie::ConfirmationsOpen))
+        let is_primary = |n: u8| matches!(node(n).agent.postgres, PostgresRole::Primary(_));
+        match event {
+            ModelEvent::ChecksClock(n) => node(n).agent.lease.is_some_and(|lease| lease.until <= NOW),
+            ModelEvent::Claims(n) => is_primary(n),
+            ModelEvent::Calls(n, _) => {
+                self.calls
+                    && is_primary(n)
+                    && (node(n).agent.lease.is_some() || self.has_mutation(Mutation::ConfirmationsOpen))
             }
-            Happens::Renewed(n) => node(n).renewed.is_some(),
-            Happens::Confirmed(n, m) => node(n).confirming.is_some_and(|(_, from)| from.has(MemberId(m))),
-            Happens::Streams(n, m) => is_primary(n) && node(m).agent.postgres == Postgres::Standby,
-            Happens::Forwards(n, write) => w.writes[write as usize] == Write::New && self.door(w, n as usize).is_some(),
-            Happens::Commits(write) => matches!(w.writes[write as usize], Write::Forwarded(..)),
-            Happens::Replies(write) => matches!(w.writes[write as usize], Write::Committed(..)),
-            Happens::Relays(write) => matches!(w.writes[write as usize], Write::Replied(..)),
-            Happens::PostgresCrashes(n) => node(n).agent.postgres != Postgres::Stopped,
-            Happens::Watches(d) => is_failing_over(w) && !w.drivers[d as usize].watches(&w.record, w.store),
-            Happens::Hears(d, _) | Happens::Steps(d) => w.drivers[d as usize].watch.is_some(),
-            Happens::Ends(n) => node(n).agent.hands_over,
-            Happens::Suspects(_) if self.switchovers => false,
-            Happens::Suspects(_) | Happens::Asks(_) => !is_failing_over(w) && w.record.stamp.epoch.0 < self.top,
-            Happens::Joins | Happens::Leaves(_) => w.record.phase == Phase::Steady,
-            Happens::Cuts(d) => w.drivers[d as usize].watch.is_some(),
-            Happens::Leads => w.record.phase == Phase::Steady,
-            Happens::ProxyCrashes => w.crashes > 0,
-            Happens::Saved => {
-                let fits = self.restores == Restores::Once || w.record.phase == Phase::Fencing;
+            ModelEvent::Renewed(n) => node(n).renewed.is_some(),
+            ModelEvent::Confirmed(n, m) => node(n).confirming.is_some_and(|(_, from)| from.contains(MemberId(m))),
+            ModelEvent::Streams(n, m) => is_primary(n) && node(m).agent.postgres == PostgresRole::Standby,
+            ModelEvent::Forwards(n, write) => {
+                w.writes[write as usize] == Write::New && self.session(w, n as usize).is_some()
+            }
+            ModelEvent::Commits(write) => matches!(w.writes[write as usize], Write::Forwarded(..)),
+            ModelEvent::Replies(write) => matches!(w.writes[write as usize], Write::Committed(..)),
+            ModelEvent::Relays(write) => matches!(w.writes[write as usize], Write::Replied(..)),
+            ModelEvent::PostgresCrashes(n) => node(n).agent.postgres != PostgresRole::Stopped,
+            ModelEvent::Watches(d) => is_failing_over(w) && !w.coordinators[d as usize].watches(&w.record, w.store),
+            ModelEvent::Seals(d, _) | ModelEvent::Steps(d) => w.coordinators[d as usize].timer.is_some(),
+            ModelEvent::ShutsDown(n) => node(n).agent.handing_over,
+            ModelEvent::Suspects(_) if self.switchovers => false,
+            ModelEvent::Suspects(_) | ModelEvent::RequestsSwitchover(_) => {
+                !is_failing_over(w) && w.record.stamp.epoch.0 < self.epoch_max
+            }
+            ModelEvent::Joins | ModelEvent::Leaves(_) => w.record.phase == FailoverPhase::Steady,
+            ModelEvent::Cuts(d) => w.coordinators[d as usize].timer.is_some(),
+            ModelEvent::SwitchesRoute => w.record.phase == FailoverPhase::Steady,
+            ModelEvent::ProxyCrashes => w.crashes > 0,
+            ModelEvent::Saved => {
+                let fits = self.restores == Restores::Once || w.record.phase == FailoverPhase::Fencing;
                 fits && w.snapshot.is_none() && w.store == Incarnation(1)
             }
-            Happens::Restored => w.snapshot.is_some(),
-            Happens::Tick | Happens::Reads(_) | Happens::Ordered(_) | Happens::AgentCrashes(_) => true,
+            ModelEvent::Restored => w.snapshot.is_some(),
+            ModelEvent::Tick | ModelEvent::Reads(_) | ModelEvent::PromoteArrives(_) | ModelEvent::AgentCrashes(_) => {
+                true
+            }
         }
     }
 
     fn claims(&self, w: &mut World, n: usize) {
-        let senses = senses(w, n);
-        let effects = self.unbound(&mut w.nodes[n].agent, |agent| agent.handle(Event::Beat(senses), NOW));
-        for effect in w.obey(n, effects) {
-            let Effect::Claim { claim, sent } = effect else { continue };
+        let status = primary_status(w, n);
+        let effects =
+            self.with_promise_mutation(&mut w.nodes[n].agent, |agent| agent.handle(AgentEvent::Heartbeat(status), NOW));
+        for effect in w.apply_effects(n, effects) {
+            let AgentEffect::Claim { claim, sent } = effect else { continue };
             let Ok(record) = promote::renew(&w.record, w.store, &claim) else { continue };
             w.record = record;
-            w.nodes[n].renewed = Standing::of(&w.record, w.store).map(|standing| (sent, standing));
+            w.nodes[n].renewed = RecordSummary::of(&w.record, w.store).map(|summary| (sent, summary));
         }
     }
 
     fn renewed(&self, w: &mut World, n: usize) {
-        let Some((mut sent, standing)) = w.nodes[n].renewed.take() else { return };
-        if self.lie(Lie::LeaseFromReceipt) {
+        let Some((mut sent, summary)) = w.nodes[n].renewed.take() else { return };
+        if self.has_mutation(Mutation::LeaseFromReceipt) {
             sent = NOW;
         }
-        let effects = self.unbound(&mut w.nodes[n].agent, |agent| agent.handle(Event::Renewed { sent, standing }, NOW));
-        w.obey(n, effects);
+        let effects = self.with_promise_mutation(&mut w.nodes[n].agent, |agent| {
+            agent.handle(AgentEvent::Renewed { sent, summary }, NOW)
+        });
+        w.apply_effects(n, effects);
     }
 
     fn calls(&self, w: &mut World, n: usize, m: usize) {
-        let senses = senses(w, n);
-        let effects = w.nodes[n].agent.handle(Event::Beat(senses), NOW);
-        let messages = w.obey(n, effects);
+        let status = primary_status(w, n);
+        let effects = w.nodes[n].agent.handle(AgentEvent::Heartbeat(status), NOW);
+        let messages = w.apply_effects(n, effects);
         let mut call = messages.iter().find_map(|effect| match effect {
-            Effect::Call(call, to) if to.has(id(m)) => Some(*call),
+            AgentEffect::RequestConfirmation(call, to) if to.contains(id(m)) => Some(*call),
             _ => None,
         });
-        if self.lie(Lie::ConfirmationsOpen) && w.nodes[n].agent.lease.is_none() {
+        if self.has_mutation(Mutation::ConfirmationsOpen) && w.nodes[n].agent.lease.is_none() {
             call = calls_without_lease(&mut w.nodes[n].agent);
         }
         let Some(call) = call else { return };
         let before = w.nodes[m].agent.promised;
-        let effects = w.nodes[m].agent.handle(Event::Called(call), NOW);
-        for effect in w.obey(m, effects) {
-            let Effect::Confirm(call) = effect else { continue };
-            if self.lie(Lie::ShortPromise) {
+        let effects = w.nodes[m].agent.handle(AgentEvent::ConfirmationRequested(call), NOW);
+        for effect in w.apply_effects(m, effects) {
+            let AgentEffect::Confirm(call) = effect else { continue };
+            if self.has_mutation(Mutation::ShortPromise) {
                 w.nodes[m].agent.promised = before.max(NOW + Millis(TIMES.promise().0 - 1));
             }
-            let others = w.nodes[n].confirming.filter(|(sent, _)| *sent == call.sent).map_or(Members::NONE, |c| c.1);
-            w.nodes[n].confirming = Some((call.sent, others.and(Members::only(id(m)))));
+            let others = w.nodes[n].confirming.filter(|(sent, _)| *sent == call.sent).map_or(MemberSet::NONE, |c| c.1);
+            w.nodes[n].confirming = Some((call.sent, others.union(MemberSet::only(id(m)))));
         }
     }
 
     fn confirmed(&self, w: &mut World, n: usize, m: usize) {
         let Some((mut sent, from)) = w.nodes[n].confirming else { return };
-        w.nodes[n].confirming = Some((sent, from.but(Members::only(id(m))))).filter(|(_, from)| !from.is_empty());
+        w.nodes[n].confirming =
+            Some((sent, from.difference(MemberSet::only(id(m))))).filter(|(_, from)| !from.is_empty());
         let agent = &mut w.nodes[n].agent;
-        let Postgres::Primary(stamp) = agent.postgres else { return };
-        if self.lie(Lie::ConfirmedFromReceipt) {
+        let PostgresRole::Primary(stamp) = agent.postgres else { return };
+        if self.has_mutation(Mutation::ConfirmedFromReceipt) {
             sent = NOW;
             agent.round.iter_mut().for_each(|round| round.sent = NOW);
         }
-        let _ = agent.handle(Event::Confirmed { from: id(m), stamp, sent }, NOW);
-        let all = agent.round.is_some_and(|round| agent.counts.within(round.confirmed));
-        if self.lie(Lie::ConfirmationsOpen) && agent.lease.is_none() && all {
+        let _ = agent.handle(AgentEvent::Confirmed { from: id(m), stamp, sent }, NOW);
+        let all = agent.round.is_some_and(|round| agent.required.is_subset(round.confirmed));
+        if self.has_mutation(Mutation::ConfirmationsOpen) && agent.lease.is_none() && all {
             agent.lease = Some(Lease { stamp, until: sent + TIMES.lease });
         }
     }
 
     fn reads(&self, w: &mut World, n: usize) {
-        let Some(mut standing) = Standing::of(&w.record, w.store) else { return };
-        let restarts = self.lie(Lie::CandidatesRestart) && w.nodes[n].agent.postgres == Postgres::Stopped;
-        if restarts && w.record.phase == Phase::Promoting(id(n)) {
-            standing.primary = Some(id(n));
+        let Some(mut summary) = RecordSummary::of(&w.record, w.store) else { return };
+        let restarts =
+            self.has_mutation(Mutation::CandidatesRestart) && w.nodes[n].agent.postgres == PostgresRole::Stopped;
+        if restarts && w.record.phase == FailoverPhase::Promoting(id(n)) {
+            summary.primary = Some(id(n));
             w.nodes[n].agent.promised = Mono(0);
         }
-        let effects = w.nodes[n].agent.handle(Event::Recorded(standing), NOW);
-        w.obey(n, effects);
+        let effects = w.nodes[n].agent.handle(AgentEvent::Recorded(summary), NOW);
+        w.apply_effects(n, effects);
     }
 
-    fn ordered(&self, w: &mut World, order: usize) {
-        let (stamp, to) = w.orders[order];
+    fn promote_arrives(&self, w: &mut World, order: usize) {
+        let (stamp, to) = w.promote_commands[order];
         let n = usize::from(to.0);
-        let effects = self.unbound(&mut w.nodes[n].agent, |agent| agent.handle(Event::Promote(stamp), NOW));
-        let promoted = effects.contains(&Effect::Promote);
-        w.obey(n, effects);
-        if promoted && self.lie(Lie::PromotionOpens) {
+        let effects =
+            self.with_promise_mutation(&mut w.nodes[n].agent, |agent| agent.handle(AgentEvent::Promote(stamp), NOW));
+        let promoted = effects.contains(&AgentEffect::Promote);
+        w.apply_effects(n, effects);
+        if promoted && self.has_mutation(Mutation::PromotionOpens) {
             w.nodes[n].agent.lease = Some(Lease { stamp, until: NOW + TIMES.lease });
         }
     }
 
     /// Runs `act`, with the agent ignoring its promises if that mutation is enabled.
-    fn unbound(&self, agent: &mut Agent, act: impl FnOnce(&mut Agent) -> Vec<Effect>) -> Vec<Effect> {
+    fn with_promise_mutation(
+        &self,
+        agent: &mut Agent,
+        act: impl FnOnce(&mut Agent) -> Vec<AgentEffect>,
+    ) -> Vec<AgentEffect> {
         let promised = agent.promised;
-        if self.lie(Lie::PromisesAreBroken) {
+        if self.has_mutation(Mutation::PromisesAreBroken) {
             agent.promised = Mono(0);
         }
         let effects = act(agent);
@@ -298,148 +324,174 @@ impl Bounds {
     }
 
     fn watches(&self, w: &mut World, d: usize) {
-        w.drivers[d].read(&w.record, w.store);
-        if self.lie(Lie::WaitIsInherited) {
-            w.drivers[d].clock = TIMES.wait().0;
+        w.coordinators[d].read(&w.record, w.store);
+        if self.has_mutation(Mutation::WaitIsInherited) {
+            w.coordinators[d].clock = TIMES.wait().0;
         }
     }
 
-    fn hears(&self, w: &mut World, d: usize, n: usize) {
-        let (now, stamp) = (w.drivers[d].now(), w.record.stamp);
+    fn seals(&self, w: &mut World, d: usize, n: usize) {
+        let (now, stamp) = (w.coordinators[d].now(), w.record.stamp);
         let foreign = stamp.incarnation != w.store;
-        if !foreign && !self.lie(Lie::NothingIsSealed) {
-            let seal = if w.record.heir.is_some() { Event::HandOver } else { Event::Seal };
+        if !foreign && !self.has_mutation(Mutation::NothingIsSealed) {
+            let seal = if w.record.switchover_target.is_some() { AgentEvent::HandOver } else { AgentEvent::Seal };
             let effects = w.nodes[n].agent.handle(seal(stamp), NOW);
-            w.obey(n, effects);
+            w.apply_effects(n, effects);
         }
-        let mut answer = w.nodes[n].agent.word(NOW).answer(now, now, w.replica(n));
-        if self.lie(Lie::NothingIsSealed) && !foreign {
+        let mut answer = w.nodes[n].agent.status(NOW).into_status(now, now, w.replica(n));
+        if self.has_mutation(Mutation::NothingIsSealed) && !foreign {
             (answer.seen, answer.promised) = (answer.seen.max(stamp), false);
         }
-        w.drivers[d].answers[n] = Some(answer).filter(|a| foreign || self.is_of_use(w, d, n, a));
+        w.coordinators[d].statuses[n] = Some(answer).filter(|a| foreign || self.is_of_use(w, d, n, a));
     }
 
     /// Applies the planner's step for everything that this coordinator knows. With `down`, the primary or candidate is
     /// found down.
     fn steps(&self, w: &mut World, d: usize, down: bool) {
-        let record = self.as_believed(w);
-        let accused = match record.phase {
-            Phase::Promoting(candidate) => Some(candidate),
-            Phase::Steady | Phase::Routing | Phase::Rebuilding => record.primary,
-            Phase::Fencing | Phase::Blocked(_) => None,
+        let record = self.mutated_record(w);
+        let suspect = match record.phase {
+            FailoverPhase::Promoting(candidate) => Some(candidate),
+            FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => record.primary,
+            FailoverPhase::Fencing | FailoverPhase::Blocked(_) => None,
         };
         let mut members = self.facts(w, d);
         for m in &mut members {
-            if down && Some(m.id) == accused {
+            if down && Some(m.id) == suspect {
                 m.health = Health::Down;
             }
-            m.destroyed = self.lie(Lie::UnheardAreLeftOut) && record.stamp.incarnation != w.store && m.answer.is_none();
+            m.destroyed = self.has_mutation(Mutation::UnreachableAreIgnored)
+                && record.stamp.incarnation != w.store
+                && m.status.is_none();
         }
-        let Some(next) = self.ask(w, d, &record, &members) else { return };
-        if matches!(next.phase, Phase::Blocked(_)) {
+        let Some(next) = self.next_record(w, d, &record, &members) else { return };
+        if matches!(next.phase, FailoverPhase::Blocked(_)) {
             // Blocked allows the same events as Fencing, so it needs no state of its own.
             return;
         }
         let old = std::mem::replace(&mut w.record, next);
-        if let Phase::Promoting(candidate) = w.record.phase {
-            w.record.roster = old.roster;
+        if let FailoverPhase::Promoting(candidate) = w.record.phase {
+            w.record.membership = old.membership;
             w.record.sync = old.sync;
             let order = (w.record.stamp, candidate);
-            if !w.orders.contains(&order) {
-                w.orders.push(order);
+            if !w.promote_commands.contains(&order) {
+                w.promote_commands.push(order);
             }
         }
-        if self.lie(Lie::RestoredPrimaryCounts) && old.stamp.incarnation != w.record.stamp.incarnation {
+        if self.has_mutation(Mutation::RestoredPrimaryCounts) && old.stamp.incarnation != w.record.stamp.incarnation {
             w.record.primary = old.primary;
         }
-        w.drivers[d].read(&w.record, w.store);
+        w.coordinators[d].read(&w.record, w.store);
     }
 
-    fn asks(&self, w: &mut World, n: usize) {
+    fn requests_switchover(&self, w: &mut World, n: usize) {
         let mut members = self.facts(w, 0);
-        members[n].answer = Some(w.nodes[n].agent.word(NOW).answer(NOW, NOW, w.replica(n)));
-        let (load, proxies) = (Some(MilliRps(1)), Proxies::default());
-        let facts = Facts { store: w.store, members: &members, load, alive: None, proxies, glass: None, paused: false };
-        let question = Question::new(&w.record, Watch::begin(&w.record, w.store, NOW), &facts, &TIMES, &LIMITS, NOW);
-        if let Some(next) = question.grant(Wish::Switchover(Members::only(id(n)))).ok().and_then(|step| step.record) {
+        members[n].status = Some(w.nodes[n].agent.status(NOW).into_status(NOW, NOW, w.replica(n)));
+        let (load, proxies) = (Some(MilliRps(1)), ProxyConfirmations::default());
+        let facts = FailoverFacts {
+            store: w.store,
+            members: &members,
+            load,
+            alive: None,
+            proxies,
+            break_glass: None,
+            paused: false,
+        };
+        let query =
+            FailoverQuery::new(&w.record, StageTimer::begin(&w.record, w.store, NOW), &facts, &TIMES, &LIMITS, NOW);
+        if let Some(next) =
+            query.grant(OperatorRequest::Switchover(MemberSet::only(id(n)))).ok().and_then(|step| step.record)
+        {
             w.record = next;
         }
     }
 
-    fn ask(&self, w: &World, d: usize, record: &Record, members: &[MemberFacts]) -> Option<Record> {
-        let driver = &w.drivers[d];
-        let cut = u32::from(driver.cut.is_some());
-        let proxies = Proxies { all: 1, stamp: record.stamp, cut, cut_at: driver.cut.unwrap_or_default(), led: 0 };
-        let facts = Facts {
+    fn next_record(
+        &self,
+        w: &World,
+        d: usize,
+        record: &DatabaseRecord,
+        members: &[MemberFacts],
+    ) -> Option<DatabaseRecord> {
+        let coordinator = &w.coordinators[d];
+        let cut = u32::from(coordinator.cut.is_some());
+        let proxies = ProxyConfirmations {
+            all: 1,
+            stamp: record.stamp,
+            cut,
+            cut_at: coordinator.cut.unwrap_or_default(),
+            switched: 0,
+        };
+        let facts = FailoverFacts {
             store: w.store,
             members,
             load: Some(MilliRps(1)),
             alive: None,
             proxies,
-            glass: None,
+            break_glass: None,
             paused: false,
         };
         let times = self.times();
-        let watch = driver.watch.unwrap_or_else(|| Watch::begin(record, w.store, driver.now()));
-        let ask = |record: &Record| promote::step(record, watch, &facts, &times, &LIMITS, driver.now()).record;
-        if !self.lie(Lie::OneIsRead) || !is_failing_over(w) {
+        let timer = coordinator.timer.unwrap_or_else(|| StageTimer::begin(record, w.store, coordinator.now()));
+        let ask =
+            |record: &DatabaseRecord| promote::step(record, timer, &facts, &times, &LIMITS, coordinator.now()).record;
+        if !self.has_mutation(Mutation::OneIsRead) || !is_failing_over(w) {
             return ask(record);
         }
         // Evaluate each candidate alone, as if no other member could have acknowledged writes.
         let alone = |m: &MemberFacts| {
-            let sync = SyncMode { of: Members::only(m.id), ..record.sync };
-            ask(&Record { sync, ..record.clone() }).filter(|next| next.phase == Phase::Promoting(m.id))
+            let sync = SyncMode { standbys: MemberSet::only(m.id), ..record.sync };
+            ask(&DatabaseRecord { sync, ..record.clone() }).filter(|next| next.phase == FailoverPhase::Promoting(m.id))
         };
         members.iter().find_map(alone)
     }
 
     /// Whether a response is worth keeping. One that was requested too early never proves anything, unless it reports a
     /// stop or the coordinator needs a response from every member.
-    fn is_of_use(&self, w: &World, d: usize, n: usize, answer: &Answer) -> bool {
-        let waited = answer.asked >= Mono(0) + self.times().wait();
-        let stop = |m: usize, a: &Answer| {
-            (w.record.primary == Some(id(m)) || w.record.tried.has(id(m))) && a.runs != Runs::Primary
+    fn is_of_use(&self, w: &World, d: usize, n: usize, answer: &AgentStatus) -> bool {
+        let waited = answer.sent_at >= Mono(0) + self.times().wait();
+        let stop = |m: usize, a: &AgentStatus| {
+            (w.record.primary == Some(id(m)) || w.record.tried.contains(id(m))) && a.postgres != PostgresState::Primary
         };
-        let stopped = w.drivers[d].answers.iter().enumerate().any(|(m, a)| a.is_some_and(|a| stop(m, &a)));
-        waited || stopped || w.drivers[d].cut.is_some() || stop(n, answer) || w.record.primary.is_none()
+        let stopped = w.coordinators[d].statuses.iter().enumerate().any(|(m, a)| a.is_some_and(|a| stop(m, &a)));
+        waited || stopped || w.coordinators[d].cut.is_some() || stop(n, answer) || w.record.primary.is_none()
     }
 
     /// The lease times that a coordinator assumes.
-    fn times(&self) -> Times {
-        let lease = Millis(TIMES.lease.0 - u64::from(self.lie(Lie::ShortWait)));
-        Times { lease, ..TIMES }
+    fn times(&self) -> LeaseTimes {
+        let lease = Millis(TIMES.lease.0 - u64::from(self.has_mutation(Mutation::ShortWait)));
+        LeaseTimes { lease, ..TIMES }
     }
 
     /// The record as a coordinator sees it under the enabled mutations.
-    fn as_believed(&self, w: &World) -> Record {
+    fn mutated_record(&self, w: &World) -> DatabaseRecord {
         let mut record = w.record.clone();
-        if self.lie(Lie::AnybodyMayFollow) {
-            record.roster.acknowledged = record.roster.members;
+        if self.has_mutation(Mutation::UnacknowledgedMaySucceed) {
+            record.membership.acknowledged = record.membership.members;
         }
         record
     }
 
     fn facts(&self, w: &World, d: usize) -> Vec<MemberFacts> {
-        let place = Jurisdiction::new("DE").expect("a country");
+        let jurisdiction = Jurisdiction::new("DE").expect("a country");
         let member = |m: MemberId| MemberFacts {
             id: m,
-            place,
+            jurisdiction,
             permitted: true,
             health: Health::Healthy,
             capacity: Some(MilliRps(1)),
             silent: Millis(0),
             destroyed: false,
             stopped: None,
-            answer: w.drivers[d].answers[usize::from(m.0)],
+            status: w.coordinators[d].statuses[usize::from(m.0)],
         };
         // A restored record may lack members that joined since, but the configuration has them.
-        let named = if self.musters > 0 && w.record.stamp.incarnation != w.store { NODES } else { 0 };
-        let named: Members = (0..named).map(id).collect();
-        w.record.roster.members.and(named).iter().map(member).collect()
+        let named = if self.membership_changes > 0 && w.record.stamp.incarnation != w.store { NODES } else { 0 };
+        let named: MemberSet = (0..named).map(id).collect();
+        w.record.membership.members.union(named).iter().map(member).collect()
     }
 
     /// Changes the membership: the third node joins, or `gone` is marked as leaving.
-    fn musters(&self, w: &mut World, gone: Option<usize>) {
+    fn change_membership(&self, w: &mut World, gone: Option<usize>) {
         let mut members = self.facts(w, 0);
         if gone.is_none() && members.len() < NODES {
             members.push(MemberFacts { id: id(NODES - 1), ..members[0] });
@@ -448,31 +500,31 @@ impl Bounds {
             m.silent = LIMITS.silence;
         }
         for m in &mut members {
-            m.answer = Some(w.nodes[usize::from(m.id.0)].agent.word(NOW).answer(NOW, NOW, None));
+            m.status = Some(w.nodes[usize::from(m.id.0)].agent.status(NOW).into_status(NOW, NOW, None));
         }
         let record = w.record.clone();
-        let Some(mut next) = self.ask(w, 0, &record, &members) else { return };
-        if next.phase != Phase::Steady {
+        let Some(mut next) = self.next_record(w, 0, &record, &members) else { return };
+        if next.phase != FailoverPhase::Steady {
             return;
         }
-        if self.lie(Lie::RemovedAtOnce) {
-            next.roster.acknowledged = next.roster.acknowledged.but(next.roster.leaving);
-            next.sync.of = next.sync.of.but(next.roster.leaving);
-            next.roster.leaving = Members::NONE;
+        if self.has_mutation(Mutation::RemovedAtOnce) {
+            next.membership.acknowledged = next.membership.acknowledged.difference(next.membership.leaving);
+            next.sync.standbys = next.sync.standbys.difference(next.membership.leaving);
+            next.membership.leaving = MemberSet::NONE;
         }
-        w.musters -= 1;
+        w.membership_changes -= 1;
         w.record = next;
     }
 
     /// The session through which a write reaches PostgreSQL: via the gate or, if there is none, via the proxy.
-    fn door(&self, w: &World, n: usize) -> Option<Session> {
-        let Postgres::Primary(stamp) = w.nodes[n].agent.postgres else { return None };
-        let led = (w.route == Some(id(n))).then_some(Session { door: Door::Writer, stamp });
+    fn session(&self, w: &World, n: usize) -> Option<GateSession> {
+        let PostgresRole::Primary(stamp) = w.nodes[n].agent.postgres else { return None };
+        let led = (w.route == Some(id(n))).then_some(GateSession { access: GateAccess::Writer, stamp });
         if self.proxy { led } else { w.gate(n) }
     }
 
     fn forwards(&self, w: &mut World, n: usize, write: usize) -> Result<(), &'static str> {
-        let Some(session) = self.door(w, n) else { return Ok(()) };
+        let Some(session) = self.session(w, n) else { return Ok(()) };
         w.writes[write] = Write::Forwarded(id(n), session);
         if session.stamp.epoch < w.forwarded && !self.proxy {
             return Err("I1a");
@@ -483,13 +535,13 @@ impl Bounds {
 
     fn cuts(&self, w: &mut World, d: usize) {
         w.route = None;
-        if !self.lie(Lie::ConfirmedBeforeCut) {
+        if !self.has_mutation(Mutation::ConfirmedBeforeCut) {
             w.close_sessions();
         }
-        let driver = &mut w.drivers[d];
+        let coordinator = &mut w.coordinators[d];
         // Drop earlier responses, and order later ones after the cut even if the clock does not advance.
-        driver.answers = [None; NODES];
-        driver.cut = Some(Mono(driver.now().0.saturating_sub(1)));
+        coordinator.statuses = [None; NODES];
+        coordinator.cut = Some(Mono(coordinator.now().0.saturating_sub(1)));
     }
 
     fn replies(&self, w: &mut World, write: usize) {
@@ -504,11 +556,11 @@ impl Bounds {
     fn relays(&self, w: &mut World, write: usize) -> Result<(), &'static str> {
         let Write::Replied(at, mut session, late) = w.writes[write] else { return Ok(()) };
         let n = usize::from(at.0);
-        if let Some(now) = w.gate(n).filter(|_| self.lie(Lie::SessionsOutlive)) {
+        if let Some(now) = w.gate(n).filter(|_| self.has_mutation(Mutation::SessionsOutlive)) {
             session = now;
         }
         // A proxy relays for as long as the session is open.
-        if !self.proxy && !w.nodes[n].agent.passes(&session, NOW) && !self.lie(Lie::RelayedBlindly) {
+        if !self.proxy && !w.nodes[n].agent.passes(&session, NOW) && !self.has_mutation(Mutation::RelayedBlindly) {
             w.writes[write] = Write::Unknown;
             return Ok(());
         }
@@ -527,17 +579,17 @@ impl Bounds {
         let old = w.nodes[n].agent.clone();
         let (agent, effects) = Agent::start(old.settings, old.seen, old.postgres, NOW);
         w.nodes[n].agent = agent;
-        if self.lie(Lie::NoQuarantine) {
+        if self.has_mutation(Mutation::NoQuarantine) {
             w.nodes[n].agent.promised = Mono(0);
         }
         (w.nodes[n].renewed, w.nodes[n].confirming) = (None, None);
-        w.obey(n, effects);
+        w.apply_effects(n, effects);
     }
 
     fn restored(&self, w: &mut World) {
         let Some(old) = w.snapshot.take() else { return };
         w.record = old;
-        if !self.lie(Lie::RestoreUnnoticed) {
+        if !self.has_mutation(Mutation::RestoreUnnoticed) {
             w.store.0 += 1;
         }
     }
@@ -545,18 +597,21 @@ impl Bounds {
 
 /// Whether a coordinator has more to do than detect failures.
 fn is_failing_over(w: &World) -> bool {
-    let fencing = matches!(w.record.phase, Phase::Fencing | Phase::Blocked(Obstacle::Unheard(_)));
+    let fencing = matches!(
+        w.record.phase,
+        FailoverPhase::Fencing | FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(_))
+    );
     fencing || w.record.stamp.incarnation != w.store
 }
 
-fn senses(w: &World, n: usize) -> Senses {
+fn primary_status(w: &World, n: usize) -> PrimaryStatus {
     let node = &w.nodes[n];
     let follows = |m: &usize| {
         let other = &w.nodes[*m];
-        let streams = *m != n && other.agent.postgres == Postgres::Standby && other.timeline == node.timeline;
+        let streams = *m != n && other.agent.postgres == PostgresRole::Standby && other.timeline == node.timeline;
         streams && other.log & node.log == node.log
     };
-    Senses {
+    PrimaryStatus {
         sample: Some(sample(node.timeline)),
         waits_for: node.waits_for,
         overridden: false,
@@ -565,18 +620,18 @@ fn senses(w: &World, n: usize) -> Senses {
 }
 
 /// The confirmation request that a primary without a lease would send, if it were allowed to.
-fn calls_without_lease(agent: &mut Agent) -> Option<Call> {
-    let Postgres::Primary(stamp) = agent.postgres else { return None };
-    let me = Members::only(agent.settings.me);
-    let fresh = tidegate_failover::core::agent::Round { sent: NOW, confirmed: me };
+fn calls_without_lease(agent: &mut Agent) -> Option<ConfirmationRequest> {
+    let PostgresRole::Primary(stamp) = agent.postgres else { return None };
+    let me = MemberSet::only(agent.settings.me);
+    let fresh = tidegate_failover::core::agent::ConfirmationRound { sent: NOW, confirmed: me };
     let round = *agent.round.get_or_insert(fresh);
-    Some(Call { from: agent.settings.me, stamp, sent: round.sent, alive: None })
+    Some(ConfirmationRequest { from: agent.settings.me, stamp, sent: round.sent, alive: None })
 }
 
 /// A standby replicates on the same timeline, and is rebuilt once the new primary serves.
 fn streams(w: &mut World, n: usize, m: usize) {
     let (from, to) = (w.nodes[n].clone(), &mut w.nodes[m]);
-    let Postgres::Primary(stamp) = from.agent.postgres else { return };
+    let PostgresRole::Primary(stamp) = from.agent.postgres else { return };
     if from.timeline == to.timeline {
         to.log |= from.log;
     } else if from.agent.seen == stamp && w.record.stamp == stamp && w.record.primary == Some(id(n)) {
@@ -587,7 +642,7 @@ fn streams(w: &mut World, n: usize, m: usize) {
 fn commits(w: &mut World, write: usize) {
     let Write::Forwarded(at, session) = w.writes[write] else { return };
     let node = &mut w.nodes[usize::from(at.0)];
-    let Postgres::Primary(Stamp { epoch, .. }) = node.agent.postgres else { return };
+    let PostgresRole::Primary(EpochStamp { epoch, .. }) = node.agent.postgres else { return };
     node.log |= 1 << write;
     w.writes[write] = Write::Committed(at, session, epoch < w.committed);
     w.committed = w.committed.max(epoch);

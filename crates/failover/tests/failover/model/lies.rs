@@ -6,7 +6,7 @@
 
 /// One disabled rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lie {
+pub(crate) enum Mutation {
     /// 15, 16: the coordinator only waits out the lease. It seals no member, and treats every promise as expired.
     NothingIsSealed,
     /// 10, 19: a member becomes primary despite its promise.
@@ -24,7 +24,7 @@ pub(crate) enum Lie {
     /// 7: confirmations open a gate that was closed.
     ConfirmationsOpen,
     /// 21: any configured member may succeed the primary.
-    AnybodyMayFollow,
+    UnacknowledgedMaySucceed,
     /// 22: a member is removed without asking the primary.
     RemovedAtOnce,
     /// 18: only the candidate's position is read.
@@ -42,7 +42,7 @@ pub(crate) enum Lie {
     /// 23: the restore of the store goes unnoticed.
     RestoreUnnoticed,
     /// 24: members that do not respond after a restore are ignored.
-    UnheardAreLeftOut,
+    UnreachableAreIgnored,
     /// 25: after a restore the stop of the recorded primary proves the fence.
     RestoredPrimaryCounts,
     /// 17: a proxy confirms a cut before its sessions are closed.

@@ -17,7 +17,7 @@ mod lies;
 mod search;
 mod world;
 
-use lies::Lie::{self, *};
+use lies::Mutation::{self, *};
 use search::{Outcome, search, walk};
 use std::time::Instant;
 use world::{Bounds, Restores, World};
@@ -25,17 +25,17 @@ use world::{Bounds, Restores, World};
 /// Two members, one failover and one synchronous write.
 const TWO: Bounds = Bounds {
     nodes: 2,
-    drivers: 1,
-    top: 2,
+    coordinators: 1,
+    epoch_max: 2,
     crashes: 0,
     writes: 1,
     quorum: 1,
-    musters: 0,
+    membership_changes: 0,
     restores: Restores::Never,
     calls: true,
     proxy: false,
     switchovers: false,
-    lies: &[],
+    mutations: &[],
 };
 const THREE: Bounds = Bounds { nodes: 3, ..TWO };
 /// A database without a gate, with asynchronous replication.
@@ -54,7 +54,7 @@ fn run(name: &str, bounds: &Bounds, most: usize) -> Outcome {
     outcome
 }
 
-fn hold(all: &[(&str, Bounds)]) {
+fn assert_properties(all: &[(&str, Bounds)]) {
     for (name, bounds) in all {
         let outcome = run(name, bounds, 30_000_000);
         assert!(outcome.violation.is_none(), "{name}: {}", outcome.violation.unwrap().trace);
@@ -65,10 +65,10 @@ fn hold(all: &[(&str, Bounds)]) {
 
 #[test]
 fn two_members_keep_the_properties() {
-    hold(&[
+    assert_properties(&[
         ("a crash", Bounds { crashes: 1, ..TWO }),
-        ("two coordinators", Bounds { drivers: 2, ..TWO }),
-        ("two failovers", Bounds { top: 3, ..TWO }),
+        ("two coordinators", Bounds { coordinators: 2, ..TWO }),
+        ("two failovers", Bounds { epoch_max: 3, ..TWO }),
         ("two asynchronous writes", Bounds { writes: 2, quorum: 0, ..TWO }),
         ("a restore", Bounds { restores: Restores::Once, writes: 0, ..TWO }),
         ("a switchover, asynchronous writes", Bounds { switchovers: true, quorum: 0, ..TWO }),
@@ -78,27 +78,36 @@ fn two_members_keep_the_properties() {
 
 #[test]
 fn three_members_keep_the_properties() {
-    hold(&[("three members", THREE), ("two membership changes", Bounds { musters: 2, writes: 0, ..THREE })]);
+    assert_properties(&[
+        ("three members", THREE),
+        ("two membership changes", Bounds { membership_changes: 2, writes: 0, ..THREE }),
+    ]);
 }
 
 #[test]
 #[ignore = "takes 15 minutes and 10 GB: run it when the failover rules change"]
 fn wider_bounds_keep_the_properties() {
-    hold(&[
+    assert_properties(&[
         ("three, a crash", Bounds { crashes: 1, ..THREE }),
-        ("three, two failovers", Bounds { top: 3, calls: false, ..THREE }),
-        ("three, a member joins or leaves, a write", Bounds { musters: 1, ..THREE }),
-        ("two coordinators, a crash", Bounds { drivers: 2, crashes: 1, ..TWO }),
-        ("two failovers, a crash", Bounds { top: 3, crashes: 1, ..TWO }),
+        ("three, two failovers", Bounds { epoch_max: 3, calls: false, ..THREE }),
+        ("three, a member joins or leaves, a write", Bounds { membership_changes: 1, ..THREE }),
+        ("two coordinators, a crash", Bounds { coordinators: 2, crashes: 1, ..TWO }),
+        ("two failovers, a crash", Bounds { epoch_max: 3, crashes: 1, ..TWO }),
         ("a restore, a write", Bounds { restores: Restores::Once, ..TWO }),
-        ("a restore, two coordinators", Bounds { restores: Restores::Once, drivers: 2, writes: 0, calls: false, ..TWO }),
-        ("a restore after a member joined", Bounds { restores: Restores::Once, musters: 1, writes: 0, ..THREE }),
+        (
+            "a restore, two coordinators",
+            Bounds { restores: Restores::Once, coordinators: 2, writes: 0, calls: false, ..TWO },
+        ),
+        (
+            "a restore after a member joined",
+            Bounds { restores: Restores::Once, membership_changes: 1, writes: 0, ..THREE },
+        ),
         ("proxies, a crash", Bounds { crashes: 1, ..PROXY }),
     ]);
 }
 
 /// Three members, two coordinators, a crash and a restore in one run.
-const ALL_AT_ONCE: Bounds = Bounds { drivers: 2, crashes: 1, restores: Restores::Once, ..THREE };
+const ALL_AT_ONCE: Bounds = Bounds { coordinators: 2, crashes: 1, restores: Restores::Once, ..THREE };
 
 #[test]
 #[ignore = "takes several GB: run it when the failover rules change"]
@@ -115,22 +124,27 @@ fn all_at_once_keeps_the_properties_on_long_walks() {
     let through = walk(&ALL_AT_ONCE, WALKS, is_through).unwrap_or_else(|v| panic!("{}{}", v.property, v.trace));
     eprintln!("{through} of {WALKS} walks end with a new primary after a crash and a restore");
     assert!(through > WALKS / 10);
-    assert!(walk(&Bounds { lies: &[RestoreUnnoticed], ..ALL_AT_ONCE }, WALKS, is_through).is_err());
+    assert!(walk(&Bounds { mutations: &[RestoreUnnoticed], ..ALL_AT_ONCE }, WALKS, is_through).is_err());
 }
 
 const WALKS: usize = 5000;
 
 /// A property that fails when some rules are disabled.
 struct Counterexample {
-    says: &'static str,
-    breaks: &'static str,
-    lies: &'static [Lie],
+    description: &'static str,
+    violates: &'static str,
+    mutations: &'static [Mutation],
     /// Bounds within which the shortest counterexample is found quickly.
     bounds: Bounds,
 }
 
-const fn broken(says: &'static str, breaks: &'static str, lies: &'static [Lie], bounds: Bounds) -> Counterexample {
-    Counterexample { says, breaks, lies, bounds }
+const fn broken(
+    description: &'static str,
+    violates: &'static str,
+    mutations: &'static [Mutation],
+    bounds: Bounds,
+) -> Counterexample {
+    Counterexample { description, violates, mutations, bounds }
 }
 
 const NO_WRITE: Bounds = Bounds { writes: 0, ..TWO };
@@ -149,15 +163,20 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
     broken(
         "7 a candidate that the primary never acknowledged",
         "G",
-        &[AnybodyMayFollow],
-        Bounds { musters: 1, writes: 0, quorum: 0, ..THREE },
+        &[UnacknowledgedMaySucceed],
+        Bounds { membership_changes: 1, writes: 0, quorum: 0, ..THREE },
     ),
-    broken("8 a member removed without the primary", "LOST", &[RemovedAtOnce], Bounds { musters: 2, ..NO_CALL }),
+    broken(
+        "8 a member removed without the primary",
+        "LOST",
+        &[RemovedAtOnce],
+        Bounds { membership_changes: 2, ..NO_CALL },
+    ),
     broken("9 only the candidate is read", "LOST", &[OneIsRead], NO_CALL),
     broken("10 no lease check before the reply", "I1c", &[RelayedBlindly], Bounds { writes: 2, quorum: 0, ..TWO }),
     broken("10 no lease check before the reply, with standbys", "LOST", &[RelayedBlindly], NO_CALL),
-    broken("12 a wait is inherited", "G", &[WaitIsInherited], Bounds { drivers: 2, ..NO_WRITE }),
-    broken("13 a promotion opens the gate", "G", &[PromotionOpens], Bounds { top: 3, writes: 0, ..NO_CALL }),
+    broken("12 a wait is inherited", "G", &[WaitIsInherited], Bounds { coordinators: 2, ..NO_WRITE }),
+    broken("13 a promotion opens the gate", "G", &[PromotionOpens], Bounds { epoch_max: 3, writes: 0, ..NO_CALL }),
     broken(
         "14 a crashed candidate starts as primary",
         "G",
@@ -165,7 +184,12 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
         Bounds { crashes: 1, ..NO_WRITE },
     ),
     broken("15 a restore goes unnoticed", "G", &[RestoreUnnoticed], RESTORE),
-    broken("16 only some members are queried after a restore", "G", &[UnheardAreLeftOut], Bounds { calls: false, ..RESTORE }),
+    broken(
+        "16 only some members are queried after a restore",
+        "G",
+        &[UnreachableAreIgnored],
+        Bounds { calls: false, ..RESTORE },
+    ),
     broken(
         "17 the restored record's primary stopped",
         "G",
@@ -176,7 +200,7 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
         "18 a wait outlives a restore",
         "I2",
         &[RestoreUnnoticed],
-        Bounds { restores: Restores::WhileFencing, drivers: 2, calls: false, ..RESTORE },
+        Bounds { restores: Restores::WhileFencing, coordinators: 2, calls: false, ..RESTORE },
     ),
     broken("19 a proxy confirms before it cuts", "I1c", &[ConfirmedBeforeCut], PROXY),
 ];
@@ -184,26 +208,26 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
 /// Counterexamples whose shortest trace is long.
 const DEEP_COUNTEREXAMPLES: &[Counterexample] = &[
     broken("1 the lease's wait alone", "LOST", &[NothingIsSealed], THREE),
-    broken("6 confirmations open a gate", "G", &[ConfirmationsOpen], Bounds { top: 3, writes: 0, ..THREE }),
-    broken("11 a session outlives its epoch", "LOST", &[SessionsOutlive], Bounds { top: 3, ..NO_CALL }),
+    broken("6 confirmations open a gate", "G", &[ConfirmationsOpen], Bounds { epoch_max: 3, writes: 0, ..THREE }),
+    broken("11 a session outlives its epoch", "LOST", &[SessionsOutlive], Bounds { epoch_max: 3, ..NO_CALL }),
     broken("19 a proxy's route comes from its disk", "I1c", &[RoutesFromDisk], Bounds { crashes: 1, ..PROXY }),
 ];
 
 #[test]
-fn every_rule_that_is_left_out_is_missed() {
-    miss(COUNTEREXAMPLES);
+fn disabling_any_rule_violates_a_property() {
+    assert_counterexamples(COUNTEREXAMPLES);
 }
 
 #[test]
 #[ignore = "takes a minute on one core: run it when the failover rules change"]
-fn a_rule_whose_counterexample_is_long_is_missed_as_well() {
-    miss(DEEP_COUNTEREXAMPLES);
+fn disabling_a_rule_with_a_deep_counterexample_violates_a_property() {
+    assert_counterexamples(DEEP_COUNTEREXAMPLES);
 }
 
-fn miss(rules: &[Counterexample]) {
-    for Counterexample { says, breaks, lies, bounds } in rules {
-        let outcome = run(says, &Bounds { lies, ..bounds.clone() }, 3_000_000);
+fn assert_counterexamples(rules: &[Counterexample]) {
+    for Counterexample { description, violates, mutations, bounds } in rules {
+        let outcome = run(description, &Bounds { mutations, ..bounds.clone() }, 3_000_000);
         let property = outcome.violation.map(|violation| violation.property);
-        assert_eq!(property, Some(*breaks), "{says}");
+        assert_eq!(property, Some(*violates), "{description}");
     }
 }

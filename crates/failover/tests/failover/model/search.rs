@@ -41,16 +41,16 @@ struct Step<A> {
 /// Visits at most `most` states.
 pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
     let first = model.first();
-    let mut seen: HashMap<u64, u32, BuildHasherDefault<Ready>> = HashMap::default();
+    let mut seen: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>> = HashMap::default();
     seen.insert(fingerprint(&first), 0);
-    let mut ways = Ways::default();
+    let mut graph = StateGraph::default();
     let mut steps = vec![Step { from: 0, action: None }];
     let mut front = VecDeque::from([(first, 0_u32, 0_usize)]);
     let (mut actions, mut depth) = (Vec::new(), 0);
     while let Some((state, at, deep)) = front.pop_front() {
         depth = deep;
         if model.is_goal(&state) {
-            ways.goals.push(at);
+            graph.goals.push(at);
         }
         if steps.len() >= most {
             return Outcome { states: steps.len(), depth, complete: false, violation: None, stuck: None };
@@ -63,7 +63,7 @@ pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
                 Ok(Some(next)) => {
                     let new = u32::try_from(steps.len()).expect("fewer states");
                     let to = *seen.entry(fingerprint(&next)).or_insert(new);
-                    ways.found.push((to, at));
+                    graph.edges.push((to, at));
                     if to == new {
                         front.push_back((next, new, deep + 1));
                         steps.push(Step { from: at, action: Some(*action) });
@@ -77,19 +77,19 @@ pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
             }
         }
     }
-    let stuck = ways.first_without_a_goal(steps.len()).map(|at| trace(&steps, at));
+    let stuck = graph.first_without_a_goal(steps.len()).map(|at| trace(&steps, at));
     Outcome { states: steps.len(), depth, complete: true, violation: None, stuck }
 }
 
 /// How many actions a walk tries.
-const WALK: usize = 1000;
+const WALK_LENGTH: usize = 1000;
 
 /// Runs `walks` deterministic random walks, and counts those whose last state satisfies `counted`.
 pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State) -> bool) -> Result<usize, Violation> {
     let (mut count, mut actions) = (0, Vec::new());
     for walk in 0..walks {
         let (mut state, mut way) = (model.first(), Vec::new());
-        for step in 0..WALK {
+        for step in 0..WALK_LENGTH {
             actions.clear();
             model.actions(&state, &mut actions);
             let action = actions[fingerprint(&(walk, step)) as usize % actions.len()];
@@ -112,21 +112,21 @@ pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State
 
 /// The transition graph.
 #[derive(Default)]
-struct Ways {
+struct StateGraph {
     /// Edges as (to, from).
-    found: Vec<(u32, u32)>,
+    edges: Vec<(u32, u32)>,
     goals: Vec<u32>,
 }
-impl Ways {
+impl StateGraph {
     /// The first of `states` from which no goal can be reached.
     fn first_without_a_goal(mut self, states: usize) -> Option<u32> {
-        self.found.sort_unstable();
+        self.edges.sort_unstable();
         let mut leads = vec![false; states];
         let mut open = self.goals;
         open.iter().for_each(|goal| leads[*goal as usize] = true);
         while let Some(to) = open.pop() {
-            let first = self.found.partition_point(|way| way.0 < to);
-            for (_, from) in self.found[first..].iter().take_while(|way| way.0 == to) {
+            let first = self.edges.partition_point(|way| way.0 < to);
+            for (_, from) in self.edges[first..].iter().take_while(|way| way.0 == to) {
                 if !std::mem::replace(&mut leads[*from as usize], true) {
                     open.push(*from);
                 }
@@ -196,8 +196,8 @@ impl Hasher for Mix {
 
 /// An identity hasher, since the keys are already fingerprints.
 #[derive(Default)]
-struct Ready(u64);
-impl Hasher for Ready {
+struct IdentityHasher(u64);
+impl Hasher for IdentityHasher {
     fn write(&mut self, _: &[u8]) {
         unreachable!("fingerprints are written whole")
     }

@@ -5,13 +5,15 @@
 //! instead, so equivalent situations are equal states. Message loss, partitions and pauses need no events of their own:
 //! the affected events simply do not occur.
 
-use crate::model::lies::Lie;
+use crate::model::lies::Mutation;
 use tidegate_domain::{
-    Epoch, FencedBy, Incarnation, Lsn, MemberId, Members, Millis, Mono, Phase, Position, Record, Roster, Sample, Stamp,
-    SyncMode, Wall,
+    DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverPhase, FencedBy, Incarnation, Lsn, MemberId,
+    MemberSet, Millis, Mono, PrimarySample, SyncMode, WalPosition, Wall,
 };
-use tidegate_failover::core::agent::{Agent, Door, Effect, Event, Lease, Postgres, Session, Settings};
-use tidegate_failover::core::{Answer, Limits, Replica, Standing, Times, Watch};
+use tidegate_failover::core::agent::{
+    Agent, AgentEffect, AgentEvent, AgentSettings, GateAccess, GateSession, Lease, PostgresRole,
+};
+use tidegate_failover::core::{AgentStatus, FailoverLimits, LeaseTimes, RecordSummary, ReplicaStatus, StageTimer};
 
 pub(crate) const NODES: usize = 3;
 pub(crate) const WRITES: usize = 2;
@@ -20,12 +22,12 @@ pub(crate) const NOW: Mono = Mono(8 * TICK);
 pub(crate) const TICK: u64 = 1_000_000;
 /// A lease of two ticks, no clock drift, and no time for the watchdog, which only affects writes that are never
 /// acknowledged.
-pub(crate) const TIMES: Times = Times { lease: Millis(2), guard: Millis(0), drift_ppm: 0 };
+pub(crate) const TIMES: LeaseTimes = LeaseTimes { lease: Millis(2), watchdog: Millis(0), drift_ppm: 0 };
 /// Timeouts are effectively disabled, because the model has explicit events for them.
-pub(crate) const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: FailoverLimits = FailoverLimits {
     lag: Millis(10),
-    recorded: Millis(10),
-    answer: Millis(0),
+    record_age: Millis(10),
+    response: Millis(0),
     promotion: Millis(1_000_000),
     silence: Millis(1),
 };
@@ -44,16 +46,16 @@ pub(crate) enum Restores {
 #[derive(Debug, Clone)]
 pub(crate) struct Bounds {
     pub(crate) nodes: u8,
-    pub(crate) drivers: usize,
+    pub(crate) coordinators: usize,
     /// No failover begins above this epoch.
-    pub(crate) top: u64,
+    pub(crate) epoch_max: u64,
     /// Total crashes of agents and of PostgreSQL.
     pub(crate) crashes: u8,
     pub(crate) writes: usize,
     /// The number of standbys that a write waits for.
     pub(crate) quorum: u8,
     /// The number of membership changes. If it is not zero, the third node starts as a non-member.
-    pub(crate) musters: u8,
+    pub(crate) membership_changes: u8,
     /// The store is restored once.
     pub(crate) restores: Restores,
     /// Primaries request confirmations from their members. If false, the store is never unreachable for long.
@@ -63,11 +65,11 @@ pub(crate) struct Bounds {
     /// Operators request switchovers and no member is suspected. No write may then be lost, even with asynchronous
     /// replication.
     pub(crate) switchovers: bool,
-    pub(crate) lies: &'static [Lie],
+    pub(crate) mutations: &'static [Mutation],
 }
 impl Bounds {
-    pub(crate) fn lie(&self, lie: Lie) -> bool {
-        self.lies.contains(&lie)
+    pub(crate) fn has_mutation(&self, mutation: Mutation) -> bool {
+        self.mutations.contains(&mutation)
     }
 }
 
@@ -76,11 +78,11 @@ impl Bounds {
 pub(crate) enum Write {
     New,
     /// The gate let it through.
-    Forwarded(MemberId, Session),
+    Forwarded(MemberId, GateSession),
     /// PostgreSQL has committed it. The flag is set if a newer epoch had already committed.
-    Committed(MemberId, Session, bool),
+    Committed(MemberId, GateSession, bool),
     /// PostgreSQL has replied, and the gate has the reply.
-    Replied(MemberId, Session, bool),
+    Replied(MemberId, GateSession, bool),
     Acknowledged,
     /// The client was cut off and does not know the outcome.
     Unknown,
@@ -94,34 +96,34 @@ pub(crate) struct Node {
     /// The writes in its log, as bits.
     pub(crate) log: u8,
     /// The standbys that its PostgreSQL waits for.
-    pub(crate) waits_for: Members,
+    pub(crate) waits_for: MemberSet,
     /// The store's response to a renewal, while it is in flight.
-    pub(crate) renewed: Option<(Mono, Standing)>,
+    pub(crate) renewed: Option<(Mono, RecordSummary)>,
     /// Confirmations in flight to it, for the request sent at that time.
-    pub(crate) confirming: Option<(Mono, Members)>,
+    pub(crate) confirming: Option<(Mono, MemberSet)>,
 }
 
 /// A coordinator, with its knowledge of the fence that it is watching, if any.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(crate) struct Driver {
-    pub(crate) watch: Option<Watch>,
+pub(crate) struct ModelCoordinator {
+    pub(crate) timer: Option<StageTimer>,
     /// Ticks since its timer started. It stops once the longest wait has passed.
     pub(crate) clock: u64,
-    pub(crate) answers: [Option<Answer>; NODES],
+    pub(crate) statuses: [Option<AgentStatus>; NODES],
     /// The proxy confirmed the cut.
     pub(crate) cut: Option<Mono>,
 }
-impl Driver {
+impl ModelCoordinator {
     pub(crate) fn now(&self) -> Mono {
         Mono(self.clock * TICK)
     }
-    pub(crate) fn watches(&self, record: &Record, store: Incarnation) -> bool {
-        self.watch.is_some_and(|watch| watch.go_on(record, store, Mono(u64::MAX)) == watch)
+    pub(crate) fn watches(&self, record: &DatabaseRecord, store: Incarnation) -> bool {
+        self.timer.is_some_and(|timer| timer.continued(record, store, Mono(u64::MAX)) == timer)
     }
     /// Reads the record, or learns that it was written.
-    pub(crate) fn read(&mut self, record: &Record, store: Incarnation) {
+    pub(crate) fn read(&mut self, record: &DatabaseRecord, store: Incarnation) {
         if !self.watches(record, store) {
-            *self = Self { watch: Some(Watch::begin(record, store, Mono(0))), ..Self::default() };
+            *self = Self { timer: Some(StageTimer::begin(record, store, Mono(0))), ..Self::default() };
         }
     }
 }
@@ -129,14 +131,14 @@ impl Driver {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct World {
     pub(crate) store: Incarnation,
-    pub(crate) record: Record,
-    pub(crate) snapshot: Option<Record>,
+    pub(crate) record: DatabaseRecord,
+    pub(crate) snapshot: Option<DatabaseRecord>,
     pub(crate) nodes: [Node; NODES],
-    pub(crate) drivers: Vec<Driver>,
+    pub(crate) coordinators: Vec<ModelCoordinator>,
     /// The member to which the proxy routes writers.
     pub(crate) route: Option<MemberId>,
     /// Promote commands. They may arrive at any time, and more than once.
-    pub(crate) orders: Vec<(Stamp, MemberId)>,
+    pub(crate) promote_commands: Vec<(EpochStamp, MemberId)>,
     pub(crate) writes: [Write; WRITES],
     /// The latest epochs under which a gate forwarded, and under which PostgreSQL committed.
     pub(crate) forwarded: Epoch,
@@ -144,7 +146,7 @@ pub(crate) struct World {
     /// By epoch: the member that opened its gate.
     pub(crate) opened: [Option<MemberId>; 6],
     pub(crate) crashes: u8,
-    pub(crate) musters: u8,
+    pub(crate) membership_changes: u8,
 }
 
 /// The member id of a node index.
@@ -154,37 +156,37 @@ pub(crate) fn id(node: usize) -> MemberId {
 
 impl World {
     pub(crate) fn first(bounds: &Bounds) -> Self {
-        let all: Members = (0..bounds.nodes).map(MemberId).collect();
-        let members = if bounds.musters > 0 { all.but(Members::only(MemberId(2))) } else { all };
-        let stamp = Stamp { incarnation: Incarnation(1), epoch: Epoch(1) };
-        let standbys = members.but(Members::only(MemberId(0)));
-        let roster = Roster { members, acknowledged: members, leaving: Members::NONE };
-        let record = Record {
+        let all: MemberSet = (0..bounds.nodes).map(MemberId).collect();
+        let members = if bounds.membership_changes > 0 { all.difference(MemberSet::only(MemberId(2))) } else { all };
+        let stamp = EpochStamp { incarnation: Incarnation(1), epoch: Epoch(1) };
+        let standbys = members.difference(MemberSet::only(MemberId(0)));
+        let membership = DatabaseMembership { members, acknowledged: members, leaving: MemberSet::NONE };
+        let record = DatabaseRecord {
             stamp,
-            phase: Phase::Steady,
+            phase: FailoverPhase::Steady,
             primary: Some(MemberId(0)),
-            tried: Members::NONE,
-            roster,
+            tried: MemberSet::NONE,
+            membership,
             sample: Some(sample(1)),
-            sync: SyncMode { quorum: bounds.quorum, of: standbys },
+            sync: SyncMode { quorum: bounds.quorum, standbys: standbys },
             fenced_by: if bounds.proxy { FencedBy::Routes } else { FencedBy::Lease },
-            glass: None,
-            heir: None,
-            choice: None,
+            accepted_loss: None,
+            switchover_target: None,
+            last_promotion: None,
             peak_rate: 0,
         };
         let node = |n: usize| {
-            let sync = SyncMode { quorum: bounds.quorum, of: all };
-            let settings = Settings { me: id(n), times: TIMES, sync };
-            let postgres = if n == 0 { Postgres::Primary(stamp) } else { Postgres::Standby };
+            let sync = SyncMode { quorum: bounds.quorum, standbys: all };
+            let settings = AgentSettings { me: id(n), times: TIMES, sync };
+            let postgres = if n == 0 { PostgresRole::Primary(stamp) } else { PostgresRole::Standby };
             let (mut agent, _) = Agent::start(settings, stamp, postgres, NOW);
             agent.promised = Mono(0);
-            let mut waits_for = Members::NONE;
+            let mut waits_for = MemberSet::NONE;
             if n == 0 {
                 agent.lease = Some(Lease { stamp, until: NOW + TIMES.lease });
-                (agent.roster, agent.counts, waits_for) = (roster, members, standbys);
+                (agent.membership, agent.required, waits_for) = (membership, members, standbys);
             }
-            let member = members.has(id(n));
+            let member = members.contains(id(n));
             Node { agent, timeline: u32::from(member), log: 0, waits_for, renewed: None, confirming: None }
         };
         let mut world = Self {
@@ -192,43 +194,45 @@ impl World {
             record,
             snapshot: None,
             nodes: [node(0), node(1), node(2)],
-            drivers: vec![Driver::default(); bounds.drivers],
+            coordinators: vec![ModelCoordinator::default(); bounds.coordinators],
             route: Some(MemberId(0)).filter(|_| bounds.proxy),
-            orders: Vec::new(),
+            promote_commands: Vec::new(),
             writes: [Write::New; WRITES],
             forwarded: stamp.epoch,
             committed: stamp.epoch,
             opened: [None; 6],
             crashes: bounds.crashes,
-            musters: bounds.musters,
+            membership_changes: bounds.membership_changes,
         };
         world.opened[1] = Some(MemberId(0));
         world
     }
 
     /// Applies an agent's local effects immediately, and returns its messages to others, which may be lost.
-    pub(crate) fn obey(&mut self, n: usize, effects: Vec<Effect>) -> Vec<Effect> {
+    pub(crate) fn apply_effects(&mut self, n: usize, effects: Vec<AgentEffect>) -> Vec<AgentEffect> {
         let mut messages = Vec::new();
         for effect in effects {
             match effect {
-                Effect::Stop => {
+                AgentEffect::Stop => {
                     self.stop_postgres(n);
                 }
-                Effect::WaitFor(sync) => self.nodes[n].waits_for = sync.of,
-                Effect::Promote => {
-                    let Postgres::Primary(stamp) = self.nodes[n].agent.postgres else { continue };
+                AgentEffect::WaitFor(sync) => self.nodes[n].waits_for = sync.standbys,
+                AgentEffect::Promote => {
+                    let PostgresRole::Primary(stamp) = self.nodes[n].agent.postgres else { continue };
                     self.nodes[n].timeline = u32::try_from(stamp.epoch.0).expect("a small epoch");
                 }
-                Effect::Claim { .. } | Effect::Call(..) | Effect::Confirm(_) => messages.push(effect),
+                AgentEffect::Claim { .. } | AgentEffect::RequestConfirmation(..) | AgentEffect::Confirm(_) => {
+                    messages.push(effect)
+                }
                 // Held replies stay in place, so that only the second lease check stops them. The watchdog only affects
                 // writes that are never acknowledged.
-                Effect::Keep(_)
-                | Effect::Cut
-                | Effect::ShutDown
-                | Effect::Read
-                | Effect::StartStandby
-                | Effect::StartPrimary
-                | Effect::Guard(_) => {}
+                AgentEffect::Persist(_)
+                | AgentEffect::Cut
+                | AgentEffect::ShutDown
+                | AgentEffect::Read
+                | AgentEffect::StartStandby
+                | AgentEffect::StartPrimary
+                | AgentEffect::ExtendWatchdog(_) => {}
             }
         }
         messages
@@ -247,7 +251,7 @@ impl World {
                 | Write::Unknown => {}
             }
         }
-        let _ = self.nodes[n].agent.handle(Event::Stopped, NOW);
+        let _ = self.nodes[n].agent.handle(AgentEvent::Stopped, NOW);
     }
 
     /// The proxy closes its sessions, and their clients never learn the outcome.
@@ -256,16 +260,16 @@ impl World {
         self.writes.iter_mut().filter(open).for_each(|write| *write = Write::Unknown);
     }
 
-    pub(crate) fn gate(&self, n: usize) -> Option<Session> {
-        self.nodes[n].agent.admit(Door::Writer, NOW).ok()
+    pub(crate) fn gate(&self, n: usize) -> Option<GateSession> {
+        self.nodes[n].agent.admit(GateAccess::Writer, NOW).ok()
     }
 
     /// A standby's replication status. Its LSN is its number of writes, since logs only grow within one timeline.
-    pub(crate) fn replica(&self, n: usize) -> Option<Replica> {
+    pub(crate) fn replica(&self, n: usize) -> Option<ReplicaStatus> {
         let node = &self.nodes[n];
         let lsn = Lsn(u64::from(node.log.count_ones()));
-        (node.agent.postgres == Postgres::Standby).then_some(Replica {
-            system: 1,
+        (node.agent.postgres == PostgresRole::Standby).then_some(ReplicaStatus {
+            system_id: 1,
             timeline: node.timeline,
             received: Some(lsn),
             replayed: None,
@@ -305,22 +309,22 @@ impl World {
             node.renewed.iter_mut().for_each(|(sent, _)| back(sent));
             node.confirming.iter_mut().for_each(|(sent, _)| back(sent));
         }
-        for driver in self.drivers.iter_mut().filter(|driver| driver.watch.is_some()) {
-            driver.clock = (driver.clock + 1).min(TIMES.wait().0 + 1);
+        for coordinator in self.coordinators.iter_mut().filter(|coordinator| coordinator.timer.is_some()) {
+            coordinator.clock = (coordinator.clock + 1).min(TIMES.wait().0 + 1);
         }
     }
 
     /// Normalises the state, so that states that no state machine can distinguish become equal.
-    pub(crate) fn settle(&mut self, bounds: &Bounds) {
+    pub(crate) fn normalise(&mut self, bounds: &Bounds) {
         let useless = |sent: Mono| sent + TIMES.lease <= NOW;
         for node in &mut self.nodes {
             let agent = &mut node.agent;
             // This only affects readers, which the model does not include.
-            agent.led = Stamp::default();
-            if !matches!(agent.postgres, Postgres::Primary(_)) {
-                node.waits_for = Members::NONE;
+            agent.last_primary_stamp = EpochStamp::default();
+            if !matches!(agent.postgres, PostgresRole::Primary(_)) {
+                node.waits_for = MemberSet::NONE;
             }
-            if node.renewed.is_some_and(|(_, standing)| standing.stamp != agent.seen) {
+            if node.renewed.is_some_and(|(_, summary)| summary.stamp != agent.seen) {
                 node.renewed = None;
             }
             for at in [&mut agent.promised].into_iter().chain(agent.lease.as_mut().map(|lease| &mut lease.until)) {
@@ -328,41 +332,43 @@ impl World {
                     *at = Mono(0);
                 }
             }
-            if useless(agent.round.map_or(NOW, |round| round.sent)) && !bounds.lie(Lie::ConfirmedFromReceipt) {
+            if useless(agent.round.map_or(NOW, |round| round.sent))
+                && !bounds.has_mutation(Mutation::ConfirmedFromReceipt)
+            {
                 agent.round = None;
             }
             if agent.round.is_none_or(|round| node.confirming.is_some_and(|(sent, _)| sent != round.sent)) {
                 node.confirming = None;
             }
-            if useless(node.renewed.map_or(NOW, |(sent, _)| sent)) && !bounds.lie(Lie::LeaseFromReceipt) {
+            if useless(node.renewed.map_or(NOW, |(sent, _)| sent)) && !bounds.has_mutation(Mutation::LeaseFromReceipt) {
                 node.renewed = None;
             }
             if node.renewed.is_none_or(|(sent, _)| sent != agent.claimed) {
                 agent.claimed = Mono(0);
             }
         }
-        if matches!(self.record.phase, Phase::Routing | Phase::Rebuilding) {
+        if matches!(self.record.phase, FailoverPhase::Routing | FailoverPhase::Rebuilding) {
             // Steady, Routing and Rebuilding all renew leases and handle a lost primary in the same way.
-            self.record.phase = Phase::Steady;
+            self.record.phase = FailoverPhase::Steady;
         }
         // This is only shown to operators.
-        self.record.choice = None;
+        self.record.last_promotion = None;
         let seen = |member: MemberId| self.nodes[usize::from(member.0)].agent.seen;
-        self.orders.retain(|(stamp, to)| stamp.follows(seen(*to)));
-        self.orders.sort_unstable();
-        let fencing = matches!(self.record.phase, Phase::Fencing | Phase::Blocked(_));
-        for driver in &mut self.drivers {
+        self.promote_commands.retain(|(stamp, to)| stamp.follows(seen(*to)));
+        self.promote_commands.sort_unstable();
+        let fencing = matches!(self.record.phase, FailoverPhase::Fencing | FailoverPhase::Blocked(_));
+        for coordinator in &mut self.coordinators {
             // Responses and waits count only for the fence that is being watched.
             let foreign = self.record.stamp.incarnation != self.store;
-            let watches = driver.watches(&self.record, self.store) && (fencing || foreign);
-            let may_again = self.snapshot.as_ref().is_some_and(|old| driver.watches(old, self.store));
+            let watches = coordinator.watches(&self.record, self.store) && (fencing || foreign);
+            let may_again = self.snapshot.as_ref().is_some_and(|old| coordinator.watches(old, self.store));
             if !watches && !may_again {
-                *driver = Driver::default();
+                *coordinator = ModelCoordinator::default();
             }
         }
     }
 }
 
-pub(crate) fn sample(timeline: u32) -> Sample {
-    Sample { position: Position { timeline, lsn: Lsn(0) }, system: 1, taken: Wall(0) }
+pub(crate) fn sample(timeline: u32) -> PrimarySample {
+    PrimarySample { position: WalPosition { timeline, lsn: Lsn(0) }, system_id: 1, taken_at: Wall(0) }
 }

@@ -36,7 +36,7 @@ impl FleetBuilder {
     pub fn new() -> Self {
         let mut fleet = Fleet { revision: Revision([1; 32]), ..Fleet::default() };
         for i in 1..=3 {
-            fleet.references.push(Reference {
+            fleet.references.push(ReferenceHost {
                 name: name(&format!("reference-{i}")),
                 address: format!("192.0.2.{i}:443"),
                 network: name(&format!("network-{i}")),
@@ -58,7 +58,7 @@ impl FleetBuilder {
     }
     /// Adds a region, and its provider if that is new. Capacity is in requests per second, and cost in pico-dollars per
     /// million.
-    pub fn region(mut self, text: &str, law: &str, area: &str, capacity: u64, cost: i128) -> Self {
+    pub fn region(mut self, text: &str, jurisdiction: &str, area: &str, capacity: u64, cost: i128) -> Self {
         let full = RegionName::new(text).unwrap();
         let provider = self.fleet.provider(&full.provider).unwrap_or_else(|| {
             self.fleet.providers.push(Provider { name: full.provider.clone() });
@@ -68,7 +68,7 @@ impl FleetBuilder {
         self.fleet.regions.push(Region {
             name: full,
             provider,
-            jurisdiction: country(law),
+            jurisdiction: country(jurisdiction),
             area,
             zone: None,
             capacity: rps(capacity),
@@ -79,14 +79,14 @@ impl FleetBuilder {
         self
     }
     /// Adds a non-cloud location that only hosts vantages.
-    pub fn outside(self, text: &str, law: &str, area: &str) -> Self {
-        let mut this = self.region(text, law, area, 0, 0);
+    pub fn outside(self, text: &str, jurisdiction: &str, area: &str) -> Self {
+        let mut this = self.region(text, jurisdiction, area, 0, 0);
         this.fleet.regions.last_mut().unwrap().vantage_only = true;
         this
     }
-    pub fn group(mut self, group: &str, law: &str, area: &str) -> Self {
+    pub fn group(mut self, group: &str, jurisdiction: &str, area: &str) -> Self {
         let area = AreaIx::from(self.fleet.areas.iter().position(|a| a.name == name(area)).unwrap());
-        self.fleet.groups.push(ClientGroup { name: name(group), area, jurisdiction: country(law) });
+        self.fleet.groups.push(ClientGroup { name: name(group), area, jurisdiction: country(jurisdiction) });
         self
     }
     /// A service without classes or endpoints; 500 ms probes.
@@ -103,7 +103,7 @@ impl FleetBuilder {
             }],
             classes: Vec::new(),
             unmatched: None,
-            check: Check {
+            check: HealthCheck {
                 kind: CheckKind::Http { path: "/healthz".to_owned(), tls: false, host: None },
                 interval: Millis(500),
                 timeout: Millis(400),
@@ -174,7 +174,7 @@ impl FleetBuilder {
         let of = self.fleet.provider(&name(provider)).unwrap();
         let kind = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: None };
         let (interval, timeout) = (Millis(5_000), Millis(2_000));
-        let check = Check { kind, interval, timeout, unhealthy_after: 3, healthy_after: 3, user_path: None };
+        let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 3, user_path: None };
         self.fleet.apis.push(ProviderApi { provider: of, host: format!("api.{provider}.example"), port: 443, check });
         self
     }
@@ -194,7 +194,7 @@ pub fn three_areas() -> FleetBuilder {
 
 /// The nine regions of the example fleet and its non-cloud location, without services, groups or vantages. AWS is
 /// cheapest.
-pub fn payroll_places() -> FleetBuilder {
+pub fn payroll_regions() -> FleetBuilder {
     three_areas()
         .region("aws/eu-central-1", "DE", "europe", 800, 100)
         .region("aws/us-east-1", "US", "us", 800, 100)
@@ -225,7 +225,7 @@ pub fn payroll_vantages(builder: FleetBuilder) -> FleetBuilder {
 /// The shape of the example fleet: three clouds, nine regions, one service with five classes, two endpoints per
 /// region, eight vantages, two client groups; a class carries at most 60 % in one provider.
 pub fn payroll() -> Fleet {
-    let builder = payroll_places()
+    let builder = payroll_regions()
         .group("edge-de", "DE", "europe")
         .group("edge-us", "US", "us")
         .service("payroll")
@@ -244,7 +244,7 @@ pub fn payroll() -> Fleet {
 
 /// The example fleet with the capacities and demands that it ships with.
 pub fn shipped() -> Fleet {
-    let builder = payroll_places()
+    let builder = payroll_regions()
         .group("edge-de", "DE", "europe")
         .group("edge-us", "US", "us")
         .service("payroll")
@@ -285,7 +285,7 @@ pub fn two_services() -> Fleet {
         .vantage("outside-1", "outside/frankfurt")
         .vantage("outside-2", "outside/frankfurt");
     let mut fleet = builder.build();
-    fleet.rules.min_residency = Millis(20_000);
+    fleet.rules.min_dwell = Millis(20_000);
     fleet
 }
 
@@ -326,7 +326,7 @@ pub fn report(
         sequence: 1,
         revision: fleet.revision,
         arrived,
-        own: VantageSelf { references_reached: 3, reference_networks: 3, self_doubt: false },
+        local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
         targets: (0..count).map(|i| sees(EndpointIx::from(i))).chain(apis).collect(),
         rtt: vec![RttClass(5); all],
         causes: Vec::new(),
@@ -334,18 +334,25 @@ pub fn report(
 }
 
 /// A view in which every vantage has just reported the states given by `sees`.
-pub fn view_of(fleet: &Fleet, arrived: Mono, mut sees: impl FnMut(VantageIx, EndpointIx) -> TargetState) -> View {
+pub fn view_of(
+    fleet: &Fleet,
+    arrived: Mono,
+    mut sees: impl FnMut(VantageIx, EndpointIx) -> TargetState,
+) -> Observations {
     let all = (0..fleet.vantages.len()).map(VantageIx::from);
-    View { reports: all.map(|v| Some(report(fleet, v, arrived, |e| sees(v, e)))).collect(), ..View::default() }
+    Observations {
+        reports: all.map(|v| Some(report(fleet, v, arrived, |e| sees(v, e)))).collect(),
+        ..Observations::default()
+    }
 }
 
 /// A view in which everything is healthy.
-pub fn all_well(fleet: &Fleet, arrived: Mono) -> View {
+pub fn all_healthy(fleet: &Fleet, arrived: Mono) -> Observations {
     view_of(fleet, arrived, |_, _| TargetState::Ok)
 }
 
 /// A view in which these regions are dead: their endpoints fail for everyone, their vantages are silent.
-pub fn dead_regions(fleet: &Fleet, arrived: Mono, dead: &[RegionIx]) -> View {
+pub fn dead_regions(fleet: &Fleet, arrived: Mono, dead: &[RegionIx]) -> Observations {
     let mut view = view_of(fleet, arrived, |_, e| {
         if dead.contains(&fleet.endpoints[e.at()].region) { TargetState::Failing } else { TargetState::Ok }
     });
@@ -358,14 +365,14 @@ pub fn dead_regions(fleet: &Fleet, arrived: Mono, dead: &[RegionIx]) -> View {
 }
 
 /// A view in which these providers are dead, along with their vantages.
-pub fn dead_providers(fleet: &Fleet, arrived: Mono, dead: &[ProviderIx]) -> View {
+pub fn dead_providers(fleet: &Fleet, arrived: Mono, dead: &[ProviderIx]) -> Observations {
     let regions: Vec<RegionIx> =
         (0..fleet.regions.len()).map(RegionIx::from).filter(|r| dead.contains(&fleet.provider_of(*r))).collect();
     dead_regions(fleet, arrived, &regions)
 }
 
 /// A policy mask that allows everything the configuration permits.
-pub fn allow_all(fleet: &Fleet) -> Mask {
+pub fn allow_all(fleet: &Fleet) -> PolicyMask {
     let mut answers = BTreeMap::new();
     for c in (0..fleet.classes.len()).map(ClassIx::from) {
         for r in (0..fleet.regions.len()).map(RegionIx::from).filter(|r| fleet.permits(c, *r)) {
@@ -375,17 +382,23 @@ pub fn allow_all(fleet: &Fleet) -> Mask {
             }
         }
     }
-    Mask { bundle: [7; 32], answers }
+    PolicyMask { bundle: [7; 32], answers }
 }
 
 /// A fleet for benchmarks: services × regions × endpoints, six clouds, two classes per service, nine vantages.
 pub fn large(services: usize, regions: usize, endpoints: usize) -> Fleet {
     let clouds = ["aws", "azure", "gcp", "oci", "ovh", "ibm"];
-    let places = [("DE", "europe"), ("US", "us"), ("SG", "asia"), ("NL", "europe")];
+    let locations = [("DE", "europe"), ("US", "us"), ("SG", "asia"), ("NL", "europe")];
     let mut b = three_areas();
     for i in 0..regions {
-        let (law, area) = places[i % places.len()];
-        b = b.region(&format!("{}/r{i}", clouds[i % clouds.len()]), law, area, 1_000_000, 100 + (i as i128 % 7));
+        let (jurisdiction, area) = locations[i % locations.len()];
+        b = b.region(
+            &format!("{}/r{i}", clouds[i % clouds.len()]),
+            jurisdiction,
+            area,
+            1_000_000,
+            100 + (i as i128 % 7),
+        );
     }
     b = b.outside("outside/frankfurt", "DE", "europe").group("edge-de", "DE", "europe").group("edge-us", "US", "us");
     for v in 0..7 {

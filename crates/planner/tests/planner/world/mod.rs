@@ -12,14 +12,14 @@ pub type Planner = fn(&CycleInput) -> CycleOutput;
 
 pub struct World {
     pub fleet: Fleet,
-    pub mask: Mask,
-    pub state: State,
+    pub mask: PolicyMask,
+    pub state: PlannerState,
     pub intents: Intents,
     pub demand: Vec<(ClassIx, GroupIx, MilliRps)>,
     /// Regions that are dead.
     pub dead: Vec<RegionIx>,
     /// Edge statistics by region.
-    pub traffic: Vec<Traffic>,
+    pub traffic: Vec<TrafficStats>,
     /// Edge statistics for individual endpoints.
     pub endpoints: Vec<EndpointTraffic>,
     /// Regions that these probers see failing, regardless of their real state.
@@ -38,7 +38,7 @@ impl World {
         Self {
             fleet,
             mask,
-            state: State::default(),
+            state: PlannerState::default(),
             intents: Intents::default(),
             demand: Vec::new(),
             dead: Vec::new(),
@@ -102,22 +102,22 @@ impl World {
         CycleInput { fleet, mask, state: self.state.clone(), view, now }
     }
     /// Advances time, runs one cycle and returns the linter's violations. The plan is applied regardless.
-    pub fn try_tick(&mut self, ms: u64) -> Vec<lint::Fault> {
+    pub fn try_tick(&mut self, ms: u64) -> Vec<lint::Violation> {
         self.clock += ms;
         let input = self.input();
         let output = (self.planner)(&input);
-        let faults = lint::check(&input, &output);
+        let violations = lint::check(&input, &output);
         self.state = output.state.clone();
         self.last = Some((input, output));
-        faults
+        violations
     }
     /// Runs one cycle in which every prober is alive and sees exactly the `dead` endpoints fail. Returns the linter's
     /// violations.
-    pub fn look(&mut self, ms: u64, dead: impl Fn(usize) -> bool) -> Vec<lint::Fault> {
-        self.look_apart(ms, |_, e| dead(e))
+    pub fn tick_failing(&mut self, ms: u64, dead: impl Fn(usize) -> bool) -> Vec<lint::Violation> {
+        self.tick_failing_per_prober(ms, |_, e| dead(e))
     }
-    /// Like [`Self::look`], with failures given per prober and endpoint.
-    pub fn look_apart(&mut self, ms: u64, dead: impl Fn(usize, usize) -> bool) -> Vec<lint::Fault> {
+    /// Like [`Self::tick_failing`], with failures given per prober and endpoint.
+    pub fn tick_failing_per_prober(&mut self, ms: u64, dead: impl Fn(usize, usize) -> bool) -> Vec<lint::Violation> {
         self.clock += ms;
         let mut input = self.input();
         let seen = view_of(&self.fleet, input.now, |v, e| match dead(v.at(), e.at()) {
@@ -126,15 +126,15 @@ impl World {
         });
         input.view.reports = seen.reports;
         let output = (self.planner)(&input);
-        let faults = lint::check(&input, &output);
+        let violations = lint::check(&input, &output);
         self.state = output.state.clone();
         self.last = Some((input, output));
-        faults
+        violations
     }
     /// Like [`Self::try_tick`], but asserts that the plan passes.
     pub fn tick(&mut self, ms: u64) -> &CycleOutput {
-        let faults = self.try_tick(ms);
-        assert!(faults.is_empty(), "at {} ms: {faults:#?}", self.clock);
+        let violations = self.try_tick(ms);
+        assert!(violations.is_empty(), "at {} ms: {violations:#?}", self.clock);
         let (input, output) = self.last.as_ref().unwrap();
         assert!(authorize(input, output.clone()).is_ok());
         output
@@ -150,28 +150,28 @@ impl World {
         let now = at(self.clock);
         let before = std::mem::take(&mut self.state);
         let moved = vec![Some(now); self.fleet.classes.len()];
-        self.state = State {
+        self.state = PlannerState {
             plan: before.plan,
             returning: before.returning,
             displaced: before.displaced,
             ramps: before.ramps.into_iter().map(|r| Ramp { started: now, stepped: now, ..r }).collect(),
             forced: moved.clone(),
             moved,
-            ..State::default()
+            ..PlannerState::default()
         };
     }
     pub fn plan(&self) -> &Plan {
         self.state.plan.as_ref().unwrap()
     }
-    pub fn report(&self) -> &Report {
+    pub fn report(&self) -> &CycleReport {
         &self.last.as_ref().unwrap().1.report
     }
     pub fn split(&self, class_name: &str, group_name: &str) -> &ClassSplit {
         self.plan().split(class(&self.fleet, class_name), group(&self.fleet, group_name)).unwrap()
     }
     /// A region's share in basis points.
-    pub fn share(&self, class_name: &str, group_name: &str, place: &str) -> u16 {
-        self.split(class_name, group_name).share(region(&self.fleet, place)).get()
+    pub fn share(&self, class_name: &str, group_name: &str, location: &str) -> u16 {
+        self.split(class_name, group_name).share(region(&self.fleet, location)).get()
     }
     pub fn provider_share(&self, class_name: &str, group_name: &str, cloud: &str) -> u16 {
         let cloud = provider(&self.fleet, cloud);
@@ -193,10 +193,10 @@ impl World {
         self.api_failing = outside.map(|v| (VantageIx::from(v), p)).collect();
     }
     /// Sets an operator override on the provider's API for `ms`.
-    pub fn say(&mut self, cloud: &str, trouble: bool, ms: u64) {
+    pub fn override_api(&mut self, cloud: &str, impaired: bool, ms: u64) {
         let (of, until) = (provider(&self.fleet, cloud), self.wall() + Millis(ms));
-        let (reason, by) = ("their status page".to_owned(), Subject("ann".to_owned()));
-        self.intents.api_words = vec![ApiWord { provider: of, trouble, reason, by, until }];
+        let (reason, by) = ("their status page".to_owned(), Principal("ann".to_owned()));
+        self.intents.api_overrides = vec![ApiOverride { provider: of, impaired, reason, by, until }];
     }
     pub fn drain(&mut self, id: u64, scope: Scope) -> Drain {
         let drain = Drain {
@@ -206,7 +206,7 @@ impl World {
             until: None,
             grace: Millis(0),
             reason: "test".to_owned(),
-            by: Subject("tester".to_owned()),
+            by: Principal("tester".to_owned()),
             at: self.wall(),
         };
         self.intents.drains.push(drain.clone());

@@ -43,7 +43,7 @@ struct Inner {
     stop: Option<(u64, Tear)>,
     stopped: bool,
     blocks: BTreeSet<u64>,
-    room: Option<u64>,
+    capacity: Option<u64>,
     reserve: u64,
     /// Whether another process takes all free space, and how much it has taken.
     greedy: bool,
@@ -85,7 +85,7 @@ impl Inner {
         self.blocks.len() as u64 * BLOCK + self.reserve + self.taken
     }
     fn free(&self) -> u64 {
-        self.room.map_or(u64::MAX, |room| room.saturating_sub(self.used()))
+        self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
     }
     fn grab(&mut self) {
         self.taken += self.free();
@@ -151,15 +151,15 @@ impl Disk {
         self.inner().stop = Some((at, tear));
     }
     /// Sets the disk's capacity, including the reserve.
-    pub(crate) fn set_room(&self, room: u64) {
-        self.inner().room = Some(room);
+    pub(crate) fn set_capacity(&self, capacity: u64) {
+        self.inner().capacity = Some(capacity);
     }
     /// Bytes in use.
     pub(crate) fn used(&self) -> u64 {
         self.inner().used()
     }
     /// Simulates another process that takes all free space after every sync, and after every other release of reserve
-    /// before the store can write. Call `set_room` first.
+    /// before the store can write. Call `set_capacity` first.
     pub(crate) fn compete(&self) {
         let mut inner = self.inner();
         inner.greedy = true;
@@ -289,8 +289,8 @@ impl Medium for Disk {
     fn reserve_len(&self) -> u64 {
         self.inner().reserve
     }
-    fn remember(&mut self, _: u64) {}
-    fn remembered(&self) -> Result<u64, StoreError> {
+    fn record_revision(&mut self, _: u64) {}
+    fn recorded_revision(&self) -> Result<u64, StoreError> {
         Ok(0)
     }
 }

@@ -62,7 +62,7 @@ round_trips! {
     row: row, encode_row, decode_row;
     batch: batch, encode_batch, decode_batch;
     lease: lease, encode_lease, decode_lease;
-    driver: driver, encode_driver, decode_driver;
+    driver: leader_row, encode_driver, decode_driver;
     rollout: rollout, encode_rollout, decode_rollout;
     database: database, encode_database, decode_database;
     weighed_view: weighed_view, encode_view, decode_view;
@@ -70,7 +70,7 @@ round_trips! {
     kubernetes_fleet: kubernetes_fleet, encode_fleet, decode_fleet;
     kubernetes_view: kubernetes_view, encode_view, decode_view;
     kubernetes_output: kubernetes_output, encode_cycle_output, decode_cycle_output;
-    kept_books: kept_books, encode_kept_books, decode_kept_books;
+    kept_books: saved_cost_state, encode_kept_books, decode_kept_books;
     named_intents: named, encode_named_intents, decode_named_intents;
 }
 
@@ -78,7 +78,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn a_chain_holds_until_any_entry_is_touched(seeds in prop::collection::vec(bytes(), 2..8), at in any::<prop::sample::Index>()) {
-        let mut last = Link::default();
+        let mut last = ChainLink::default();
         let mut entries = Vec::new();
         for seed in &seeds {
             let entry = Entry::following(&last, Wall(1), draw(seed).body());
@@ -87,12 +87,12 @@ proptest! {
             entries.push(entry);
         }
         prop_assert_eq!(verify_chain(&entries), Ok(()));
-        prop_assert_eq!(verify_chain_from(Link::default(), &entries), Ok(last));
+        prop_assert_eq!(verify_chain_from(ChainLink::default(), &entries), Ok(last));
         // Changing any entry but the last breaks its successor's hash.
         let i = at.index(entries.len() - 1);
         let mut changed = entries.clone();
         changed[i].at = Wall(2);
-        let broken = BrokenAt { sequence: changed[i].sequence + 1, fault: Fault::Hash };
+        let broken = BrokenChainError { sequence: changed[i].sequence + 1, kind: ChainBreak::Hash };
         prop_assert_eq!(verify_chain(&changed), Err(broken));
         let mut shorter = entries.clone();
         shorter.remove(i);
@@ -100,7 +100,7 @@ proptest! {
         // Changing the last entry is detected only by comparing with the stored end.
         let mut tail = entries.clone();
         tail.last_mut().unwrap().at = Wall(2);
-        prop_assert_ne!(verify_chain_from(Link::default(), &tail), Ok(last));
+        prop_assert_ne!(verify_chain_from(ChainLink::default(), &tail), Ok(last));
     }
 }
 
@@ -123,9 +123,9 @@ fn golden_bytes() {
     let draw = || draw(&seed);
     let found: BTreeMap<&str, Vec<u8>> = BTreeMap::from([
         ("fleet", encode_fleet(&draw().fleet())),
-        ("grpc", encode_fleet(&asked_by_grpc())),
-        ("user-path", encode_fleet(&asked_by_user_path())),
-        ("user-path-seen", encode_view(&seen_by_user_path())),
+        ("grpc", encode_fleet(&grpc_check_fleet())),
+        ("user-path", encode_fleet(&user_path_fleet())),
+        ("user-path-seen", encode_view(&user_path_view())),
         ("mask", encode_mask(&draw().mask())),
         ("view", encode_view(&draw().view())),
         ("state", encode_state(&draw().state())),
@@ -142,7 +142,7 @@ fn golden_bytes() {
         ("row", encode_row(&draw().row())),
         ("batch", encode_batch(&draw().batch())),
         ("lease", encode_lease(&draw().lease())),
-        ("driver", encode_driver(&draw().driver())),
+        ("driver", encode_driver(&draw().leader_row())),
         ("rollout", encode_rollout(&draw().rollout())),
         ("database", encode_database(&draw().database())),
         ("rollout-moved", encode_entry(&rolled_back())),
@@ -152,7 +152,7 @@ fn golden_bytes() {
         ("kubernetes-fleet", encode_fleet(&draw().kubernetes_fleet())),
         ("kubernetes-view", encode_view(&draw().kubernetes_view())),
         ("kubernetes-output", encode_cycle_output(&draw().kubernetes_output())),
-        ("books", encode_kept_books(&draw().kept_books())),
+        ("books", encode_kept_books(&draw().saved_cost_state())),
         ("blob", chunk(b"blob").unwrap().blobs.remove(0).1),
     ]);
     let lines: String = found.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
@@ -162,15 +162,15 @@ fn golden_bytes() {
 
 /// A journal entry for a rolled-back canary.
 fn rolled_back() -> Entry {
-    let (to, edge, words) = (Revision([7; 32]), "edge-1".to_owned(), "it refused it".to_owned());
-    let kind = EventKind::RolloutMoved { id: 12, to, edge, stage: RolloutStage::Back, words };
-    let event = Event { subject: Subject("rollout".to_owned()), reason: String::new(), kind, decision: Some(3) };
-    Entry::following(&Link::default(), Wall(5), EntryBody::Event(event))
+    let (to, edge, message) = (Revision([7; 32]), "edge-1".to_owned(), "it refused it".to_owned());
+    let kind = EventKind::RolloutMoved { id: 12, to, edge, stage: RolloutStage::RolledBack, message };
+    let event = Event { subject: Principal("rollout".to_owned()), reason: String::new(), kind, decision: Some(3) };
+    Entry::following(&ChainLink::default(), Wall(5), EntryBody::Event(event))
 }
 
 /// Records written before newer fields existed still decode, and re-encode to the same bytes.
 #[test]
-fn golden_bytes_of_before() {
+fn older_golden_bytes_round_trip() {
     let bytes = |line: &str| -> Vec<u8> {
         let digits: Vec<u8> = line.bytes().collect();
         digits.chunks(2).map(|d| u8::from_str_radix(std::str::from_utf8(d).unwrap(), 16).unwrap()).collect()
@@ -198,7 +198,7 @@ fn golden_bytes_of_before() {
 }
 
 /// A fleet of one service with a gRPC health check.
-fn asked_by_grpc() -> Fleet {
+fn grpc_check_fleet() -> Fleet {
     let mut service = draw(&[]).service();
     let host = Some("h.example".to_owned());
     service.check.kind = CheckKind::Grpc { service: "a.B".to_owned(), tls: true, host };
@@ -206,8 +206,8 @@ fn asked_by_grpc() -> Fleet {
 }
 
 /// The same fleet with a user-path check as well.
-fn asked_by_user_path() -> Fleet {
-    let mut fleet = asked_by_grpc();
+fn user_path_fleet() -> Fleet {
+    let mut fleet = grpc_check_fleet();
     fleet.services[0].check.user_path = Some(UserPath {
         path: "/ping".to_owned(),
         tls: true,
@@ -220,7 +220,7 @@ fn asked_by_user_path() -> Fleet {
 }
 
 /// One vantage that sees each state.
-fn seen_by_user_path() -> View {
+fn user_path_view() -> Observations {
     use TargetState::{Failing, Ok, Slow, Unseen, UserPath};
     let report = VantageReport {
         vantage: VantageIx(1),
@@ -228,30 +228,30 @@ fn seen_by_user_path() -> View {
         sequence: 3,
         revision: Revision([4; 32]),
         arrived: Mono(5),
-        own: VantageSelf::default(),
+        local_health: VantageHealth::default(),
         targets: vec![Unseen, Ok, Slow, Failing, UserPath],
         rtt: Vec::new(),
-        causes: vec![(3, Cause::Refused), (4, Cause::Status(503))],
+        causes: vec![(3, ProbeFailure::Refused), (4, ProbeFailure::Status(503))],
     };
-    View { reports: vec![Some(report)], ..View::default() }
+    Observations { reports: vec![Some(report)], ..Observations::default() }
 }
 
 #[test]
-fn what_a_user_path_adds_is_read_again() {
-    let (fleet, view) = (asked_by_user_path(), seen_by_user_path());
+fn user_path_fields_round_trip() {
+    let (fleet, view) = (user_path_fleet(), user_path_view());
     assert_eq!(decode_fleet(&encode_fleet(&fleet)), Ok(fleet));
     assert_eq!(decode_view(&encode_view(&view)), Ok(view));
     let vote = Vote { vantage: VantageIx(1), kind: VoteKind::UserPath, age: None };
     let verdict = Verdict { votes: vec![vote], ..draw(&[]).verdict() };
     assert_eq!(decode_verdict(&encode_verdict(&verdict)), Ok(verdict));
-    let cause = Reason::UserPath { against: 5, eligible: 7 };
+    let cause = Reason::UserPath { affected: 5, eligible: 7 };
     let step = Move { class: ClassIx(0), group: GroupIx(0), kind: MoveKind::Voluntary, share: Bps::FULL, cause };
-    let report = Report { moves: vec![step], ..Report::default() };
+    let report = CycleReport { moves: vec![step], ..CycleReport::default() };
     assert_eq!(decode_report(&encode_report(&report)), Ok(report));
 }
 
 #[test]
-fn large_values_are_cut_and_put_together() {
+fn large_values_are_chunked_and_reassembled() {
     for len in [0, 1, BLOB_MAX - 17, BLOB_MAX - 16, BLOB_MAX - 15, BLOB_MAX, 3 * BLOB_MAX + 5] {
         let value: Vec<u8> = (0..len).map(|i| (i / 7) as u8).collect();
         let chunked = chunk(&value).unwrap();
@@ -281,7 +281,7 @@ fn decided(input: &CycleInput, output: &CycleOutput) -> (Decision, Blobs) {
 }
 
 #[test]
-fn a_replay_tells_the_same_from_another() {
+fn replay_detects_a_different_output() {
     let seed: Vec<u8> = (0..900).map(|i: u32| (i * 91 % 253) as u8).collect();
     let (input, output) = (draw(&seed).input(), draw(&seed[300..]).output());
     let (decision, blobs) = decided(&input, &output);
@@ -290,12 +290,12 @@ fn a_replay_tells_the_same_from_another() {
         assert_eq!(got, &input);
         output.clone()
     };
-    let outcome = replay(&decision, get, &decision.kernel_version, run).unwrap();
-    assert_eq!(outcome.other_kernel, None);
+    let outcome = replay(&decision, get, &decision.planner_version, run).unwrap();
+    assert_eq!(outcome.other_planner, None);
     assert!(outcome.same && outcome.got_hash == outcome.expected_hash && outcome.output == output);
     let other = |_: &CycleInput| CycleOutput { wake: Some(Mono(77)), ..output.clone() };
     let outcome = replay(&decision, get, "another", other).unwrap();
-    assert_eq!(outcome.other_kernel.as_ref(), Some(&decision.kernel_version));
+    assert_eq!(outcome.other_planner.as_ref(), Some(&decision.planner_version));
     assert!(!outcome.same && outcome.got_hash != outcome.expected_hash);
     assert!(matches!(replay(&decision, |_| None, "another", other), Err(ReplayError::Input { .. })));
     let elsewhere = Decision { fleet: Revision([9; 32]), ..decision };
@@ -312,11 +312,11 @@ fn an_input_that_was_kept_whole_is_still_read() {
     decision.input = whole.root;
     let get = |h| blobs.get(&h).cloned();
     assert_eq!(read_input(decision.input, get), Ok(input));
-    assert!(replay(&decision, get, &decision.kernel_version, |_| output.clone()).unwrap().same);
+    assert!(replay(&decision, get, &decision.planner_version, |_| output.clone()).unwrap().same);
 }
 
 #[test]
-fn inputs_share_their_fleet_and_mask_and_miss_them_loudly() {
+fn inputs_share_fleet_and_mask_blobs_and_report_missing_ones() {
     let seed: Vec<u8> = (0..900).map(|i: u32| (i * 91 % 253) as u8).collect();
     let first = draw(&seed).input();
     let second = CycleInput { now: Mono(first.now.0 ^ 1), ..first.clone() };
@@ -348,55 +348,56 @@ fn intents_outlive_a_change_of_the_fleet() {
         until: None,
         grace: Millis(0),
         reason: "test".into(),
-        by: Subject("ann".into()),
+        by: Principal("ann".into()),
         at: Wall(5),
     };
     let intents = Intents { drains: vec![drain(1, 0), drain(2, 1)], ..Intents::default() };
-    let word = |provider| ApiWord {
+    let api_override = |provider| ApiOverride {
         provider: ProviderIx(provider),
-        trouble: true,
+        impaired: true,
         reason: "test".into(),
-        by: Subject("ann".into()),
+        by: Principal("ann".into()),
         until: Wall(9),
     };
-    let intents = Intents { api_words: vec![word(0), word(1)], ..intents };
+    let intents = Intents { api_overrides: vec![api_override(0), api_override(1)], ..intents };
     let named = NamedIntents::of(&intents, &fleet(&["aws", "gcp"]));
     let (moved, gone) = named.resolve(&fleet(&["azure", "aws"]));
-    assert_eq!((moved.drains, moved.api_words, gone), (vec![drain(1, 1)], vec![word(1)], vec![2]));
+    assert_eq!((moved.drains, moved.api_overrides, gone), (vec![drain(1, 1)], vec![api_override(1)], vec![2]));
 }
 
 #[test]
 fn sentences_read_well() {
-    let say = |subject: &str, reason: &str, kind| {
-        Event { subject: Subject(subject.into()), reason: reason.into(), kind, decision: None }.sentence()
+    let describe = |subject: &str, reason: &str, kind| {
+        Event { subject: Principal(subject.into()), reason: reason.into(), kind, decision: None }.sentence()
     };
-    let place = Place::new("aws/us-east-1").unwrap();
+    let place = Location::new("aws/us-east-1").unwrap();
     let until = Some(Wall(1_772_352_000_000));
-    let drain = EventKind::DrainRequested { id: 7, place, service: Some(Name::new("payroll").unwrap()), until };
+    let drain =
+        EventKind::DrainRequested { id: 7, location: place, service: Some(Name::new("payroll").unwrap()), until };
     assert_eq!(
-        say("ann", "kernel upgrade", drain),
+        describe("ann", "kernel upgrade", drain),
         "ann asked to drain aws/us-east-1 for payroll until 2026-03-01 08:00:00 UTC (drain 7): kernel upgrade."
     );
     let changed = EventKind::VerdictChanged {
-        accused: "aws".into(),
+        subject: "aws".into(),
         from: Health::Healthy,
         to: Health::Down,
         evidence: "6 of 6 votes".into(),
     };
     let refused = |reason: &str| {
         let (asked, why) = ("the drain of aws".into(), "shop/eu has no other place".into());
-        say("anna", reason, EventKind::Refused { asked, why })
+        describe("anna", reason, EventKind::Refused { request: asked, why })
     };
     assert_eq!(refused(""), "anna was refused the drain of aws: shop/eu has no other place.");
     assert_eq!(
         refused("upgrade"),
         "anna was refused the drain of aws (asked for because: upgrade): shop/eu has no other place."
     );
-    assert_eq!(say("kernel", "", changed), "aws went from healthy to down (6 of 6 votes).");
+    assert_eq!(describe("kernel", "", changed), "aws went from healthy to down (6 of 6 votes).");
 }
 
 #[test]
-fn the_fuzzers_corpus_is_taken_or_refused_as_its_names_say() {
+fn fuzz_corpus_is_accepted_or_rejected_as_named() {
     replay::replay("record", corpus::check);
     let files = std::fs::read_dir(replay::folder("record")).unwrap();
     let decoders: std::collections::BTreeSet<_> =

@@ -1,7 +1,7 @@
 //! A cluster of 32 members of one implementation: starts and kills them, tracks their views and measures their
 //! overhead.
 
-use super::stand::{Kind, Said, Stand, TARGET_PORT, last};
+use super::stand::{GossipTestbed, MemberEvent, MemberKind, TARGET_PORT, last_octet};
 use super::{HEADERS, N};
 use crate::clock::now_ns;
 use anyhow::Context;
@@ -16,15 +16,15 @@ struct Member {
     child: Option<Child>,
     alive: bool,
     /// Incarnation, incremented at each restart.
-    run: u64,
+    incarnation: u64,
     /// Members that this one considers up.
-    has: BTreeSet<usize>,
+    peers: BTreeSet<usize>,
 }
 
 /// Members of one kind.
 #[derive(Debug)]
-pub(super) struct Cluster {
-    pub(super) kind: Kind,
+pub(super) struct GossipCluster {
+    pub(super) kind: MemberKind,
     members: Vec<Member>,
     /// Every "down" event, as (time, observer, subject).
     downs: Vec<(u64, usize, usize)>,
@@ -34,7 +34,7 @@ pub(super) struct Cluster {
 
 /// Resources used by all members over an interval.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Cost {
+pub(super) struct GossipOverhead {
     /// Members × seconds.
     pub(super) node_seconds: f64,
     pub(super) datagrams: f64,
@@ -47,7 +47,7 @@ pub(super) struct Cost {
     pub(super) false_downs: u64,
 }
 
-impl Cost {
+impl GossipOverhead {
     /// Bytes sent per second per node, including IP and UDP headers.
     pub(super) fn sealed_rate(&self) -> f64 {
         (self.sealed + HEADERS * self.datagrams) / self.node_seconds
@@ -57,50 +57,52 @@ impl Cost {
         (self.payload + HEADERS * self.datagrams) / self.node_seconds
     }
     /// CPU use per node of the equally large peer cluster over the same interval.
-    pub(super) fn peer_cpu_per_cent(&self) -> f64 {
+    pub(super) fn peer_cpu_percent(&self) -> f64 {
         self.peer_cpu_s / self.node_seconds * 100.0
     }
-    pub(super) fn cpu_per_cent(&self) -> f64 {
+    pub(super) fn cpu_percent(&self) -> f64 {
         self.cpu_s / self.node_seconds * 100.0
     }
 }
 
-impl Cluster {
-    pub(super) async fn start(stand: &Stand, kind: Kind) -> anyhow::Result<Self> {
+impl GossipCluster {
+    pub(super) async fn start(testbed: &GossipTestbed, kind: MemberKind) -> anyhow::Result<Self> {
         let mut cluster = Self { kind, members: Vec::new(), downs: Vec::new(), false_downs: 0 };
-        if kind == Kind::OursReporting {
-            let listener = tokio::net::TcpListener::bind((stand.network.address(1), TARGET_PORT)).await?;
+        if kind == MemberKind::OursReporting {
+            let listener = tokio::net::TcpListener::bind((testbed.network.address(1), TARGET_PORT)).await?;
             tokio::spawn(async move { while listener.accept().await.is_ok() {} });
         }
         for i in 0..N {
-            let child = Some(stand.start(kind, i, 0)?);
+            let child = Some(testbed.start(kind, i, 0)?);
             cluster.members.push(Member { child, alive: true, ..Member::default() });
         }
         Ok(cluster)
     }
 
-    pub(super) fn take(&mut self, said: &Said) {
-        let alive = self.members.get(said.who).is_some_and(|m| m.alive);
-        let by = self.members.get_mut(said.by).filter(|m| m.alive && m.run == said.run);
-        let Some(by) = by.filter(|_| said.kind == self.kind && said.who != said.by) else { return };
-        if said.up {
-            by.has.insert(said.who);
+    pub(super) fn record(&mut self, event: &MemberEvent) {
+        let alive = self.members.get(event.subject).is_some_and(|m| m.alive);
+        let observer = self.members.get_mut(event.observer).filter(|m| m.alive && m.incarnation == event.incarnation);
+        let Some(observer) = observer.filter(|_| event.kind == self.kind && event.subject != event.observer) else {
+            return;
+        };
+        if event.up {
+            observer.peers.insert(event.subject);
         } else {
-            by.has.remove(&said.who);
-            self.downs.push((said.at_ns, said.by, said.who));
+            observer.peers.remove(&event.subject);
+            self.downs.push((event.at_ns, event.observer, event.subject));
             self.false_downs += u64::from(alive);
         }
     }
 
     /// Whether every live member sees exactly the other live members.
-    pub(super) fn whole(&self) -> bool {
+    pub(super) fn is_converged(&self) -> bool {
         let living: BTreeSet<usize> = (0..self.members.len()).filter(|i| self.members[*i].alive).collect();
-        living.iter().all(|i| living.iter().filter(|j| *j != i).eq(self.members[*i].has.iter()))
+        living.iter().all(|i| living.iter().filter(|j| *j != i).eq(self.members[*i].peers.iter()))
     }
 
     /// Describes how far the cluster is from convergence.
     pub(super) fn missing(&self) -> String {
-        let lacks = |m: &&Member| m.alive && m.has.len() + 1 < self.members.len();
+        let lacks = |m: &&Member| m.alive && m.peers.len() + 1 < self.members.len();
         let count = self.members.iter().filter(lacks).count();
         format!("{:?}: {count} of {} members have an incomplete view", self.kind, self.members.len())
     }
@@ -108,8 +110,8 @@ impl Cluster {
     /// Times at which each other member first reported `victim` down after `since`.
     pub(super) fn seen_down(&self, victim: usize, since: u64) -> Vec<u64> {
         let mut seen = BTreeMap::new();
-        for (at, by, _) in self.downs.iter().filter(|(at, _, who)| *at >= since && *who == victim) {
-            seen.entry(*by).or_insert(*at);
+        for (at, observer, _) in self.downs.iter().filter(|(at, _, subject)| *at >= since && *subject == victim) {
+            seen.entry(*observer).or_insert(*at);
         }
         seen.into_values().collect()
     }
@@ -126,27 +128,27 @@ impl Cluster {
         Ok(at)
     }
 
-    pub(super) fn again(&mut self, stand: &Stand, member: usize) -> anyhow::Result<()> {
-        let run = self.members[member].run + 1;
-        let child = Some(stand.start(self.kind, member, run)?);
-        self.members[member] = Member { child, alive: true, run, has: BTreeSet::new() };
+    pub(super) fn restart(&mut self, testbed: &GossipTestbed, member: usize) -> anyhow::Result<()> {
+        let incarnation = self.members[member].incarnation + 1;
+        let child = Some(testbed.start(self.kind, member, incarnation)?);
+        self.members[member] = Member { child, alive: true, incarnation, peers: BTreeSet::new() };
         Ok(())
     }
 
     /// Waits for `settled`, then measures the resources used by this cluster and by `peer` during `time`.
     pub(super) async fn cost(
         &mut self,
-        stand: &Stand,
+        testbed: &GossipTestbed,
         (settled, time): (Duration, Duration),
         peer: Option<&Self>,
-    ) -> anyhow::Result<Cost> {
-        self.listen_for(stand, settled).await;
+    ) -> anyhow::Result<GossipOverhead> {
+        self.listen_for(testbed, settled).await;
         let peer_cpu = || peer.map_or(Ok(0.0), Self::cpu);
-        let (before, peer_before, began) = (self.spent(stand).await?, peer_cpu()?, now_ns());
-        self.listen_for(stand, time).await;
-        let (after, seconds) = (self.spent(stand).await?, (now_ns() - began) as f64 / 1e9);
+        let (before, peer_before, began) = (self.usage(testbed).await?, peer_cpu()?, now_ns());
+        self.listen_for(testbed, time).await;
+        let (after, seconds) = (self.usage(testbed).await?, (now_ns() - began) as f64 / 1e9);
         let of = |i: usize| after[i] - before[i];
-        Ok(Cost {
+        Ok(GossipOverhead {
             node_seconds: seconds * self.members.len() as f64,
             datagrams: of(0),
             sealed: of(1),
@@ -157,15 +159,15 @@ impl Cluster {
         })
     }
 
-    async fn listen_for(&mut self, stand: &Stand, time: Duration) {
+    async fn listen_for(&mut self, testbed: &GossipTestbed, time: Duration) {
         let end = tokio::time::Instant::now() + time;
-        while let Ok(said) = tokio::time::timeout_at(end, stand.hear()).await {
-            self.take(&said);
+        while let Ok(event) = tokio::time::timeout_at(end, testbed.next_event()).await {
+            self.record(&event);
         }
     }
 
     /// Total datagrams, encrypted bytes, payload bytes and CPU seconds since the members started.
-    async fn spent(&self, stand: &Stand) -> anyhow::Result<[f64; 4]> {
+    async fn usage(&self, testbed: &GossipTestbed) -> anyhow::Result<[f64; 4]> {
         const NAMES: [&str; 3] = [
             "tidegate_gossip_datagrams_total{direction=\"sent\"}",
             "tidegate_gossip_sent_bytes_total",
@@ -174,7 +176,7 @@ impl Cluster {
         let http = reqwest::Client::builder().timeout(Duration::from_secs(2)).no_proxy().build()?;
         let mut sum = [0.0; 4];
         for i in 0..self.members.len() {
-            let url = format!("http://{}:9102/metrics", stand.network.address(last(i)));
+            let url = format!("http://{}:9102/metrics", testbed.network.address(last_octet(i)));
             let page = http.get(url).send().await?.text().await?;
             for (k, name) in NAMES.into_iter().enumerate() {
                 let found = page.lines().find_map(|l| l.strip_prefix(name)?.trim().parse::<f64>().ok());
@@ -191,7 +193,7 @@ impl Cluster {
         self.members.iter().map(|m| cpu_seconds(pid(m)?)).sum()
     }
 
-    pub(super) async fn end(&mut self) {
+    pub(super) async fn stop(&mut self) {
         for member in &mut self.members {
             member.alive = false;
             if let Some(mut child) = member.child.take() {
@@ -217,42 +219,47 @@ fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
 mod tests {
     use super::*;
 
-    fn cluster() -> Cluster {
-        let member = || Member { alive: true, run: 1, ..Member::default() };
-        Cluster { kind: Kind::Serf, members: vec![member(), member(), member()], downs: Vec::new(), false_downs: 0 }
+    fn cluster() -> GossipCluster {
+        let member = || Member { alive: true, incarnation: 1, ..Member::default() };
+        GossipCluster {
+            kind: MemberKind::Serf,
+            members: vec![member(), member(), member()],
+            downs: Vec::new(),
+            false_downs: 0,
+        }
     }
-    fn said(by: usize, run: u64, who: usize, up: bool) -> Said {
-        Said { at_ns: 5, kind: Kind::Serf, by, run, who, up }
+    fn member_event(observer: usize, incarnation: u64, subject: usize, up: bool) -> MemberEvent {
+        MemberEvent { at_ns: 5, kind: MemberKind::Serf, observer, incarnation, subject, up }
     }
 
     #[test]
-    fn a_cluster_is_whole_when_all_living_have_all_living() {
+    fn cluster_converges_when_all_live_members_see_each_other() {
         let mut c = cluster();
-        assert!(!c.whole());
-        for (by, who) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0)] {
-            c.take(&said(by, 1, who, true));
+        assert!(!c.is_converged());
+        for (observer, subject) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0)] {
+            c.record(&member_event(observer, 1, subject, true));
         }
-        assert!(!c.whole());
-        c.take(&said(2, 1, 1, true));
-        assert!(c.whole());
+        assert!(!c.is_converged());
+        c.record(&member_event(2, 1, 1, true));
+        assert!(c.is_converged());
         c.members[2].alive = false;
-        assert!(!c.whole(), "the dead member is still considered up");
-        c.take(&said(0, 1, 2, false));
-        c.take(&said(1, 1, 2, false));
-        assert!(c.whole());
+        assert!(!c.is_converged(), "the dead member is still considered up");
+        c.record(&member_event(0, 1, 2, false));
+        c.record(&member_event(1, 1, 2, false));
+        assert!(c.is_converged());
         assert_eq!((c.seen_down(2, 5).len(), c.seen_down(2, 6).len(), c.false_downs), (2, 0, 0));
     }
     #[test]
-    fn a_down_of_a_living_member_is_false_and_stale_words_do_not_count() {
+    fn counts_false_downs_and_ignores_stale_events() {
         let mut c = cluster();
-        c.take(&said(0, 0, 1, false));
-        c.take(&Said { kind: Kind::Ours, ..said(0, 1, 1, false) });
+        c.record(&member_event(0, 0, 1, false));
+        c.record(&MemberEvent { kind: MemberKind::Ours, ..member_event(0, 1, 1, false) });
         assert_eq!((c.downs.len(), c.false_downs), (0, 0), "another run, another cluster");
-        c.take(&said(0, 1, 1, false));
+        c.record(&member_event(0, 1, 1, false));
         assert_eq!(c.false_downs, 1);
     }
     #[test]
-    fn cpu_is_read_of_a_process_that_runs() {
+    fn reads_cpu_time_of_running_process() {
         assert!(cpu_seconds(std::process::id()).is_ok_and(|s| s >= 0.0));
         assert!(cpu_seconds(u32::MAX).is_err());
     }

@@ -1,7 +1,7 @@
 //! Draws two SVG plots: detection times, and bytes per node.
 
-use super::Trials;
-use super::cluster::Cost;
+use super::DetectionSamples;
+use super::cluster::GossipOverhead;
 use anyhow::Context;
 use std::fmt::Write;
 use std::path::Path;
@@ -16,7 +16,13 @@ const OURS: &str = "#0b6e99";
 const PEER: &str = "#c4521b";
 
 /// Writes `detection-times.svg` and `detection-bytes.svg`.
-pub(super) fn write(dir: &Path, all: &[Trials], swim: &Cost, reports: &Cost, peer: &str) -> anyhow::Result<()> {
+pub(super) fn write(
+    dir: &Path,
+    all: &[DetectionSamples],
+    swim: &GossipOverhead,
+    reports: &GossipOverhead,
+    peer: &str,
+) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
     let save = |name: &str, text: String| {
         let path = dir.join(name);
@@ -40,7 +46,7 @@ fn frame(title: &str, height: f64) -> String {
 }
 
 /// Cumulative distribution of the time until all members detected the failure.
-fn times(all: &[Trials], peer: &str) -> String {
+fn times(all: &[DetectionSamples], peer: &str) -> String {
     let peer = peer.split(" (").next().unwrap_or(peer);
     let most = all.iter().flat_map(|t| t.ours.iter().chain(&t.serf)).map(|t| t.all).fold(1_000.0, f64::max);
     let end = (most / 2_000.0).ceil() * 2_000.0;
@@ -78,9 +84,9 @@ fn times(all: &[Trials], peer: &str) -> String {
         HEIGHT - 10.0
     );
     let mut line = 0.0;
-    for trials in all {
-        let dash = ["", "6 3", "2 3"][(trials.loss_per_cent as usize / 5).min(2)];
-        for (of, colour, name) in [(&trials.ours, OURS, "Tidegate"), (&trials.serf, PEER, peer)] {
+    for kills in all {
+        let dash = ["", "6 3", "2 3"][(kills.loss_percent as usize / 5).min(2)];
+        for (of, colour, name) in [(&kills.ours, OURS, "Tidegate"), (&kills.serf, PEER, peer)] {
             let mut sorted: Vec<f64> = of.iter().map(|t| t.all).collect();
             sorted.sort_by(f64::total_cmp);
             let mut path = format!("M{:.1} {:.1}", x(0.0), y(0.0));
@@ -96,7 +102,7 @@ fn times(all: &[Trials], peer: &str) -> String {
                 WIDTH - RIGHT + 6.0,
                 WIDTH - RIGHT + 28.0,
                 at + 4.0,
-                trials.loss_per_cent
+                kills.loss_percent
             );
             line += 1.0;
         }
@@ -134,13 +140,14 @@ fn bytes(bars: &[(&str, f64, f64)]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Trial;
+    use super::super::DetectionSample;
     use super::*;
 
     #[test]
-    fn pictures_hold_every_curve_and_bar() {
-        let of = |all: &[f64]| all.iter().map(|all| Trial { first: 1.0, all: *all }).collect();
-        let all = [5, 10].map(|loss_per_cent| Trials { loss_per_cent, ours: of(&[3e3, 4e3]), serf: of(&[9e3]) });
+    fn plots_contain_every_curve_and_bar() {
+        let of = |all: &[f64]| all.iter().map(|all| DetectionSample { first: 1.0, all: *all }).collect();
+        let all =
+            [5, 10].map(|loss_percent| DetectionSamples { loss_percent, ours: of(&[3e3, 4e3]), serf: of(&[9e3]) });
         let picture = times(&all, "serf 1 (x)");
         assert_eq!(picture.matches("fill=\"none\"").count(), 4);
         assert!(picture.contains("serf 1, 10 %") && picture.contains("10 s") && picture.ends_with("</svg>\n"));

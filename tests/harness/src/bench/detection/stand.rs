@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc};
 
 /// Last octet of a member's address.
-pub(super) fn last(member: usize) -> u8 {
+pub(super) fn last_octet(member: usize) -> u8 {
     u8::try_from(10 + member).unwrap_or(u8::MAX)
 }
 
@@ -27,7 +27,7 @@ pub(super) const TARGET_PORT: u16 = 9000;
 
 /// The program that a member runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MemberKind {
     /// `health-prober` still waiting for its first target list, so it only gossips.
     Ours,
     /// `health-prober` with targets that stay healthy.
@@ -38,18 +38,18 @@ pub(super) enum Kind {
 
 /// A membership change logged by a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct MemberEvent {
     pub(super) at_ns: u64,
-    pub(super) kind: Kind,
-    pub(super) by: usize,
+    pub(super) kind: MemberKind,
+    pub(super) observer: usize,
     /// Incarnation of the observer.
-    pub(super) run: u64,
-    pub(super) who: usize,
+    pub(super) incarnation: u64,
+    pub(super) subject: usize,
     pub(super) up: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Stand {
+pub(super) struct GossipTestbed {
     slot: Arc<Slot>,
     pub(super) network: Network,
     work: PathBuf,
@@ -57,11 +57,11 @@ pub(super) struct Stand {
     serf: PathBuf,
     /// Display name of the peer implementation.
     pub(super) peer: String,
-    tell: mpsc::UnboundedSender<Said>,
-    told: Mutex<mpsc::UnboundedReceiver<Said>>,
+    event_tx: mpsc::UnboundedSender<MemberEvent>,
+    event_rx: Mutex<mpsc::UnboundedReceiver<MemberEvent>>,
 }
 
-impl Stand {
+impl GossipTestbed {
     pub(super) fn new(slot: Arc<Slot>, network: Network) -> anyhow::Result<Self> {
         let work = home().join(format!("slot-{}.d", slot.number));
         let _ = std::fs::remove_dir_all(&work);
@@ -70,11 +70,11 @@ impl Stand {
         let bin = std::env::current_exe()?.parent().map(PathBuf::from).unwrap_or_default();
         let prober = bin.join("health-prober");
         ensure!(prober.is_file(), "no health-prober in {}: build it first", bin.display());
-        crate::programs::private(&work.join("gossip.key"), &format!("{}\n", crate::random_hex(32)))?;
+        crate::programs::write_private(&work.join("gossip.key"), &format!("{}\n", crate::random_hex(32)))?;
         std::fs::write(work.join("targets.json"), targets(&network))?;
-        let (tell, told) = mpsc::unbounded_channel();
+        let (event_tx, event_rx) = mpsc::unbounded_channel();
         let peer = peer(&serf)?;
-        Ok(Self { slot, network, work, prober, serf, peer, tell, told: Mutex::new(told) })
+        Ok(Self { slot, network, work, prober, serf, peer, event_tx, event_rx: Mutex::new(event_rx) })
     }
 
     pub(super) fn relay(&self) -> anyhow::Result<&Relay> {
@@ -82,85 +82,91 @@ impl Stand {
     }
 
     /// Waits for the next event from any member.
-    pub(super) async fn hear(&self) -> Said {
-        let said = self.told.lock().await.recv().await;
-        match said {
-            Some(said) => said,
+    pub(super) async fn next_event(&self) -> MemberEvent {
+        let event = self.event_rx.lock().await.recv().await;
+        match event {
+            Some(event) => event,
             // Unreachable: the testbed holds a sender.
             None => std::future::pending().await,
         }
     }
 
     /// Command line of a member.
-    pub(super) fn command(&self, kind: Kind, member: usize) -> Vec<String> {
-        let at = |i: usize, port: u16| format!("{}:{port}", self.network.address(last(i)));
+    pub(super) fn command(&self, kind: MemberKind, member: usize) -> Vec<String> {
+        let at = |i: usize, port: u16| format!("{}:{port}", self.network.address(last_octet(i)));
         let file = |name: &str| self.work.join(name).display().to_string();
         let seeds = (0..SEEDS).filter(|seed| *seed != member);
         let name = format!("n{member}");
-        if kind == Kind::Serf {
-            let mut words = vec![self.serf.display().to_string(), "agent".to_owned()];
+        if kind == MemberKind::Serf {
+            let mut argv = vec![self.serf.display().to_string(), "agent".to_owned()];
             let (bind, rpc) = (at(member, 7947), "127.0.0.1:7373".to_owned());
             for (flag, value) in [("node", name), ("bind", bind), ("rpc-addr", rpc), ("profile", "lan".to_owned())] {
-                words.extend([format!("-{flag}"), value]);
+                argv.extend([format!("-{flag}"), value]);
             }
-            words.extend(["-retry-interval".to_owned(), "1s".to_owned()]);
-            words.extend(seeds.flat_map(|seed| ["-retry-join".to_owned(), at(seed, 7947)]));
-            return words;
+            argv.extend(["-retry-interval".to_owned(), "1s".to_owned()]);
+            argv.extend(seeds.flat_map(|seed| ["-retry-join".to_owned(), at(seed, 7947)]));
+            return argv;
         }
-        let mut words = vec![self.prober.display().to_string()];
+        let mut argv = vec![self.prober.display().to_string()];
         let (gossip, metrics) = (at(member, 7946), at(member, 9102));
         for (flag, value) in [("name", name), ("gossip", gossip), ("metrics", metrics), ("keyring", file("gossip.key"))]
         {
-            words.extend([format!("--{flag}"), value]);
+            argv.extend([format!("--{flag}"), value]);
         }
-        words.extend(seeds.flat_map(|seed| ["--seed".to_owned(), at(seed, 7946)]));
-        if kind == Kind::OursReporting {
-            words.extend(["--targets".to_owned(), file("targets.json")]);
+        argv.extend(seeds.flat_map(|seed| ["--seed".to_owned(), at(seed, 7946)]));
+        if kind == MemberKind::OursReporting {
+            argv.extend(["--targets".to_owned(), file("targets.json")]);
         } else {
             // Nothing serves a target list at this address, so the prober only gossips.
-            words.extend(["--server".to_owned(), format!("http://{}", at(member, 1))]);
-            words.push("--insecure-plaintext".to_owned());
+            argv.extend(["--server".to_owned(), format!("http://{}", at(member, 1))]);
+            argv.push("--insecure-plaintext".to_owned());
         }
-        words
+        argv
     }
 
-    pub(super) fn start(&self, kind: Kind, member: usize, run: u64) -> anyhow::Result<Child> {
-        let mut words: Vec<String> = Vec::new();
+    pub(super) fn start(&self, kind: MemberKind, member: usize, incarnation: u64) -> anyhow::Result<Child> {
+        let mut argv: Vec<String> = Vec::new();
         if on_path("setpriv").is_some() {
-            words.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
+            argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
         }
-        words.extend(self.network.prefix(&format!("n{member}")));
-        words.extend(self.command(kind, member));
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).env("NO_COLOR", "1").kill_on_drop(true);
+        argv.extend(self.network.prefix(&format!("n{member}")));
+        argv.extend(self.command(kind, member));
+        let mut command = Command::new(&argv[0]);
+        command.args(&argv[1..]).env("NO_COLOR", "1").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().with_context(|| words.join(" "))?;
+        let mut child = command.spawn().with_context(|| argv.join(" "))?;
         if let Some(pid) = child.id() {
             self.slot.process(pid);
         }
-        self.listen(child.stdout.take(), (kind, member, run));
-        self.listen(child.stderr.take(), (kind, member, run));
+        self.listen(child.stdout.take(), (kind, member, incarnation));
+        self.listen(child.stderr.take(), (kind, member, incarnation));
         Ok(child)
     }
 
     /// Timestamps each line on arrival and forwards membership events. Other lines are written to disk for debugging
     /// when the member exits.
-    fn listen<R: AsyncRead + Send + Unpin + 'static>(&self, from: Option<R>, (kind, by, run): (Kind, usize, u64)) {
-        let (Some(from), tell) = (from, self.tell.clone()) else { return };
-        let log = self.work.join(format!("{kind:?}-{by}.log"));
+    fn listen<R: AsyncRead + Send + Unpin + 'static>(
+        &self,
+        from: Option<R>,
+        (kind, observer, incarnation): (MemberKind, usize, u64),
+    ) {
+        let (Some(from), event_tx) = (from, self.event_tx.clone()) else { return };
+        let log = self.work.join(format!("{kind:?}-{observer}.log"));
         tokio::spawn(async move {
             let mut lines = BufReader::new(from).lines();
-            let mut kept = String::new();
+            let mut other_lines = String::new();
             while let Ok(Some(line)) = lines.next_line().await {
                 let at_ns = now_ns();
-                match word(kind, &line) {
-                    Some((who, up)) => _ = tell.send(Said { at_ns, kind, by, run, who, up }),
-                    None if kept.len() < 16_384 => kept.push_str(&format!("{line}\n")),
+                match parse_event(kind, &line) {
+                    Some((subject, up)) => {
+                        _ = event_tx.send(MemberEvent { at_ns, kind, observer, incarnation, subject, up })
+                    }
+                    None if other_lines.len() < 16_384 => other_lines.push_str(&format!("{line}\n")),
                     None => {}
                 }
             }
-            if !kept.is_empty() {
-                let _ = std::fs::write(log, kept);
+            if !other_lines.is_empty() {
+                let _ = std::fs::write(log, other_lines);
             }
         });
     }
@@ -187,9 +193,9 @@ fn peer(serf: &Path) -> anyhow::Result<String> {
 }
 
 /// Parses a log line into a member index and whether that member is up.
-fn word(kind: Kind, line: &str) -> Option<(usize, bool)> {
+fn parse_event(kind: MemberKind, line: &str) -> Option<(usize, bool)> {
     let (up, rest) = match kind {
-        Kind::Serf => {
+        MemberKind::Serf => {
             let (event, rest) = line.split_once("serf: Event")?.1.split_once(": ")?;
             let up = match event {
                 "MemberJoin" => true,
@@ -198,7 +204,7 @@ fn word(kind: Kind, line: &str) -> Option<(usize, bool)> {
             };
             (up, rest)
         }
-        Kind::Ours | Kind::OursReporting => {
+        MemberKind::Ours | MemberKind::OursReporting => {
             let up = line.contains(" member up name=");
             if !up && !line.contains(" no path to member name=") {
                 return None;
@@ -215,20 +221,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_members_say_is_read() {
+    fn parses_membership_log_lines() {
         let failed = "    2026/11/25 15:44:27 [INFO] serf: EventMemberFailed: n7 198.18.0.17";
-        assert_eq!(word(Kind::Serf, failed), Some((7, false)));
-        assert_eq!(word(Kind::Serf, &failed.replace("Failed", "Join")), Some((7, true)));
-        assert_eq!(word(Kind::Serf, "[INFO] serf: EventMemberUpdate: n7"), None);
-        assert_eq!(word(Kind::Serf, "[INFO] memberlist: Suspect n7 has failed, no acks received"), None);
+        assert_eq!(parse_event(MemberKind::Serf, failed), Some((7, false)));
+        assert_eq!(parse_event(MemberKind::Serf, &failed.replace("Failed", "Join")), Some((7, true)));
+        assert_eq!(parse_event(MemberKind::Serf, "[INFO] serf: EventMemberUpdate: n7"), None);
+        assert_eq!(parse_event(MemberKind::Serf, "[INFO] memberlist: Suspect n7 has failed, no acks received"), None);
         let lost = "2026-11-25T15:58:06Z  WARN health_prober::cli: no path to member name=n31";
-        assert_eq!(word(Kind::Ours, lost), Some((31, false)));
-        assert_eq!(word(Kind::Ours, "INFO health_prober::cli: member up name=n3"), Some((3, true)));
-        assert_eq!(word(Kind::Ours, "INFO health_prober::cli: gossip name=n3"), None);
+        assert_eq!(parse_event(MemberKind::Ours, lost), Some((31, false)));
+        assert_eq!(parse_event(MemberKind::Ours, "INFO health_prober::cli: member up name=n3"), Some((3, true)));
+        assert_eq!(parse_event(MemberKind::Ours, "INFO health_prober::cli: gossip name=n3"), None);
     }
     #[test]
     fn every_member_has_an_address_and_a_hundred_targets() {
-        assert_eq!((last(0), last(super::super::N - 1)), (10, 41));
+        assert_eq!((last_octet(0), last_octet(super::super::N - 1)), (10, 41));
         let text = targets(&Network::Loopback { slot: 3 });
         assert_eq!(text.matches("target-").count(), TARGETS);
     }

@@ -5,7 +5,7 @@ use super::setup::{fleet, manifest, names, server_counts};
 use super::{ENDPOINT_CHANGE, ENDPOINTS};
 use crate::backend::{self, Backend};
 use crate::bench::row;
-use crate::cast::Cast;
+use crate::cast::TestDeployment;
 use crate::kubernetes::{Cluster, FakeNodes, Rates, open_backend_spec};
 use crate::process::until;
 use crate::shape::BenchRow;
@@ -49,8 +49,8 @@ struct EnvoyAdmin {
 }
 
 impl EnvoyAdmin {
-    fn of(cast: &Cast) -> Result<Self> {
-        let base = format!("http://{}", cast.topology.proxy("envoy").context("no Envoy")?.admin);
+    fn of(deployment: &TestDeployment) -> Result<Self> {
+        let base = format!("http://{}", deployment.topology.proxy("envoy").context("no Envoy")?.admin);
         Ok(Self { http: reqwest::Client::builder().no_proxy().build()?, base })
     }
 
@@ -86,14 +86,15 @@ pub(super) async fn change(bench: &Bench<'_>, cluster: &Cluster) -> Result<Bench
     let all = manifest("all").replace("selector: { app: all }", &format!("selector: {{ {WARM_LABEL}: 'true' }}"));
     cluster.control_plane.apply(&all).await?;
     let _pods = PodServer::start().await?;
-    let cast = bench.cast(&fleet(&["all".to_owned()], pods - changes, "pods", OBSERVE_ONLY)?, cluster, false).await?;
-    server_counts(&cast, pods).await?;
-    let (envoy, api) = (EnvoyAdmin::of(&cast)?, cluster.api::<Pod>());
+    let deployment =
+        bench.deploy(&fleet(&["all".to_owned()], pods - changes, "pods", OBSERVE_ONLY)?, cluster, false).await?;
+    server_counts(&deployment, pods).await?;
+    let (envoy, api) = (EnvoyAdmin::of(&deployment)?, cluster.api::<Pod>());
     envoy.wait_for_hosts(|hosts| hosts >= pods.into()).await?;
     let victims = api.list(&ListParams::default().limit(changes)).await?.items;
     let address = |pod: &Pod| pod.status.as_ref().and_then(|status| status.pod_ip.clone()).unwrap_or_default();
-    let held = envoy.healthy_addresses().await?;
-    ensure!(victims.iter().all(|pod| held.contains(&address(pod))), "Envoy does not hold every chosen pod");
+    let addresses = envoy.healthy_addresses().await?;
+    ensure!(victims.iter().all(|pod| addresses.contains(&address(pod))), "Envoy does not hold every chosen pod");
     let unready = Patch::Strategic(json!({
         "metadata": { "annotations": { FakeNodes::UNREADY_ANNOTATION: "true" } },
         "status": { "conditions": [{ "type": "Ready", "status": "False" }] },
@@ -107,9 +108,9 @@ pub(super) async fn change(bench: &Bench<'_>, cluster: &Cluster) -> Result<Bench
         envoy.wait_for_hosts(|hosts| hosts < before).await?;
         samples.push(begun.elapsed().as_millis() as f64);
     }
-    let expected: HashSet<String> = &held - &victims.iter().map(address).collect();
+    let expected: HashSet<String> = &addresses - &victims.iter().map(address).collect();
     ensure!(envoy.healthy_addresses().await? == expected, "Envoy did not drop exactly the unready pods");
-    cast.close().await;
+    deployment.close().await;
     let row = row(ENDPOINT_CHANGE.to_owned(), samples, "ms", None);
     Ok(BenchRow { value: row.p99.unwrap_or(row.value), ..row })
 }
@@ -169,18 +170,18 @@ async fn write_slices(cluster: &Cluster, numbers: Range<u32>) -> Result<()> {
 
 /// The peak resident memory in MiB of a new agent and a new server.
 async fn peak_memory(bench: &Bench<'_>, cluster: &Cluster, endpoints: u32) -> Result<[f64; 2]> {
-    let cast = bench.cast(&fleet(&names(), endpoints, "pods", OBSERVE_ONLY)?, cluster, false).await?;
-    server_counts(&cast, endpoints).await?;
-    EnvoyAdmin::of(&cast)?.wait_for_hosts(|hosts| hosts >= endpoints.into()).await?;
-    cast.await_edges().await?;
+    let deployment = bench.deploy(&fleet(&names(), endpoints, "pods", OBSERVE_ONLY)?, cluster, false).await?;
+    server_counts(&deployment, endpoints).await?;
+    EnvoyAdmin::of(&deployment)?.wait_for_hosts(|hosts| hosts >= endpoints.into()).await?;
+    deployment.await_edges().await?;
     let peak = |name: &str| {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", cast.pid(name)?)).ok()?;
+        let status = std::fs::read_to_string(format!("/proc/{}/status", deployment.pid(name)?)).ok()?;
         let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.split_whitespace().next()?;
         Some(kib.parse::<f64>().ok()? / 1024.0)
     };
     let agent = peak(&format!("agent {}", cluster.name)).context("the agent has ended")?;
-    let server = peak(&cast.topology.servers[0].name).context("the server has ended")?;
+    let server = peak(&deployment.topology.servers[0].name).context("the server has ended")?;
     bench.note(&format!("  {endpoints} endpoints: agent {agent:.0} MiB, server {server:.0} MiB"));
-    cast.close().await;
+    deployment.close().await;
     Ok([agent, server])
 }

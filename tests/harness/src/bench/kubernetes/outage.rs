@@ -4,7 +4,7 @@
 use super::setup::{Bench, DEPLOYMENTS, ReadyEndpoints, TIMEOUT, fleet, names, server_counts};
 use super::{COLD, OVERHEAD, SCALE_WRITES, WARM};
 use crate::bench::row;
-use crate::cast::Cast;
+use crate::cast::TestDeployment;
 use crate::clock::{ms_between, now_ns};
 use crate::kubernetes::{Cluster, Rates};
 use crate::pod_scenarios::{RECEIVER, SOURCE};
@@ -30,19 +30,19 @@ struct Outage {
 
 impl Outage {
     /// Kills the provider that carries all traffic, waits for `goal`, and shuts the deployment down.
-    async fn run(mut cast: Cast, goal: impl AsyncFnOnce(&Cast) -> Result<()>) -> Result<Self> {
-        all_traffic_on(&cast, SOURCE).await?;
+    async fn run(mut tidegate: TestDeployment, goal: impl AsyncFnOnce(&TestDeployment) -> Result<()>) -> Result<Self> {
+        all_traffic_on(&tidegate, SOURCE).await?;
         // Probers need a few rounds to have a result for every endpoint.
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let (victims, fault) = (cast.at(PROVIDER), now_ns());
-        cast.kill(&victims).await;
-        goal(&cast).await?;
+        let (victims, fault) = (tidegate.processes_at(PROVIDER), now_ns());
+        tidegate.kill(&victims).await;
+        goal(&tidegate).await?;
         let done = now_ns();
         let first_verdict = || async {
-            [PROVIDER, SOURCE].into_iter().filter_map(|subject| cast.feed.provider_down(subject, fault)).min()
+            [PROVIDER, SOURCE].into_iter().filter_map(|subject| tidegate.feed.provider_down(subject, fault)).min()
         };
         let verdict = until("the verdict", Duration::from_secs(10), first_verdict).await?;
-        cast.close().await;
+        tidegate.close().await;
         Ok(Self { fault, verdict, done })
     }
     fn since_fault_ms(&self) -> f64 {
@@ -54,22 +54,22 @@ impl Outage {
 }
 
 /// Waits until every class goes wholly to `region` with nothing shed, and every proxy has acknowledged that.
-async fn all_traffic_on(cast: &Cast, region: &str) -> Result<()> {
+async fn all_traffic_on(tidegate: &TestDeployment, region: &str) -> Result<()> {
     until(&format!("all traffic is on {region}"), TIMEOUT, || async {
-        let (_, splits) = cast.server.splits().await.ok()?;
+        let (_, splits) = tidegate.server.splits().await.ok()?;
         let complete = |split: &&crate::server_api::Split| {
             split.group == "edge-de" && split.shed_bps == 0 && split.shares.keys().eq([region])
         };
         (splits.iter().filter(complete).count() == DEPLOYMENTS as usize).then_some(())
     })
     .await?;
-    cast.await_edges().await
+    tidegate.await_edges().await
 }
 
 /// Waits until traffic has moved. It must not have moved before `pods` were ready.
-async fn moved_onto(cast: &Cast, pods: u32) -> Result<()> {
-    all_traffic_on(cast, RECEIVER).await?;
-    let ready: u32 = cast.server.workloads().await?.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum();
+async fn moved_onto(tidegate: &TestDeployment, pods: u32) -> Result<()> {
+    all_traffic_on(tidegate, RECEIVER).await?;
+    let ready: u32 = tidegate.server.workloads().await?.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum();
     ensure!(ready >= pods, "all traffic moved while only {ready} of {pods} pods were ready");
     Ok(())
 }
@@ -82,9 +82,9 @@ pub(super) async fn warm(bench: &Bench<'_>, cluster: &Cluster) -> Result<BenchRo
     let shipped = fleet(&names(), pods, "gateway", "scaledBy: tidegate, standby: 100 %")?;
     let mut samples = Vec::new();
     for _ in 0..bench.runs {
-        let cast = bench.cast(&shipped, cluster, true).await?;
-        server_counts(&cast, pods).await?;
-        let ms = Outage::run(cast, async |cast| moved_onto(cast, pods).await).await?.since_fault_ms();
+        let tidegate = bench.deploy(&shipped, cluster, true).await?;
+        server_counts(&tidegate, pods).await?;
+        let ms = Outage::run(tidegate, async |tidegate| moved_onto(tidegate, pods).await).await?.since_fault_ms();
         bench.note(&format!("  {ms} ms"));
         samples.push(ms);
     }
@@ -97,9 +97,9 @@ pub(super) async fn scale_writes(bench: &Bench<'_>) -> Result<BenchRow> {
     let mut samples = Vec::new();
     for _ in 0..bench.runs {
         let cluster = bench.cold_cluster(Rates::Default, pods).await?;
-        let cast = bench.cast(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
+        let tidegate = bench.deploy(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
         ensure!(cluster.replicas().await?.0 == 0, "the receiver was scaled before the outage");
-        let ms = Outage::run(cast, async |_| replicas_written(&cluster, pods).await).await?.since_verdict_ms();
+        let ms = Outage::run(tidegate, async |_| replicas_written(&cluster, pods).await).await?.since_verdict_ms();
         bench.note(&format!("  {ms} ms"));
         samples.push(ms);
     }
@@ -119,9 +119,9 @@ async fn replicas_written(cluster: &Cluster, pods: u32) -> Result<()> {
 
 async fn cold_outage(bench: &Bench<'_>, rates: Rates, pods: u32) -> Result<Outage> {
     let cluster = bench.cold_cluster(rates, pods).await?;
-    let cast = bench.cast(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
+    let tidegate = bench.deploy(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
     ensure!(cluster.replicas().await?.0 == 0, "the receiver was scaled before the outage");
-    Outage::run(cast, async |cast| moved_onto(cast, pods).await).await
+    Outage::run(tidegate, async |tidegate| moved_onto(tidegate, pods).await).await
 }
 
 pub(super) async fn cold(bench: &Bench<'_>) -> Result<BenchRow> {

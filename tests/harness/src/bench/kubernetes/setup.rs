@@ -1,8 +1,8 @@
 //! The clusters, fleets and waits that the rows of `bench kubernetes` share.
 
-use crate::bench::{BenchOptions, Stage, usual};
-use crate::cast::{Cast, Options};
-use crate::fleet_dir::Shipped;
+use crate::bench::{BenchOptions, BenchRunner, default_options};
+use crate::cast::{DeploymentOptions, TestDeployment};
+use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
 use crate::pod_scenarios::{RECEIVER, cluster_document, placement_document, two_regions};
 use crate::process::until;
@@ -41,8 +41,8 @@ pub(super) struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    pub(super) fn new(stage: &'a Stage, options: &BenchOptions) -> Self {
-        let (timeline, base) = (&stage.timeline, stage.base.clone());
+    pub(super) fn new(runner: &'a BenchRunner, options: &BenchOptions) -> Self {
+        let (timeline, base) = (&runner.timeline, runner.base.clone());
         Self { timeline, base, directories: Cell::new(0), scale_down: options.scale_down, runs: options.runs }
     }
 
@@ -104,15 +104,15 @@ impl<'a> Bench<'a> {
     }
 
     /// Starts Tidegate with a real Envoy, and with an edge if `edges` is set.
-    pub(super) async fn cast(&self, shipped: &Shipped, cluster: &Cluster, edges: bool) -> Result<Cast> {
+    pub(super) async fn deploy(&self, shipped: &FleetConfig, cluster: &Cluster, edges: bool) -> Result<TestDeployment> {
         let runs = self.directory("run");
-        let options = Options { runs, loopback: true, edges, subscribers: 0, rate: 20, ..usual() };
-        let mut cast = Cast::prepare(options, shipped.clone(), self.timeline)?;
-        ensure!(cast.envoy.is_some(), "no Envoy: `cargo xtask setup` installs it, or name one in TIDEGATE_ENVOY");
-        cast.attach(cluster).await?;
-        cast.start_all(shipped, self.timeline).await?;
-        cast.await_edges().await?;
-        Ok(cast)
+        let options = DeploymentOptions { runs, loopback: true, edges, subscribers: 0, rate: 20, ..default_options() };
+        let mut deployment = TestDeployment::prepare(options, shipped.clone(), self.timeline)?;
+        ensure!(deployment.envoy.is_some(), "no Envoy: `cargo xtask setup` installs it, or name one in TIDEGATE_ENVOY");
+        deployment.attach(cluster).await?;
+        deployment.start_all(shipped, self.timeline).await?;
+        deployment.await_edges().await?;
+        Ok(deployment)
     }
 }
 
@@ -126,7 +126,7 @@ fn nodes(count: u32, pods_per_node: u32) -> NodeOptions {
 }
 
 /// A fleet whose classes need `pods` in all. The source has listed endpoints, and the receiver has the cluster.
-pub(super) fn fleet(classes: &[String], pods: u32, reach: &str, settings: &str) -> Result<Shipped> {
+pub(super) fn fleet(classes: &[String], pods: u32, reach: &str, settings: &str) -> Result<FleetConfig> {
     let mut shipped = two_regions(classes, u64::from(pods) / classes.len() as u64)?;
     shipped.keep_demand = true;
     if reach == "pods" {
@@ -140,9 +140,9 @@ pub(super) fn fleet(classes: &[String], pods: u32, reach: &str, settings: &str) 
 }
 
 /// Waits until the server reports at least `pods` ready pods.
-pub(super) async fn server_counts(cast: &Cast, pods: u32) -> Result<()> {
+pub(super) async fn server_counts(deployment: &TestDeployment, pods: u32) -> Result<()> {
     until("the server counts every pod", TIMEOUT, || async {
-        let workloads = cast.server.workloads().await.ok()?;
+        let workloads = deployment.server.workloads().await.ok()?;
         (workloads.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum::<u32>() >= pods).then_some(())
     })
     .await

@@ -2,10 +2,10 @@
 
 use tidegate_store::record::*;
 
-type Again = fn(&[u8]) -> Result<Vec<u8>, RecordError>;
+type Reencode = fn(&[u8]) -> Result<Vec<u8>, RecordError>;
 
 /// Each entry decodes and re-encodes. Append new ones, because the corpus refers to them by index.
-const DECODERS: [Again; 22] = [
+const DECODERS: [Reencode; 22] = [
     |data| decode_fleet(data).map(|value| encode_fleet(&value)),
     |data| decode_mask(data).map(|value| encode_mask(&value)),
     |data| decode_view(data).map(|value| encode_view(&value)),

@@ -64,7 +64,7 @@ impl Draw {
         let placements = vec![self.placement(), self.placement()];
         Fleet { kubernetes: Kubernetes { clusters: vec![cluster], placements, pools: vec![pool] }, ..Fleet::default() }
     }
-    pub(crate) fn kubernetes_view(&mut self) -> View {
+    pub(crate) fn kubernetes_view(&mut self) -> Observations {
         let pods = PodView {
             clusters: vec![ClusterObservation { age: self.millis(), api_error: self.text() }],
             pools: vec![self.observation()],
@@ -75,7 +75,7 @@ impl Draw {
             in_flight: self.list(|d| (d.class(), d.region())),
             prices: self.list(|d| (d.region(), d.money())),
         };
-        View { pods, ..View::default() }
+        Observations { pods, ..Observations::default() }
     }
     pub(crate) fn kubernetes_output(&mut self) -> CycleOutput {
         let plan = Plan { replicas: vec![Replicas { pool: PoolIx(self.u32()), count: self.u32() }], ..Plan::default() };
@@ -88,15 +88,15 @@ impl Draw {
             stalled: self.some(|d| (d.mono(), d.u32())),
         };
         let status = PoolStatus::ALL[usize::from(self.below(15))];
-        let report = Report {
+        let report = CycleReport {
             pools: vec![PoolReport { serving: self.u32(), incoming: self.u32(), standby: self.u32(), status }],
             alarms: vec![
                 Alarm::ClusterUnreachable { cluster: ClusterIx(self.u16()), api_error: self.text() },
                 Alarm::Workload { pool: PoolIx(self.u32()), problem: self.problem() },
             ],
-            ..Report::default()
+            ..CycleReport::default()
         };
-        let state = State { plan: Some(plan), pools: vec![pool], ..State::default() };
+        let state = PlannerState { plan: Some(plan), pools: vec![pool], ..PlannerState::default() };
         CycleOutput { state, verdicts: Vec::new(), report, wake: None }
     }
 }

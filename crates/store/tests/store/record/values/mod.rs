@@ -63,7 +63,7 @@ impl Draw {
     fn region_name(&mut self) -> RegionName {
         RegionName { provider: self.name(), region: self.name() }
     }
-    fn law(&mut self) -> Jurisdiction {
+    fn country(&mut self) -> Jurisdiction {
         Jurisdiction::new(["DE", "US", "NL", "SG"][usize::from(self.below(4))]).unwrap()
     }
     fn bps(&mut self) -> Bps {
@@ -84,9 +84,9 @@ impl Draw {
     fn some<T>(&mut self, make: Maker<T>) -> Option<T> {
         self.bit().then(|| make(self))
     }
-    fn causes(&mut self) -> Vec<(u32, Cause)> {
+    fn causes(&mut self) -> Vec<(u32, ProbeFailure)> {
         let codes = [1, 2, 3, 4, 5, 6, 7, 100, 503, 999];
-        let one = |at| Some((at, Cause::of_code(codes[usize::from(self.below(10))])?));
+        let one = |at| Some((at, ProbeFailure::from_code(codes[usize::from(self.below(10))])?));
         (0..3).filter_map(one).collect()
     }
     fn health(&mut self) -> Health {
@@ -110,8 +110,8 @@ impl Draw {
     fn rings(&mut self) -> Vec<Vec<RegionIx>> {
         self.list(|d| d.list(Draw::region))
     }
-    fn check(&mut self) -> Check {
-        Check {
+    fn check(&mut self) -> HealthCheck {
+        HealthCheck {
             kind: match self.byte() {
                 byte if byte & 1 == 1 => CheckKind::Tcp,
                 byte if byte & 2 == 2 => {
@@ -143,8 +143,8 @@ impl Draw {
         }
     }
     fn residency_class(&mut self) -> Class {
-        let mut only: BTreeSet<_> = self.list(Draw::law).into_iter().collect();
-        only.insert(self.law());
+        let mut only: BTreeSet<_> = self.list(Draw::country).into_iter().collect();
+        only.insert(self.country());
         Class {
             name: self.name(),
             service: ServiceIx(self.u32()),
@@ -170,7 +170,7 @@ impl Draw {
             regions: self.list(|d| Region {
                 name: d.region_name(),
                 provider: ProviderIx(d.u16()),
-                jurisdiction: d.law(),
+                jurisdiction: d.country(),
                 area: AreaIx(d.u16()),
                 zone: d.some(Draw::name),
                 capacity: MilliRps(d.u64()),
@@ -188,15 +188,15 @@ impl Draw {
                 port: d.u16(),
             }),
             vantages: self.list(|d| Vantage { name: d.name(), region: d.region(), gossip: d.text() }),
-            references: self.list(|d| Reference { name: d.name(), address: d.text(), network: d.name() }),
-            groups: self.list(|d| ClientGroup { name: d.name(), area: AreaIx(d.u16()), jurisdiction: d.law() }),
-            rules: Rules {
-                min_regions_on: self.u16(),
+            references: self.list(|d| ReferenceHost { name: d.name(), address: d.text(), network: d.name() }),
+            groups: self.list(|d| ClientGroup { name: d.name(), area: AreaIx(d.u16()), jurisdiction: d.country() }),
+            rules: SafetyRules {
+                min_serving_regions: self.u16(),
                 share_cap: self.bps(),
                 settle: self.millis(),
-                min_residency: self.millis(),
-                report_fresh: self.millis(),
-                doubt_window: self.millis(),
+                min_dwell: self.millis(),
+                report_max_age: self.millis(),
+                mass_failure_window: self.millis(),
                 unknown_alarm: self.millis(),
                 up_after: self.millis(),
                 economic_margin: self.bps(),
@@ -211,17 +211,22 @@ impl Draw {
             kubernetes: Default::default(),
         }
     }
-    pub(crate) fn mask(&mut self) -> Mask {
-        let answer: Maker<_> = |d| ((d.class(), d.law(), d.kind()), PolicyAnswer { allow: d.bit(), reason: d.text() });
-        Mask { bundle: self.bytes32(), answers: self.list(answer).into_iter().collect::<BTreeMap<_, _>>() }
+    pub(crate) fn mask(&mut self) -> PolicyMask {
+        let answer: Maker<_> =
+            |d| ((d.class(), d.country(), d.kind()), PolicyAnswer { allow: d.bit(), reason: d.text() });
+        PolicyMask { bundle: self.bytes32(), answers: self.list(answer).into_iter().collect::<BTreeMap<_, _>>() }
     }
     fn scope(&mut self) -> Scope {
         if self.bit() { Scope::Provider(ProviderIx(self.u16())) } else { Scope::Region(self.region()) }
     }
-    fn switch(&mut self) -> Switch {
+    fn switch(&mut self) -> AutomationSwitch {
         match self.bit() {
-            true => Switch::On,
-            false => Switch::Paused { reason: self.text(), by: Subject(self.text()), until: self.some(Draw::wall) },
+            true => AutomationSwitch::On,
+            false => AutomationSwitch::Paused {
+                reason: self.text(),
+                by: Principal(self.text()),
+                until: self.some(Draw::wall),
+            },
         }
     }
     pub(crate) fn intents(&mut self) -> Intents {
@@ -233,7 +238,7 @@ impl Draw {
                 until: d.some(Draw::wall),
                 grace: d.millis(),
                 reason: d.text(),
-                by: Subject(d.text()),
+                by: Principal(d.text()),
                 at: d.wall(),
             }),
             restores: self.list(|d| Restore {
@@ -244,11 +249,11 @@ impl Draw {
             automation: Automation { safety: self.switch(), economic: self.switch() },
             ramps_paused: self.bit(),
             ramps_aborted_until: self.some(Draw::wall),
-            api_words: self.list(|d| ApiWord {
+            api_overrides: self.list(|d| ApiOverride {
                 provider: ProviderIx(d.u16()),
-                trouble: d.bit(),
+                impaired: d.bit(),
                 reason: d.text(),
-                by: Subject(d.text()),
+                by: Principal(d.text()),
                 until: d.wall(),
             }),
         }
@@ -256,8 +261,8 @@ impl Draw {
     fn target(&mut self) -> TargetState {
         [TargetState::Unseen, TargetState::Ok, TargetState::Slow, TargetState::Failing][usize::from(self.below(4))]
     }
-    pub(crate) fn view(&mut self) -> View {
-        View {
+    pub(crate) fn view(&mut self) -> Observations {
+        Observations {
             reports: self.list(|d| {
                 d.some(|d| VantageReport {
                     vantage: VantageIx(d.u16()),
@@ -265,10 +270,10 @@ impl Draw {
                     sequence: d.u64(),
                     revision: Revision(d.bytes32()),
                     arrived: d.mono(),
-                    own: VantageSelf {
+                    local_health: VantageHealth {
                         references_reached: d.byte(),
                         reference_networks: d.byte(),
-                        self_doubt: d.bit(),
+                        unreliable: d.bit(),
                     },
                     targets: d.list(Draw::target),
                     rtt: d.list(|d| RttClass(d.byte())),
@@ -278,7 +283,7 @@ impl Draw {
             measured_demand: self.list(|d| (d.class(), d.group(), MilliRps(d.u64()))),
             traffic: self.list(Draw::traffic),
             endpoints: self.list(|d| EndpointTraffic { endpoint: d.endpoint(), traffic: d.traffic() }),
-            weighed: Weighed::default(),
+            cost: CostEvaluation::default(),
             held_receivers: self.list(Draw::region),
             intents: self.intents(),
             wall: self.wall(),
@@ -294,37 +299,37 @@ impl Draw {
                 group: d.group(),
                 serving: match d.below(3) {
                     0 => Serving::WrongJurisdiction,
-                    1 => Serving::NoPlace,
+                    1 => Serving::NoRegion,
                     _ => Serving::Routed { shed: d.bps() },
                 },
                 weights: d.list(|d| Weight { region: d.region(), share: d.bps() }),
                 spill: d.rings(),
             }),
-            endpoints_out: self.list(Draw::endpoint),
+            excluded_endpoints: self.list(Draw::endpoint),
             replicas: Vec::new(),
         }
     }
-    fn api_trouble(&mut self) -> ApiTrouble {
-        ApiTrouble {
+    fn impaired_api(&mut self) -> ApiImpairment {
+        ApiImpairment {
             provider: ProviderIx(self.u16()),
             since: self.mono(),
             cause: match self.bit() {
-                true => ApiCause::Told { by: self.text(), reason: self.text() },
+                true => ApiCause::Override { by: self.text(), reason: self.text() },
                 false => ApiCause::Probed {
-                    well_since: self.some(Draw::mono),
+                    healthy_since: self.some(Draw::mono),
                     failing: self.u16(),
                     eligible: self.u16(),
-                    electorate: self.u16(),
+                    voters: self.u16(),
                 },
             },
         }
     }
-    pub(crate) fn state(&mut self) -> State {
-        State {
+    pub(crate) fn state(&mut self) -> PlannerState {
+        PlannerState {
             endpoints: self.list(|d| EndpointHealth {
                 health: d.health(),
                 since: d.mono(),
-                well_since: d.some(Draw::mono),
+                healthy_since: d.some(Draw::mono),
             }),
             regions: self.list(|d| (d.health(), d.mono())),
             providers: self.list(|d| (d.health(), d.mono())),
@@ -338,13 +343,13 @@ impl Draw {
                 started: d.mono(),
                 stepped: d.mono(),
                 phase: if d.bit() { RampPhase::Settling } else { RampPhase::Held },
-                pid: Pid::default(),
+                pid: PidState::default(),
             }),
             moved: self.list(|d| d.some(Draw::mono)),
             returning: self.list(Draw::region),
             forced: self.list(|d| d.some(Draw::mono)),
             displaced: self.list(Draw::displaced),
-            cut_off: self.list(|d| CutOff {
+            cut_off: self.list(|d| CutOffProber {
                 vantage: VantageIx(d.u16()),
                 since: d.mono(),
                 cause: match d.bit() {
@@ -356,112 +361,112 @@ impl Draw {
                         others: d.u16(),
                     },
                 },
-                well_since: d.some(Draw::mono),
+                healthy_since: d.some(Draw::mono),
             }),
             paths: self.list(|d| PathFailure {
                 from: if d.bit() { PathFrom::Group(d.group()) } else { PathFrom::Provider(ProviderIx(d.u16())) },
                 to: d.region(),
                 since: d.mono(),
-                well_since: d.some(Draw::mono),
+                healthy_since: d.some(Draw::mono),
                 failing: d.u16(),
                 near: d.u16(),
-                well: d.u16(),
+                healthy: d.u16(),
                 elsewhere: d.u16(),
             }),
-            blamed: self.list(Draw::blame),
-            outliers: self.list(|d| Outlier { endpoint: d.endpoint(), blame: d.blame() }),
-            apis: self.list(Draw::api_trouble),
+            passive_failures: self.list(Draw::blame),
+            outliers: self.list(|d| Outlier { endpoint: d.endpoint(), failure: d.blame() }),
+            apis: self.list(Draw::impaired_api),
             partition: self.some(|d| Partition { since: d.mono(), lost: d.list(|d| VantageIx(d.u16())) }),
             suspected_paths: self.list(|d| SuspectedPath {
                 from: if d.bit() { PathFrom::Group(d.group()) } else { PathFrom::Provider(ProviderIx(d.u16())) },
                 to: d.region(),
                 since: d.mono(),
             }),
-            unheard: self.list(|d| Unheard { provider: ProviderIx(d.u16()), until: d.some(Draw::mono) }),
-            received: self.list(Draw::received),
-            followed: self.list(Draw::followed),
+            low_visibility: self.list(|d| LowVisibility { provider: ProviderIx(d.u16()), until: d.some(Draw::mono) }),
+            diversions: self.list(Draw::received),
+            followed_failures: self.list(Draw::followed),
             pools: Vec::new(),
         }
     }
-    fn traffic(&mut self) -> Traffic {
-        Traffic {
+    fn traffic(&mut self) -> TrafficStats {
+        TrafficStats {
             service: ServiceIx(self.u32()),
             region: self.region(),
             group: self.group(),
             edges: self.u32(),
-            erring: self.u32(),
+            degraded: self.u32(),
             failing: self.u32(),
-            answered: self.u32(),
+            succeeding: self.u32(),
             issued: self.u64(),
             errors: self.u64(),
             slow: self.u32(),
             slow_requests: self.u64(),
-            slow_took: self.millis(),
-            slow_usual: self.millis(),
+            slow_duration: self.millis(),
+            slow_baseline: self.millis(),
         }
     }
-    fn blame(&mut self) -> Blame {
-        Blame {
+    fn blame(&mut self) -> PassiveFailure {
+        PassiveFailure {
             service: ServiceIx(self.u32()),
             region: self.region(),
             health: self.health(),
             since: self.mono(),
-            seen: self.mono(),
+            last_seen: self.mono(),
             relapses: self.byte(),
-            against: self.u32(),
+            affected: self.u32(),
             edges: self.u32(),
             rate: self.bps(),
             slowness: self.some(Draw::slowness),
         }
     }
-    fn received(&mut self) -> Received {
-        Received {
+    fn received(&mut self) -> Diversion {
+        Diversion {
             service: ServiceIx(self.u32()),
             from: self.region(),
             to: self.region(),
             since: self.mono(),
             at: self.mono(),
-            usual: self.bps(),
+            baseline: self.bps(),
         }
     }
-    fn followed(&mut self) -> Followed {
-        Followed {
+    fn followed(&mut self) -> FollowedFailure {
+        FollowedFailure {
             service: ServiceIx(self.u32()),
             from: self.region(),
             to: self.region(),
             since: self.mono(),
             until: self.mono(),
-            origin: self.bps(),
+            origin_rate: self.bps(),
             rate: self.bps(),
             slow: self.bit(),
         }
     }
     fn slowness(&mut self) -> Slowness {
-        Slowness { took: self.millis(), usual: self.millis() }
+        Slowness { mean: self.millis(), baseline: self.millis() }
     }
-    fn displaced(&mut self) -> Displaced {
-        Displaced { class: self.class(), group: self.group(), region: self.region(), share: self.bps() }
+    fn displaced(&mut self) -> DisplacedShare {
+        DisplacedShare { class: self.class(), group: self.group(), region: self.region(), share: self.bps() }
     }
-    fn accused(&mut self) -> Accused {
+    fn subject(&mut self) -> Subject {
         match self.below(3) {
-            0 => Accused::Endpoint(self.endpoint()),
-            1 => Accused::Region(self.region()),
-            _ => Accused::Provider(ProviderIx(self.u16())),
+            0 => Subject::Endpoint(self.endpoint()),
+            1 => Subject::Region(self.region()),
+            _ => Subject::Provider(ProviderIx(self.u16())),
         }
     }
     pub(crate) fn verdict(&mut self) -> Verdict {
         use VoteKind::*;
         Verdict {
-            accused: self.accused(),
+            subject: self.subject(),
             health: self.health(),
             since: self.mono(),
-            electorate: self.u16(),
+            voters: self.u16(),
             eligible: self.u16(),
             agreeing: self.u16(),
             agreeing_providers: self.u16(),
             votes: self.list(|d| Vote {
                 vantage: VantageIx(d.u16()),
-                kind: [Up, Slow, Down, Unseen, Stale, CutOff, SelfDoubt, OtherRevision][usize::from(d.below(8))],
+                kind: [Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision][usize::from(d.below(8))],
                 age: d.some(Draw::millis),
             }),
         }
@@ -469,36 +474,41 @@ impl Draw {
     pub(crate) fn reason(&mut self) -> Reason {
         match self.below(27) {
             0 => Reason::Chosen,
-            1 => Reason::NotPermitted { jurisdiction: self.law() },
+            1 => Reason::NotPermitted { jurisdiction: self.country() },
             2 => Reason::DeniedByPolicy { kind: self.kind(), reason: self.text() },
-            3 => Reason::Unfit { accused: self.accused(), health: self.health() },
-            4 => Reason::ComingUp { left: self.millis() },
+            3 => Reason::Unfit { subject: self.subject(), health: self.health() },
+            4 => Reason::Recovering { left: self.millis() },
             5 => Reason::Drained { id: self.u64() },
             6 => Reason::NoEndpoint,
             7 => Reason::Full { limit: MilliRps(self.u64()) },
             8 => Reason::FartherRing { ring: self.u16() },
-            9 => Reason::Dearer,
+            9 => Reason::MoreExpensive,
             10 => Reason::ProviderShare { max: self.bps() },
             11 => Reason::ShareCap { cap: self.bps(), left: self.millis() },
-            12 => Reason::MinResidency { left: self.millis() },
+            12 => Reason::DwellTime { left: self.millis() },
             13 => Reason::Frozen { reason: self.text() },
             14 => Reason::AutomationPaused { kind: self.kind() },
             15 => Reason::RampHeld,
-            16 => Reason::NotWorthIt { margin: self.bps() },
-            17 => Reason::Doubted,
+            16 => Reason::BelowMargin { margin: self.bps() },
+            17 => Reason::MassFailureHold,
             18 => Reason::AllDownHeld,
             19 => Reason::SafetyFirst,
             20 => Reason::Unsettled { left: self.millis() },
-            25 => Reason::Followed { from: self.region(), to: self.region() },
-            22 => Reason::Erring { against: self.u32(), edges: self.u32(), rate: self.bps() },
-            21 => Reason::NotReached { failing: self.u16(), near: self.u16(), well: self.u16(), elsewhere: self.u16() },
-            23 => Reason::ApiTrouble { provider: ProviderIx(self.u16()) },
-            24 => Reason::Slow { against: self.u32(), edges: self.u32(), slowness: self.slowness() },
+            25 => Reason::FailureFollowed { from: self.region(), to: self.region() },
+            22 => Reason::RequestErrors { affected: self.u32(), edges: self.u32(), rate: self.bps() },
+            21 => Reason::Unreachable {
+                failing: self.u16(),
+                near: self.u16(),
+                healthy: self.u16(),
+                elsewhere: self.u16(),
+            },
+            23 => Reason::ApiImpaired { provider: ProviderIx(self.u16()) },
+            24 => Reason::Slow { affected: self.u32(), edges: self.u32(), slowness: self.slowness() },
             _ => Reason::Assertion { rule: self.text() },
         }
     }
-    pub(crate) fn report(&mut self) -> Report {
-        Report {
+    pub(crate) fn report(&mut self) -> CycleReport {
+        CycleReport {
             splits: self.list(|d| SplitReport {
                 class: d.class(),
                 group: d.group(),
@@ -522,15 +532,15 @@ impl Draw {
             }),
             alarms: self.list(|d| match d.below(10) {
                 0 => Alarm::AllDown { class: d.class() },
-                1 => Alarm::NoPlace { class: d.class() },
-                2 => Alarm::Doubt { service: ServiceIx(d.u32()) },
+                1 => Alarm::NoRegion { class: d.class() },
+                2 => Alarm::MassFailureHold { service: ServiceIx(d.u32()) },
                 3 => Alarm::Shedding { class: d.class(), group: d.group(), shed: d.bps() },
                 4 => Alarm::LongUnknown { region: d.region() },
                 5 => Alarm::CutOff { vantage: VantageIx(d.u16()) },
-                6 => Alarm::ApiTrouble { provider: ProviderIx(d.u16()) },
+                6 => Alarm::ApiImpaired { provider: ProviderIx(d.u16()) },
                 7 => Alarm::Partition,
-                8 => Alarm::Followed { service: ServiceIx(d.u32()) },
-                _ => Alarm::PlanRefused { fault: d.text() },
+                8 => Alarm::FailureFollowed { service: ServiceIx(d.u32()) },
+                _ => Alarm::PlanRefused { violation: d.text() },
             }),
             pools: Vec::new(),
         }
@@ -562,7 +572,7 @@ impl Draw {
             input_range: (self.u64(), self.u64()),
             fleet: Revision(self.bytes32()),
             policy: self.bytes32(),
-            kernel_version: self.text(),
+            planner_version: self.text(),
             seed: self.u64(),
             output_hash: self.bytes32(),
             moves: self.list(|d| MoveSummary {
@@ -585,23 +595,23 @@ impl Draw {
             fleet_blob: BlobHash(self.bytes32()),
             returning: self.list(Draw::region),
             displaced: self.list(Draw::displaced),
-            ramps: self.list(|d| UnderWay { class: d.class(), group: d.group(), kind: d.kind() }),
+            ramps: self.list(|d| CommittedRamp { class: d.class(), group: d.group(), kind: d.kind() }),
         }
     }
-    fn place(&mut self) -> Place {
-        if self.bit() { Place::Provider(self.name()) } else { Place::Region(self.region_name()) }
+    fn location(&mut self) -> Location {
+        if self.bit() { Location::Provider(self.name()) } else { Location::Region(self.region_name()) }
     }
     fn event(&mut self) -> EventKind {
         use EventKind as E;
         match self.below(22) {
             0 => E::DrainRequested {
                 id: self.u64(),
-                place: self.place(),
+                location: self.location(),
                 service: self.some(Draw::name),
                 until: self.some(Draw::wall),
             },
-            1 => E::Restored { place: self.place(), service: self.some(Draw::name) },
-            2 => E::DrainExpired { id: self.u64(), place: self.place(), service: self.some(Draw::name) },
+            1 => E::Restored { location: self.location(), service: self.some(Draw::name) },
+            2 => E::DrainExpired { id: self.u64(), location: self.location(), service: self.some(Draw::name) },
             3 => E::AutomationPaused { kind: self.kind(), until: self.some(Draw::wall) },
             4 => E::AutomationResumed { kind: self.kind() },
             5 => E::ConfigReloaded {
@@ -611,15 +621,17 @@ impl Draw {
                 accept_gap: self.bit(),
                 gaps: self.list(Draw::text),
             },
-            6 => E::Refused { asked: self.text(), why: self.text() },
+            6 => E::Refused { request: self.text(), why: self.text() },
             7 => {
                 E::Acked { node: self.text(), resource_type: self.text(), version: self.text(), generation: self.u64() }
             }
-            8 => E::Nacked { node: self.text(), resource_type: self.text(), version: self.text(), words: self.text() },
+            8 => {
+                E::Nacked { node: self.text(), resource_type: self.text(), version: self.text(), message: self.text() }
+            }
             9 => E::AlarmRaised { alarm: self.text() },
             10 => E::AlarmCleared { alarm: self.text() },
             11 => E::VerdictChanged {
-                accused: self.text(),
+                subject: self.text(),
                 from: self.health(),
                 to: self.health(),
                 evidence: self.text(),
@@ -631,18 +643,18 @@ impl Draw {
             16 => E::FindingChanged {
                 about: self.text(),
                 finding: self.text(),
-                stands: self.bit(),
+                active: self.bit(),
                 evidence: self.text(),
             },
-            17 => E::ApiSaid { provider: self.name(), trouble: self.bit(), until: self.wall() },
-            18 => E::ApiWordEnded { provider: self.name() },
+            17 => E::ApiOverrideSet { provider: self.name(), impaired: self.bit(), until: self.wall() },
+            18 => E::ApiOverrideEnded { provider: self.name() },
             19 => E::ProberInvited { vantage: self.name(), until: self.wall() },
             20 if self.bit() => E::RolloutMoved {
                 id: self.u64(),
                 to: Revision(self.bytes32()),
                 edge: self.text(),
                 stage: self.stage(),
-                words: self.text(),
+                message: self.text(),
             },
             20 => E::ProberJoined { vantage: self.name() },
             _ => E::Started { version: self.text() },
@@ -653,7 +665,7 @@ impl Draw {
             EntryBody::Decision(self.decision())
         } else {
             EntryBody::Event(Event {
-                subject: Subject(self.text()),
+                subject: Principal(self.text()),
                 reason: self.text(),
                 kind: self.event(),
                 decision: self.some(Draw::u64),
@@ -675,8 +687,14 @@ impl Draw {
     pub(crate) fn batch(&mut self) -> Batch {
         Batch { revision: self.u64(), changes: self.list(|d| (d.text(), d.some(Draw::row))) }
     }
-    pub(crate) fn driver(&mut self) -> Driver {
-        Driver { term: self.u64(), beat: self.u64(), name: self.text(), api: self.text(), yields: self.bit() }
+    pub(crate) fn leader_row(&mut self) -> LeaderRow {
+        LeaderRow {
+            term: self.u64(),
+            heartbeat: self.u64(),
+            name: self.text(),
+            api: self.text(),
+            stepping_down: self.bit(),
+        }
     }
     fn stage(&mut self) -> RolloutStage {
         RolloutStage::ALL[usize::from(self.below(4))]
@@ -685,7 +703,7 @@ impl Draw {
         Rollout {
             id: self.u64(),
             at: self.wall(),
-            by: Subject(self.text()),
+            by: Principal(self.text()),
             reason: self.text(),
             from: Revision(self.bytes32()),
             to: Revision(self.bytes32()),
@@ -708,23 +726,23 @@ impl Draw {
         NamedIntents {
             drains: self.list(|d| NamedDrain {
                 id: d.u64(),
-                place: d.place(),
+                location: d.location(),
                 service: d.some(Draw::name),
                 until: d.some(Draw::wall),
                 grace: d.millis(),
                 reason: d.text(),
-                by: Subject(d.text()),
+                by: Principal(d.text()),
                 at: d.wall(),
             }),
-            restores: self.list(|d| NamedRestore { place: d.place(), service: d.some(Draw::name), at: d.wall() }),
+            restores: self.list(|d| NamedRestore { location: d.location(), service: d.some(Draw::name), at: d.wall() }),
             automation: Automation { safety: self.switch(), economic: self.switch() },
             ramps_paused: self.bit(),
             ramps_aborted_until: self.some(Draw::wall),
-            api_words: self.list(|d| NamedApiWord {
+            api_overrides: self.list(|d| NamedApiOverride {
                 provider: d.name(),
-                trouble: d.bit(),
+                impaired: d.bit(),
                 reason: d.text(),
-                by: Subject(d.text()),
+                by: Principal(d.text()),
                 until: d.wall(),
             }),
         }

@@ -4,12 +4,12 @@
 use super::Draw;
 use std::sync::Arc;
 use tidegate_domain::*;
-use tidegate_store::record::KeptBooks;
+use tidegate_store::record::SavedCostState;
 
 impl Draw {
     fn economics(&mut self) -> Economics {
         let methods = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
-        let pool = Pool {
+        let pool = InstancePool {
             region: self.region(),
             list_price: self.money(),
             spot_share: self.bps(),
@@ -19,7 +19,7 @@ impl Draw {
         };
         let tariff = Tariff {
             provider: ProviderIx(self.u16()),
-            internet: vec![Tier { from_gb: self.u64(), per_gb: self.money() }],
+            internet: vec![PriceTier { from_gb: self.u64(), per_gb: self.money() }],
             base_gb: self.u64(),
             same_area: self.money(),
             other_area: self.money(),
@@ -31,8 +31,8 @@ impl Draw {
         };
         let workload = Workload {
             class: self.class(),
-            per_machine: MilliRps(self.u64()),
-            one_site: self.bit(),
+            per_instance: MilliRps(self.u64()),
+            single_site: self.bit(),
             response_bytes: self.u64(),
             nat_bytes: self.u64(),
             behind_nat: self.bit(),
@@ -66,26 +66,28 @@ impl Draw {
         self.list(|d| Weight { region: d.region(), share: d.bps() })
     }
     /// One decision for every reason to stay, and one that moves.
-    fn rulings(&mut self) -> Vec<Ruling> {
+    fn cost_decisions(&mut self) -> Vec<CostDecision> {
         let stays = [
-            Stay::Best,
-            Stay::Evidence,
-            Stay::Regret(self.money()),
-            Stay::ReturnBudget(self.millis()),
-            Stay::Residency(self.millis()),
-            Stay::Budget(self.money()),
-            Stay::Stale(self.region()),
-            Stay::Held(self.text()),
+            StayReason::Best,
+            StayReason::Evidence,
+            StayReason::Regret(self.money()),
+            StayReason::ReturnBudget(self.millis()),
+            StayReason::DwellTime(self.millis()),
+            StayReason::Budget(self.money()),
+            StayReason::Stale(self.region()),
+            StayReason::Held(self.text()),
         ];
-        let mut bases = [Basis::Advice, Basis::Overflow, Basis::Guard, Basis::Free, Basis::Limits].into_iter();
-        let ruling = |stay| Ruling {
+        let mut bases =
+            [MoveBasis::Forecast, MoveBasis::Overflow, MoveBasis::RegretLimit, MoveBasis::Free, MoveBasis::Limits]
+                .into_iter();
+        let decision = |stay| CostDecision {
             class: self.class(),
             group: self.group(),
             goal: self.shares(),
-            evidence: bases.next().map(|basis| Evidence {
+            evidence: bases.next().map(|basis| MoveEvidence {
                 basis,
-                has: self.money(),
-                needs: self.money(),
+                accumulated: self.money(),
+                required: self.money(),
                 regret: self.money(),
                 cost: self.money(),
                 saving: self.money(),
@@ -94,22 +96,22 @@ impl Draw {
             stay,
             until: Wall(self.i64()),
         };
-        [None].into_iter().chain(stays.map(Some)).map(ruling).collect()
+        [None].into_iter().chain(stays.map(Some)).map(decision).collect()
     }
-    pub(crate) fn weighed_view(&mut self) -> View {
-        let weighed = Weighed {
+    pub(crate) fn weighed_view(&mut self) -> Observations {
+        let cost = CostEvaluation {
             cheapest: vec![self.region()],
             evicted: vec![EndpointIx(self.u32())],
-            rulings: Arc::new(self.rulings()),
+            decisions: Arc::new(self.cost_decisions()),
         };
-        View { weighed, ..View::default() }
+        Observations { cost, ..Observations::default() }
     }
     pub(crate) fn weighed_output(&mut self) -> CycleOutput {
         let (class, group, started) = (self.class(), self.group(), self.mono());
-        let pid = Pid { error: self.u32(), integral: self.u32() };
+        let pid = PidState { error: self.u32(), integral: self.u32() };
         let waits = vec![
-            Reason::Evicted { endpoints: self.u32(), of: self.u32() },
-            Reason::Weighed(Box::new(self.rulings().remove(0))),
+            Reason::Evicted { endpoints: self.u32(), total: self.u32() },
+            Reason::Cost(Box::new(self.cost_decisions().remove(0))),
         ];
         let mut output = CycleOutput::default();
         output.state.ramps.push(Ramp {
@@ -124,15 +126,15 @@ impl Draw {
         output.report.splits.push(SplitReport { class, group, regions: Vec::new(), waits });
         output
     }
-    fn tally(&mut self) -> Tally {
-        Tally { seen: self.u64(), chance: self.u64() }
+    fn tally(&mut self) -> EventTally {
+        EventTally { observed: self.u64(), expected: self.u64() }
     }
-    fn trail(&mut self) -> Trail {
-        Trail { flaps: self.u32(), left: vec![Left { region: self.region(), at: self.millis() }] }
+    fn trail(&mut self) -> MoveHistory {
+        MoveHistory { flaps: self.u32(), departures: vec![Departure { region: self.region(), at: self.millis() }] }
     }
-    pub(crate) fn kept_books(&mut self) -> KeptBooks {
-        let totals = Totals {
-            booked: self.millis(),
+    pub(crate) fn saved_cost_state(&mut self) -> SavedCostState {
+        let totals = CostTotals {
+            elapsed: self.millis(),
             paid: self.money(),
             moving: self.money(),
             best: self.money(),
@@ -149,39 +151,39 @@ impl Draw {
             weights: self.shares(),
             work: self.money(),
             best: self.money(),
-            trail: self.trail(),
-            wanted: self.millis(),
+            history: self.trail(),
+            last_used: self.millis(),
         };
-        let account = Account {
+        let account = CostAccount {
             class: self.class(),
             group: self.some(Draw::group),
             layouts: vec![layout],
-            at: self.byte().into(),
+            active: self.byte().into(),
             shadow: self.byte().into(),
             tracking: self.bit(),
             overflow: self.money(),
             rebate: self.money(),
-            trail: self.trail(),
+            history: self.trail(),
             totals,
         };
-        let spells = Spells {
+        let spells = SpotHistory {
             up: self.bit(),
             age: self.millis(),
-            usual: self.tally(),
-            past: self.list(Draw::byte).into(),
+            baseline: self.tally(),
+            recent: self.list(Draw::byte).into(),
             changes: self.list(Draw::tally),
         };
-        let books = Books {
+        let cost_state = CostState {
             clock: self.millis(),
             month: self.u32(),
-            spent: vec![Spent { moves: self.money(), running: self.money() }],
-            spells: vec![spells],
+            spent: vec![MonthlySpend { moves: self.money(), running: self.money() }],
+            spot_history: vec![spells],
             pooled: self.list(Draw::tally),
             accounts: vec![account],
         };
-        KeptBooks {
+        SavedCostState {
             fleet: Arc::new(Fleet { economics: Some(self.economics()), ..Fleet::default() }),
-            books: Arc::new(books),
+            cost_state: Arc::new(cost_state),
         }
     }
 }
