@@ -21,7 +21,7 @@ use tidegate_domain::{
     AcceptedValue, Bps, CostState, CycleInput, Economics, Fleet, HealthCheck, InstancePool, Millis, Observations,
     PicoDollars, PlannerState, Quote, TargetState, Wall, Workload,
 };
-use tidegate_planner::weigh::{CostInput, evaluate};
+use tidegate_planner::cost::{CostInput, evaluate};
 use tidegate_planner::{authorize, cycle};
 
 /// The same allocator as the server.

@@ -1,7 +1,7 @@
 //! Prices set by an adversary that sees where the load is: 15 days; 2, 3 and 9 sites; every migration cost.
 
 use crate::gates::Gates;
-use crate::sparring::{Model, advice};
+use crate::training_model::{Model, advice};
 use rand::RngExt;
 use rayon::prelude::*;
 use tidegate::backtest::baseline::{Baseline, Player};
@@ -13,7 +13,7 @@ use tidegate::backtest::summary::Spread;
 use tidegate::backtest::tables::Table;
 use tidegate::backtest::{BacktestError, DAY, Policy, from_dollars, seeded};
 use tidegate_domain::{FeedValue, Millis, Wall};
-use tidegate_planner::weigh::InstancePrice;
+use tidegate_planner::cost::InstancePrice;
 
 pub(crate) const TICK: Millis = Millis(195_000);
 const TICKS: usize = (15 * DAY.0 / TICK.0) as usize;

@@ -5,8 +5,8 @@ mod adversary;
 mod designed;
 mod gates;
 mod ratios;
-mod sparring;
 mod speed;
+mod training_model;
 
 use clap::{Parser, ValueEnum};
 use gates::Gates;

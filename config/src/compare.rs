@@ -4,8 +4,8 @@
 //! separately for the operator to review: a larger permitted set, requests that match another class, or a region or
 //! client group in another jurisdiction.
 
+use crate::diagnostic::{Diagnostic, Severity};
 use crate::facts::{self, endpoint_fact, facts};
-use crate::fault::{Diagnostic, Severity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{Bps, ClassIx, ClassMatch, Cluster, Fleet, Permitted, Service};

@@ -1,7 +1,7 @@
 //! The file shared by a database's agents and the servers: a single document of kind `Database`. It is kept outside the
 //! fleet's directory (`docs/how-to/databases.md`).
 
-use crate::fault::{Diagnostics, Sink, Src};
+use crate::diagnostic::{Diagnostics, Sink, Src};
 use crate::parse;
 use crate::raw::{At, Doc};
 use crate::{API_VERSION, FILE_MAX_BYTES, units};

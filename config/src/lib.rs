@@ -7,8 +7,8 @@
 mod canon;
 mod compare;
 mod database;
+mod diagnostic;
 mod facts;
-mod fault;
 mod lower;
 mod parse;
 mod raw;
@@ -20,13 +20,13 @@ mod units;
 
 pub use compare::{Change, compare, guard};
 pub use database::{Database, DatabaseMember, DatabaseRoutes, load_database, load_databases};
+pub use diagnostic::{Diagnostic, Diagnostics, Severity};
 pub use facts::money as exact_dollars;
-pub use fault::{Diagnostic, Diagnostics, Severity};
 pub use lower::{TariffRow, shipped_tariffs};
 pub use read::load_dir;
 pub use schema::json_schema;
 
-use fault::Sink;
+use diagnostic::Sink;
 use raw::Raw;
 use tidegate_domain::Fleet;
 

@@ -1,7 +1,7 @@
 //! Splits files into documents and reports the first structural error of each. A broken document is skipped, but its
 //! name is kept so that references to it are not reported as dangling.
 
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::raw::{Body, Doc, Raw};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;

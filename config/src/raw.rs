@@ -8,7 +8,7 @@ pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffS
 
 pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec};
 
-use crate::fault::Src;
+use crate::diagnostic::Src;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;

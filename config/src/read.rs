@@ -1,6 +1,6 @@
 //! Reads a configuration directory, with limits on file count, depth and size.
 
-use crate::fault::{Diagnostics, Sink};
+use crate::diagnostic::{Diagnostics, Sink};
 use crate::{FILE_MAX_BYTES, Loaded, load_documents};
 use std::path::Path;
 

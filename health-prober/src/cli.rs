@@ -2,7 +2,7 @@
 
 use crate::engine::{Engine, EngineSinks};
 use crate::feed::{Server, TargetFeed};
-use crate::greet::run_handshakes;
+use crate::handshake::run_handshakes;
 use crate::join;
 use crate::measure::Protocol;
 use crate::metrics::{self, Metrics};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
-use tidegate_detector::gossip::shell::{self, Clock, GossipOptions, Handle, RunningGossip};
+use tidegate_detector::gossip::task::{self, Clock, GossipOptions, Handle, RunningGossip};
 use tidegate_detector::gossip::{GossipOutput, KeyFile, Role, next_start};
 use tidegate_detector::probe::{ProbeList, Tuning};
 use tidegate_domain::{Millis, Name};
@@ -159,7 +159,7 @@ async fn start_gossip(run: &Run, clock: Clock) -> anyhow::Result<(Handle, mpsc::
         keys: KeyFile::open(&run.keyring)?,
         role: Role::Prober,
     };
-    let RunningGossip { handle, outputs, task, advertise } = shell::start(start, clock).await?;
+    let RunningGossip { handle, outputs, task, advertise } = task::start(start, clock).await?;
     tracing::info!(name = %run.name, %advertise, "gossip");
     let mut owned = JoinSet::new();
     owned.spawn(async move {

@@ -1,14 +1,14 @@
 //! The probe loop: one task that runs [`Prober`] with a clock, sockets and a resolver, and records metrics. All
 //! decisions are made by the state machine.
 
+use crate::local_errors::AddressFamilies;
 use crate::metrics::Metrics;
-use crate::own::AddressFamilies;
 use crate::probe::{Connectors, ProbeRequest, TimedResult, probe};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::OwnReport;
-use tidegate_detector::gossip::shell::Clock;
+use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{Effect, Event, ProbeKind, ProbeList, Prober, SkipReason, Target, Tuning};
 use tidegate_domain::{Millis, Mono, TargetState};
 use tokio::net::TcpStream;

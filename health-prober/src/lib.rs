@@ -10,11 +10,11 @@ mod engine;
 mod feed;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
-mod greet;
+mod handshake;
 mod join;
+mod local_errors;
 mod measure;
 mod metrics;
-mod own;
 mod probe;
 mod targets;
 #[cfg(test)]

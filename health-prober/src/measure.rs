@@ -10,7 +10,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_detector::gossip::shell::Clock;
+use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{ProbeList, Target, Tuning};
 use tidegate_domain::{CheckKind, HealthCheck, Millis, Revision};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -10,7 +10,7 @@ use prometheus::{
     TextEncoder,
 };
 use std::sync::Arc;
-use tidegate_detector::gossip::shell::Snapshot;
+use tidegate_detector::gossip::task::Snapshot;
 use tidegate_detector::probe::ProbeKind;
 use tidegate_identity::Identity;
 use tokio::net::TcpListener;
@@ -125,7 +125,7 @@ pub(crate) async fn serve(listener: TcpListener, shared: Shared) -> anyhow::Resu
 #[cfg(test)]
 mod tests {
     use super::Metrics;
-    use tidegate_detector::gossip::shell::Snapshot;
+    use tidegate_detector::gossip::task::Snapshot;
 
     #[test]
     fn page_shows_gossip_counters_on_every_scrape() {

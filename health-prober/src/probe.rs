@@ -6,7 +6,7 @@
 
 mod grpc;
 
-use crate::own::is_local_error;
+use crate::local_errors::is_local_error;
 use grpc::GrpcRequest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -16,7 +16,7 @@ use std::io::ErrorKind;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_detector::gossip::shell::Clock;
+use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::ProbeResult;
 use tidegate_domain::{CheckKind, Mono, UserPath};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

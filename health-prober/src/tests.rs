@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_detector::gossip::OwnReport;
 use tidegate_detector::gossip::join::{JoinTokens, RedeemTokenError, TOKEN_BYTES};
-use tidegate_detector::gossip::shell::Clock;
+use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{PAUSE, ProbeList, ProbeResult, Reference, Target, Tuning};
 use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, Name, Revision, TargetState, UserPath};
 use tidegate_proto::v1;

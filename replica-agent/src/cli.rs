@@ -1,7 +1,7 @@
 //! Subcommands and flags.
 
-use crate::guard::{PostgresInstance, WatchdogProcess, exec};
-use crate::{epoch_trigger, found, serve};
+use crate::watchdog::{PostgresInstance, WatchdogProcess, exec};
+use crate::{bootstrap, epoch_trigger, serve};
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use std::net::SocketAddr;
@@ -159,7 +159,7 @@ pub fn main() -> ExitCode {
     let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match verb {
         Subcommands::Guard(owned) => runtime.block_on(run_watchdog(owned)),
         Subcommands::Run(run) => runtime.block_on(async { serve::serve(*run, shutdown_signal()?).await }),
-        Subcommands::Found(found) => runtime.block_on(found::bootstrap(found)),
+        Subcommands::Found(found) => runtime.block_on(bootstrap::bootstrap(found)),
         Subcommands::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
         Subcommands::Exec { guard, program, args } => {
             Err(exec(guard, &program, &args)).with_context(|| format!("cannot start {}", program.display()))

@@ -5,11 +5,11 @@
 //! serve clients. The choice of primary is not made here.
 
 pub mod agent;
+mod bootstrap;
 pub mod cli;
 pub mod clock;
 mod epoch_trigger;
-mod found;
 pub mod gate;
-pub mod guard;
 mod metrics;
 mod serve;
+pub mod watchdog;

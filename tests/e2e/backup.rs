@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use std::fs;
 use std::process::Command;
 use tidegate_e2e::process::program;
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Testbed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

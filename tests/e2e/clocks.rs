@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use tidegate_api::{Checks, Members};
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Testbed, until};
 
 /// Returns the grade and finding of the clock check.

@@ -7,7 +7,7 @@ use tidegate_api::tokens::{Role, new_token};
 use tidegate_api::{AccountLine, CostReport, WhatIf};
 use tidegate_domain::{FeedValue, Millis, PicoDollars};
 use tidegate_e2e::process::{Process, program};
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{TestEtcd, Testbed, until};
 use tidegate_feeds::{FeedKind, fake::FakeFeeds};
 

@@ -4,9 +4,9 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::time::Duration;
-use tidegate_e2e::parts::exclusive_host;
+use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::process::envoy;
-use tidegate_e2e::{NO_ENVOY, played, skip};
+use tidegate_e2e::{NO_ENVOY, scenarios, skip};
 
 /// The default demo takes under three minutes on an idle machine.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -15,8 +15,8 @@ const LIMIT: Duration = Duration::from_secs(300);
 async fn run_scenario(args: &[&str]) -> Result<Value> {
     let _machine = exclusive_host().await;
     let dir = tempfile::tempdir()?;
-    let (summary, _) = played::demo(args, dir.path(), LIMIT).await?;
-    let recomputed = played::verify(dir.path()).await?;
+    let (summary, _) = scenarios::demo(args, dir.path(), LIMIT).await?;
+    let recomputed = scenarios::verify(dir.path()).await?;
     ensure!(summary == recomputed, "the raw files give another summary:\n{summary:#}\n{recomputed:#}");
     ensure!(summary["ok"] == true && summary["faults"] == serde_json::json!([]), "{summary:#}");
     summary["stories"].get(0).cloned().context("no scenario ran")

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use std::fs;
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Backend, Testbed, until};
 use tidegate_harness::disk::SmallDisk;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
-use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Load, Testbed, until};
 
 fn counts(testbed: &Testbed) -> (u64, u64) {

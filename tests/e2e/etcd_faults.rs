@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Process, TestEtcd, until};
 use tidegate_store::{
     Clock, Condition, HeldLease, Op, Store, StoreError, Txn, UnavailableReason, WatchEnd, WriteEffect,

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use std::time::Duration;
-use tidegate_e2e::parts::{Edge, SeededRng, await_serving};
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::extras::{Edge, SeededRng, await_serving};
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Backend, Load, Process, Testbed, until};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
-use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Testbed, real_dependencies_required, until};
 
 fn rules(name: &str) -> Result<PathBuf> {

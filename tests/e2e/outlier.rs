@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Load, Testbed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

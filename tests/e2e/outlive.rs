@@ -4,9 +4,9 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::time::Duration;
-use tidegate_e2e::parts::exclusive_host;
+use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::process::envoy;
-use tidegate_e2e::{NO_ENVOY, played, skip};
+use tidegate_e2e::{NO_ENVOY, scenarios, skip};
 
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -19,8 +19,8 @@ async fn a_control_plane_outlives_its_cloud_and_its_upgrade() -> Result<()> {
     let dir = tempfile::tempdir()?;
     // Refusing connections works without root; dropping packets does not.
     let args = ["--story", "server-in-dead-cloud", "--way", "refused", "--story", "rolling-upgrade"];
-    let (summary, _) = played::demo(&args, dir.path(), LIMIT).await?;
-    let again = played::verify(dir.path()).await?;
+    let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
+    let again = scenarios::verify(dir.path()).await?;
     ensure!(summary == again, "the raw files give another summary:\n{summary:#}\n{again:#}");
     let scenario = |name: &str| -> Result<&Value> {
         let found = summary["stories"].as_array().and_then(|all| all.iter().find(|s| s["name"] == name));

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::path::Path;
 use tidegate_api::Checks;
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Backend, OnCall, Testbed, until};
 
 /// Returns the grade and finding of the Alertmanager check.

@@ -2,7 +2,7 @@
 //! leases through the store. Their history must be linearizable.
 
 use crate::etcd_faults::take_lock;
-use crate::linear::{
+use crate::linearizability::{
     CallResult, HistoryRecorder, KeyHistory, Value, is_linearizable, with_a_lost_write, with_a_stale_read,
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tidegate_e2e::parts::{SeededRng, exclusive_host};
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::extras::{SeededRng, exclusive_host};
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{skip, until};
 use tidegate_harness::etcd::{NamespacedEtcd, PartitionScope};
 use tidegate_store::{Condition, HeldLease, Op, Store, StoreError, Txn, WriteEffect};

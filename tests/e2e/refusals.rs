@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use std::fs;
 use std::process::Output;
 use tidegate_e2e::Testbed;
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 
 fn refused(out: &Output, exit: i32, fragments: &[&str]) -> Result<()> {
     let text = String::from_utf8_lossy(&out.stderr);

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::process::Output;
-use tidegate_e2e::stand::TIMEOUT;
+use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Backend, Load, Testbed, until};
 
 pub(crate) const POLICY: &str =

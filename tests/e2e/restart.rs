@@ -1,8 +1,8 @@
 //! After SIGKILL at any time, the store still has what was published, and edges and probers keep working.
 
 use anyhow::{Result, ensure};
-use tidegate_e2e::parts::await_serving;
-use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::extras::await_serving;
+use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Testbed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

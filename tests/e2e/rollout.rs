@@ -6,8 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use tidegate_api::Rollouts;
-use tidegate_e2e::parts::Edge;
-use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::extras::Edge;
+use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Load, Process, Testbed, program, until};
 
 /// Copies the fleet to a new directory, replacing `from` with `to` in all its files.

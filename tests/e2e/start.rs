@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::net::SocketAddr;
-use tidegate_e2e::stand::{LISTEN_IP, TIMEOUT, free};
+use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT, free};
 use tidegate_e2e::{Testbed, until};
 
 async fn stop(testbed: &mut Testbed) -> Result<()> {

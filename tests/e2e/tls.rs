@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use tidegate_api::Members;
-use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Load, TestEtcd, Testbed, pki, program, until};
 
 /// Waits until all proxies and probers have reconnected, and checks that no certificate was rejected meanwhile.

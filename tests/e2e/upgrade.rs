@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tidegate_api::Members;
-use tidegate_e2e::parts::Edge;
-use tidegate_e2e::stand::{TIMEOUT, client};
+use tidegate_e2e::extras::Edge;
+use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
 use tidegate_store::{Op, Store, Txn};
 

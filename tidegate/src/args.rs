@@ -4,7 +4,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use tidegate_api::AcceptedLoss;
-use tidegate_identity::authority::{CA_DAYS, DAYS};
+use tidegate_identity::ca::{CA_DAYS, DAYS};
 use tidegate_identity::{ComponentRole, TlsArgs};
 use tidegate_process::duration::DurationError;
 pub(crate) use tidegate_process::duration::parse_millis as duration_ms;

@@ -1,6 +1,6 @@
 //! `config check`, `config reload` and `config schema`. The other subcommands are in `diff` and `rollout`.
 
-use crate::acts::print_done;
+use crate::actions::print_done;
 use crate::args::{ConfigVerb, Output};
 use crate::client::Client;
 use crate::failure::{Failure, PENDING};

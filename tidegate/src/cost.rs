@@ -1,7 +1,7 @@
 //! `cost`: cost by region, spending, and the sources of the figures.
 
+mod breakdown;
 mod export;
-mod sheets;
 mod tariffs;
 
 use crate::args::{Output, duration_ms};
@@ -50,7 +50,7 @@ pub(crate) async fn cost(
     verb: &CostVerb,
 ) -> Result<u8, Failure> {
     match verb {
-        CostVerb::Explain { service } => sheets::explain(&client()?, out, service).await?,
+        CostVerb::Explain { service } => breakdown::explain(&client()?, out, service).await?,
         CostVerb::Report => show(out, &client()?.get("/v1/cost/report").await?, report)?,
         CostVerb::Feeds => show(out, &client()?.get("/v1/cost/feeds").await?, feeds)?,
         CostVerb::Tariffs { config: Some(dir), .. } => tariffs::print(out, &crate::config::load(dir)?.tariffs)?,

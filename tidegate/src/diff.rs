@@ -8,7 +8,7 @@ use crate::show;
 use crate::ui::{out, out_raw, state, table};
 use serde::Serialize;
 use std::path::Path;
-use tidegate_api::{SplitLine, words};
+use tidegate_api::{SplitLine, render};
 use tidegate_config::{Change, Loaded, compare, guard};
 use tidegate_domain::PolicyMask;
 use tidegate_planner::contingencies;
@@ -53,7 +53,7 @@ fn mask(loaded: &Loaded) -> Result<PolicyMask, Failure> {
 fn steady(loaded: &Loaded) -> Result<Vec<SplitLine>, Failure> {
     let fleet = &loaded.fleet;
     let plan = contingencies(fleet, &mask(loaded)?, &[Vec::new()]).pop().and_then(|c| c.plan);
-    Ok(plan.map_or_else(Vec::new, |plan| words::splits(fleet, &plan)))
+    Ok(plan.map_or_else(Vec::new, |plan| render::splits(fleet, &plan)))
 }
 
 fn weights(old: &Loaded, new: &Loaded) -> Result<Vec<WeightLine>, Failure> {

@@ -2,7 +2,7 @@
 //!
 //! It defines the commands and formats their output. All decisions are made by the server.
 
-mod acts;
+mod actions;
 mod args;
 pub mod backtest;
 mod bootstrap;
@@ -150,18 +150,18 @@ async fn once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Plan { config: None, lose, price } => plan::live(&client()?, lose, price, out).await,
         Verb::Cost(verb) => cost::cost(client, out, verb).await,
         Verb::Notice(verb) => notice::notice(&cli.global, verb).await,
-        Verb::Drain(drain) => acts::drain(&client()?, out, drain).await,
+        Verb::Drain(drain) => actions::drain(&client()?, out, drain).await,
         Verb::Restore { place, service, reason, dry_run } => {
-            acts::restore(&client()?, out, place, service.as_deref(), reason, *dry_run).await
+            actions::restore(&client()?, out, place, service.as_deref(), reason, *dry_run).await
         }
-        Verb::Drains => acts::drains(&client()?, out).await,
+        Verb::Drains => actions::drains(&client()?, out).await,
         Verb::JoinToken { vantage, lasting_ms, reason } => {
-            acts::join_token(&client()?, out, vantage, *lasting_ms, reason).await
+            actions::join_token(&client()?, out, vantage, *lasting_ms, reason).await
         }
-        Verb::Ramp { action, reason } => acts::ramp(&client()?, out, *action, reason).await,
-        Verb::Provider(ProviderVerb::Api(args)) => acts::provider_api(&client()?, out, args).await,
+        Verb::Ramp { action, reason } => actions::ramp(&client()?, out, *action, reason).await,
+        Verb::Provider(ProviderVerb::Api(args)) => actions::provider_api(&client()?, out, args).await,
         Verb::Automation { action, only, lasting_ms, reason } => {
-            acts::automation(&client()?, out, *action, *only, *lasting_ms, reason).await
+            actions::automation(&client()?, out, *action, *only, *lasting_ms, reason).await
         }
         Verb::Events { follow, last, denied } => history::events(&client()?, out, *follow, *last, *denied).await,
         Verb::Audit => history::audit(&client()?, out).await,

@@ -8,7 +8,7 @@ use crate::ui::out;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
-use tidegate_identity::authority::{CA, CA_KEY, CaRotationStep, CertificateAuthority, issued};
+use tidegate_identity::ca::{CA, CA_KEY, CaRotationStep, CertificateAuthority, issued};
 use tidegate_identity::{Certificate, ComponentId, ComponentRole, day};
 
 /// JSON output listing the certificates written.

@@ -9,7 +9,7 @@ use crate::show;
 use crate::ui::out;
 use crate::ui::{percent, state, table};
 use std::path::Path;
-use tidegate_api::{CostOutlook, PodStartLine, SplitLine, WhatIf, words};
+use tidegate_api::{CostOutlook, PodStartLine, SplitLine, WhatIf, render};
 use tidegate_domain::{Fleet, Name, RegionName, Subject};
 use tidegate_planner::contingencies;
 
@@ -44,7 +44,7 @@ pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Fa
     let (Some(before), Some(after)) = (found.next(), found.next()) else {
         return Err(Failure::new("the planner produced no plan", "report this as a bug"));
     };
-    let planned = words::what_if(fleet, lose, before.plan.as_ref(), after.plan.as_ref(), after.gaps);
+    let planned = render::what_if(fleet, lose, before.plan.as_ref(), after.plan.as_ref(), after.gaps);
     answer(out, &WhatIf { pod_starts: PodStartLine::all(fleet, &after.starts), ..planned }, "STEADY")
 }
 

@@ -9,7 +9,7 @@ use crate::ui::{age, percent, state, table, when};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_api::present::{ComponentInfo, versions, versions_summary};
+use tidegate_api::skew::{ComponentInfo, versions, versions_summary};
 use tidegate_api::{Checks, EdgeLine, Edges, Members, ServerLine, Splits, Status, SwitchState, VerdictLine, Verdicts};
 
 pub(crate) async fn status(client: &Client, out: Output) -> Result<u8, Failure> {

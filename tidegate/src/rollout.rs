@@ -185,7 +185,7 @@ pub(crate) async fn rollback(
     if let (Some(canary), None, false) = (canary, revision, how.dry_run) {
         let request = WithdrawRequest { id: Some(canary.id), reason: how.reason.clone() };
         let done: Done = client.post("/v1/config/withdraw", &request).await?;
-        return show(out, &done, crate::acts::print_done).map(|()| 0);
+        return show(out, &done, crate::actions::print_done).map(|()| 0);
     }
     let wanted = earlier(&found.rollouts, revision)?;
     let old: Configuration = client.get(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;

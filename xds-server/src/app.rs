@@ -31,7 +31,7 @@ pub(crate) struct App {
     /// This server's certificates; `None` for plaintext.
     pub(crate) identity: Option<Arc<Identity>>,
     pub(crate) model: ArcSwapOption<Model>,
-    pub(crate) gossip: ArcSwap<tidegate_detector::gossip::shell::Snapshot>,
+    pub(crate) gossip: ArcSwap<tidegate_detector::gossip::task::Snapshot>,
     pub(crate) engine: Engine,
     pub(crate) store: Arc<dyn Store>,
     /// The servers that share the store, and their edges.

@@ -12,13 +12,13 @@ pub mod cluster;
 mod cost;
 mod databases;
 mod discovery;
-mod feed;
 mod flags;
 mod http;
 mod metrics;
+mod observations;
 mod run;
-mod senses;
 mod start;
+mod targets;
 
 use anyhow::{Context, Result};
 use clap::Parser;

@@ -9,9 +9,9 @@ use prometheus::{Encoder, Histogram, HistogramOpts, HistogramVec, IntCounter, In
 use prometheus::{Opts, Registry, TextEncoder};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::ServerLine;
-use tidegate_api::present::{ComponentInfo, max_clock_skew, versions};
+use tidegate_api::skew::{ComponentInfo, max_clock_skew, versions};
 use tidegate_controller::{Model, StoreState};
-use tidegate_detector::gossip::shell::Snapshot;
+use tidegate_detector::gossip::task::Snapshot;
 use tidegate_domain::{Health, PathFrom, RegionIx, ServiceIx, Serving};
 use tidegate_store::StoreHealth;
 use tidegate_xds::server::Engine;
@@ -240,7 +240,7 @@ fn server_state(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     automation.with_label_values(&["economic"]).set(i64::from(switches.economic.is_on(wall)));
     let alarms = make.vec("alarms", "Active alarms by kind.", &["kind"])?;
     for alarm in &model.alarms {
-        alarms.with_label_values(&[tidegate_api::words::alarm_kind(&alarm.alarm)]).inc();
+        alarms.with_label_values(&[tidegate_api::render::alarm_kind(&alarm.alarm)]).inc();
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::cluster::{self as peers, ServerContext};
 use crate::databases::DatabaseDependencies;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
-use crate::{clock, discovery, feed, http, senses, start};
+use crate::{clock, discovery, http, observations, start, targets};
 use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tidegate_controller::{
     CanaryEdgeState, CanaryPlan, Controller, DetectionLatency, Effect, HeadRead, Input, Model, persist,
 };
-use tidegate_detector::gossip::{KeyFile, shell::RunningGossip};
+use tidegate_detector::gossip::{KeyFile, task::RunningGossip};
 use tidegate_domain::{Fleet, Plan};
 use tidegate_identity::{Identity, Listener, PortProtocol};
 use tidegate_proto::v1::cluster_agents_server::ClusterAgentsServer;
@@ -79,13 +79,13 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     app.peers.ready(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
     let (number, RunningGossip { handle: gossip, outputs, task: gossip_task, .. }) =
-        senses::join(&app, keys, seeds).await?;
+        observations::join(&app, keys, seeds).await?;
     let (fleet_out, fleet_in) = watch::channel(None);
     front.open(&app);
-    let port = senses::LoadForwarder(load_out.clone(), Arc::clone(&app.addresses), Arc::clone(&app.peers));
+    let port = observations::LoadForwarder(load_out.clone(), Arc::clone(&app.addresses), Arc::clone(&app.peers));
     tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), port), fleet_in, ending.clone()));
-    tasks.spawn(senses::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
-    tasks.spawn(senses::subscribers(Arc::clone(&app), subscriber_events).map(Ok));
+    tasks.spawn(observations::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
+    tasks.spawn(observations::subscribers(Arc::clone(&app), subscriber_events).map(Ok));
     if app.store.is_shared() {
         tasks.spawn(peers::watch(Arc::clone(&app), app.inputs.clone()).map(Ok));
         tasks.spawn(peers::confirm_freshness(Arc::clone(&app)).map(Ok));
@@ -152,14 +152,14 @@ async fn wait_for_disconnects(engine: &Engine, limit: Duration) {
 
 async fn grpc(
     app: Arc<App>,
-    (groups, loads): (Arc<Groups>, senses::LoadForwarder),
+    (groups, loads): (Arc<Groups>, observations::LoadForwarder),
     fleet: watch::Receiver<Option<Arc<Fleet>>>,
     ending: CancellationToken,
 ) -> Result<()> {
     let servers = vec![app.flags.advertise.unwrap_or(app.flags.gossip).to_string()];
     let (at, plain_too) = (app.flags.xds, app.flags.tls_optional);
     let (joins, handshakes, behind) =
-        (feed::JoinHandler::of(&app), Arc::clone(&app.peers.handshakes), app.peers.is_behind());
+        (targets::JoinHandler::of(&app), Arc::clone(&app.peers.handshakes), app.peers.is_behind());
     let listener = Listener::bind(at, PortProtocol::Grpc, app.identity.as_ref(), plain_too).await;
     let incoming = listener
         .map_err(|error| anyhow::anyhow!("xDS {error}"))?
@@ -174,7 +174,7 @@ async fn grpc(
             discovery: Arc::clone(&app.discovery),
             inputs: app.inputs.clone(),
         }))
-        .add_service(ProberFeedServer::new(feed::TargetFeed {
+        .add_service(ProberFeedServer::new(targets::TargetFeed {
             fleet,
             discovered: app.discovery.samples(),
             servers,
@@ -289,7 +289,7 @@ impl Loop {
         let started = Instant::now();
         let mut effects = Vec::new();
         // Check even without an event: the last lagging edge may have disconnected, or there may be no edges.
-        let progress = if self.unacked { senses::progress(&self.app) } else { None };
+        let progress = if self.unacked { observations::progress(&self.app) } else { None };
         let batch = batch.into_iter().chain(progress).chain(self.canary_status());
         for input in batch {
             effects.extend(self.controller.handle(input, clock::now()));

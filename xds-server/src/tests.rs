@@ -1,7 +1,7 @@
 //! Tests of the controller, an on-disk store and the API handlers together, without sockets.
 
-mod acts;
 mod store;
+mod writes;
 
 use crate::admission::Groups;
 use crate::app::App;

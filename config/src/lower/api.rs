@@ -2,7 +2,7 @@
 
 use super::Built;
 use super::text::{host_port, is_host, unit};
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::raw::{ApiStatusSpec, At, DurationText, Raw};
 use crate::units;
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 
 use super::text::{covers, host_port};
 use super::{Built, SourcePosition, last_of};
-use crate::fault::{Severity, Sink};
+use crate::diagnostic::{Severity, Sink};
 use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, ProviderIx, Service, ServiceIx};

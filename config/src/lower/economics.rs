@@ -3,7 +3,7 @@
 use super::tariffs::{self, TariffRow};
 use super::text::unit;
 use super::{Built, Table, Tables, names};
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{At, BudgetSpec, Doc, EconomicsSpec, PoolSpec, Raw, WorkloadSpec};
 use crate::units::{self, Expected};

@@ -4,7 +4,7 @@ mod placement;
 
 use super::economics::Spec;
 use super::{Built, SourcePosition, Table, Tables, name, names, placeholder_name};
-use crate::fault::Sink;
+use crate::diagnostic::Sink;
 use crate::raw::{At, ClusterSpec, Doc, PortText, Raw, ReachSpec};
 use crate::units;
 use placement::Declared;

@@ -6,7 +6,7 @@ mod check;
 mod countries;
 mod economics;
 mod kubernetes;
-mod place;
+mod location;
 mod policy;
 mod rules;
 mod service;
@@ -14,7 +14,7 @@ mod tariffs;
 mod text;
 mod user_path;
 
-use crate::fault::{Severity, Sink, Src};
+use crate::diagnostic::{Severity, Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{At, Doc, Raw};
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,7 +155,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<Tariff
         groups: Table::new("ClientGroup", names(&raw.groups), &raw),
     };
     let mut built = Built { incomplete: !raw.broken.is_empty(), ..Built::default() };
-    place::lower(&raw, &tables, &mut built, sink);
+    location::lower(&raw, &tables, &mut built, sink);
     service::lower(&raw, &tables, &mut built, sink);
     kubernetes::lower(&raw, &tables, &mut built, sink);
     built.fleet.rules = rules::lower(&raw, sink);

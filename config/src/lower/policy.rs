@@ -1,6 +1,6 @@
 //! Resolves the Rego files that Policy documents name. Nothing is evaluated here.
 
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::raw::{At, Raw};
 use std::collections::BTreeSet;
 

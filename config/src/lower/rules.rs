@@ -1,7 +1,7 @@
 //! Validates the safety rules. Omitted keys keep the domain's defaults.
 
 use super::text::unit;
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::raw::{At, DurationText, Raw, RulesSpec, ShareText};
 use crate::units;
 use tidegate_domain::{Bps, FreezeWindow, Millis, SafetyRules};

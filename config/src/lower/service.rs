@@ -2,7 +2,7 @@
 
 use super::text::{country, covers, is_domain, is_host, unit};
 use super::{Built, SourcePosition, Tables, name, user_path};
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
     At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, MatchSpec, Raw, RouteSpec,

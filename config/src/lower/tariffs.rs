@@ -3,7 +3,7 @@
 
 use super::Tables;
 use super::economics::Spec;
-use crate::fault::Sink;
+use crate::diagnostic::Sink;
 use crate::raw::{Doc, EconomicsSpec, Raw, RowSpec, TariffSpec};
 use crate::{parse, units};
 use tidegate_domain::{PicoDollars, PriceTier, Tariff, Wall};

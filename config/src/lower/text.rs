@@ -1,7 +1,7 @@
 //! Parses values with units, countries and addresses, reporting invalid ones with a hint.
 
 use super::countries::{hint_for, is_country};
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::raw::At;
 use crate::units::Expected;
 use tidegate_domain::Jurisdiction;

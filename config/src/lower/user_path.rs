@@ -3,7 +3,7 @@
 use super::Built;
 use super::api::time;
 use super::service::{host, path};
-use crate::fault::{Sink, Src};
+use crate::diagnostic::{Sink, Src};
 use crate::raw::{HeaderSpec, Raw, UserPathSpec};
 use std::collections::BTreeSet;
 use tidegate_domain::{CheckKind, ClassMatch, HealthCheck, Millis, ServiceIx, UserPath};

@@ -1,6 +1,6 @@
 //! Graded checks for `tidegate check`, each with a hint. Computed only from the status and [`CheckInputs`], without I/O.
 
-use crate::present::{ComponentInfo, max_clock_skew, versions, versions_summary};
+use crate::skew::{ComponentInfo, max_clock_skew, versions, versions_summary};
 use crate::{CheckLine, Checks, LeaderStatus, ServerLine, Status, UnhealthySubject};
 
 /// Maximum tolerated clock skew in milliseconds.

@@ -8,11 +8,11 @@ pub mod databases;
 pub mod document;
 pub mod error;
 pub mod kubernetes;
-pub mod present;
 pub mod read;
+pub mod render;
 pub mod rollouts;
+pub mod skew;
 pub mod tokens;
-pub mod words;
 pub mod write;
 
 pub use cost::*;

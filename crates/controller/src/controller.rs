@@ -25,7 +25,7 @@ use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Millis, Mono};
-use tidegate_planner::weigh::CostInput;
+use tidegate_planner::cost::CostInput;
 use tidegate_store::record::{EventKind, LeaderRow};
 
 /// Maximum queued commands. Further commands are rejected.

@@ -3,8 +3,8 @@
 //!
 //! The planner chooses the primary, and the agent enforces that choice (`crates/promotion`).
 
-use crate::choice::PromotionDecision;
-use crate::obstacle::FailoverBlocker;
+use crate::blocker::FailoverBlocker;
+use crate::promotion::PromotionDecision;
 use crate::time::Wall;
 use std::fmt;
 

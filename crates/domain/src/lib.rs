@@ -6,8 +6,9 @@
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 
-pub mod books;
-pub mod choice;
+pub mod blocker;
+pub mod cost;
+pub mod cost_state;
 pub mod database;
 pub mod economics;
 pub mod fleet;
@@ -17,21 +18,23 @@ pub mod kubernetes;
 pub mod market;
 pub mod mask;
 pub mod observation;
-pub mod obstacle;
 pub mod plan;
 pub mod pods;
+pub mod promotion;
 pub mod report;
 pub mod rollout;
 pub mod state;
 pub mod time;
 pub mod units;
 pub mod verdict;
-pub mod weighed;
 
-pub use books::{
+pub use blocker::{CandidateRejection, FailoverBlocker};
+pub use cost::{
+    CostBreakdown, CostDecision, CostEvaluation, CostLine, CostTerm, CostTerms, MoveBasis, MoveEvidence, StayReason,
+};
+pub use cost_state::{
     CostAccount, CostState, CostTotals, Departure, EventTally, Layout, MonthlySpend, MoveHistory, SpotHistory,
 };
-pub use choice::{DataLoss, FenceProof, PromotionDecision};
 pub use database::{
     DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverPhase, FencedBy, Incarnation, LossBound, Lsn,
     MemberId, MemberSet, PrimarySample, SyncMode, WalPosition,
@@ -56,12 +59,12 @@ pub use observation::{
     EndpointTraffic, LostMember, Observations, ProbeFailure, RttClass, TargetState, TrafficStats, VantageHealth,
     VantageReport,
 };
-pub use obstacle::{CandidateRejection, FailoverBlocker};
 pub use plan::{ClassSplit, Plan, Serving, Weight};
 pub use pods::{
     ClusterObservation, Discovered, PodStart, PodView, PoolAddresses, PoolObservation, PoolProblem, PoolReport,
     PoolState, PoolStatus, ProblemKind, Replicas,
 };
+pub use promotion::{DataLoss, FenceProof, PromotionDecision};
 pub use report::{Alarm, CycleReport, Disposition, Move, Reason, Reasons, RegionReport, SplitReport};
 pub use rollout::RolloutStage;
 pub use state::{
@@ -73,7 +76,4 @@ pub use verdict::{
     ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, Finding, FollowedFailure, Health, LowVisibility,
     Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath, Verdict, Vote,
     VoteKind, user_path_message,
-};
-pub use weighed::{
-    CostBreakdown, CostDecision, CostEvaluation, CostLine, CostTerm, CostTerms, MoveBasis, MoveEvidence, StayReason,
 };

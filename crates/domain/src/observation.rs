@@ -268,7 +268,7 @@ pub struct Observations {
     /// Regions that an operator or the data plane has marked as unfit for more load.
     pub held_receivers: Vec<RegionIx>,
     /// The result of the last cost evaluation, including evicted endpoints.
-    pub cost: crate::weighed::CostEvaluation,
+    pub cost: crate::cost::CostEvaluation,
     /// The reports of cluster agents.
     pub pods: crate::pods::PodView,
     /// Operator intents.

@@ -1,13 +1,13 @@
 //! The explanation of a plan: why each region does or does not receive each class from each client group. The log,
 //! `explain` and the API all use the same `Reason`.
 
+use crate::cost::CostDecision;
 use crate::ids::{ClassIx, ClusterIx, GroupIx, Jurisdiction, PoolIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
 use crate::mask::MoveKind;
 use crate::pods::{PoolProblem, PoolReport};
 use crate::time::Millis;
 use crate::units::{Bps, MilliRps};
 use crate::verdict::{Health, Slowness, Subject};
-use crate::weighed::CostDecision;
 
 /// The reason for a region's share of traffic, or for a delayed move.
 #[derive(Debug, Clone, PartialEq, Eq)]

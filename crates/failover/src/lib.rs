@@ -3,13 +3,13 @@
 //! Shared by coordinators and agents. The planner decides which member becomes primary, and each agent decides when its
 //! member serves.
 
-mod asking;
 mod calls;
+mod coordinator;
 pub mod core;
-mod drive;
-mod kept;
+mod poll;
+mod record_store;
 pub mod wire;
 
 pub use calls::{AgentAddress, Agents};
-pub use drive::{CoordinatorTask, DatabaseSnapshot, FailoverRequest, FailoverRequestError, TransitionEvent};
-pub use kept::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
+pub use coordinator::{CoordinatorTask, DatabaseSnapshot, FailoverRequest, FailoverRequestError, TransitionEvent};
+pub use record_store::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};

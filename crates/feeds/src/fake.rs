@@ -3,18 +3,18 @@
 //! Its responses follow the providers' documentation, including the near-duplicate entries found in real lists. It
 //! paginates, checks keys and signatures, and supports fault injection.
 
-mod answers;
+mod responses;
 
 use crate::clock;
 use crate::decimal::MILLI;
+use crate::error::lock;
 use crate::kind::FeedKind;
 use crate::trace::Measure;
-use crate::trouble::lock;
-use answers::FakeRequest;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
+use responses::FakeRequest;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -297,7 +297,7 @@ async fn serve(state: Arc<Mutex<FakeState>>, request: Request<Incoming>) -> io::
     let fake_request = FakeRequest::new(head, body.collect().await.map_err(io::Error::other)?.to_bytes());
     let fake_request = fake_request.ok_or_else(|| io::Error::other("no such kind"))?;
     let snapshot = lock(&state).snapshot(fake_request.kind);
-    let (mut status, mut body) = answers::answer(&fake_request, &snapshot);
+    let (mut status, mut body) = responses::answer(&fake_request, &snapshot);
     let mut response = Response::builder().header("date", http_date(snapshot.date));
     match &snapshot.failure {
         Some(Failure::Throttled(seconds)) => {

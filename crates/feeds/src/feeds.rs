@@ -1,12 +1,12 @@
 //! Feed pollers. Each subject has its own task, so one timeout does not delay the others.
 
 use crate::clock;
+use crate::error::{FeedError, FeedErrorKind, lock};
 use crate::http::back_off;
-use crate::judge::{PollTimes, ReadingValidator};
 use crate::kind::FeedKind;
+use crate::providers::{PollResult, Provider, ProviderClient};
 use crate::settings::{Feed, FeedSubject};
-use crate::shapes::{PollResult, Provider, ProviderClient};
-use crate::trouble::{FeedError, FeedErrorKind, lock};
+use crate::validate::{PollTimes, ReadingValidator};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -6,10 +6,10 @@ mod ring;
 pub use ring::RingReader;
 
 use crate::clock;
+use crate::error::{FeedError, FeedErrorKind, lock};
 use crate::focus::CostRecord;
 use crate::http::back_off;
 use crate::settings::{HistoryLocation, HistorySettings};
-use crate::trouble::{FeedError, FeedErrorKind, lock};
 use remote::PrometheusHistory;
 use ring::Ring;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The HTTP client for all feeds: rate limited, with bounded time and response size. It never follows redirects, which
 //! would leak the key.
 
-use crate::trouble::{FeedError, FeedErrorKind, lock, malformed};
+use crate::error::{FeedError, FeedErrorKind, lock, malformed};
 use crate::{clock, secret};
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;

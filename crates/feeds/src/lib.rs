@@ -7,24 +7,24 @@
 
 mod clock;
 mod decimal;
+mod error;
 pub mod fake;
 mod feeds;
 mod focus;
 mod history;
 mod http;
-mod judge;
 mod kind;
+mod providers;
 mod secret;
 mod settings;
-mod shapes;
 mod sigv4;
 mod trace;
-mod trouble;
+mod validate;
 
+pub use error::{FeedError, FeedErrorKind};
 pub use feeds::{FeedStatus, Feeds, ReadingBatch};
 pub use focus::{CostRecord, write_focus};
 pub use history::{History, HistoryStatus, RingReader};
 pub use kind::FeedKind;
 pub use settings::{Feed, HistorySettings, Settings, SettingsError};
 pub use trace::write_trace;
-pub use trouble::{FeedError, FeedErrorKind};

@@ -1,7 +1,7 @@
 //! API keys. They are read from their file on each use, so rotation needs no reload. No type that holds one implements
 //! `Debug`.
 
-use crate::trouble::{FeedError, FeedErrorKind};
+use crate::error::{FeedError, FeedErrorKind};
 use reqwest::header::HeaderValue;
 use std::path::Path;
 use tidegate_process::secret::{self, SecretError};

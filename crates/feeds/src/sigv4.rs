@@ -1,6 +1,6 @@
 //! AWS Signature Version 4 (IAM User Guide, "Create a signed AWS API request"), for paths that need no escaping.
 
-use crate::trouble::{FeedError, FeedErrorKind};
+use crate::error::{FeedError, FeedErrorKind};
 use ring::{digest, hmac};
 use std::collections::BTreeMap;
 

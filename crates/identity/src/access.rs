@@ -1,7 +1,7 @@
 //! The TLS flags, and reading of the files that they name. A key that others can read is rejected.
 
 use crate::IdentityError;
-use crate::who::{ComponentRole, RoleMapping};
+use crate::role::{ComponentRole, RoleMapping};
 use std::path::{Path, PathBuf};
 use tidegate_process::secret;
 

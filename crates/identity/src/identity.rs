@@ -4,8 +4,8 @@
 
 use crate::certificate::day;
 use crate::follow::{ReloadStatus, poll_forever};
-use crate::held::{LoadedTls, PortProtocol};
-use crate::who::{ComponentId, ComponentRole};
+use crate::loaded::{LoadedTls, PortProtocol};
+use crate::role::{ComponentId, ComponentRole};
 use crate::{IdentityError, TlsArgs, expect};
 use arc_swap::ArcSwapOption;
 use prometheus::{Encoder, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
@@ -173,10 +173,7 @@ impl Identity {
 
     fn other_ends(&self) -> BTreeMap<&'static str, i64> {
         let others = self.others.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        others
-            .into_iter()
-            .filter_map(|(of, file)| Some((of, crate::authority::issued(&file).ok()?.not_after)))
-            .collect()
+        others.into_iter().filter_map(|(of, file)| Some((of, crate::ca::issued(&file).ok()?.not_after))).collect()
     }
 
     /// The certificate's role and name.

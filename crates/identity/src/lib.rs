@@ -7,27 +7,29 @@
 //! A server: [`Identity::open`], [`Identity::watch`] as a task, [`Listener::bind`]. A client: [`connect`].
 
 mod access;
-pub mod authority;
-mod call;
+pub mod ca;
 mod certificate;
+mod connect;
 mod follow;
-mod held;
 mod identity;
 mod listen;
+mod loaded;
+mod role;
 #[cfg(test)]
 mod tests;
 mod verify;
-mod who;
 
 pub use access::TlsArgs;
-pub use call::{check_url, connect, connect_to, error_chain, explain_tls_error, is_local_address, refuse_plain_text};
 pub use certificate::{Certificate, day};
+pub use connect::{
+    check_url, connect, connect_to, error_chain, explain_tls_error, is_local_address, refuse_plain_text,
+};
 pub use follow::follow;
-pub use held::PortProtocol;
 pub use identity::Identity;
 pub use listen::{Listener, Peer, Stream};
+pub use loaded::PortProtocol;
+pub use role::{ComponentId, ComponentRole, RoleMapping, expect, is_domain};
 pub use verify::with_rejection_reason;
-pub use who::{ComponentId, ComponentRole, RoleMapping, expect, is_domain};
 
 /// Why certificates cannot be used. The message names the file or flag and gives a hint. Nothing was changed, and the
 /// same files will fail again.

@@ -3,7 +3,7 @@
 //! Bounds concurrent handshakes and rate-limits the logging of rejections. Plaintext on a TLS port gets an explanation
 //! in the client's own protocol.
 
-use crate::call::{TLS_HERE, explain_tls_error};
+use crate::connect::{TLS_HERE, explain_tls_error};
 use crate::verify::with_rejection_reason;
 use crate::{ComponentId, ComponentRole, Identity, IdentityError, PortProtocol};
 use rustls::server::ServerConnection;

@@ -1,8 +1,8 @@
 //! Tests real handshakes on loopback with certificates from the built-in CA: acceptance, rejection messages, and
 //! reloading.
 
-use crate::authority::{CA, CaRotationStep, CertificateAuthority};
-use crate::call::error_chain;
+use crate::ca::{CA, CaRotationStep, CertificateAuthority};
+use crate::connect::error_chain;
 use crate::{
     ComponentId, ComponentRole, Identity, Listener, Peer, PortProtocol, TlsArgs, connect, expect, explain_tls_error,
 };

@@ -4,7 +4,7 @@
 //! the fleet.
 
 use crate::certificate::Certificate;
-use crate::who::{ComponentRole, Roles};
+use crate::role::{ComponentRole, Roles};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};

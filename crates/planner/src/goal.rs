@@ -1,8 +1,8 @@
 //! The goal that the paced tiers move towards.
 
+use crate::cost_goal;
 use crate::ledger::{FillPass, Ledger, Receivers, pinned};
 use crate::place::{Location, PlanningContext, SplitMode};
-use crate::ruled;
 use tidegate_domain::{MoveKind, RegionIx};
 
 /// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned
@@ -23,7 +23,7 @@ fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
     let open = || cx.sequence.iter().copied();
     for split in open() {
         if cx.mode[split] == SplitMode::Open && cx.is_cost_managed(split) {
-            ruled::set_goal(cx, split, now, &mut goal);
+            cost_goal::set_goal(cx, split, now, &mut goal);
             continue;
         }
         for region in (0..cx.regions).map(RegionIx::from) {

@@ -6,16 +6,16 @@
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 
+pub mod canary;
+pub mod cost;
 pub mod health;
 pub mod lint;
-pub mod trial;
-pub mod weigh;
 pub mod why;
 
 mod authorize;
 mod capacity;
-mod carry;
 mod contingency;
+mod cost_goal;
 mod cycle;
 mod drain;
 mod explain;
@@ -30,17 +30,17 @@ mod place;
 mod pods;
 mod previous;
 mod relocate;
-mod ruled;
+mod remap;
 mod safety;
-mod unrest;
+mod unsettled;
 mod work;
 
 pub use authorize::{Authorized, PlanRejectedError, authorize};
 pub use capacity::is_forbidden;
-pub use carry::{remap_cost_state, remap_state};
 pub use contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
 pub use cycle::cycle;
 pub use drain::{DrainError, DrainPreview, DrainStep, drain_check};
+pub use remap::{remap_cost_state, remap_state};
 
 /// The planner's version. Every decision records it, and must be replayed by the same version.
 pub const VERSION: &str = concat!("kernel-", env!("CARGO_PKG_VERSION"), "+", env!("TIDEGATE_KERNEL_SOURCE"));

@@ -3,6 +3,7 @@
 //! Enforces the share cap, settle time, dwell time, freeze windows and automation switches. It never touches a split
 //! that the safety tier moved in this cycle.
 
+use crate::cost_goal::{is_stepping, returning_shares};
 use crate::follow::follows;
 use crate::goal::{target, target_ignoring_apis};
 use crate::ledger::{FillPass, Ledger, Receivers, changed, drained, pinned, share_where};
@@ -10,8 +11,7 @@ use crate::pid;
 use crate::place::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::pods::Assume;
 use crate::previous::{comes_back, is_displaced, is_ramping, ramp};
-use crate::ruled::{is_stepping, returning_shares};
-use crate::unrest::UnsettledMoves;
+use crate::unsettled::UnsettledMoves;
 use crate::work::Draft;
 use tidegate_domain::{AutomationSwitch, Millis, Mono, MoveKind, PidState, Reason, RegionIx, StayReason, Wall};
 

@@ -1,10 +1,10 @@
 //! Formats reasons, alarms and moves as messages, so that the log, `explain` and the API use the same wording.
 
-mod money;
+mod cost;
 mod next;
 mod pods;
 
-pub use money::{decision_message, shares_message};
+pub use cost::{decision_message, shares_message};
 pub use next::would_change;
 pub use pods::pool_message;
 

@@ -7,15 +7,15 @@
 //! Keys under the prefix: `k/KEY`, `b/HASH` (blobs), `l/LEASE` (keep-alives), `format`, and `fence`, which blocks late
 //! writes.
 
-mod fault;
-mod kept;
+mod blob_cache;
+mod convert;
+mod error;
+mod location;
 mod members;
-mod place;
-mod room;
-mod still;
+mod quota;
+mod snapshot;
 mod store;
 mod watch;
-mod words;
 
-pub use place::{EtcdAccess, EtcdLocation, EtcdLocationError};
+pub use location::{EtcdAccess, EtcdLocation, EtcdLocationError};
 pub use store::Etcd;

@@ -3,8 +3,8 @@
 //! Each member has its own client. The balanced channel of `etcd-client` prefers the member with the fewest pending
 //! requests, so a dead member that refuses immediately would get most of them.
 
-use crate::fault::EtcdCallError;
-use crate::place::EtcdLocation;
+use crate::error::EtcdCallError;
+use crate::location::EtcdLocation;
 use etcd_client::{Client, Error};
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};

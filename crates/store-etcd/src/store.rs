@@ -1,14 +1,14 @@
 //! The `Store` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays neither leases
 //! nor watches.
 
-use crate::fault::EtcdCallError;
-use crate::kept::BlobCache;
+use crate::blob_cache::BlobCache;
+use crate::convert::{Keys, end_of, row, signed, unsigned};
+use crate::error::EtcdCallError;
+use crate::location::EtcdLocation;
 use crate::members::{Members, RetryMode};
-use crate::place::EtcdLocation;
-use crate::room::QuotaUsage;
-use crate::still::EtcdSnapshot;
+use crate::quota::QuotaUsage;
+use crate::snapshot::EtcdSnapshot;
 use crate::watch;
-use crate::words::{Keys, end_of, row, signed, unsigned};
 use etcd_client::{
     Compare, CompareOp, Error, GetOptions, GetResponse, PutOptions, ResponseHeader, StatusResponse, TxnOp,
     TxnOpResponse, TxnResponse,

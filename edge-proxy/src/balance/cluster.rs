@@ -4,7 +4,7 @@
 //! wins. A retry prefers another provider (in the weights, then in the spill rings), then another endpoint, then any.
 //! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage.
 
-use super::pulse::SilenceDetector;
+use super::silence::SilenceDetector;
 use super::{Host, Sequence, SharedHealth, random, random_below};
 use crate::load::LocalityCounters;
 use crate::metrics::{Metrics, RegionMeters};

@@ -5,14 +5,14 @@
 
 mod cluster;
 mod host;
-mod memory;
-mod pulse;
 mod sequence;
+mod shared_health;
+mod silence;
 
 pub(crate) use cluster::{Cluster, ClusterRuntime, PickError, Tried};
 pub(crate) use host::{Host, Outcome};
-pub(crate) use memory::SharedHealth;
 pub(crate) use sequence::Sequence;
+pub(crate) use shared_health::SharedHealth;
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};

@@ -3,8 +3,8 @@
 mod resources;
 mod support;
 
+mod backend_failures;
 mod control;
 mod databases;
 mod lifecycle;
 mod requests;
-mod trouble;

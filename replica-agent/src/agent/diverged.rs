@@ -2,7 +2,7 @@
 //!
 //! Parses the output of `pg_rewind` and `pg_waldump` as printed by PostgreSQL 15.
 
-use super::folder::DataDir;
+use super::data_dir::DataDir;
 use super::seals::write_atomic;
 use super::sql::lsn;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! The agent's connection to the watchdog. It reconnects automatically, and the watchdog's first message reports
 //! whether PostgreSQL is running.
 
-use crate::guard::{WatchdogCommand, WatchdogStatus};
+use crate::watchdog::{WatchdogCommand, WatchdogStatus};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

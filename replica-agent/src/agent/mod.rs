@@ -4,30 +4,30 @@
 //! following its primary, it does only what the state machine requests.
 
 mod claims;
+mod data_dir;
 mod diverged;
-mod folder;
+mod event_loop;
+mod heartbeat;
 mod link;
 mod promote;
-mod pulse;
 mod rejoin;
 mod seals;
 mod service;
-mod shell;
 mod sql;
 
-pub use folder::{DataDir, ReplicationLogin, Upstream};
+pub use data_dir::{DataDir, ReplicationLogin, Upstream};
 pub use seals::StampFile;
 pub use service::AgentService;
 pub use sql::{CachedConnection, Sql};
 
 use crate::clock;
 use crate::gate::GateState;
-use crate::guard::WatchdogStatus;
-use folder::standby_names;
+use crate::watchdog::WatchdogStatus;
+use data_dir::standby_names;
+use event_loop::EventLoop;
+use heartbeat::run_heartbeat;
 use link::{LinkEvent, WatchdogLink};
-use pulse::run_heartbeat;
 use rejoin::RejoinAction;
-use shell::EventLoop;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Promotes a standby to primary.
 
-use super::folder::DataDir;
+use super::data_dir::DataDir;
 use super::sql::{Sql, SqlError};
 use std::time::Duration;
 use tidegate_domain::Epoch;

@@ -3,12 +3,12 @@
 //! Data is never deleted. Writes discarded by a rewind are reported and saved, and a replaced data directory is moved
 //! aside.
 
+use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::diverged;
-use super::folder::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::seals::write_atomic;
 use super::sql::{Recovery, Sql, lsn};
 use crate::clock;
-use crate::guard::{LOCK, remove_stale_lock};
+use crate::watchdog::{LOCK, remove_stale_lock};
 use std::io::{self, Error};
 use tidegate_domain::WalPosition;
 use tokio::process::Command;

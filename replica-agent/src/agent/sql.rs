@@ -326,7 +326,7 @@ mod tests {
         let names = BTreeMap::from([("pg-b".to_owned(), B)]);
         let sql =
             Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1, spare: CachedConnection::default() };
-        assert_eq!(sql.members(&super::super::folder::standby_names(1, &["pg-b", "else"])), MemberSet::only(B));
+        assert_eq!(sql.members(&super::super::data_dir::standby_names(1, &["pg-b", "else"])), MemberSet::only(B));
         assert!(sql.members("ANY 1 (\"-\")").is_empty() && sql.members("").is_empty());
     }
 }

@@ -3,16 +3,16 @@
 //! It enforces connection limits and checks the agent's state ([`GateState`]) before forwarding each request and again
 //! before relaying each reply. It never inspects statements.
 
-mod desk;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod session;
+mod state;
 #[cfg(test)]
 mod tests;
 mod tls;
 pub mod wire;
 
-pub use desk::GateState;
+pub use state::GateState;
 pub use tls::certificate;
 
 use arc_swap::ArcSwapOption;

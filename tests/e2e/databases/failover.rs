@@ -1,7 +1,7 @@
 //! Kills, pauses and partitions three synchronous members, their store and their servers, while sessions keep
 //! committing.
 
-use crate::databases::trial::{DATABASE_PERMITS, FaultTest, LEASE, SECOND};
+use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, LEASE, SECOND};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 use tidegate_harness::databases::MemberProcess::{Agent, Postgres, Watchdog};

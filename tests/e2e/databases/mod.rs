@@ -1,11 +1,11 @@
 //! Database tests with real PostgreSQL servers and real kills.
 
+mod commands;
 mod failover;
+mod fault_test;
 mod gate;
-mod guard;
 mod operations;
-mod orders;
 mod patroni;
 mod refusals;
 mod routes;
-mod trial;
+mod watchdog;

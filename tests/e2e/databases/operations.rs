@@ -1,6 +1,6 @@
 //! Operator procedures: switchover, upgrade, store restore, and the demo's scenarios.
 
-use crate::databases::trial::{DATABASE_PERMITS, FaultTest, MISSING, SECOND};
+use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, MISSING, SECOND};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tidegate_harness::databases::postgres::chown_to_postgres;

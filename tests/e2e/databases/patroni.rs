@@ -40,7 +40,7 @@ async fn run_scenario(
     if !Patroni::is_available() {
         return skip("Patroni, PostgreSQL and etcd are required: run `cargo xtask setup`");
     }
-    let _permit = crate::databases::trial::DATABASE_PERMITS.acquire().await?;
+    let _permit = crate::databases::fault_test::DATABASE_PERMITS.acquire().await?;
     let testbed = DatabaseTestbed::on_loopback()?;
     let store = testbed.etcd(1).await?;
     let mut old = Patroni::start(&testbed, &store, "old", nodes, Mode::Asynchronous).await?;

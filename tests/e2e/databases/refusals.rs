@@ -1,7 +1,7 @@
 //! Candidates that must not be promoted. Each is refused with its reason, and the database recovers once the cause is
 //! gone.
 
-use crate::databases::trial::{DATABASE_PERMITS, FaultTest, SECOND};
+use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, SECOND};
 use anyhow::{Result, ensure};
 use std::time::Instant;
 use tidegate_api::ReplicaLine;

@@ -1,6 +1,6 @@
 //! Clients of a real database behind a real Envoy and a real edge, each connected to a different server.
 
-use crate::databases::trial::DATABASE_PERMITS;
+use crate::databases::fault_test::DATABASE_PERMITS;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;

@@ -7,7 +7,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_harness::kubernetes::FakeNodes;
-use tidegate_identity::authority::{CA, CertificateAuthority};
+use tidegate_identity::ca::{CA, CertificateAuthority};
 use tidegate_identity::{ComponentId, ComponentRole, Identity, TlsArgs};
 use tidegate_proto::v1::workload_problem::Kind;
 use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort};

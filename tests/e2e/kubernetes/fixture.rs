@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
-use tidegate_e2e::stand::{LISTEN_IP, free};
+use tidegate_e2e::testbed::{LISTEN_IP, free};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeNodes, NodeOptions, Rates};
 use tidegate_proto::v1::{DesiredWorkload, Scaler};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

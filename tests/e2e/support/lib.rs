@@ -4,23 +4,23 @@
 //! stopped, by pid.
 
 pub mod backend;
+pub mod etcd;
+pub mod extras;
 pub mod fleet;
 pub mod load;
+pub mod multi_server;
 pub mod paging;
-pub mod parts;
 pub mod pki;
-pub mod played;
 pub mod process;
-pub mod remote;
-pub mod several;
-pub mod stand;
+pub mod scenarios;
+pub mod testbed;
 
 pub use backend::Backend;
+pub use etcd::TestEtcd;
 pub use load::Load;
 pub use paging::OnCall;
 pub use process::{Process, program};
-pub use remote::TestEtcd;
-pub use stand::Testbed;
+pub use testbed::Testbed;
 
 use anyhow::{Result, bail};
 use std::future::Future;

@@ -1,6 +1,6 @@
 //! Sends a steady stream of requests through one proxy and counts failures.
 
-use crate::stand::client;
+use crate::testbed::client;
 use anyhow::Result;
 use std::net::SocketAddr;
 use std::sync::Arc;

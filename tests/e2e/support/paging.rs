@@ -1,7 +1,7 @@
 //! Runs a real Prometheus and Alertmanager with the shipped configuration, plus a webhook receiver.
 
 use crate::process::Process;
-use crate::stand::{LISTEN_IP, TIMEOUT, client, flat, free};
+use crate::testbed::{LISTEN_IP, TIMEOUT, client, flat, free};
 use crate::{skip, until};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 //! testbed's directory contains a CA, and all components read the files in place.
 
 use crate::process::{Process, program};
-use crate::stand::{LISTEN_IP, TIMEOUT, Testbed};
+use crate::testbed::{LISTEN_IP, TIMEOUT, Testbed};
 use crate::until;
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};

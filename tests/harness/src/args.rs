@@ -1,9 +1,9 @@
 //! Command-line flags and exit codes. Each subcommand is implemented in its own module.
 
 use crate::bench::BenchOptions;
-use crate::cast::{DeploymentOptions, LinkEmulation};
 use crate::demo::DemoOptions;
-use crate::stories::{FailureMode, PROVIDER_FAILURE_MODES};
+use crate::deployment::{DeploymentOptions, LinkEmulation};
+use crate::scenarios::{FailureMode, PROVIDER_FAILURE_MODES};
 use crate::topology::ControlPlane;
 use clap::{Args, Parser, Subcommand};
 use serde::de::DeserializeOwned;

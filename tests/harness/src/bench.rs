@@ -12,11 +12,11 @@ mod outlive;
 mod promotion;
 
 use crate::backend::BASELINE_PROXY;
-use crate::cast::{DeploymentOptions, TestDeployment};
+use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir;
-use crate::play::ScenarioRunner;
-use crate::shape::{BenchHost, BenchJson, BenchRow, DegradedMeasures, Measures, ProxyCount, ScenarioRow};
-use crate::stories::{self, DemoScenario, FailureMode};
+use crate::runner::ScenarioRunner;
+use crate::scenarios::{self, DemoScenario, FailureMode};
+use crate::schema::{BenchHost, BenchJson, BenchRow, DegradedMeasures, Measures, ProxyCount, ScenarioRow};
 use crate::summary::RunRecords;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
@@ -86,11 +86,11 @@ pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
                 fast_recovery: true,
                 ..default_options()
             };
-            measure(&runner.repeat(&deployment, &stories::outages(), options.runs).await?)
+            measure(&runner.repeat(&deployment, &scenarios::outages(), options.runs).await?)
         }
         "stories" => {
             let selected =
-                stories::all(false).into_iter().filter(|s| BENCH_SCENARIOS.contains(&s.name)).collect::<Vec<_>>();
+                scenarios::all(false).into_iter().filter(|s| BENCH_SCENARIOS.contains(&s.name)).collect::<Vec<_>>();
             measure_scenarios(&runner.repeat(&default_options(), &selected, options.runs).await?)
         }
         "outlive" => outlive::run(&mut runner, &options).await?,

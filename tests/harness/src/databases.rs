@@ -2,31 +2,31 @@
 //!
 //! Covers setup, load, fault injection and teardown. Only processes started here are stopped, by pid.
 
-mod cell;
+mod database;
 mod evidence;
 mod faults;
 mod fleet;
-mod ground;
 mod load;
 mod member;
 pub mod patroni;
 pub mod postgres;
 pub mod proxy;
+pub(crate) mod scenarios;
 mod server;
-pub(crate) mod stories;
+mod testbed;
 
 pub use crate::clock::now_ns;
 pub use crate::process::ChildProcess;
-pub use cell::{TestDatabase, TestDatabaseSpec};
+pub use database::{TestDatabase, TestDatabaseSpec};
 pub use evidence::WriteEvidence;
 pub use faults::stall_fsync;
 pub use fleet::{EUROPE, FORBIDDEN, Fleet, Region};
-pub use ground::{DatabaseTestbed, Host};
 pub use load::{Ack, WriteLoad, app};
 pub use member::{ALL_PROCESSES, Member, MemberProcess};
 pub use patroni::Patroni;
 pub use postgres::{Postgres, bin};
 pub use server::Server;
+pub use testbed::{DatabaseTestbed, Host};
 
 use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;

@@ -1,16 +1,16 @@
 //! The `demo`, `rehearse` and `verify-run` subcommands: start a deployment, run scenarios, and report the results.
 
-use crate::cast::{DeploymentOptions, TestDeployment};
-use crate::databases::stories::{DatabaseScenario as DatabaseStory, outcome};
+use crate::cost_scenarios;
+use crate::databases::scenarios::{DatabaseScenario as DatabaseStory, outcome};
+use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir;
-use crate::play::ScenarioRunner;
 use crate::pod_scenarios::real_pods::{self, PODS_MOVE};
-use crate::priced;
-use crate::shape::{
+use crate::runner::ScenarioRunner;
+use crate::scenarios::{self, DemoScenario, FailureMode};
+use crate::schema::{
     CostMeasures, DatabaseMeasures, DegradedMeasures, DemoJson, EvictionMeasures, RolloutMeasures, ScenarioRow,
     ServerMeasures,
 };
-use crate::stories::{self, DemoScenario, FailureMode};
 use crate::summary::{self, RunRecords, SEVERAL_SERVERS_DIR};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
@@ -38,20 +38,20 @@ pub(crate) static STAY_RESULT: std::sync::OnceLock<bool> = std::sync::OnceLock::
 
 /// The scenarios selected by `options`.
 fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> anyhow::Result<Vec<DemoScenario>> {
-    let mut all = stories::all(network == Some("loopback"));
+    let mut all = scenarios::all(network == Some("loopback"));
     if options.deployment.links.is_some() {
-        all.insert(0, stories::far());
+        all.insert(0, scenarios::far());
     }
     if let Some(way) = options.failure_mode {
-        for scenario in all.iter_mut().filter(|s| s.name == stories::DEAD_CLOUD) {
-            *scenario = stories::dead_cloud(way, true);
+        for scenario in all.iter_mut().filter(|s| s.name == scenarios::DEAD_CLOUD) {
+            *scenario = scenarios::dead_cloud(way, true);
         }
     }
     if options.scenarios.is_empty() {
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
     let names = all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name));
-    let names: Vec<&str> = names.chain(priced::NAMES).chain([PODS_MOVE]).collect();
+    let names: Vec<&str> = names.chain(cost_scenarios::NAMES).chain([PODS_MOVE]).collect();
     for requested in &options.scenarios {
         anyhow::ensure!(
             names.contains(&requested.as_str()),
@@ -72,7 +72,8 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
         |name: &str| options.scenarios.iter().any(|n| n == name) || (options.all && options.scenarios.is_empty());
     databases.retain(|s| requested(s.name()));
     // Each of these runs on its own deployment.
-    let separate: Vec<&str> = priced::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| requested(name)).collect();
+    let separate: Vec<&str> =
+        cost_scenarios::NAMES.into_iter().chain([PODS_MOVE]).filter(|name| requested(name)).collect();
     anyhow::ensure!(
         !options.stay || wanted.len() + separate.len() > 0,
         "--stay keeps proxies running, but these scenarios have none"
@@ -85,7 +86,7 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     for name in &separate {
         let runner = match *name {
             PODS_MOVE => real_pods::run(&options.deployment, &timeline).await?,
-            _ => Some(priced::run(name, &options.deployment, &timeline).await?),
+            _ => Some(cost_scenarios::run(name, &options.deployment, &timeline).await?),
         };
         let Some(runner) = runner else { continue };
         if options.stay && wanted.is_empty() && separate.last() == Some(name) {
@@ -180,7 +181,7 @@ fn ensure_unused(dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
     let used = [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE]
         .iter()
-        .chain(&priced::NAMES)
+        .chain(&cost_scenarios::NAMES)
         .any(|name| dir.join(name).exists());
     anyhow::ensure!(!used, "{} already contains a run: choose an empty directory", dir.display());
     Ok(())
@@ -205,7 +206,7 @@ pub(crate) async fn rehearse(runs: PathBuf, loopback: bool) -> anyhow::Result<bo
         fast_recovery: false,
     };
     let mut deployment = TestDeployment::open(options, fleet_dir::example()?, &timeline).await?;
-    let scenarios = stories::rehearsal();
+    let scenarios = scenarios::rehearsal();
     deployment.write_metadata(&scenarios.iter().map(|s| s.name).collect::<Vec<_>>())?;
     let mut runner = ScenarioRunner::new(deployment, &timeline).await?;
     for scenario in &scenarios {
@@ -221,7 +222,7 @@ pub(crate) async fn rehearse(runs: PathBuf, loopback: bool) -> anyhow::Result<bo
     Ok(json.scenarios.iter().all(|s| s.baseline.as_ref().is_some_and(|a| a.requests > 0)))
 }
 
-fn baseline_line(m: &crate::shape::Measures) -> String {
+fn baseline_line(m: &crate::schema::Measures) -> String {
     format!(
         "{} requests, {} GET + {} POST failed, {} GET over 200 ms, {} attempts to dead endpoints",
         m.requests, m.failed_get, m.failed_post, m.over_200ms_get, m.reached_dead_before_ack
@@ -339,7 +340,7 @@ fn cost_line(m: &CostMeasures) -> String {
     let [peak, end] =
         [m.hourly_peak_micros, m.hourly_end_micros].map(|micros| PicoDollars(i128::from(micros) * 1_000_000));
     let when = m.spike_to_move_ms.map_or_else(String::new, |ms| format!(", {} s into the spike", ms / 1_000));
-    let (class, moves) = (priced::CLASS, tidegate_api::words::counted(m.moves as usize, "move"));
+    let (class, moves) = (cost_scenarios::CLASS, tidegate_api::render::counted(m.moves as usize, "move"));
     format!(
         "{class}: {} refusals, {moves} for cost{when}; hourly cost peaked at {peak} and ended at {end}; \
         Belgium received {} requests of `open` and {} of other classes",

@@ -1,9 +1,9 @@
 //! Runs a real multi-member etcd cluster: starts, pauses and kills members, and finds or moves the leader. It does not
 //! access the stored data.
 
-mod apart;
+mod namespaced;
 
-pub use apart::{NamespacedEtcd, PartitionScope};
+pub use namespaced::{NamespacedEtcd, PartitionScope};
 
 use crate::ledger::{Slot, home};
 use crate::network::{Network, on_path};

@@ -3,8 +3,8 @@
 mod priced;
 
 use crate::pod_scenarios::real_pods::PODS_MOVE;
-use crate::shape::{ProxyCount, ScenarioRow};
-use crate::stories::{BAD_ROLLOUT, DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE};
+use crate::scenarios::{BAD_ROLLOUT, DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE};
+use crate::schema::{ProxyCount, ScenarioRow};
 
 /// Maximum share of requests that fail, excluding shed ones, in the 10 s after two of three providers go down. In
 /// thousandths.
@@ -213,7 +213,7 @@ fn shares(row: &ScenarioRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shape::{Measures, RolloutMeasures, ServerMeasures};
+    use crate::schema::{Measures, RolloutMeasures, ServerMeasures};
 
     fn row(name: &str, measures: Measures) -> ScenarioRow {
         ScenarioRow { name: name.into(), measures, baseline: None, skipped: None, violations: Vec::new() }

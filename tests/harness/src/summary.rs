@@ -3,9 +3,9 @@
 //! The only inputs are the marks, the recorded topology, and the records of the generator, backends, server,
 //! subscribers and proxies. They are cross-checked against each other in `integrity`.
 
-mod ailing;
+mod cost;
+mod degraded;
 mod integrity;
-mod money;
 mod reached;
 mod rollout;
 mod servers;
@@ -18,7 +18,7 @@ use crate::raw::{
     AttemptsLine, BackendLine, DomainCheck, LoadLine, Mark, MarkKind, ReceivedResponse, RequestOutcome, SentRequest,
     ServedRequest, ServerLine, Traffic, read_lines,
 };
-use crate::shape::{DemoJson, LastFailed, Measures, ProxyCount, ScenarioRow};
+use crate::schema::{DemoJson, LastFailed, Measures, ProxyCount, ScenarioRow};
 use crate::topology::Topology;
 use serde::{Deserialize, Serialize};
 use span::ScenarioSpan;
@@ -63,9 +63,9 @@ pub(crate) const SEVERAL_SERVERS_DIR: &str = "several-servers";
 
 /// Summarises a run's directory, including its subdirectories.
 pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
-    let databases = crate::databases::stories::outcome::rows(dir)?;
+    let databases = crate::databases::scenarios::outcome::rows(dir)?;
     let skipped = real_pods::skipped_row(dir);
-    let parts = [SEVERAL_SERVERS_DIR].iter().chain(&crate::priced::NAMES).chain(&[real_pods::PODS_MOVE]);
+    let parts = [SEVERAL_SERVERS_DIR].iter().chain(&crate::cost_scenarios::NAMES).chain(&[real_pods::PODS_MOVE]);
     let parts: Vec<_> = parts.map(|part| dir.join(part)).filter(|part| part.exists()).collect();
     let mut all = if (databases.is_empty() && parts.is_empty() && skipped.is_none()) || dir.join(RUN_FILE).exists() {
         RunRecords::read(dir)?.summarise()
@@ -133,7 +133,7 @@ impl RunRecords {
             traffic: Vec::new(),
             domain_checks: Vec::new(),
             up: BTreeSet::new(),
-            database: crate::databases::stories::outcome::row(dir, crate::priced::PAYROLL)?,
+            database: crate::databases::scenarios::outcome::row(dir, crate::cost_scenarios::PAYROLL)?,
         };
         let mut names: Vec<_> = std::fs::read_dir(dir)?.filter_map(|e| e.ok().map(|e| e.path())).collect();
         names.sort();

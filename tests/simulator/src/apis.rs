@@ -1,9 +1,9 @@
 //! Compares injected provider API outages with those the server detects.
 
 use crate::faults::{FaultTarget, PlannedFault};
+use crate::monitor::Detection;
 use crate::scenario::{Expect, FaultKind};
 use crate::units::{MILLI, Nanos, SECOND};
-use crate::watch::Detection;
 use std::collections::BTreeSet;
 use tidegate_domain::{Fleet, HealthCheck, ProviderIx};
 

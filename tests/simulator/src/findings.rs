@@ -2,9 +2,9 @@
 //! membership against actual connectivity. Provider APIs and edge requests are checked elsewhere, through the moves
 //! they cause.
 
+use crate::monitor::{Monitor, RecentFlag};
 use crate::network::{Impairment, Network};
 use crate::units::{MILLI, Nanos, SECOND, Share};
-use crate::watch::{Monitor, RecentFlag};
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

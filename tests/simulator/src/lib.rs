@@ -5,23 +5,24 @@
 //! a bug in the product.
 
 pub mod apis;
-mod bytes;
-mod caught;
+mod bandwidth;
+mod burst_loss;
 pub mod check;
 mod clock;
+pub mod coverage;
 pub mod databases;
-pub mod described;
-mod driving;
 mod edges;
 mod faults;
 mod findings;
-mod hits;
-pub mod judged;
+pub mod generated_fleet;
+mod inject;
 pub mod kubernetes;
-mod lighter;
+mod leadership;
 mod matrix;
 pub mod model;
+mod monitor;
 mod network;
+mod panics;
 mod prober;
 mod quorum;
 mod recovery;
@@ -29,15 +30,14 @@ pub mod run;
 pub mod scenario;
 mod server;
 mod servers;
-mod shelf;
 mod steps;
+mod store;
 mod subscribers;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod traffic_reduction;
 pub mod units;
-mod watch;
-mod weather;
 mod world;
 
 pub use trace::LEGEND;

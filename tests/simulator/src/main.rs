@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 use tidegate_simulator::run::{self, AggregateFailure, Outcome};
 use tidegate_simulator::scenario::Scenario;
-use tidegate_simulator::{LEGEND, SHIPPED, databases, judged, kubernetes, model};
+use tidegate_simulator::{LEGEND, SHIPPED, coverage, databases, kubernetes, model};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -208,7 +208,7 @@ fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
     for (i, file) in files.iter().enumerate() {
         let scenario = Scenario::read(file)?;
         let candidate = run::fleet(&scenario)?;
-        judged::check_coverage(&scenario, &candidate.fleet)?;
+        coverage::check_coverage(&scenario, &candidate.fleet)?;
         let named = if cli.scenario == "all" { scenario.name.clone() } else { cli.scenario.clone() };
         let seeds = if cli.trace { vec![all.start] } else { seeds_for(&all, i as u64, n) };
         if seeds.is_empty() {

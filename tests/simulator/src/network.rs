@@ -1,9 +1,9 @@
 //! The simulated network: reachability, delay, loss, duplicates and reordering. Nothing is delivered across a cut.
 
+use crate::burst_loss::BurstLoss;
 use crate::matrix;
 use crate::scenario::Network as Spec;
 use crate::units::{MILLI, Nanos, SECOND, Share};
-use crate::weather::BurstLoss;
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -2,11 +2,11 @@
 //! neither the location nor its observers have a fault.
 
 use crate::faults::{FaultTarget, PlannedFault};
-use crate::lighter::carried;
+use crate::monitor::impairs;
 use crate::run::Detection;
 use crate::scenario::{Expect, FaultKind};
+use crate::traffic_reduction::carried;
 use crate::units::{MILLI, Nanos, SECOND};
-use crate::watch::impairs;
 use crate::world::World;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Runs seeds in parallel and summarises their outcomes. A seed that fails to run is reported as a failure.
 
-use crate::bytes::ByteRate;
-use crate::caught::catch_panic;
-use crate::judged;
+use crate::bandwidth::ByteRate;
+use crate::coverage;
+pub use crate::monitor::Detection;
+use crate::panics::catch_panic;
 use crate::scenario::{FleetSource, Scenario};
 use crate::units::{MILLI, Nanos, SECOND};
-pub use crate::watch::Detection;
 use crate::world::World;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
@@ -178,7 +178,7 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
         convergences: watch.heals.iter().map(|(healed, met)| met.map(|at| at - healed)).collect(),
         steady: world.bytes.steady(),
         after_loss: world.bytes.after_loss(),
-        exercised: judged::times(&scenario.spec.expect, watch, &world.bytes),
+        exercised: coverage::times(&scenario.spec.expect, watch, &world.bytes),
         broken,
         hash: world.trace.hash(),
         lines: world.trace.lines(),

@@ -1,6 +1,6 @@
 //! The scenario file format: fleet, network, faults and expectations. Unknown keys and empty expectations are rejected.
 
-use crate::described::FleetSize;
+use crate::generated_fleet::FleetSize;
 use crate::units::{Drift, Length, Share, Span, some_whole, whole};
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! A simulated server: the real controller, plus the background store work it does when servers share a store. Each
 //! piece of work runs the production function.
 
-use crate::shelf::VERSION;
 use crate::steps::{StoreOp, StoreOpResult};
+use crate::store::VERSION;
 use crate::subscribers::Offer;
 use crate::units::Nanos;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,22 +3,22 @@
 //! Every process runs production code: gossip, the prober, and the controller with its planner. All randomness comes
 //! from the seed.
 
-use crate::bytes::BandwidthMeter;
+use crate::bandwidth::BandwidthMeter;
+use crate::burst_loss::exponential;
 use crate::clock::Clock;
 use crate::edges::Edges;
 use crate::faults::{self, Backend, PlannedFault};
+use crate::monitor::Monitor;
 use crate::network::Network;
 use crate::prober;
 use crate::quorum::Quorum;
 use crate::scenario::{FaultKind, Scenario, Stalls};
 use crate::server::Server;
 use crate::servers::{PausePoint, ServerIoEvent, StoreCallRequest};
-use crate::shelf::SimStore;
+use crate::store::SimStore;
 use crate::subscribers::{self, EdgeEvent, Subscriber};
 use crate::trace::Trace;
 use crate::units::{MILLI, Nanos, SECOND};
-use crate::watch::Monitor;
-use crate::weather::exponential;
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -8,7 +8,7 @@ use tidegate_domain::{
     Bps, ClassIx, CostTerm, FeedFact, FeedReading, GroupIx, MilliRps, Millis, PicoDollars, Quote, RegionIx, Wall,
     Weight, Workload, apportion,
 };
-use tidegate_planner::weigh::{CostModel, InstancePrice, accept_reading};
+use tidegate_planner::cost::{CostModel, InstancePrice, accept_reading};
 
 /// A step function: each value applies from its tick on, and the first from tick 0.
 pub(crate) type Changes<T> = Vec<(usize, T)>;

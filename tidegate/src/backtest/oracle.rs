@@ -3,10 +3,10 @@
 //! In each tick, all costs are revealed, then a move may be made, then the tick is paid for. On a tie it stays put;
 //! among equal moves the first wins.
 
-use crate::backtest::menu::gains;
+use crate::backtest::layouts::gains;
 use std::ops::Range;
 use tidegate_domain::{Bps, Millis, Weight};
-use tidegate_planner::weigh::FLAP_WINDOW;
+use tidegate_planner::cost::FLAP_WINDOW;
 
 /// Cost of an unreachable state.
 pub(crate) const UNREACHABLE_COST: i128 = 1 << 120;

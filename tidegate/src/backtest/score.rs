@@ -1,12 +1,12 @@
 //! Scores every player the same way: what a path of weights cost, and which rules it broke.
 
+use crate::backtest::layouts::{gains, moving};
 use crate::backtest::market::{Changes, MoveUnit, Rate, index};
-use crate::backtest::menu::{gains, moving};
 use crate::backtest::replay::Step;
 use crate::backtest::{DAY, dollars};
 use serde::{Serialize, Serializer};
 use tidegate_domain::{Bps, CostTerm, Millis, MoveKind, PicoDollars, PolicyMask, Weight};
-use tidegate_planner::weigh::FLAP_WINDOW;
+use tidegate_planner::cost::FLAP_WINDOW;
 
 /// Upper bounds of the stay-length histogram, in minutes. The last bucket is unbounded.
 const STAYS: [u64; 4] = [30, 240, 1_440, 10_080];

@@ -8,7 +8,7 @@ use crate::backtest::recipe::{Options, Recipe, series};
 use crate::backtest::replay::{Replay, Step, replay};
 use crate::backtest::score::{PathScorer, Score};
 use crate::backtest::summary::{Role, Row, summarise};
-use crate::backtest::{BacktestError, DAY, FORMAT, Policy, Traces, dollars, fleets, input_error, menu};
+use crate::backtest::{BacktestError, DAY, FORMAT, Policy, Traces, dollars, fleets, input_error, layouts};
 use rayon::prelude::*;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -254,18 +254,18 @@ impl CaseContext<'_> {
         let (case, mask, path, rates) =
             (subject.case, &self.own.mask, subject.path(self.own), subject.rates(self.market));
         let scorer = PathScorer { subject, rates: &rates, mask };
-        let game = menu::game(subject, &rates, mask, &path[0].weights);
-        let seen = self.known.map(|known| menu::game(subject, &subject.rates(known), mask, &path[0].weights));
+        let game = layouts::game(subject, &rates, mask, &path[0].weights);
+        let seen = self.known.map(|known| layouts::game(subject, &subject.rates(known), mask, &path[0].weights));
         let mut scores = BTreeMap::from([(PRODUCT.to_owned(), scorer.score(&path))]);
         scores.extend(self.others.iter().map(|(name, replay)| (name.clone(), scorer.score(&subject.path(replay)))));
         for opponent in self.against {
             if let Against::Baseline(rule) = opponent {
                 let game = seen.as_ref().filter(|_| *rule != Baseline::StaticBest).unwrap_or(&game);
-                scores.insert(rule.name().to_owned(), scorer.score(&menu::path(game, &rule.route(game))));
+                scores.insert(rule.name().to_owned(), scorer.score(&layouts::path(game, &rule.route(game))));
             }
         }
         for oracle in Oracle::ALL {
-            let path = menu::path(&game, &oracle.route(&game));
+            let path = layouts::path(&game, &oracle.route(&game));
             scores.insert(
                 oracle.name().to_owned(),
                 if oracle == Oracle::FreeMoves { scorer.running(&path) } else { scorer.score(&path) },
@@ -285,7 +285,7 @@ impl CaseContext<'_> {
 
     fn timeline(&self, subject: &MoveUnit) -> TimelineData {
         let (case, path) = (subject.case, subject.path(self.own));
-        let game = menu::game(subject, &subject.rates(self.market), &self.own.mask, &path[0].weights);
+        let game = layouts::game(subject, &subject.rates(self.market), &self.own.mask, &path[0].weights);
         let lane = |at: usize| {
             let prices = &self.market.prices[at];
             let mut turns: Vec<_> =
@@ -301,7 +301,7 @@ impl CaseContext<'_> {
             caption: format!("{} on {}, at {migration} a move", subject.name(), case.origin.trace),
             end: case.time(case.ticks),
             lanes: (0..case.fleet.regions.len()).filter(|at| !case.fleet.regions[*at].vantage_only).map(lane).collect(),
-            paths: [path, menu::path(&game, &Oracle::Optimum.route(&game))],
+            paths: [path, layouts::path(&game, &Oracle::Optimum.route(&game))],
         }
     }
 }

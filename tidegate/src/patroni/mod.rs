@@ -5,13 +5,13 @@
 //! Patroni clusters. All state is in Patroni's own stores, so the next run finishes an interrupted one. See
 //! `docs/how-to/patroni.md`.
 
+mod checks;
 pub(crate) mod command;
-mod judge;
 mod rest;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use judge::PromotionRefusal;
+pub(crate) use checks::PromotionRefusal;
 pub(crate) use rest::Cluster;
 
 use rest::ClusterView;
@@ -98,8 +98,8 @@ pub(crate) async fn promote(
     request: &PromoteRequest,
 ) -> Result<Promotion, PromoteError> {
     let (mut old, mut new) = tokio::join!(primary.view(), standby.view());
-    let mut refusals = judge::refusals(&old, &new, request);
-    let mut lossless = judge::knows_the_end(&old);
+    let mut refusals = checks::refusals(&old, &new, request);
+    let mut lossless = checks::knows_the_end(&old);
     if refusals.is_empty() && lossless && new.is_standby() {
         refusals.extend(caught_up(&old, standby, request.max_lag).await.err());
     }
@@ -128,12 +128,12 @@ pub(crate) async fn promote(
     // Patroni may have changed its leader at the last moment, and nothing is known about the new one.
     checked = checked.filter(|status| new.is_standby() && status.patroni.name == leader);
     lossless &= checked.is_some();
-    let fence = if judge::unproven(&old).is_empty() { Fence::Demoted } else { Fence::Attested };
+    let fence = if checks::unproven(&old).is_empty() { Fence::Demoted } else { Fence::Attested };
     Ok(Promotion {
         leader,
         fence_proof: new.is_standby().then_some(fence),
         bound_bytes: lossless.then_some(0),
-        safe_until_ms: checked.filter(|_| !lossless).and_then(judge::newest_commit).map(|at| at.0),
+        safe_until_ms: checked.filter(|_| !lossless).and_then(checks::newest_commit).map(|at| at.0),
     })
 }
 
@@ -147,11 +147,11 @@ async fn demote(
     let (host, port) =
         new.leader().and_then(|(l, _)| l.host.as_ref().zip(l.port)).ok_or("the standby leader has no address")?;
     primary.set_standby(old, &json!({ "host": host, "port": port })).await?;
-    until(primary, request.timeout, |view| judge::undemoted(old, &view, request).map_or(Ok(view), Err)).await
+    until(primary, request.timeout, |view| checks::undemoted(old, &view, request).map_or(Ok(view), Err)).await
 }
 
 async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Result<ClusterView, PromotionRefusal> {
-    until(standby, within, |new| judge::lag(old, &new, within).map_or(Ok(new), Err)).await
+    until(standby, within, |new| checks::lag(old, &new, within).map_or(Ok(new), Err)).await
 }
 
 /// Polls a cluster until `judge` accepts it. After `within`, returns its last error.

@@ -1,7 +1,7 @@
 //! Tests every refusal against responses in Patroni's format. End-to-end tests against Patroni itself are in `tests/`.
 
 use crate::patroni::PromotionRefusal::*;
-use crate::patroni::judge::{lag, refusals, undemoted};
+use crate::patroni::checks::{lag, refusals, undemoted};
 use crate::patroni::rest::{ClusterView, Status};
 use crate::patroni::{PromoteRequest, PromotionRefusal};
 use serde_json::{Value, from_value, json};

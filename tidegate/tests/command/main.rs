@@ -4,8 +4,8 @@
 mod backtest;
 mod cost;
 mod online;
+mod rollouts;
 mod samples;
-mod sending;
 mod server;
 
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Sample member and verdict responses that cover every case, rendered from domain values.
 
-use tidegate_api::{Members, ServerLine, Verdicts, words};
+use tidegate_api::{Members, ServerLine, Verdicts, render};
 use tidegate_domain::*;
 use tidegate_planner::why;
 
@@ -37,7 +37,7 @@ pub(crate) fn members() -> Members {
         2 => Err("its report is older than 3 s".to_owned()),
         _ => Err("it has not reported yet".to_owned()),
     };
-    let mut members = Members { servers: servers(), ..words::members(&fleet, &gossip_members, &reports, state, NOW) };
+    let mut members = Members { servers: servers(), ..render::members(&fleet, &gossip_members, &reports, state, NOW) };
     // The other probers are too old to report a version or have not sent a handshake yet.
     let greeted = &mut members.members[0];
     (greeted.version, greeted.ahead_ms, greeted.ahead_error_ms) = ("0.1.0".to_owned(), Some(13), 2);
@@ -166,5 +166,5 @@ pub(crate) fn verdicts() -> Verdicts {
     let report =
         |(v, cause): (usize, &ProbeFailure)| Some(VantageReport { causes: vec![(0, *cause)], ..report(&fleet, v, 3) });
     let reports: Vec<Option<VantageReport>> = causes.iter().enumerate().map(report).collect();
-    words::verdicts(&fleet, &all_verdicts(), &reports, &why::findings(&all_findings(), &fleet), NOW)
+    render::verdicts(&fleet, &all_verdicts(), &reports, &why::findings(&all_findings(), &fleet), NOW)
 }

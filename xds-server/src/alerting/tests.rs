@@ -1,8 +1,8 @@
 //! Tests of alert delays and limits, flag validation, and delivery to failing Alertmanagers.
 
-use crate::alerting::board::{Alert, AlertTracker, MAX_PER_RULE};
 use crate::alerting::found::Key;
 use crate::alerting::rules::{Rule, shipped};
+use crate::alerting::tracker::{Alert, AlertTracker, MAX_PER_RULE};
 use crate::alerting::{Access, Paging};
 use std::collections::BTreeMap;
 use std::path::Path;

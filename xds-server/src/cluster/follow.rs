@@ -1,7 +1,7 @@
 //! Watches and reads what other servers write to the store, and takes over leadership when the controller asks for it.
 
 use crate::cluster::names::HostResolver;
-use crate::cluster::shell::Peers;
+use crate::cluster::service::Peers;
 use anyhow::Result;
 use prost::Message;
 use std::collections::BTreeMap;

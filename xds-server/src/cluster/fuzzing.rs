@@ -1,6 +1,6 @@
 //! Entry points for fuzzers and corpus tests. Only built with the `fuzzing` feature.
 
-use crate::cluster::others::PeerTable;
+use crate::cluster::table::PeerTable;
 use prost::Message;
 use tidegate_controller::{Input, Now};
 use tidegate_domain::{Mono, Wall};

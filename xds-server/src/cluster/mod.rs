@@ -3,28 +3,28 @@
 //!
 //! Leader election and all other decisions belong to the controller.
 
+mod duplicate_name;
 mod edges;
 mod events;
 mod follow;
+mod freshness;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
-mod greetings;
+mod handshakes;
 mod names;
-mod namesake;
-mod news;
-mod others;
+mod rebalance;
 mod refusal;
-mod share;
-mod shell;
+mod service;
+mod table;
 #[cfg(test)]
 mod tests;
-mod vouch;
+mod updates;
 mod wire;
 
 pub use events::{Events, decision_head, event_line};
 pub use follow::{FollowerState, ServerContext, emit_journal, lead, outdated_servers, resign, watch};
-pub use greetings::ProberHandshakes;
+pub use freshness::confirm_freshness;
+pub use handshakes::ProberHandshakes;
 pub use names::HostResolver;
 pub use refusal::refusal;
-pub use shell::{LocalServer, Peers};
-pub use vouch::confirm_freshness;
+pub use service::{LocalServer, Peers};

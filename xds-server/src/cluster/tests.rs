@@ -2,10 +2,10 @@
 
 use crate::cluster::follow::not_older;
 use crate::cluster::fuzzing;
-use crate::cluster::news::UpdateLog;
-use crate::cluster::others::PeerTable;
-use crate::cluster::share::EdgeRebalancer;
-use crate::cluster::shell::{LocalServer, Peers};
+use crate::cluster::rebalance::EdgeRebalancer;
+use crate::cluster::service::{LocalServer, Peers};
+use crate::cluster::table::PeerTable;
+use crate::cluster::updates::UpdateLog;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,13 +1,13 @@
 //! Health of feeds, prices and cost state, as a full report, as checks and as a status line. Problems are only
 //! warnings, because traffic safety does not depend on prices.
 
-use crate::cost::told::{is_blocked, micros, month};
+use crate::cost::render::{is_blocked, micros, month};
 use crate::cost::{Market, lock};
-use tidegate_api::{CheckLine, CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, words::counted};
+use tidegate_api::{CheckLine, CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, render::counted};
 use tidegate_controller::Model;
 use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, InstancePool, ReadingRejection, Wall};
 use tidegate_feeds::{FeedStatus, History};
-use tidegate_planner::weigh::{InstancePrice, accept_reading};
+use tidegate_planner::cost::{InstancePrice, accept_reading};
 
 impl Market {
     pub(crate) fn polled(&self) -> Vec<FeedStatus> {

@@ -2,7 +2,7 @@
 //! no per-class series, because a fleet may have ten thousand classes; their costs are in the history.
 
 use crate::cost::Market;
-use crate::cost::told::{month, outcome};
+use crate::cost::render::{month, outcome};
 use prometheus::{Gauge, GaugeVec, IntCounterVec, Opts, Registry, Result, TextEncoder};
 use tidegate_api::CostFeeds;
 use tidegate_controller::Model;

@@ -3,18 +3,18 @@
 //!
 //! Every server runs its own, leader or not. The main loop never waits for a provider or a disk.
 
-mod books;
+mod cost_state;
 mod export;
 mod health;
 mod meter;
 mod metrics;
 mod notices;
-mod told;
+mod render;
 mod what_if;
 
 pub(crate) use export::Span;
 pub(crate) use notices::role_for;
-pub(crate) use told::{explain, report};
+pub(crate) use render::{explain, report};
 pub(crate) use what_if::WhatIfQuery;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -121,7 +121,7 @@ impl Market {
             "--signals requires --cost-dir DIR with this store, for cost state and history"
         );
         let (feeds, batches) = Feeds::start(&settings.feeds).map_err(|trouble| anyhow!("feeds: {trouble}"))?;
-        let saved = dir.as_deref().and_then(books::read);
+        let saved = dir.as_deref().and_then(cost_state::read);
         *lock(&self.meter) = saved.as_ref().map(Meter::after).unwrap_or_default();
         self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
         // A disk problem with cost records must not block failover. Opening is retried for each record.
@@ -217,8 +217,12 @@ impl Market {
                     fleet: Arc::clone(&model.fleet),
                     cost_state: Arc::clone(&model.economy.cost_state),
                 };
-                let fault =
-                    this.dir().and_then(|dir| books::write(dir, &saved)).and(recorded).err().map(|e| format!("{e:#}"));
+                let fault = this
+                    .dir()
+                    .and_then(|dir| cost_state::write(dir, &saved))
+                    .and(recorded)
+                    .err()
+                    .map(|e| format!("{e:#}"));
                 let before = std::mem::replace(&mut *lock(&this.write_error), fault.clone());
                 if let (None, Some(fault)) = (before, fault) {
                     tracing::warn!("{fault}; cost evaluation continues");

@@ -1,7 +1,7 @@
 //! Parses a what-if query and renders the controller's forecast.
 
-use crate::cost::told::{decision_line, is_blocked, micros};
-use tidegate_api::{CostOutlook, LaterMove, WhatIf, parse_price_change, words};
+use crate::cost::render::{decision_line, is_blocked, micros};
+use tidegate_api::{CostOutlook, LaterMove, WhatIf, parse_price_change, render};
 use tidegate_controller::{Denial, DenialKind, Model, Now, PriceChange, WhatIfForecast};
 use tidegate_domain::{CostDecision, Fleet};
 
@@ -42,7 +42,7 @@ impl WhatIfQuery {
         Ok(WhatIf {
             cost,
             pod_starts,
-            ..words::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps)
+            ..render::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps)
         })
     }
 }
@@ -60,6 +60,6 @@ fn outlook(fleet: &Fleet, prices: Vec<String>, foreseen: &WhatIfForecast) -> Cos
     let refused =
         refused.map(|r| format!("{} at {}: {}", fleet.class_name(r.class), group(r), decision_line(fleet, r).message));
     let [hourly_now_micros, hourly_at_once_micros, hourly_end_micros] = foreseen.hourly.map(micros);
-    let (moves, refused, end) = (moves.collect(), refused.collect(), words::splits(fleet, &foreseen.end));
+    let (moves, refused, end) = (moves.collect(), refused.collect(), render::splits(fleet, &foreseen.end));
     CostOutlook { prices, hourly_now_micros, hourly_at_once_micros, hourly_end_micros, moves, refused, end }
 }

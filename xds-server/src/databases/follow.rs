@@ -4,7 +4,7 @@
 //! Only cost moves are followed. After an outage, failover chooses the primary, and a primary moved by an operator
 //! stays where it is.
 
-use crate::databases::orders::DatabaseHandle;
+use crate::databases::commands::DatabaseHandle;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{ApiError, Code, DatabaseOrder, DatabaseRequest};

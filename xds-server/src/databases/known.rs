@@ -6,7 +6,7 @@ use tidegate_controller::Model;
 use tidegate_domain::{
     ClassIx, Fleet, Health, Jurisdiction, MilliRps, MoveKind, PolicyMask, RegionIx, Subject, Verdict, Wall,
 };
-use tidegate_failover::core::driver::{CoordinatorInput, MemberInfo};
+use tidegate_failover::core::coordinator::{CoordinatorInput, MemberInfo};
 
 /// Placeholder country code for a member whose region is not in the fleet.
 const NOWHERE: &str = "ZZ";

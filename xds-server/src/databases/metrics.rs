@@ -1,6 +1,6 @@
 //! Prometheus metrics for databases. A follower exports only the two counts, as zero.
 
-use crate::databases::{risks, told};
+use crate::databases::{render, risks};
 use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
 use std::sync::Arc;
 use tidegate_config::Database;
@@ -21,7 +21,7 @@ pub(crate) fn page(all: &[(Arc<Database>, DatabaseSnapshot)]) -> prometheus::Res
     let lag =
         gauge("lag_seconds", "Age of the latest write that the standby is known to have.", &["database", "member"])?;
     for (database, snapshot) in all {
-        let line = told::line(database, snapshot);
+        let line = render::line(database, snapshot);
         down.add(f64::from(risks::outage(database, snapshot).is_some()));
         at_risk.add(f64::from(!line.risks.is_empty()));
         epoch.with_label_values(&[&line.name]).set(line.epoch as f64);

@@ -4,19 +4,19 @@
 //! a compare-and-swap on the record. The fleet determines which members are eligible, and the planner chooses the
 //! primary.
 
+mod commands;
 mod follow;
 mod known;
 mod metrics;
-mod orders;
+mod render;
 mod risks;
 mod routes;
 #[cfg(test)]
 mod tests;
 mod timeline;
-mod told;
 mod what_if;
 
-pub(crate) use orders::DatabaseHandle;
+pub(crate) use commands::DatabaseHandle;
 pub(crate) use routes::Routes;
 
 use crate::cluster::Peers;
@@ -31,7 +31,7 @@ use tidegate_api::{self as api, ApiError, Code};
 use tidegate_config::{Database, load_databases};
 use tidegate_controller::{Input, Model};
 use tidegate_domain::{FailoverPhase, Mono};
-use tidegate_failover::core::driver::CoordinatorInput;
+use tidegate_failover::core::coordinator::CoordinatorInput;
 use tidegate_failover::core::{FailoverLimits, LeaseTimes};
 use tidegate_failover::{
     AgentAddress, Agents, CoordinatorTask, DatabaseRecordStore, DatabaseSnapshot, TransitionEvent,
@@ -71,7 +71,7 @@ impl Databases {
         let line = |(database, snapshot): &(Arc<Database>, DatabaseSnapshot)| api::DatabaseLine {
             routes: self.routes.descriptions(database, model),
             timeline: timeline::timeline(database, events),
-            ..told::line(database, snapshot)
+            ..render::line(database, snapshot)
         };
         let databases = self.snapshots().iter().map(line).collect();
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
@@ -303,7 +303,7 @@ async fn journal_steps(
             evidence: format!(
                 "epoch {}, primary {primary}: {message}{}",
                 record.stamp.epoch,
-                told::detail(&database, &record)
+                render::detail(&database, &record)
             ),
         };
         if inputs.send(found).await.is_err() {

@@ -1,7 +1,7 @@
 //! Database alarms: writes have stopped, or one more failure would stop them.
 
 use crate::databases::phase;
-use crate::databases::told::{name, with_names};
+use crate::databases::render::{name, with_names};
 use tidegate_config::Database;
 use tidegate_domain::{CandidateRejection, FailoverPhase, Health, MemberId};
 use tidegate_failover::DatabaseSnapshot;

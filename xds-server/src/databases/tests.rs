@@ -1,8 +1,8 @@
 //! Tests of database status and member eligibility.
 
 use crate::databases::known::known;
+use crate::databases::render::line;
 use crate::databases::risks::{outage, risks};
-use crate::databases::told::line;
 use anyhow::{Context, Result};
 use tidegate_config::{Database, load_databases};
 use tidegate_domain::*;
@@ -144,7 +144,7 @@ fn fleet_determines_member_eligibility_and_health() -> Result<()> {
 
 #[test]
 fn every_reason_has_its_runbook() {
-    let pages: Vec<&str> = include_str!("told.rs").split('"').filter(|word| word.starts_with("blocked-")).collect();
+    let pages: Vec<&str> = include_str!("render.rs").split('"').filter(|word| word.starts_with("blocked-")).collect();
     assert!(pages.len() >= 10, "{pages:?}");
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbooks");
     for page in pages {

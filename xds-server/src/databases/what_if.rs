@@ -3,8 +3,8 @@
 //!
 //! It lists all possible successors, because the choice depends on log positions read after fencing.
 
+use crate::databases::render::{name, with_names};
 use crate::databases::risks::serves;
-use crate::databases::told::{name, with_names};
 use tidegate_config::Database;
 use tidegate_domain::MemberSet;
 use tidegate_failover::DatabaseSnapshot;

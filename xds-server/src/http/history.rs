@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::future::ready;
 use std::sync::Arc;
 use tidegate_api as api;
+use tidegate_api::render;
 use tidegate_api::tokens::{RESERVED_SUBJECTS, hex};
-use tidegate_api::words;
 use tidegate_api::{ApiError, Code, EventLine};
 use tidegate_controller::history;
 use tidegate_store::Store;
@@ -218,8 +218,8 @@ pub(super) async fn decision(
     let mut detail = decision_head(&decision);
     detail.same_planner = tidegate_store::record::output_hash(&output) == decision.output_hash;
     detail.locations =
-        words::locations(&input.fleet, &output.report, |_, _| true, tidegate_planner::why::reason_message);
-    let verdict = |v| words::verdict(&input.fleet, v, &input.view.reports, input.now);
+        render::locations(&input.fleet, &output.report, |_, _| true, tidegate_planner::why::reason_message);
+    let verdict = |v| render::verdict(&input.fleet, v, &input.view.reports, input.now);
     detail.verdicts = output.verdicts.iter().map(verdict).collect();
     let model = app.model()?;
     let last = model.decision.as_ref().filter(|l| l.id == id);

@@ -5,15 +5,15 @@ mod backup;
 mod checks;
 mod cost;
 mod extract;
-mod front;
 mod history;
 mod kubernetes;
+mod listener;
 mod reads;
 mod render;
 mod rollouts;
 mod writes;
 
-pub(crate) use front::ApiListener;
+pub(crate) use listener::ApiListener;
 
 use crate::app::App;
 use crate::metrics::ScrapeInputs;

@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::State;
 use std::sync::Arc;
 use tidegate_api as api;
-use tidegate_api::words;
+use tidegate_api::render as api_render;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
 use tidegate_domain::{Endpoint, Subject, Verdict};
@@ -24,7 +24,7 @@ pub(super) async fn status(_: Caller, State(app): State<Arc<App>>) -> JsonResult
 #[utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts)))]
 pub(super) async fn verdicts(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Verdicts> {
     let model = app.model()?;
-    Ok(Json(words::verdicts(&model.fleet, &model.verdicts, &model.reports, &model.findings(), clock::mono())))
+    Ok(Json(api_render::verdicts(&model.fleet, &model.verdicts, &model.reports, &model.findings(), clock::mono())))
 }
 
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = api::Members)))]
@@ -33,7 +33,7 @@ pub(super) async fn members(_: Caller, State(app): State<Arc<App>>) -> JsonResul
     let (gossip, now) = (app.gossip.load_full(), clock::mono());
     let gossip_members: Vec<(&str, bool)> = gossip.members.iter().map(|m| (m.name.as_str(), m.suspect)).collect();
     let mut members =
-        words::members(&model.fleet, &gossip_members, &model.reports, |i| model.vantage_state(i, now), now);
+        api_render::members(&model.fleet, &gossip_members, &model.reports, |i| model.vantage_state(i, now), now);
     app.peers.handshakes.fill(&mut members.members, now);
     Ok(Json(api::Members { servers: render::servers(&app, &model), ..members }))
 }
@@ -53,7 +53,7 @@ pub(super) async fn databases(_: Caller, State(app): State<Arc<App>>) -> JsonRes
 #[utoipa::path(get, path = "/v1/splits", responses((status = 200, body = api::Splits)))]
 pub(super) async fn splits(_: Caller, State(app): State<Arc<App>>) -> JsonResult<api::Splits> {
     let model = app.model()?;
-    let splits = model.plan.as_ref().map_or_else(Vec::new, |p| words::splits(&model.fleet, p));
+    let splits = model.plan.as_ref().map_or_else(Vec::new, |p| api_render::splits(&model.fleet, p));
     Ok(Json(api::Splits { api_version: api::VERSION.to_owned(), generation: model.generation, splits }))
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn explain_service(
         return Err(not_found("service", &name, &known).into());
     };
     let service = tidegate_domain::ServiceIx::from(at);
-    let locations = words::locations(
+    let locations = api_render::locations(
         fleet,
         &model.report,
         |s, f| f.classes[s.class.at()].service == service,
@@ -141,8 +141,8 @@ pub(super) async fn explain_endpoint(
 async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<api::Explanation> {
     let model = app.model()?;
     let (fleet, now) = (&model.fleet, clock::mono());
-    let about = words::find_subject(fleet, kind, name).map_err(|known| not_found(kind, name, &known))?;
-    let mut locations = words::locations(fleet, &model.report, |_, _| true, tidegate_planner::why::reason_message);
+    let about = api_render::find_subject(fleet, kind, name).map_err(|known| not_found(kind, name, &known))?;
+    let mut locations = api_render::locations(fleet, &model.report, |_, _| true, tidegate_planner::why::reason_message);
     let service = |e: &Endpoint| format!("{}/", fleet.services[e.service.at()].name);
     locations.retain(|p| match about {
         Subject::Provider(_) => p.region.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')),
@@ -157,19 +157,19 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
     let describe = |v: &Verdict| format!("it is {}: {}", v.health.as_str(), v.evidence(fleet, &model.findings()));
     let mut messages = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), describe)];
     messages.extend(general(&model));
-    let drains = model.intents.drains.iter().filter(|d| words::concerns(fleet, about, d.scope.into()));
+    let drains = model.intents.drains.iter().filter(|d| api_render::concerns(fleet, about, d.scope.into()));
     messages.extend(drains.map(|d| format!("drain #{} by {}: {}", d.id, d.by.0, d.reason)));
     let changes = |v| tidegate_planner::why::would_change(v, &model.state, fleet, now);
     let would_change = verdict.map(changes).unwrap_or_default();
-    let recent_events = words::recent_events(fleet, about, &super::history::newest(app).await);
-    let concerns = |a: Subject| words::concerns(fleet, about, a);
+    let recent_events = api_render::recent_events(fleet, about, &super::history::newest(app).await);
+    let concerns = |a: Subject| api_render::concerns(fleet, about, a);
     let explanation = explanation(&model, format!("{kind} {name}"), messages, locations, concerns);
     Ok(Json(api::Explanation { would_change, recent_events, ..explanation }))
 }
 
 fn general(model: &Model) -> Vec<String> {
     let mut messages: Vec<String> = model.alarms.iter().map(|a| format!("alarm: {}", a.text)).collect();
-    messages.extend(words::finding_messages(&model.findings()));
+    messages.extend(api_render::finding_messages(&model.findings()));
     messages.extend(model.decision.as_ref().map(|d| format!("last decision #{}: {}", d.id, d.summary)));
     messages.extend(model.waits().into_iter().map(|w| format!("waiting: {w}")));
     messages
@@ -187,7 +187,7 @@ fn explanation(
         .verdicts
         .iter()
         .filter(|v| concerns(v.subject))
-        .map(|v| words::verdict(&model.fleet, v, &model.reports, now));
+        .map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
     let (verdicts, would_change, recent_events) = (verdicts.collect(), Vec::new(), Vec::new());
     let api_version = api::VERSION.to_owned();
     api::Explanation { api_version, about, messages, locations, verdicts, would_change, recent_events }

@@ -3,8 +3,8 @@
 use crate::app::App;
 use crate::clock;
 use tidegate_api as api;
+use tidegate_api::render;
 use tidegate_api::tokens::hex;
-use tidegate_api::words;
 use tidegate_controller::{DrainPhase, DrainProgress, Model, StoreState};
 use tidegate_domain::{Drain, Health, Scope, Subject};
 
@@ -21,7 +21,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
     let fleet = &model.fleet;
     let now = clock::mono();
     let wall = clock::wall();
-    let unhealthy = words::unhealthy(fleet, &model.verdicts, &model.findings(), now);
+    let unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
     let progress = app.peers.progress(model.generation);
     let edges = u32::try_from(progress.acked + progress.outstanding.len()).unwrap_or(u32::MAX);
     let down = model.verdicts.iter().any(|v| !matches!(v.subject, Subject::Endpoint(_)) && v.health == Health::Down);
@@ -49,8 +49,8 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
         generation: model.generation,
         fleet: fleet.revision.to_string(),
         policy: hex(&model.mask.bundle[..6]),
-        automation_safety: words::switch(&model.intents.automation.safety, wall),
-        automation_economic: words::switch(&model.intents.automation.economic, wall),
+        automation_safety: render::switch(&model.intents.automation.safety, wall),
+        automation_economic: render::switch(&model.intents.automation.economic, wall),
         drains: model.intents.drains.iter().map(|d| drain(app, model, d)).collect(),
         waits: model.waits(),
         alarms,
@@ -59,7 +59,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
         vantages_configured: u32::try_from(fleet.vantages.len()).unwrap_or(u32::MAX),
         edges,
         edges_acked: u32::try_from(progress.acked).unwrap_or(u32::MAX),
-        shed: words::shed(fleet, model.plan.as_deref()),
+        shed: render::shed(fleet, model.plan.as_deref()),
         insecure_plaintext: !app.flags.exposed().is_empty(),
         store: store(&model.store),
         last_cycle_age_ms: now.since(model.cycled).0,

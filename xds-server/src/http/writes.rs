@@ -5,13 +5,13 @@ use super::extract::{JsonBody, PathParams, bad_request};
 use super::{HttpError, JsonResult, render, task_failed};
 use crate::app::App;
 use crate::cluster::ServerContext;
-use crate::{clock, feed, start};
+use crate::{clock, start, targets};
 use axum::Json;
 use axum::extract::State;
 use std::sync::Arc;
 use tidegate_api as api;
+use tidegate_api::render as api_render;
 use tidegate_api::tokens::Role;
-use tidegate_api::words;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{CommandReply, Input, Model, OperatorCommand, RampCommand, RolloutMode};
 use tidegate_domain::{Fleet, Millis, Plan};
@@ -66,7 +66,7 @@ impl<'a> AuditedWrite<'a> {
 }
 
 fn drain_answer(model: &Model, answer: &CommandReply) -> api::DrainAnswer {
-    let changes = |(before, after): &(Arc<Plan>, Arc<Plan>)| words::changes(&model.fleet, before, after);
+    let changes = |(before, after): &(Arc<Plan>, Arc<Plan>)| api_render::changes(&model.fleet, before, after);
     api::DrainAnswer {
         api_version: api::VERSION.to_owned(),
         id: answer.id,
@@ -245,7 +245,7 @@ pub(super) async fn join(
     let (command, duration) =
         (OperatorCommand::Invite { vantage: vantage.clone(), ttl: Millis(for_ms) }, Millis(for_ms));
     let write = AuditedWrite::new(&app, &caller, Role::Admin, command.description(), &why).await?;
-    let made = feed::invite(&app.invitations, &vantage, duration);
+    let made = targets::invite(&app.invitations, &vantage, duration);
     let token = match made {
         Ok(token) => token,
         Err(error) => {
@@ -304,7 +304,7 @@ pub(super) async fn prepare(
         };
         let loaded = loaded.map_err(|errors| {
             let details: Vec<String> = errors.to_string().lines().map(str::to_owned).collect();
-            let what = format!("{}; nothing was changed", words::counted(errors.errors(), "fault"));
+            let what = format!("{}; nothing was changed", api_render::counted(errors.errors(), "fault"));
             let next = "`tidegate config check DIR` prints the same list";
             Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details))
         })?;
@@ -315,7 +315,7 @@ pub(super) async fn prepare(
         let mut notes: Vec<String> = change.widenings.iter().map(|w| format!("WIDENS {w}")).collect();
         notes.extend(loaded.warnings.iter().map(ToString::to_string));
         let candidate = start::candidate(loaded, &widenings_refused).map_err(|errors| {
-            let what = format!("{} in the policy; nothing was changed", words::counted(errors.len(), "fault"));
+            let what = format!("{} in the policy; nothing was changed", api_render::counted(errors.len(), "fault"));
             Box::new(
                 ApiError::new(Code::PolicyFaults, what, "`tidegate policy check DIR` shows more").with_details(errors),
             )
@@ -343,7 +343,8 @@ async fn resolve_hosts(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<Str
     app.names.look_up(&hosts).await;
     app.names.persist(term).await;
     hosts::validate(old, new, &app.names.known()).map_err(|services| {
-        let what = format!("{} without any address; nothing was changed", words::counted(services.len(), "service"));
+        let what =
+            format!("{} without any address; nothing was changed", api_render::counted(services.len(), "service"));
         let next = "fix the host names or use IP addresses; if the resolver failed, try again";
         Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(services).retryable())
     })

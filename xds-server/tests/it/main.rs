@@ -2,8 +2,8 @@
 //!
 //! They run in virtual time, with no sockets and no disk except for the embedded store.
 
-mod cuts;
-mod stories;
+mod crashes;
+mod scenarios;
 mod wire;
 #[path = "../../../crates/controller/tests/controller/world/mod.rs"]
 mod world;

@@ -3,7 +3,7 @@
 use super::super::economics::Spec;
 use super::super::{Built, Table, name};
 use super::{PODS_MAX, object_name, port};
-use crate::fault::Sink;
+use crate::diagnostic::Sink;
 use crate::parse::suggestion;
 use crate::raw::{Doc, PlacementSpec, Raw, ScalerSpec};
 use crate::units;

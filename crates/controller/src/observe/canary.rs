@@ -3,7 +3,7 @@
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::protocol::input::{ClassLoad, ConnectedEdge};
 use tidegate_domain::{Fleet, Mono};
-use tidegate_planner::trial::RequestStats;
+use tidegate_planner::canary::RequestStats;
 
 /// Sums a report over all classes. Shed requests count as failed.
 pub(crate) fn request_stats(classes: &[ClassLoad]) -> RequestStats {

@@ -12,8 +12,8 @@ use tidegate_domain::{
     AvailableReading, ClassIx, CostEvaluation, CostState, EndpointIx, FeedFact, Fleet, GroupIx, MilliRps, Millis, Mono,
     PicoDollars, Quote, ReadingRejection, RegionIx, Wall,
 };
-use tidegate_planner::weigh;
-use tidegate_planner::weigh::{CostInput, LayoutProblem, LayoutProposal};
+use tidegate_planner::cost;
+use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal};
 
 /// Maximum lifetime of an eviction notice or demand reading. After that, probes and edges are more accurate.
 const FRESH_MAX: Millis = Millis::HOUR;
@@ -58,7 +58,7 @@ impl Economy {
         let reading = arrived.reading();
         let fresh_until = reading.fresh_until.min(now + FRESH_MAX);
         match &reading.fact {
-            FeedFact::Region(..) => weigh::accept_reading(fleet, &mut self.quotes, arrived)?,
+            FeedFact::Region(..) => cost::accept_reading(fleet, &mut self.quotes, arrived)?,
             FeedFact::Eviction { endpoint } => {
                 let meant = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
                 fleet.endpoints.iter().find(meant).ok_or(ReadingRejection::Unknown)?;
@@ -103,7 +103,7 @@ impl Economy {
     pub(crate) fn evaluate(&mut self, scene: CostInput, tick: Millis) {
         let (previous, answers) = &*self.solved;
         let scene = CostInput { quotes: &self.quotes, ..scene };
-        let result = weigh::evaluate(&scene, Arc::make_mut(&mut self.cost_state), answers, tick);
+        let result = cost::evaluate(&scene, Arc::make_mut(&mut self.cost_state), answers, tick);
         let turns = result.problems.len().div_ceil(PROGRAMS_MAX) as u64;
         let mut solved = (Vec::new(), Vec::new());
         for (problem, turn) in result.problems.into_iter().zip(self.evaluations..) {

@@ -5,7 +5,7 @@
 
 use microlp::{ComparisonOp, OptimizationDirection};
 use tidegate_domain::Bps;
-use tidegate_planner::weigh::{LayoutProblem, LayoutProposal};
+use tidegate_planner::cost::{LayoutProblem, LayoutProposal};
 
 /// Returns `None` if the problem is infeasible.
 pub(crate) fn solve(problem: &LayoutProblem) -> Option<LayoutProposal> {

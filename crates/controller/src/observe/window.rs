@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_domain::{
     ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, PassiveFailure, TrafficStats,
 };
-use tidegate_planner::trial::RequestStats;
+use tidegate_planner::canary::RequestStats;
 
 /// Maximum reports kept per edge. An edge that reports more often gets a shorter window.
 const REPORTS_MAX: usize = 32;

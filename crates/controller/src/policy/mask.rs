@@ -3,8 +3,8 @@
 //! When evaluation fails, the same bundle's last answer applies, or else the move is denied. Every answer is then
 //! intersected with the configuration.
 
-use crate::policy::ask::{hash, policy_input};
 use crate::policy::bundle::{Bundle, PolicyEvaluation};
+use crate::policy::input::{hash, policy_input};
 use std::collections::BTreeSet;
 use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, PolicyAnswer, PolicyMask};
 

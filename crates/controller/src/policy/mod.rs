@@ -6,8 +6,8 @@
 //!
 //! [`PolicyMask`]: tidegate_domain::Mask
 
-mod ask;
 mod bundle;
+mod input;
 mod lifted;
 mod mask;
 mod purity;
@@ -16,8 +16,8 @@ mod rego_tests;
 #[cfg(test)]
 mod tests;
 
-pub use ask::policy_input;
 pub use bundle::{Bundle, EVALUATION_MAX_MS, PolicyError, SIZE_MAX_BYTES};
+pub use input::policy_input;
 pub use lifted::lifted_denials;
 pub use mask::{AnswerOrigin, DecisionLogEntry, MaskOutcome, PolicyEvaluationError};
 pub use rego_tests::{TestOutcome, run_tests};

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::{CanaryRunning, Complete, RolledBack};
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Principal, Revision};
-use tidegate_planner::trial::{RequestStats, class_regression, regression};
+use tidegate_planner::canary::{RequestStats, class_regression, regression};
 use tidegate_store::record::{CommittedPlan, Decision, EventKind, Rollout, encode_rollout};
 
 /// Time allowed for the canary edge to acknowledge the configuration.

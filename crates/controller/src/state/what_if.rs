@@ -13,7 +13,7 @@ use tidegate_domain::{
     AcceptedValue, CostBreakdown, CostDecision, CycleInput, Economics, InstancePool, Millis, Move, Observations,
     PicoDollars, Plan, PodStart, Quote, Reason, Scope, ServiceIx, Subject, Wall,
 };
-use tidegate_planner::weigh::{self, CostInput};
+use tidegate_planner::cost::{self, CostInput};
 
 /// The predicted effect of a loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Model {
         economy.quotes = self.repriced(economics, prices, now.wall)?;
         let mut cost_state = economy.cost_state.as_ref().clone();
         input.view.cost.cheapest =
-            weigh::evaluate(&scene(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;
+            cost::evaluate(&scene(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;
         let immediate = self.immediate_effect(&input, &lost)?;
         input.state = tidegate_planner::simulate_cycle(&input, &lost).state;
         let then = hourly(&cost_breakdowns(&input, &economy));
@@ -132,7 +132,7 @@ impl Model {
     /// Returns the cost breakdown by region, for one service or all.
     #[must_use]
     pub fn cost_breakdowns(&self, service: Option<ServiceIx>, now: Now) -> Vec<CostBreakdown> {
-        weigh::breakdowns(&scene(&self.input(now), &self.economy.quotes), &self.economy.cost_state, service)
+        cost::breakdowns(&scene(&self.input(now), &self.economy.quotes), &self.economy.cost_state, service)
     }
 
     fn lost(&self, lose: &[String]) -> Result<Vec<Subject>, Denial> {
@@ -202,7 +202,7 @@ fn scene<'a>(CycleInput { fleet, mask, state, view, now }: &'a CycleInput, quote
 }
 
 fn cost_breakdowns(input: &CycleInput, economy: &Economy) -> Vec<CostBreakdown> {
-    weigh::breakdowns(&scene(input, &economy.quotes), &economy.cost_state, None)
+    cost::breakdowns(&scene(input, &economy.quotes), &economy.cost_state, None)
 }
 
 fn hourly(breakdowns: &[CostBreakdown]) -> PicoDollars {

@@ -1,6 +1,6 @@
 //! Tests what the control loop publishes, persists, rejects and announces when the store may fail.
 
-use crate::world::shell::StoreFault;
+use crate::world::store::StoreFault;
 use crate::world::*;
 use std::sync::Arc;
 use tidegate_controller::*;

@@ -1,7 +1,7 @@
 //! Runs random histories of reports, drains, restores, pauses, reloads, store failures and restarts. The checks of
 //! `world::checks` run after every step, and each publication is checked as it happens.
 
-use crate::world::shell::StoreFault;
+use crate::world::store::StoreFault;
 use crate::world::*;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};

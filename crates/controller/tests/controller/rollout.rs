@@ -1,6 +1,6 @@
 //! Tests canary rollouts: promotion, rollback, and the work that never waits for a canary.
 
-use crate::world::shell::StoreFault;
+use crate::world::store::StoreFault;
 use crate::world::{World, checks, drain, payroll, reload_first};
 use std::sync::Arc;
 use tidegate_controller::*;

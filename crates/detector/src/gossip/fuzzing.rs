@@ -2,6 +2,7 @@
 //!
 //! Each accepts arbitrary bytes, returns whether they were accepted, and panics on failure.
 
+use crate::gossip::events::{Config, Event};
 use crate::gossip::identity::{Id, Role, WireCodec, tag_of};
 use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
 use crate::gossip::keyring::Keyring;
@@ -9,7 +10,6 @@ use crate::gossip::node::Node;
 use crate::gossip::report::{OwnReport, decode, encode_full};
 use crate::gossip::seal::{DropReason, MAX_DATAGRAM, OVERHEAD, Sealer};
 use crate::gossip::wire::{self, Content, ContentBody};
-use crate::gossip::words::{Config, Event};
 use foca::{Codec, Message as Said};
 use prost::Message;
 use std::net::SocketAddr;

@@ -3,37 +3,37 @@
 //! Wraps foca and adds encryption, key rotation and replay protection. No verdict is made here: `MemberDown` describes
 //! the path to a member, never a target. [`Node`] is the state machine; [`shell`] gives it a socket and a clock.
 
-mod acquaintance;
 mod counters;
-mod flood;
+mod events;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod identity;
+mod identity_cache;
 pub mod join;
 mod keyring;
 mod lifeguard;
-mod names;
 mod node;
-mod pass;
-mod post;
+mod peer_table;
 mod probing;
+mod rate_limit;
+mod relay;
 mod report;
+mod report_cache;
+mod rle;
 mod seal;
-pub mod shell;
-mod spread;
-mod squeeze;
+pub mod task;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod tuning;
 mod wire;
-mod words;
 
 pub use counters::{CounterFamily, Counters};
+pub use events::{Config, Effect, Event, GossipOutput, MemberInfo, PublishError};
 pub use identity::{Role, next_start};
 pub use keyring::{KeyFile, Keyring, KeyringError};
 pub use lifeguard::CONFIRM_ATTEMPTS;
 pub use node::Node;
 pub use report::{OwnReport, ReceivedReport};
 pub use seal::{DropReason, MAX_DATAGRAM};
-pub use words::{Config, Effect, Event, GossipOutput, MemberInfo, PublishError};

@@ -6,18 +6,18 @@
 //! member's round-trip time. The node also rejoins after losing all members, seals datagrams and paces its own reports.
 
 use crate::gossip::counters::Counters;
-use crate::gossip::flood::FloodLimiter;
+use crate::gossip::events::{Config, Effect, Event, GossipOutput, MemberInfo, PublishError};
 use crate::gossip::identity::{Id, Role, WireCodec};
 use crate::gossip::lifeguard::{CONFIRM_WITHIN, LocalHealth, SuspectId, SuspicionOutcome, Suspicions};
-use crate::gossip::post::{ClockReading, Inbound, Sealed, Transport};
 use crate::gossip::probing::{ProbeEnd, Probing};
+use crate::gossip::rate_limit::FloodLimiter;
 use crate::gossip::report::{
     DecodeReportError, OwnReport, encode_digest, encode_full, pack_states, pack_user_paths, states_hash,
 };
+use crate::gossip::report_cache::{ReportCache, ReportEvent};
 use crate::gossip::seal::DropReason;
-use crate::gossip::spread::{ReportCache, ReportEvent};
+use crate::gossip::transport::{ClockReading, Inbound, Sealed, Transport};
 use crate::gossip::tuning::{GOSSIP_EVERY, PROBE_PERIOD, foca_config};
-use crate::gossip::words::{Config, Effect, Event, GossipOutput, MemberInfo, PublishError};
 use foca::{Codec, Foca, Header, Identity, Message, Notification, OwnedNotification, Runtime, State, Timer};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

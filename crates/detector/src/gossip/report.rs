@@ -3,7 +3,7 @@
 //! Each target takes two bits of state, one user-path bit and four bits of round-trip class, all run-length encoded.
 //! Decoding rejects other format versions, invalid names and lists that do not match the target count.
 
-use crate::gossip::squeeze::{rle_decode, rle_encode};
+use crate::gossip::rle::{rle_decode, rle_encode};
 use prost::Message;
 use ring::digest::{Context, SHA256};
 use tidegate_domain::{Name, ProbeFailure, RttClass, TargetState, VantageHealth};

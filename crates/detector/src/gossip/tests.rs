@@ -11,5 +11,5 @@ mod lifeguard;
 mod probing;
 mod reports;
 mod seal;
-mod shell;
+mod task;
 pub(crate) mod world;

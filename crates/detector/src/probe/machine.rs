@@ -3,12 +3,12 @@
 //! A target has at most one probe of each kind in flight per list, and at most [`RUNNING_MAX`] operations run at once.
 
 use crate::gossip::OwnReport;
-use crate::probe::asked::{ProbeKind, ProbeSet};
-use crate::probe::judge::{Outcome, Tuning};
+use crate::probe::dns_cache::DnsCache;
 use crate::probe::list::ProbeList;
-use crate::probe::names::DnsCache;
+use crate::probe::probe_set::{ProbeKind, ProbeSet};
 use crate::probe::schedule::Start;
 use crate::probe::selfcheck::{ConnectivityChange, SelfCheck};
+use crate::probe::tracker::{Outcome, Tuning};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;

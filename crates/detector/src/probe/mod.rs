@@ -4,21 +4,21 @@
 //! [`Prober`] is a state machine without I/O or clocks, so `health-prober` and the simulator run the same code. It
 //! makes no verdicts: a report is only one vantage's view.
 
-mod asked;
-mod handout;
+mod dns_cache;
 mod history;
-mod judge;
 mod list;
 mod machine;
-mod names;
+mod probe_set;
 mod schedule;
 mod selfcheck;
+mod target_list;
 #[cfg(test)]
 mod tests;
+mod tracker;
 
-pub use asked::ProbeKind;
-pub use handout::{Assignment, build_target_list};
-pub use judge::Tuning;
 pub use list::{ListError, ProbeList, Reference, Target, skipped_peers};
 pub use machine::{CONFIRM_EVERY, Effect, Event, ProbeResult, Prober, RUNNING_MAX, SkipReason};
+pub use probe_set::ProbeKind;
 pub use selfcheck::PAUSE;
+pub use target_list::{Assignment, build_target_list};
+pub use tracker::Tuning;

@@ -1,7 +1,7 @@
 //! Prober tests, run in virtual time.
 
-mod erring;
-mod judging;
+mod components;
+mod intermittent;
 mod lists;
 mod machine;
 mod sampling;

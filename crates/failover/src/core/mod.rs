@@ -6,25 +6,25 @@
 //! was model-checked before it was implemented, and `crates/promotion/tests/model` checks this code too.
 
 pub mod agent;
-pub mod driver;
+pub mod coordinator;
 mod elect;
 mod facts;
 mod fence;
 mod renew;
+mod request;
 mod table;
 mod times;
 mod verdict;
-mod wish;
 
 pub use elect::behind_by;
 pub use facts::{
     AgentStatus, BreakGlass, FailoverFacts, MemberFacts, PostgresState, ProxyConfirmations, ReplicaStatus, StageTimer,
 };
 pub use renew::{LeaseClaim, LeaseDeniedError, RecordSummary, renew};
+pub use request::{OperatorRequest, RequestDeclinedError};
 pub use table::{FailoverStage, FailoverTransition, FailoverTrigger, TRANSITIONS};
 pub use times::{FailoverLimits, LeaseTimes};
 pub use verdict::{Liveness, verdict};
-pub use wish::{OperatorRequest, RequestDeclinedError};
 
 use elect::Election;
 use tidegate_domain::{

@@ -4,11 +4,11 @@
 //! survive exactly.
 
 use super::Entry;
+use crate::error::{FeedError, FeedErrorKind, malformed};
 use crate::focus::CostRecord;
 use crate::http::{RateLimitedClient, join_url};
+use crate::providers::prometheus::{self, NO_PARTIAL_RESPONSE};
 use crate::settings::PrometheusSettings;
-use crate::shapes::prometheus::{self, NO_PARTIAL_RESPONSE};
-use crate::trouble::{FeedError, FeedErrorKind, malformed};
 use crate::{clock, decimal, trace};
 use prost::Message;
 use reqwest::Method;

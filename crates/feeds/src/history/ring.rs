@@ -4,9 +4,9 @@
 //! a torn write loses only one line. Duplicate lines from a retried write are read once.
 
 use super::Entry;
+use crate::error::{FeedError, FeedErrorKind};
 use crate::focus::CostRecord;
 use crate::trace;
-use crate::trouble::{FeedError, FeedErrorKind};
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};

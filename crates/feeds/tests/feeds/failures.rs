@@ -1,6 +1,6 @@
 //! Every feed against every failure.
 
-use crate::rig::{FRESH, FeedFixture, each, expected_facts, facts, now, scaled, until};
+use crate::fixture::{FRESH, FeedFixture, each, expected_facts, facts, now, scaled, until};
 use std::time::{Duration, Instant};
 use tidegate_domain::Millis;
 use tidegate_feeds::fake::{Failure, FakeFeeds};

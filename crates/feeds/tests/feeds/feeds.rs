@@ -1,6 +1,6 @@
 //! Feeds with healthy providers.
 
-use crate::rig::{BOUND, FRESH, FeedFixture, REGION, each, expected_facts, facts, of_region, scaled, until};
+use crate::fixture::{BOUND, FRESH, FeedFixture, REGION, each, expected_facts, facts, of_region, scaled, until};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 use tidegate_domain::{CarbonMethod, FeedFact, FeedValue, Millis, PicoDollars};

@@ -1,6 +1,6 @@
 //! The on-disk ring, and the files exported from a history.
 
-use crate::rig::{BOUND, expected_facts, load, until};
+use crate::fixture::{BOUND, expected_facts, load, until};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;

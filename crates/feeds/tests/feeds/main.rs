@@ -2,7 +2,7 @@
 
 mod failures;
 mod feeds;
+mod fixture;
 mod history;
 mod prometheus;
-mod rig;
 mod settings;

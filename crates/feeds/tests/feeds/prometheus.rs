@@ -1,7 +1,7 @@
 //! History and queries with the real Prometheus.
 
+use crate::fixture::{expected_facts, load, now, until};
 use crate::history::{Process, assert_round_trip, readings};
-use crate::rig::{expected_facts, load, now, until};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};

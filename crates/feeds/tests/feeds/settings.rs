@@ -1,6 +1,6 @@
 //! The settings file and its error messages.
 
-use crate::rig::load;
+use crate::fixture::load;
 use tidegate_feeds::Settings;
 use tidegate_feeds::fake::FakeFeeds;
 

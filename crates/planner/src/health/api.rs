@@ -3,7 +3,7 @@
 //! An impairment starts immediately and ends slowly. It is not a verdict on any region; its only effect is that nothing
 //! but safety moves may change anything at that provider.
 
-use super::electorate::{PROBE_FROM, PROBE_FROM_ALL, Quorum, VoteOutcome, VoteTally, Voter, ranked};
+use super::quorum::{PROBE_FROM, PROBE_FROM_ALL, Quorum, VoteOutcome, VoteTally, Voter, ranked};
 use tidegate_domain::{
     ApiCause, ApiImpairment, Fleet, Mono, Observations, PlannerState, ProviderIx, RegionIx, TargetState, VantageIx,
 };

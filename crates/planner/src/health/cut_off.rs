@@ -2,7 +2,7 @@
 //!
 //! The only effect is that such a prober becomes ineligible; no verdict on a location follows.
 
-use super::electorate::Voter;
+use super::quorum::Voter;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     CutOffCause, CutOffProber, EndpointIx, Fleet, Mono, Observations, ProviderIx, TargetState, VantageReport, VoteKind,

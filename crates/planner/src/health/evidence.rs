@@ -1,8 +1,8 @@
 //! Collects the evidence behind each verdict for `explain`: how every voter was counted. It runs after the verdicts are
 //! decided and does not affect them.
 
-use super::electorate::{EndpointVotes, RegionVoters, Voter};
-use super::{HealthAssessment, memory};
+use super::quorum::{EndpointVotes, RegionVoters, Voter};
+use super::{HealthAssessment, transition};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     EndpointHealth, EndpointIx, Fleet, Health, Mono, ProviderIx, RegionIx, Subject, TargetState, VantageIx, Verdict,
@@ -32,13 +32,13 @@ impl RegionView {
     }
     /// Its vote on the region, using the same endpoint threshold as the region's verdict.
     fn vote(&self) -> VoteKind {
-        if memory::reaches_threshold(self.failing, self.all) {
+        if transition::reaches_threshold(self.failing, self.all) {
             VoteKind::Down
-        } else if memory::reaches_threshold(self.unseen, self.all) {
+        } else if transition::reaches_threshold(self.unseen, self.all) {
             VoteKind::Unseen
-        } else if memory::reaches_threshold(self.user_path, self.all) {
+        } else if transition::reaches_threshold(self.user_path, self.all) {
             VoteKind::UserPath
-        } else if memory::reaches_threshold(self.slow, self.all) {
+        } else if transition::reaches_threshold(self.slow, self.all) {
             VoteKind::Slow
         } else {
             VoteKind::Up

@@ -1,6 +1,6 @@
 //! Finds pools that intentionally have no pods. Their endpoints do not respond, which says nothing about their region.
 
-use super::electorate::{EndpointVotes, VoteOutcome};
+use super::quorum::{EndpointVotes, VoteOutcome};
 use tidegate_domain::{Fleet, Health, Observations, PlannerState, PodPool, PoolIx, PoolObservation};
 
 /// By pool index: whether it is idle.

@@ -5,36 +5,32 @@
 //! unchanged.
 
 mod api;
-mod crowd;
 mod cut_off;
-mod doubt;
-mod electorate;
+mod detectable;
+mod dirty;
 mod evidence;
 mod followed;
 mod idle;
-mod memory;
+mod mass_failure;
 mod outliers;
 mod partition;
 mod paths;
-mod stirred;
-mod tellable;
+mod quorum;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod transition;
+mod visibility;
 
 pub use api::{api_probers, probe_assignments};
-pub use electorate::{PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};
+pub use detectable::{Detectability, detectability};
 pub use paths::probers_near;
-pub use tellable::{Detectability, detectability};
+pub use quorum::{PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};
 
-use crowd::FleetVisibility;
-use electorate::{EndpointVotes, RegionVoters, VoteOutcome};
+use dirty::DirtyEndpoints;
 use evidence::RegionViews;
-pub(crate) use memory::PRESUMED_HEALTHY;
-pub use memory::REGION_DOWN_PERCENT;
-use memory::Transition;
+use quorum::{EndpointVotes, RegionVoters, VoteOutcome};
 use std::collections::BTreeSet;
-use stirred::DirtyEndpoints;
 use tidegate_domain::{
     ApiImpairment, Backends, ClassIx, CutOffProber, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health,
     LowVisibility, Mono, Observations, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, PolicyMask,
@@ -42,6 +38,10 @@ use tidegate_domain::{
 };
 use traffic::PassiveSignal;
 pub(crate) use traffic::{ERRORS_MIN, ends as passive_failure_ends};
+pub(crate) use transition::PRESUMED_HEALTHY;
+pub use transition::REGION_DOWN_PERCENT;
+use transition::Transition;
+use visibility::FleetVisibility;
 
 /// The result of a health evaluation, including the state for the next one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -125,7 +125,7 @@ impl HealthAssessment {
     }
     /// Whether the probers have yet to agree on the endpoint for the first time.
     pub(crate) fn awaits_first_quorum(&self, endpoint: usize) -> bool {
-        self.endpoints.get(endpoint).is_none_or(memory::never_had_quorum)
+        self.endpoints.get(endpoint).is_none_or(transition::never_had_quorum)
     }
 
     /// The indexes of the endpoints of idle pools.
@@ -162,7 +162,7 @@ impl HealthAssessment {
         }
         for (p, provider) in self.providers.iter_mut().enumerate().filter(|(_, p)| p.0 != Health::Down) {
             let regions = (0..fleet.regions.len()).filter(|r| fleet.regions[*r].provider.at() == p && holds(*r));
-            if memory::provider_health(regions.map(|r| self.regions[r].0)) == Health::Down {
+            if transition::provider_health(regions.map(|r| self.regions[r].0)) == Health::Down {
                 *provider = (Health::Down, now);
             }
         }
@@ -203,7 +203,7 @@ pub fn evaluate_with_rule(
     before: &PlannerState,
     now: Mono,
 ) -> HealthAssessment {
-    let (mut voters, stale_at) = electorate::all_voters(fleet, view, now);
+    let (mut voters, stale_at) = quorum::all_voters(fleet, view, now);
     let (cut_off, cut_wake) = cut_off::exclude(fleet, view, &mut voters, &before.cut_off, now);
     let panels: Vec<RegionVoters<'_>> =
         (0..fleet.regions.len()).map(|r| RegionVoters::of(fleet, RegionIx::from(r), &voters, rule)).collect();
@@ -288,7 +288,7 @@ fn checked_pass(session: &HealthPass<'_>) -> HealthAssessment {
 fn run_pass(session: &HealthPass<'_>) -> HealthAssessment {
     let HealthPass { fleet, before, now, .. } = *session;
     let proposed = session.location_health(|i| session.contribution(i));
-    let hold = doubt::measure(session, &proposed);
+    let hold = mass_failure::measure(session, &proposed);
     if let Some(edges) = hold.soften_edge_signals(session) {
         return run_pass(&HealthPass { edges: &edges, softened: true, ..*session });
     }
@@ -369,7 +369,7 @@ impl EndpointEvidence {
     #[inline(always)]
     fn of(fleet: &Fleet, count: EndpointVotes, edges: PassiveSignal, was: &EndpointHealth, now: Mono) -> Self {
         let outcome = traffic::worse(count.outside_region, edges);
-        let mut step = memory::step(was, outcome, now, fleet.rules.up_after);
+        let mut step = transition::step(was, outcome, now, fleet.rules.up_after);
         // Probers see it healthy, so it recovers as soon as the passive failure ends.
         if edges.is_outlier && step.health == Health::Degraded && count.outside_region == VoteOutcome::Healthy {
             step.healthy_since = Some(PRESUMED_HEALTHY);
@@ -436,7 +436,7 @@ impl HealthPass<'_> {
 
     /// Like [`Self::contribution`], but a new Down counts only once the fleet has reported since it was proposed and, where
     /// it could cause a mass failure, only with a strong vote.
-    fn confirmed_contribution(&self, i: usize, hold: &doubt::MassFailure) -> (Health, Health) {
+    fn confirmed_contribution(&self, i: usize, hold: &mass_failure::MassFailure) -> (Health, Health) {
         let (own, for_provider) = self.contribution(i);
         let (r, s) = (self.region_of(i), self.evidence(i));
         let p = self.fleet.provider_of(r);
@@ -451,7 +451,7 @@ impl HealthPass<'_> {
             Health::Down if !self.was_down(i) && !reported => Health::Unknown,
             other => other,
         };
-        let reported = self.visibility.reported_since(self.fleet, r, doubt::proposed_at(self, i));
+        let reported = self.visibility.reported_since(self.fleet, r, mass_failure::proposed_at(self, i));
         let (region, provider) = ((s.count.outside_region, reported.0), (s.count.outside_provider, reported.1));
         (
             keep(own, hold.regions[r.at()], self.region_was_down(r), region),
@@ -478,7 +478,7 @@ impl HealthPass<'_> {
             all.filter(move |(r, c)| r.provider.at() == p && c.all > 0).map(|(_, c)| c.health())
         };
         let providers: Vec<Health> =
-            (0..fleet.providers.len()).map(|p| memory::provider_health(regions_of(p))).collect();
+            (0..fleet.providers.len()).map(|p| transition::provider_health(regions_of(p))).collect();
         let regions = fleet.regions.iter().zip(&own).map(|(r, census)| match providers[r.provider.at()] {
             Health::Down if census.all > 0 => Health::Down,
             _ => census.health(),
@@ -496,18 +496,18 @@ impl HealthPass<'_> {
     }
 
     /// The new verdict for endpoint `i`.
-    fn settle(&self, i: usize, confirmed: &LocationHealth, hold: &doubt::MassFailure) -> EndpointHealth {
+    fn settle(&self, i: usize, confirmed: &LocationHealth, hold: &mass_failure::MassFailure) -> EndpointHealth {
         let (was, seen) = (self.was(i), self.evidence(i));
         let mut step = seen.step;
         if step.health == Health::Down && hold.withholds(self, i) {
-            step = memory::step(&was, VoteOutcome::NoQuorum, self.now, self.fleet.rules.up_after);
+            step = transition::step(&was, VoteOutcome::NoQuorum, self.now, self.fleet.rules.up_after);
         }
         if confirmed.regions[self.region_of(i).at()] == Health::Down && step.health != Health::Down {
             // Its own votes say healthy, so it skips the recovery delay when its region returns.
             let healthy = step.health == Health::Healthy && !seen.count.outside_provider.is_down();
             step = Transition { health: Health::Down, healthy_since: healthy.then_some(PRESUMED_HEALTHY), wake: None };
         }
-        let same = was.health == step.health && !memory::is_unevaluated(&was);
+        let same = was.health == step.health && !transition::is_unevaluated(&was);
         EndpointHealth {
             health: step.health,
             since: if same { was.since } else { self.now },
@@ -529,7 +529,7 @@ impl HealthPass<'_> {
         for i in self.dirty() {
             let location = location_of(self.region_of(i));
             has_endpoints[location] = true;
-            assessment[location] |= !memory::is_unevaluated(&self.was(i));
+            assessment[location] |= !transition::is_unevaluated(&self.was(i));
         }
         let one = |(i, health): (usize, &Health)| match before.get(i) {
             Some((was, since)) if was == health && (assessment[i] || !has_endpoints[i]) => (*health, *since),
@@ -556,7 +556,7 @@ pub(crate) fn unservable_classes(fleet: &Fleet, assessment: &HealthAssessment) -
         c[0] += 1;
         c[1] += u32::from(h.health == Health::Down);
         c[2] += u32::from(h.health == Health::Unknown);
-        c[3] += u32::from(!memory::never_had_quorum(h));
+        c[3] += u32::from(!transition::never_had_quorum(h));
     }
     'classes: for class in (0..fleet.classes.len()).map(ClassIx::from) {
         let backend = backends.of_class(class);

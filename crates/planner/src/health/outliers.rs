@@ -4,7 +4,7 @@
 //! The failure thresholds, ejection time and retries are defined in `traffic`. An outlier's errors count towards no
 //! region or provider verdict, and are excluded from the region's passive health statistics.
 
-use super::electorate::EndpointVotes;
+use super::quorum::EndpointVotes;
 use super::traffic::{EdgeComplaint, EdgeStats, EndpointStats, RegionStats, aged};
 use std::collections::BTreeMap;
 use tidegate_domain::{

@@ -4,9 +4,9 @@
 //! A path failure starts immediately and ends slowly. It affects only that side and is never a global verdict
 //! (docs/concepts/detection.md).
 
-use super::crowd::FleetVisibility;
-use super::electorate::{RegionVoters, Voter};
 use super::evidence::RegionViews;
+use super::quorum::{RegionVoters, Voter};
+use super::visibility::FleetVisibility;
 use tidegate_domain::{
     Fleet, GroupIx, Health, Mono, PassiveFailure, PathFailure, PathFrom, PlannerState, ProviderIx, RegionIx,
     SuspectedPath, VantageIx, VoteKind,

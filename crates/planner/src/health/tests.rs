@@ -1,7 +1,7 @@
 //! Unit tests of the health module's parts. The quorum rule as a whole is tested in `tests/quorum.rs`.
 
-use super::electorate::VoteOutcome;
-use super::memory::{PRESUMED_HEALTHY, RegionCounts, provider_health, step};
+use super::quorum::VoteOutcome;
+use super::transition::{PRESUMED_HEALTHY, RegionCounts, provider_health, step};
 use tidegate_domain::{EndpointHealth, Health, Millis, Mono, ServiceIx};
 
 const DOWN: VoteOutcome = VoteOutcome::Down { strong: false };

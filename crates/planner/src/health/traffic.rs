@@ -3,8 +3,8 @@
 //!
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
-use super::electorate::{EndpointVotes, VoteOutcome};
 use super::followed;
+use super::quorum::{EndpointVotes, VoteOutcome};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Bps, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure, PathFrom,

@@ -1,9 +1,7 @@
 //! Integration tests of the planner.
 
 mod api;
-mod crowd;
 mod cut_off;
-mod electorate;
 mod failback;
 mod invariants;
 mod outliers;
@@ -11,6 +9,7 @@ mod pacing;
 mod partition;
 mod paths;
 mod planner;
+mod quorum;
 mod recovery;
 mod shedding;
 mod slow;
@@ -18,5 +17,6 @@ mod speed;
 mod support;
 mod traffic;
 mod user_path;
+mod visibility;
 mod world;
 mod would_change;

@@ -2,7 +2,7 @@
 
 mod medium;
 mod owner;
-mod still;
+mod snapshot;
 mod tables;
 
 pub use medium::{Backend, Medium};

@@ -2,7 +2,7 @@
 
 use super::Options;
 use super::medium::Medium;
-use super::still::EmbeddedSnapshot;
+use super::snapshot::EmbeddedSnapshot;
 use super::tables::{self, HistoryLimits, TableError};
 use crate::Clock;
 use crate::api::{HealthMode, LeaseId, StoreHealth, Txn, TxnOutcome, Urgency};

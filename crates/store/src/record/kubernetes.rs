@@ -1,7 +1,7 @@
 //! Encodes clusters, placements and pod counts.
 
 use crate::record::codec::{RecordError, Wire, bad, missing, narrow, required};
-use crate::record::money::{alike, values};
+use crate::record::cost::{alike, values};
 use crate::record::scalars::name;
 use tidegate_domain::{
     ClassIx, Cluster, ClusterIx, ClusterObservation, DeploymentName, Kubernetes, Mono, Name, PicoDollars, Placement,

@@ -8,27 +8,27 @@
 mod backup;
 mod blob;
 mod codec;
+mod cost;
 mod database;
-mod explained;
+mod describe;
 mod fleet;
 mod input;
 mod journal;
 mod kubernetes;
-mod money;
 mod named;
 mod observed;
 mod planned;
 mod replay;
+mod report;
 mod rollout;
 mod rows;
 mod scalars;
-mod sentence;
 
 pub use backup::{BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter};
 pub use blob::{BLOB_MAX, BlobError, BlobHash, Chunked, VALUE_MAX, assemble, chunk, parts_of, sha256};
 pub use codec::{FORMAT, RecordError};
+pub use cost::{SavedCostState, decode_kept_books, encode_kept_books};
 pub use database::{DATABASES, INCARNATION, database_key, decode_database, encode_database};
-pub use explained::{decode_report, encode_report};
 pub use fleet::{decode_fleet, encode_fleet};
 pub use input::{
     ChunkedInput, InputError, InputParts, chunk_input, decode_input_parts, encode_input_parts, read_input,
@@ -38,7 +38,6 @@ pub use journal::{
     EventKind, MoveSummary, decode_committed_plan, decode_decision, decode_entry, encode_committed_plan,
     encode_decision, encode_entry, verify_chain, verify_chain_from,
 };
-pub use money::{SavedCostState, decode_kept_books, encode_kept_books};
 pub use named::{
     Location, NamedApiOverride, NamedDrain, NamedIntents, NamedRestore, decode_named_intents, encode_named_intents,
 };
@@ -48,6 +47,7 @@ pub use planned::{
     encode_cycle_output, encode_plan, encode_state, encode_verdict,
 };
 pub use replay::{ReplayError, ReplayOutcome, output_hash, replay};
+pub use report::{decode_report, encode_report};
 pub use rollout::{Rollout, decode_rollout, encode_rollout};
 pub use rows::{
     Batch, LeaderRow, LeaseRow, Row, decode_batch, decode_driver, decode_lease, decode_row, encode_batch,

@@ -22,8 +22,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::machine::NodeIdentity;
-use super::shell::{ClientConfig, ClientError, endpoint, status_text};
+use super::state::NodeIdentity;
+use super::task::{ClientConfig, ClientError, endpoint, status_text};
 
 /// Bounds on the interval that a server may ask for.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);

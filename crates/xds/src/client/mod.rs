@@ -5,11 +5,11 @@
 //! resources, and ACKs only when the caller does, unless [`ClientConfig::light`] is set.
 
 mod load;
-mod machine;
-mod shell;
+mod state;
+mod task;
 
 pub use load::{
     ClusterTotals, EndpointTotals, LoadReportState, LoadReporter, LoadSource, LocalityTotals, MetricTotals,
 };
-pub use machine::{AddedResource, AdsClientState, NodeIdentity, Update, UpdateToken};
-pub use shell::{AdsClient, ClientConfig, ClientError, ClientEvent, ClientTask, Connect, Connecting};
+pub use state::{AddedResource, AdsClientState, NodeIdentity, Update, UpdateToken};
+pub use task::{AdsClient, ClientConfig, ClientError, ClientEvent, ClientTask, Connect, Connecting};

@@ -24,8 +24,8 @@ use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 use super::admission::PeerInfo;
 use super::engine::{Shared, StreamSignal};
 use super::inbound::Inbound;
-use super::machine::StreamError;
 use super::session::Session;
+use super::stream_state::StreamError;
 
 /// Requests handled before responses are built. A reconnecting client requests all its types in one burst, and ordering
 /// between types is correct only once all are known.

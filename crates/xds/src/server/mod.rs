@@ -11,11 +11,11 @@ pub mod fuzzing;
 mod inbound;
 #[cfg(feature = "lrs")]
 pub mod lrs;
-mod machine;
 mod resource;
 mod session;
 mod snapshot;
 mod status;
+mod stream_state;
 mod subscription;
 mod wire;
 
@@ -31,8 +31,8 @@ pub use body::AdsService;
 pub use engine::{
     Clock, Engine, EngineConfig, FreshnessBound, Limits, PeerGeneration, Progress, PublishError, TokioClock,
 };
-pub use machine::{ClientReply, DeltaStreamState, StreamError};
 pub use resource::{Resource, ResourceError};
 pub use snapshot::{Published, Snapshot, SnapshotBuilder, Variant};
 pub use status::{GenerationAge, NackStatus, NodeStatus, TypeStatus};
+pub use stream_state::{ClientReply, DeltaStreamState, StreamError};
 pub use wire::Response;

@@ -8,10 +8,10 @@ use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 
 use super::admission::{AckEvent, AdmissionError, NackEvent, NodeInfo, PeerInfo};
 use super::engine::Shared;
-use super::machine::{ClientReply, DeltaStreamState, StreamError, check_request_limits};
 use super::resource::NAME_BYTES_MAX;
 use super::snapshot::Variant;
 use super::status::StreamRecord;
+use super::stream_state::{ClientReply, DeltaStreamState, StreamError, check_request_limits};
 use super::wire::Response;
 use crate::{REFUSES_OLDER, TypeUrl};
 

@@ -1,8 +1,8 @@
 //! Model-based tests of the stream state machine, and black-box protocol tests over loopback.
 
-mod alone;
 mod client;
 mod lrs;
 mod model;
-mod rows;
+mod node_override;
+mod rules;
 mod support;

@@ -4,7 +4,7 @@ use crate::probe::tests::server_config;
 use crate::probe::{ProbeRequest, connectors, probe};
 use std::net::SocketAddr;
 use std::time::Duration;
-use tidegate_detector::gossip::shell::Clock;
+use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::ProbeResult;
 use tidegate_domain::CheckKind;
 use tokio::io::AsyncWriteExt;

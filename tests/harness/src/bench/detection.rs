@@ -5,19 +5,19 @@
 
 mod cluster;
 mod plot;
-mod stand;
+mod testbed;
 
 use super::{BenchOptions, StealTime, check_targets, load_average, read_targets, row, table, this_machine};
 use crate::ledger::{Slot, home};
 use crate::network::{Interconnect, Network, Site};
 use crate::relay::Delays;
-use crate::shape::{BenchJson, BenchRow};
+use crate::schema::{BenchJson, BenchRow};
 use crate::timeline::Timeline;
 use anyhow::{Context, ensure};
 use cluster::{GossipCluster, GossipOverhead};
-use stand::{GossipTestbed, MemberKind, last_octet};
 use std::sync::Arc;
 use std::time::Duration;
+use testbed::{GossipTestbed, MemberKind, last_octet};
 
 /// Members per cluster.
 const N: usize = 32;

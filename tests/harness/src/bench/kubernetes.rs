@@ -5,7 +5,7 @@ mod outage;
 mod setup;
 
 use super::{BenchOptions, BenchRunner, load_average, this_machine};
-use crate::shape::BenchRow;
+use crate::schema::BenchRow;
 use anyhow::{Context, Result, ensure};
 use setup::Bench;
 use std::os::unix::process::CommandExt;

@@ -2,12 +2,12 @@
 //! the leader's provider, a leader crash, a rolling upgrade, and 1,000 subscribers moving to another server.
 
 use super::{BenchOptions, BenchRunner, default_options, percent, row};
-use crate::cast::DeploymentOptions;
-use crate::shape::{BenchRow, Measures, ScenarioRow, ServerMeasures};
-use crate::stories::{
+use crate::deployment::DeploymentOptions;
+use crate::scenarios::{
     DEAD_CLOUD, FailureMode, LEADER_KILLED, PROVIDER_FAILURE_MODES, ROLLING_UPGRADE, dead_cloud, leader_killed,
     rolling_upgrade,
 };
+use crate::schema::{BenchRow, Measures, ScenarioRow, ServerMeasures};
 use crate::topology::ControlPlane;
 
 /// Number of synthetic subscribers in addition to the proxies.

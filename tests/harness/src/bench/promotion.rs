@@ -3,14 +3,14 @@
 //!
 //! The faults are injected in [`rivals`].
 
-mod rivals;
+mod comparison;
 
 use super::{BenchOptions, BenchRunner, load_average, row, this_machine};
 use crate::databases::{ALL_PROCESSES, DatabaseTestbed, TestDatabase, TestDatabaseSpec, WriteEvidence, app, postgres};
-use crate::shape::BenchRow;
+use crate::schema::BenchRow;
 use crate::timeline::Timeline;
 use anyhow::{Context, Result, ensure};
-use rivals::{Disruption, Outage, PEER_TIMEOUT, PatroniComparison, Side};
+use comparison::{Disruption, Outage, PEER_TIMEOUT, PatroniComparison, Side};
 use std::time::{Duration, Instant};
 
 /// Parts that can be run alone.
@@ -151,9 +151,10 @@ impl Bench<'_> {
                 self.timeline.always(&format!("pauses, {disruption:?} for {seconds} s: {ours:?}; {PEER}: {theirs:?}"));
                 all.push([ours, theirs]);
             }
-            for (what, impact) in
-                [("self_fences", rivals::WriterImpact::SelfFence), ("failovers", rivals::WriterImpact::Failover)]
-            {
+            for (what, impact) in [
+                ("self_fences", comparison::WriterImpact::SelfFence),
+                ("failovers", comparison::WriterImpact::Failover),
+            ] {
                 let [ours, theirs] = [0, 1].map(|side| all.iter().filter(|both| both[side] == impact).count() as f64);
                 let counted = with_peer(row(format!("pauses.{seconds}s.{what}"), vec![ours], "times", Some(theirs)));
                 self.rows.push(BenchRow { samples: all.len() as u64, ..counted });

@@ -1,7 +1,7 @@
 //! The fleet that hosts the members: its configuration, one endpoint per region, and the probers that check them.
 
-use super::ground::{DatabaseTestbed, Host, flags};
 use super::postgres::chown_to_postgres;
+use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Member, Server, TestDatabaseSpec};
 use crate::process::ChildProcess;
 use crate::programs::Secrets;

@@ -1,7 +1,7 @@
 //! A database member: its watchdog, agent and PostgreSQL, each of which can be killed, paused and restarted.
 
-use super::ground::{DatabaseTestbed, Host, flags};
 use super::postgres::{bin, chown_to_postgres, connect, processes, signal_all, unprivileged_command};
+use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Region, certificate, output};
 use crate::clock::now_ns;
 use crate::process::ChildProcess;

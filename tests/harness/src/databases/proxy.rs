@@ -1,6 +1,6 @@
 //! A real Envoy or `edge-proxy` that carries a test database's TCP routes.
 
-use super::ground::{DatabaseTestbed, Host, flags};
+use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Server, output};
 use crate::envoy;
 use crate::process::ChildProcess;

@@ -1,7 +1,7 @@
 //! An `xds-server` that is, or can become, the database's failover coordinator.
 
 use super::certificate;
-use super::ground::{DatabaseTestbed, Host, flags};
+use super::testbed::{DatabaseTestbed, Host, flags};
 use crate::process::{ChildProcess, ProcessSpec};
 use crate::programs::{self, Secrets};
 use crate::topology::ServerAddresses;

@@ -1,7 +1,7 @@
 //! Invariants of the cost scenarios. The timings in `payroll` are product guarantees, so they are checked here too.
 
-use crate::priced::{NAMES, SPIKE, STORM, has_database};
-use crate::shape::ScenarioRow;
+use crate::cost_scenarios::{NAMES, SPIKE, STORM, has_database};
+use crate::schema::ScenarioRow;
 
 /// 15 minutes of simulated prices, which is longer than the short spike that must not cause a move.
 const MIN_WAIT_MS: i64 = 15_000;
@@ -57,8 +57,8 @@ pub(super) fn violations(row: &ScenarioRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::priced::PAYROLL;
-    use crate::shape::{CostMeasures, DatabaseMeasures, EvictionMeasures, Measures};
+    use crate::cost_scenarios::PAYROLL;
+    use crate::schema::{CostMeasures, DatabaseMeasures, EvictionMeasures, Measures};
 
     type Change = fn(&mut Measures, &mut CostMeasures, &mut EvictionMeasures);
 

@@ -1,13 +1,13 @@
 //! The scenario `payroll-kubernetes`: the priced payroll scenario on three real control planes with fake nodes.
 
 use super::PodStep;
-use crate::cast::TestDeployment;
+use crate::cost_scenarios::CostStep;
 use crate::databases::Region;
+use crate::deployment::TestDeployment;
 use crate::fleet_dir::{self, FleetConfig};
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
-use crate::priced::CostStep;
 use crate::process::until;
-use crate::stories::Step;
+use crate::scenarios::Step;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::DATA_PORT;
 use anyhow::Result;

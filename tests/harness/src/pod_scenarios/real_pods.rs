@@ -2,13 +2,13 @@
 
 use super::{PodStep, RECEIVER, SOURCE, cluster_document, placement_document, two_regions};
 use crate::backend::BackendSpec;
-use crate::cast::{DeploymentOptions, TestDeployment};
+use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::{Cluster, ControlPlane, Rates, real_node};
-use crate::play::ScenarioRunner;
 use crate::process::until;
-use crate::shape::{Measures, ScenarioRow};
-use crate::stories::{DemoScenario, Step};
+use crate::runner::ScenarioRunner;
+use crate::scenarios::{DemoScenario, Step};
+use crate::schema::{Measures, ScenarioRow};
 use crate::timeline::Timeline;
 use crate::topology::{self, DATA_PORT};
 use anyhow::{Context, Result, ensure};
@@ -72,7 +72,7 @@ pub(crate) async fn run<'a>(
     let story = scenario();
     tokio::select! {
         () = runner.run(&story) => {}
-        never = crate::play::follow_pods(&server, timeline) => match never {},
+        never = crate::runner::follow_pods(&server, timeline) => match never {},
     }
     let now = real_node::sysctls();
     let changed: Vec<_> = sysctls.iter().filter(|(path, value)| now.get(*path) != Some(value)).collect();

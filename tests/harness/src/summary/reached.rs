@@ -5,7 +5,7 @@ use super::RunRecords;
 use super::span::ScenarioSpan;
 use crate::backend::BASELINE_PROXY;
 use crate::raw::AttemptsLine;
-use crate::shape::Measures;
+use crate::schema::Measures;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Total increase of a counter over ordered readings. A decrease means that the process restarted.

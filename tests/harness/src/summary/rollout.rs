@@ -6,7 +6,7 @@ use super::span::ScenarioSpan;
 use crate::backend::BASELINE_PROXY;
 use crate::clock::ms_between;
 use crate::raw::{DomainCheck, RequestOutcome, ServerLine};
-use crate::shape::RolloutMeasures;
+use crate::schema::RolloutMeasures;
 use std::collections::BTreeSet;
 
 /// A proxy's threads switch configuration one by one. This long after one has reverted, all have.

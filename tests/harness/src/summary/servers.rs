@@ -7,7 +7,7 @@ use crate::backend::BASELINE_PROXY;
 use crate::clock::ms_between;
 use crate::network::is_within;
 use crate::raw::{ServerLine, Traffic};
-use crate::shape::ServerMeasures;
+use crate::schema::ServerMeasures;
 use std::collections::BTreeMap;
 
 /// Resource types that get a response on every new stream, even if nothing changed.

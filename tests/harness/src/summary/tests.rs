@@ -425,7 +425,7 @@ fn takeover_is_measured_from_server_and_subscriber_lines() {
     several_servers(dir.path());
     let json = RunRecords::read(dir.path()).expect("run").summarise();
     let servers = json.scenarios[0].measures.servers.as_ref().expect("several servers");
-    let expected = crate::shape::ServerMeasures {
+    let expected = crate::schema::ServerMeasures {
         way: Some("hung".into()),
         leader: "server-aws".into(),
         store_leader_died: true,
@@ -498,7 +498,7 @@ fn rollout(dir: &Path, leaks: bool) -> ScenarioRow {
 fn bad_rollout_is_measured_by_reach_and_failed_requests() {
     let dir = tempfile::tempdir().expect("dir");
     let row = rollout(dir.path(), false);
-    let expected = crate::shape::RolloutMeasures {
+    let expected = crate::schema::RolloutMeasures {
         edge: "edge".into(),
         tried_ms: 300,
         rolled_back_ms: Some(3_200),
@@ -513,7 +513,7 @@ fn bad_rollout_is_measured_by_reach_and_failed_requests() {
     assert_eq!(reports(&row), 0, "{:?}", row.violations);
     let dir = tempfile::tempdir().expect("dir");
     let row = rollout(dir.path(), true);
-    let leaked = crate::shape::RolloutMeasures { failed_elsewhere: 2, leaked_to: vec!["envoy".into()], ..expected };
+    let leaked = crate::schema::RolloutMeasures { failed_elsewhere: 2, leaked_to: vec!["envoy".into()], ..expected };
     assert_eq!(row.measures.rollout.as_ref(), Some(&leaked));
     assert_eq!(reports(&row), 2, "{:?}", row.violations);
 }

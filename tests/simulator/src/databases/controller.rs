@@ -11,7 +11,7 @@ use crate::units::{MILLI, Nanos};
 use std::collections::BTreeMap;
 use tidegate_domain::{DataLoss, EpochStamp, Health, Jurisdiction, MemberId, MemberSet, MilliRps, Millis, Mono};
 use tidegate_failover::core::agent::AgentReport;
-use tidegate_failover::core::driver::{Coordinator, CoordinatorInput, MemberInfo};
+use tidegate_failover::core::coordinator::{Coordinator, CoordinatorInput, MemberInfo};
 use tidegate_failover::core::{
     FailoverAction, FailoverEffect, FailoverLimits, FailoverTrigger, LeaseTimes, ProxyConfirmations, ReplicaStatus,
 };

@@ -1,7 +1,7 @@
 //! Injects and heals faults and operator actions.
 
-use super::guard;
 use super::scenario::{DbFaultKind, DbFaultTarget, Fault, MemberProcess, Spec, TriggerPhase};
+use super::watchdog;
 use super::world::{Event, World, id};
 use crate::units::{Nanos, Share};
 use rand::RngExt;
@@ -206,7 +206,7 @@ impl World {
 
     fn start(&mut self, host: usize) {
         if host < self.members.len() {
-            self.send_local(host, Event::Watchdog(guard::Input::Connected));
+            self.send_local(host, Event::Watchdog(watchdog::Input::Connected));
         } else if host < self.store_host() {
             self.start_controller(host);
         }

@@ -8,7 +8,7 @@ use super::scenario::DbFaultKind;
 use super::store::{self, StoredRecord};
 use super::wal::Point;
 use super::world::{Caller, Event, World, id};
-use super::{controller, guard};
+use super::{controller, watchdog};
 use crate::units::{MILLI, Nanos, SECOND};
 use rand::RngExt;
 use std::collections::VecDeque;
@@ -266,14 +266,14 @@ impl World {
 
     fn stop(&mut self, host: usize) {
         if !replace(&mut self.members[host].process.is_stopping, true) {
-            self.send_local(host, Event::Watchdog(guard::Input::Stop));
+            self.send_local(host, Event::Watchdog(watchdog::Input::Stop));
         }
     }
 
     fn allow(&mut self, host: usize, until: Mono) {
         let process = &mut self.members[host].process;
         process.until = process.until.max(until);
-        self.send_local(host, Event::Watchdog(guard::Input::Allow(until)));
+        self.send_local(host, Event::Watchdog(watchdog::Input::Allow(until)));
     }
 
     /// Runs pending effects and answers requests. Stops at a stamp that cannot be written to disk.
@@ -304,7 +304,7 @@ impl World {
             AgentEffect::Stop => self.stop(host),
             AgentEffect::ShutDown => {
                 member.process.is_stopping = true;
-                self.send_local(host, Event::Watchdog(guard::Input::ShutDown));
+                self.send_local(host, Event::Watchdog(watchdog::Input::ShutDown));
             }
             AgentEffect::Read => self.read(host),
             AgentEffect::StartStandby => {
@@ -317,7 +317,7 @@ impl World {
             }
             AgentEffect::StartPrimary => {
                 (member.data_dir.was_primary, member.data_dir.standby) = (true, false);
-                let start = guard::Input::Start(Some(member.process.until));
+                let start = watchdog::Input::Start(Some(member.process.until));
                 self.send_local(host, Event::Watchdog(start));
             }
             AgentEffect::Promote => {
@@ -348,7 +348,7 @@ impl World {
         if self.make_standby(host, leader).is_none() {
             return self.handle(host, agent::AgentEvent::Stopped);
         }
-        self.send_local(host, Event::Watchdog(guard::Input::Start(None)));
+        self.send_local(host, Event::Watchdog(watchdog::Input::Start(None)));
     }
 
     /// Runs `pg_basebackup` into an empty directory, or `pg_rewind` on a former primary. Returns `None` on failure.

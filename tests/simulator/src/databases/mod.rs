@@ -6,7 +6,6 @@
 mod check;
 mod controller;
 mod faults;
-mod guard;
 mod member;
 mod postgres;
 mod report;
@@ -15,12 +14,13 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod wal;
+mod watchdog;
 mod world;
 
 pub use report::Report;
 pub use scenario::Scenario;
 
-use crate::caught::catch_panic;
+use crate::panics::catch_panic;
 use crate::units::{Nanos, SECOND};
 use check::Rule;
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@
 use super::scenario::{DbFaultKind, MemberProcess};
 use super::wal::Point;
 use super::world::{Event, World, id};
-use super::{guard, member};
+use super::{member, watchdog};
 use crate::units::{MILLI, Nanos, SECOND};
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_domain::{EpochStamp, Lsn, MemberId, MemberSet, PrimarySample, SyncMode, Wall};
@@ -68,7 +68,7 @@ impl World {
         let after = self.millis(50..400);
         let can = self.process(host, MemberProcess::Postgres).killed == 0 && !self.has(host, DbFaultKind::DiskFull);
         let Some(replayed) = self.members[host].data_dir.tip.filter(|_| can) else {
-            return self.post(after, host, Event::Watchdog(guard::Input::Stop));
+            return self.post(after, host, Event::Watchdog(watchdog::Input::Stop));
         };
         // Drop statements queued while the server was down.
         self.process(host, MemberProcess::Postgres).end();
@@ -96,7 +96,7 @@ impl World {
     pub(super) fn crash_postgres(&mut self, host: usize) {
         if self.members[host].postgres.is_some() {
             self.end_postgres(host);
-            self.send_local(host, Event::Watchdog(guard::Input::Stop));
+            self.send_local(host, Event::Watchdog(watchdog::Input::Stop));
         }
     }
 

@@ -10,7 +10,7 @@ use super::member::Member;
 use super::scenario::{DbFaultKind, MemberProcess, Shape, Spec};
 use super::store::Store;
 use super::wal::Wal;
-use super::{Outcome, controller, faults, guard, member, postgres, store};
+use super::{Outcome, controller, faults, member, postgres, store, watchdog};
 use crate::clock::Clock;
 use crate::trace::Trace;
 use crate::units::{MILLI, Nanos, SECOND, Span};
@@ -30,7 +30,7 @@ const BEGIN: i64 = 1_800_000_000_000;
 /// An event, tagged with the process that handles it.
 pub(super) enum Event {
     Agent(member::Input),
-    Watchdog(guard::Input),
+    Watchdog(watchdog::Input),
     Postgres(postgres::Input),
     Controller(controller::Input),
     Store(store::Input),

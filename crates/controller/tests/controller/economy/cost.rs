@@ -1,9 +1,9 @@
 //! Checks every cost term against a bill worked out by hand.
 
-use crate::economy::desk::*;
+use crate::economy::fixture::*;
 use crate::economy::support::rps;
 use tidegate_domain::*;
-use tidegate_planner::weigh::CostModel;
+use tidegate_planner::cost::CostModel;
 
 fn with_state() -> Fleet {
     let mills = |n| PicoDollars::DOLLAR.mul_div(n, 1_000);

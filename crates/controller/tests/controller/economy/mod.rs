@@ -2,12 +2,12 @@
 //! reported.
 
 mod cost;
-mod desk;
-mod never;
+mod fixture;
+mod invariants;
 #[path = "../../../../planner/tests/planner/support/mod.rs"]
 mod support;
 
-use desk::*;
+use fixture::*;
 use std::sync::Arc;
 use support::*;
 use tidegate_controller::{Input, OperatorCommand, PriceChange, RampCommand};

@@ -1,7 +1,7 @@
 //! Invariant checks. Each returns a description of the violation.
 
 use super::World;
-use super::shell::SimulatedStore;
+use super::store::SimulatedStore;
 use tidegate_domain::*;
 use tidegate_store::record::*;
 

@@ -3,11 +3,11 @@
 #![allow(dead_code, unreachable_pub)] // shared with other crates, each of which uses a part of it
 
 pub mod checks;
-pub mod shell;
+pub mod store;
 
-use shell::{SimulatedStore, StoreFault};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use store::{SimulatedStore, StoreFault};
 use tidegate_controller::policy::Bundle;
 use tidegate_controller::*;
 use tidegate_domain::*;

@@ -2,10 +2,10 @@
 
 use super::seal::id;
 use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
-use crate::gossip::flood::{BURST, FAILING_MAX, FloodLimiter, PER_SECOND};
 use crate::gossip::identity::Id;
-use crate::gossip::post::{ClockReading, Transport};
+use crate::gossip::rate_limit::{BURST, FAILING_MAX, FloodLimiter, PER_SECOND};
 use crate::gossip::seal::{OVERHEAD, Sealer};
+use crate::gossip::transport::{ClockReading, Transport};
 use crate::gossip::wire::{Content, ContentBody, read, write};
 use crate::gossip::{DropReason, Effect, Event, Keyring, MAX_DATAGRAM, MemberInfo, Node};
 use foca::{Codec, Header, Message};

@@ -3,8 +3,8 @@
 use super::world::{START_MS, World, name};
 use crate::gossip::identity::Id;
 use crate::gossip::report::{REPORT_MAX, decode, encode_digest, encode_full};
-use crate::gossip::spread::{ReportCache, ReportEvent};
-use crate::gossip::squeeze::{rle_decode, rle_encode};
+use crate::gossip::report_cache::{ReportCache, ReportEvent};
+use crate::gossip::rle::{rle_decode, rle_encode};
 use crate::gossip::{GossipOutput, OwnReport, PublishError, ReceivedReport, Role};
 use foca::BroadcastHandler;
 use proptest::prelude::*;

@@ -2,8 +2,8 @@
 
 use super::world::{KEY, OTHER_KEY, START_MS, World, addr, node};
 use crate::gossip::identity::{Id, Role, WireCodec};
-use crate::gossip::post::{ClockReading, Inbound, Transport};
 use crate::gossip::seal::{OVERHEAD, Sealer};
+use crate::gossip::transport::{ClockReading, Inbound, Transport};
 use crate::gossip::wire::{Content, ContentBody, write};
 use crate::gossip::{DropReason, Effect, Event, Keyring, KeyringError, MAX_DATAGRAM};
 use foca::{Codec, Header, Member, Message, State};

@@ -6,16 +6,16 @@
 //! `docs/concepts/database-failover.md`.
 
 mod gate;
-mod guard;
 mod heartbeat;
+mod protocol;
 #[cfg(test)]
 mod tests;
-mod words;
+mod watchdog;
 
 pub use gate::{GateAccess, GateClosedError, GateSession};
-pub use guard::Watchdog;
 pub use heartbeat::HeartbeatClock;
-pub use words::{AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, PrimaryStatus};
+pub use protocol::{AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, PrimaryStatus};
+pub use watchdog::Watchdog;
 
 use crate::core::{LeaseClaim, LeaseTimes, RecordSummary};
 use tidegate_domain::{DatabaseMembership, EpochStamp, MemberId, MemberSet, Mono, SyncMode, Wall};

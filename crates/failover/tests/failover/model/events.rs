@@ -1,6 +1,6 @@
 //! The model's events. Each one feeds an input to a production state machine and applies the effects that it returns.
 
-use crate::model::lies::Mutation;
+use crate::model::mutations::Mutation;
 use crate::model::search::Model;
 use crate::model::world::{Bounds, LIMITS, NODES, NOW, Restores, TIMES, WRITES, World, Write, id, sample};
 use tidegate_domain::{

@@ -13,11 +13,11 @@
 //! violation. Add `--include-ignored` to search wider bounds and longer traces.
 
 mod events;
-mod lies;
+mod mutations;
 mod search;
 mod world;
 
-use lies::Mutation::{self, *};
+use mutations::Mutation::{self, *};
 use search::{Outcome, search, walk};
 use std::time::Instant;
 use world::{Bounds, Restores, World};

@@ -5,7 +5,7 @@
 //! instead, so equivalent situations are equal states. Message loss, partitions and pauses need no events of their own:
 //! the affected events simply do not occur.
 
-use crate::model::lies::Mutation;
+use crate::model::mutations::Mutation;
 use tidegate_domain::{
     DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverPhase, FencedBy, Incarnation, Lsn, MemberId,
     MemberSet, Millis, Mono, PrimarySample, SyncMode, WalPosition, Wall,

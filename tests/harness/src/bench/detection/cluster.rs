@@ -1,7 +1,7 @@
 //! A cluster of 32 members of one implementation: starts and kills them, tracks their views and measures their
 //! overhead.
 
-use super::stand::{GossipTestbed, MemberEvent, MemberKind, TARGET_PORT, last_octet};
+use super::testbed::{GossipTestbed, MemberEvent, MemberKind, TARGET_PORT, last_octet};
 use super::{HEADERS, N};
 use crate::clock::now_ns;
 use anyhow::Context;

@@ -4,12 +4,12 @@
 use super::setup::{Bench, DEPLOYMENTS, ReadyEndpoints, TIMEOUT, fleet, names, server_counts};
 use super::{COLD, OVERHEAD, SCALE_WRITES, WARM};
 use crate::bench::row;
-use crate::cast::TestDeployment;
 use crate::clock::{ms_between, now_ns};
+use crate::deployment::TestDeployment;
 use crate::kubernetes::{Cluster, Rates};
 use crate::pod_scenarios::{RECEIVER, SOURCE};
 use crate::process::until;
-use crate::shape::BenchRow;
+use crate::schema::BenchRow;
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::Deployment;

@@ -1,7 +1,7 @@
 //! The clusters, fleets and waits that the rows of `bench kubernetes` share.
 
 use crate::bench::{BenchOptions, BenchRunner, default_options};
-use crate::cast::{DeploymentOptions, TestDeployment};
+use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
 use crate::pod_scenarios::{RECEIVER, cluster_document, placement_document, two_regions};

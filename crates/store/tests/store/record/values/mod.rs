@@ -1,8 +1,8 @@
 //! Arbitrary values of every record, drawn from a string of bytes: proptest shrinks the bytes.
 
+mod cost;
 mod database;
 mod kubernetes;
-mod money;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,0 +1,68 @@
+//! Report delivery: a vantage sends its report to every server, and to two probers that relay it once.
+//!
+//! Reports are not gossiped like membership, because only servers use them and fifteen retransmissions by every member
+//! would cost thirty times the membership traffic. A broken direct path does no harm as long as one relay, chosen at
+//! random each time, reaches the server.
+
+use crate::gossip::events::Effect;
+use crate::gossip::identity::{Id, Role, WireCodec};
+use crate::gossip::node::{FocaOutput, Node};
+use foca::{Codec, Header, Message};
+use rand::RngExt;
+use tidegate_domain::Mono;
+
+/// Number of probers that relay a report.
+const RELAYS: usize = 2;
+/// Maximum servers to send to; far more than any cell has.
+const SERVERS_MAX: usize = 16;
+
+impl Node {
+    /// Sends our report to every server and two probers.
+    pub(crate) fn distribute(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
+        let mut to = self.servers();
+        let mut probers = self.others(Role::Prober);
+        for _ in 0..RELAYS.min(probers.len()) {
+            let one = self.rng_mut().random_range(0..probers.len());
+            to.push(probers.swap_remove(one));
+        }
+        self.send_broadcast(&to, data, now, effects);
+    }
+
+    /// Relays a report received directly from its vantage to every server.
+    pub(crate) fn relay(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
+        let to = self.servers();
+        self.send_broadcast(&to, data, now, effects);
+    }
+
+    fn servers(&self) -> Vec<Id> {
+        let mut all = self.others(Role::Observer);
+        all.truncate(SERVERS_MAX);
+        all
+    }
+
+    fn others(&self, role: Role) -> Vec<Id> {
+        let of = self.foca().iter_members().map(foca::Member::id).filter(|id| id.role == role && !id.name.is_empty());
+        let mut all: Vec<Id> = of.cloned().collect();
+        // foca's order is random. Sort so that the choice depends only on our seed.
+        all.sort_by(|a, b| (&a.name, a.addr).cmp(&(&b.name, b.addr)));
+        all
+    }
+
+    /// Sends a broadcast in foca's format: a header, then length-prefixed items.
+    fn send_broadcast(&mut self, to: &[Id], data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
+        let Ok(length) = u16::try_from(data.len()) else { return };
+        let mut output = FocaOutput::default();
+        for dst in to {
+            // foca does not expose its incarnation. Zero has no effect on the receiver.
+            let src = self.foca().identity().clone();
+            let header = Header { src, src_incarnation: 0, dst: dst.clone(), message: Message::Broadcast };
+            let mut payload = Vec::with_capacity(128 + data.len());
+            if WireCodec.encode_header(&header, &mut payload).is_ok() {
+                payload.extend(length.to_be_bytes());
+                payload.extend_from_slice(data);
+                output.sends.push((dst.addr, payload));
+            }
+        }
+        self.process_output(output, now, effects);
+    }
+}

@@ -1,0 +1,108 @@
+//! The schedule and per-target state for one kind of probe: health checks or user paths. The state machine combines the
+//! two.
+
+use crate::probe::list::{ProbeList, Target};
+use crate::probe::schedule::Schedule;
+use crate::probe::tracker::{Outcome, TargetTracker, Tuning};
+use std::collections::BTreeMap;
+use tidegate_domain::{HealthCheck, Millis, Mono, ProbeFailure, TargetState};
+
+/// The kind of a probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProbeKind {
+    /// The target's health check.
+    Health,
+    /// A request like a real user's: [`HealthCheck::user_path`].
+    UserPath,
+}
+
+impl ProbeKind {
+    /// The name used in logs.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Health => "health check",
+            Self::UserPath => "user path",
+        }
+    }
+}
+
+/// One target's state for one kind of probe.
+#[derive(Debug)]
+pub(crate) struct ProbeSlot {
+    /// `None` if the target gets no probes of this kind.
+    check: Option<HealthCheck>,
+    pub(crate) tracker: TargetTracker,
+    pub(crate) running: bool,
+    pub(crate) probes: usize,
+    /// Cause of the latest failure.
+    pub(crate) cause: Option<ProbeFailure>,
+}
+
+impl ProbeSlot {
+    /// How long the next probe may take.
+    pub(crate) fn timeout(&self, tuning: &Tuning) -> Millis {
+        self.check.as_ref().map_or(Millis(0), |check| self.tracker.timeout(check, tuning))
+    }
+    /// As [`TargetTracker::reached`].
+    pub(crate) fn reached(&mut self, opened_us: u64, tuning: &Tuning) -> bool {
+        self.check.as_ref().is_some_and(|check| self.tracker.reached(opened_us, check, tuning))
+    }
+    /// As [`TargetTracker::record_skipped`].
+    pub(crate) fn record_skipped(&mut self) {
+        if let Some(check) = &self.check {
+            self.tracker.record_skipped(check);
+        }
+    }
+    /// Records a result. Returns true if the target was failing and no longer is.
+    pub(crate) fn record(&mut self, outcome: Outcome, tuning: &Tuning) -> bool {
+        let failed = self.tracker.state() == TargetState::Failing;
+        let changed = self.check.as_ref().is_some_and(|check| self.tracker.record(outcome, check, tuning));
+        failed && changed
+    }
+}
+
+/// All targets by their index in the list.
+#[derive(Debug, Default)]
+pub(crate) struct ProbeSet {
+    pub(crate) schedule: Schedule,
+    pub(crate) slots: Vec<ProbeSlot>,
+}
+
+impl ProbeSet {
+    /// Builds the probe set for a new list. A target that is in both lists with the same check keeps its state.
+    pub(crate) fn switch(&self, kind: ProbeKind, old: &ProbeList, new: &ProbeList, now: Mono) -> Self {
+        let by_name: BTreeMap<&str, usize> =
+            old.targets.iter().enumerate().map(|(i, t)| (t.endpoint.as_str(), i)).collect();
+        let slot = |target: &Target| {
+            let check = match kind {
+                ProbeKind::Health => Some(HealthCheck { user_path: None, ..target.check.clone() }),
+                ProbeKind::UserPath => target.check.user_path_check(),
+            };
+            let check = check.filter(|_| target.assigned);
+            let before = by_name.get(target.endpoint.as_str()).copied();
+            let before = before.filter(|i| is_same(kind, &old.targets[*i], target) && check == self.slots[*i].check);
+            let tracker = before.map_or_else(TargetTracker::default, |i| self.slots[i].tracker);
+            ProbeSlot { check, tracker, running: false, probes: 0, cause: before.and_then(|i| self.slots[i].cause) }
+        };
+        let slots: Vec<ProbeSlot> = new.targets.iter().map(slot).collect();
+        let intervals: Vec<Option<Millis>> = slots.iter().map(|s| s.check.as_ref().map(|c| c.interval)).collect();
+        Self { schedule: Schedule::new(&intervals, now), slots }
+    }
+
+    /// The shortest interval among probed targets.
+    pub(crate) fn shortest_interval(&self) -> Option<Millis> {
+        self.slots.iter().filter_map(|slot| slot.check.as_ref()).map(|check| check.interval).min()
+    }
+
+    /// Clears slow and failing states. Returns whether there were any.
+    pub(crate) fn forget(&mut self) -> bool {
+        self.slots.iter_mut().filter_map(|slot| slot.tracker.forget().then_some(())).count() > 0
+    }
+}
+
+/// Whether both have the same address and agree on what [`ProbeSlot::check`] omits.
+fn is_same(kind: ProbeKind, a: &Target, b: &Target) -> bool {
+    let header = |t: &Target| t.check.user_path.as_ref().and_then(|user| user.header.clone());
+    (&a.host, a.port) == (&b.host, b.port) && (kind == ProbeKind::Health || header(a) == header(b))
+}

@@ -1,0 +1,106 @@
+//! Turns a provider's value into a reading: checks plausibility and works out its timestamp and freshness. Does no I/O.
+
+use crate::decimal::{self, ONE};
+use crate::error::{FeedError, FeedErrorKind};
+use crate::trace::Measure;
+use std::ops::RangeInclusive;
+use tidegate_domain::{CarbonMethod, FeedReading, Millis, Wall};
+
+/// How far ahead a value may be dated. WattTime's current point may be the five minutes about to begin.
+const FUTURE_TOLERANCE: Millis = Millis(360_000);
+/// The longest notice that a provider gives: Azure's, of a termination.
+pub(crate) const NOTICE_MAX: Millis = Millis(900_000);
+
+/// One value from a provider's response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ProviderValue {
+    pub(crate) measure: Measure,
+    /// In the trace's unit, with twelve decimal places.
+    pub(crate) value: i128,
+    pub(crate) when: ValueTime,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ValueTime {
+    /// Valid until changed, so each response confirms it.
+    UntilChanged,
+    /// Measured at this time by the provider's clock. Repeating it does not make it fresher.
+    MeasuredAt(Wall),
+    /// An event due this long after the response.
+    DueIn(Millis),
+}
+
+/// The times of one poll.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PollTimes {
+    pub(crate) now: Wall,
+    /// When its oldest page was made, by our clock.
+    pub(crate) made: Wall,
+    /// Milliseconds by which the provider's clock is ahead.
+    pub(crate) skew: i64,
+    pub(crate) fresh_for: Millis,
+}
+
+impl PollTimes {
+    pub(crate) fn fresh(&self, at: Wall) -> Result<Wall, FeedError> {
+        let fix = "look for a cache on the way and at the provider's status; if it is always so late, raise `freshFor`";
+        Some(at + self.fresh_for)
+            .filter(|until| *until > self.now)
+            .ok_or_else(|| FeedErrorKind::Frozen.error(format!("the newest value is {} old", self.now - at), fix))
+    }
+}
+
+/// Plausible range of a value. The rate of change is not limited, since that would reject the very spikes that matter.
+fn plausible(measure: Measure) -> (RangeInclusive<i128>, &'static str) {
+    match measure {
+        Measure::OnDemand | Measure::Spot => (ONE / 10_000..=1000 * ONE, " $/h"),
+        // Lifecycle intensity is never zero, because building a plant emits. Direct and marginal intensity can be, as
+        // with curtailed wind.
+        Measure::Carbon(CarbonMethod::AverageLifecycle) => (ONE..=2000 * ONE, " g/kWh"),
+        Measure::Carbon(_) => (0..=2000 * ONE, " g/kWh"),
+        Measure::Demand | Measure::Available | Measure::Eviction => (0..=1_000_000_000 * ONE, ""),
+    }
+}
+
+/// Validation state for one subject.
+#[derive(Debug, Default)]
+pub(crate) struct ReadingValidator {
+    /// The last dated value and its time by our clock. A revision keeps that time even if the measured skew drifts.
+    last: Option<(ProviderValue, Wall)>,
+}
+
+impl ReadingValidator {
+    /// Returns the reading, and whether it revises an earlier one.
+    pub(crate) fn reading(
+        &mut self,
+        subject: &str,
+        reported: ProviderValue,
+        times: &PollTimes,
+    ) -> Result<(FeedReading, bool), FeedError> {
+        let (range, unit) = plausible(reported.measure);
+        let refuse = |why: &str| {
+            let what = format!("{} of {}{unit} {why}", reported.measure.word(), decimal::show(reported.value));
+            FeedErrorKind::Implausible
+                .error(what, "the last good value is used while it is fresh; if this persists, contact the provider")
+        };
+        let fact = reported.measure.fact(subject, reported.value).filter(|_| range.contains(&reported.value));
+        let fact = fact.ok_or_else(|| refuse("cannot be true"))?;
+        let same = self.last.filter(|(last, _)| last.when == reported.when);
+        let (at, fresh_until) = match reported.when {
+            ValueTime::UntilChanged => (times.made, times.fresh(times.made)?),
+            ValueTime::DueIn(left) => (times.now, times.now + left.min(NOTICE_MAX) + times.fresh_for),
+            ValueTime::MeasuredAt(provider_time) => {
+                let ours = Wall(provider_time.0.saturating_sub(times.skew));
+                if ours - times.now > FUTURE_TOLERANCE {
+                    return Err(refuse(&format!("is dated {} ahead", ours - times.now)));
+                }
+                let at = same.map_or(ours, |(_, at)| at).min(times.now);
+                let until = times.fresh(at)?;
+                self.last = Some((reported, at));
+                (at, until)
+            }
+        };
+        let revised = same.is_some_and(|(last, _)| last.value != reported.value);
+        Ok((FeedReading { fact, at, available_at: times.now, fresh_until }, revised))
+    }
+}

@@ -1,0 +1,353 @@
+//! A built-in CA for operators without a PKI: a directory with its certificate, its key, and the certificates that it
+//! issued.
+//!
+//! Only [`CertificateAuthority::renew`] and the steps of [`CaRotationStep`] replace files, and they do so atomically. The caller supplies
+//! the time.
+
+use crate::certificate::day;
+use crate::role::{Roles, domain_of};
+use crate::{Certificate, ComponentId, IdentityError, is_domain};
+use rcgen::string::Ia5String;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PublicKeyData, SanType,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::fs;
+use std::io::Write;
+use std::net::IpAddr;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use tidegate_process::secret;
+use time::OffsetDateTime;
+
+/// The CA certificates. Every component gets this file.
+pub const CA: &str = "ca.pem";
+/// The signing key. Its holder can impersonate any component.
+pub const CA_KEY: &str = "ca.key";
+/// The key of a new CA that is already trusted but does not sign yet.
+const NEXT_KEY: &str = "ca-next.key";
+/// A CA's validity in days.
+pub const CA_DAYS: u32 = 3_650;
+/// A component certificate's validity in days.
+pub const DAYS: u32 = 365;
+const DAY: i64 = 86_400;
+/// Allowed clock skew in seconds.
+const SKEW: i64 = 3_600;
+
+/// The three steps of a CA rotation. Every component must have each step's `ca.pem` before the next step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CaRotationStep {
+    /// Trust a new CA alongside the old one, which still signs.
+    Add,
+    /// Sign with the new CA. Both are trusted.
+    Use,
+    /// Stop trusting the old CA.
+    Drop,
+}
+
+/// A CA loaded from its directory.
+#[derive(Debug)]
+pub struct CertificateAuthority {
+    dir: PathBuf,
+    domain: String,
+    issuer: Issuer<'static, KeyPair>,
+    /// All trusted CA certificates with their PEM text. The signing one is first.
+    trusted: Vec<(String, Certificate)>,
+}
+
+fn fault(what: &str) -> impl Fn(rcgen::Error) -> IdentityError + '_ {
+    move |error| IdentityError(format!("{what}: {error}"))
+}
+
+/// Writes a file atomically.
+fn write(path: &Path, text: &str, mode: u32) -> Result<(), IdentityError> {
+    let draft = path.with_extension("part");
+    let written = || -> std::io::Result<()> {
+        // Remove a leftover draft, which could have any mode.
+        match fs::remove_file(&draft) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&draft, path)
+    };
+    written().map_err(|e| IdentityError(format!("{} cannot be written: {e}", path.display())))
+}
+
+fn at(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
+    OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| IdentityError::new("the number of days is out of range"))
+}
+
+/// Generates a new CA's key and certificate.
+fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), IdentityError> {
+    let failed = fault("no authority could be made");
+    let key = KeyPair::generate().map_err(&failed)?;
+    let mut params = CertificateParams::default();
+    // Two CAs of one domain need different names, because verifiers look up the issuer by name.
+    let mark: String = key.public_key_raw().iter().rev().take(3).map(|b| format!("{b:02x}")).collect();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, format!("Tidegate authority {domain} {} {mark}", day(now)));
+    params.subject_alt_names = vec![SanType::URI(text(&format!("spiffe://{domain}"))?)];
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    (params.not_before, params.not_after) = (at(now - SKEW)?, at(now + i64::from(days) * DAY)?);
+    let certificate = params.self_signed(&key).map_err(&failed)?;
+    Ok((key, certificate.pem()))
+}
+
+fn text(text: &str) -> Result<Ia5String, IdentityError> {
+    Ia5String::try_from(text)
+        .map_err(|_| IdentityError(format!("`{text}` has a letter that a certificate cannot hold")))
+}
+
+/// Splits a PEM text into certificates, each with its own text.
+fn split_pem(text: &str) -> Result<Vec<(String, CertificateDer<'static>)>, rustls::pki_types::pem::Error> {
+    let whole = text.split_inclusive("-----END CERTIFICATE-----").filter(|part| !part.trim().is_empty());
+    whole.map(|part| Ok((format!("{}\n", part.trim()), CertificateDer::from_pem_slice(part.as_bytes())?))).collect()
+}
+
+impl CertificateAuthority {
+    /// Creates a CA in `dir` for the trust domain `domain`. `now` is in seconds since 1970.
+    ///
+    /// # Errors
+    /// [`IdentityError`] when one already exists, or the files cannot be written.
+    pub fn init(dir: &Path, domain: &str, now: i64, days: u32) -> Result<Self, IdentityError> {
+        if !is_domain(domain) {
+            return Err(IdentityError(format!(
+                "`{domain}` is no trust domain: lower-case letters, digits, `-`, `_`, `.`"
+            )));
+        }
+        for name in [CA, CA_KEY, NEXT_KEY] {
+            let path = dir.join(name);
+            if path.exists() {
+                let hint =
+                    "`tidegate pki rotate --authority add` begins a new one; or name another directory with --dir";
+                return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", path.display())));
+            }
+        }
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(dir)
+            .map_err(|e| IdentityError(format!("{} cannot be made: {e}", dir.display())))?;
+        let (key, certificate) = new_ca(domain, now, days)?;
+        write(&dir.join(CA_KEY), &key.serialize_pem(), 0o600)?;
+        write(&dir.join(CA), &certificate, 0o644)?;
+        Self::open(dir)
+    }
+
+    /// Opens the CA in `dir`.
+    ///
+    /// # Errors
+    /// [`IdentityError`] when there is none, or its files do not match.
+    pub fn open(dir: &Path) -> Result<Self, IdentityError> {
+        let (ca, key_file) = (dir.join(CA), dir.join(CA_KEY));
+        if !ca.exists() {
+            return Err(IdentityError(format!(
+                "{} is not there: `tidegate pki init` makes an authority",
+                ca.display()
+            )));
+        }
+        let key = KeyPair::from_pem(&secret::read(&key_file)?)
+            .map_err(|e| IdentityError(format!("{} holds no key that can be used: {e}", key_file.display())))?;
+        let broken = |why: &str| IdentityError(format!("{} {why}: put a copy of both files in place", ca.display()));
+        let text = fs::read_to_string(&ca).map_err(|e| broken(&format!("cannot be read ({e})")))?;
+        let mut trusted = split_pem(&text).map_err(|e| broken(&format!("cannot be read ({e})")))?;
+        let own = trusted.iter().position(|(_, der)| is_of(der, &key));
+        let own = own.ok_or_else(|| broken(&format!("has no certificate for the key in {}", key_file.display())))?;
+        trusted.swap(0, own);
+        let issuer = Issuer::from_ca_cert_der(&trusted[0].1, key).map_err(fault("the authority cannot be used"))?;
+        let trusted: Option<Vec<_>> =
+            trusted.into_iter().map(|(lines, der)| Some((lines, Certificate::read(&der)?))).collect();
+        let trusted = trusted.ok_or_else(|| broken("cannot be read"))?;
+        let domain = trusted[0].1.id().and_then(domain_of).ok_or_else(|| broken("names no trust domain"))?.to_owned();
+        Ok(Self { dir: dir.to_owned(), domain, issuer, trusted })
+    }
+
+    /// The trust domain of its ids.
+    #[must_use]
+    pub fn domain(&self) -> &str {
+        &self.domain
+    }
+
+    /// The signing CA's certificate.
+    #[must_use]
+    pub fn signing_certificate(&self) -> &Certificate {
+        &self.trusted[0].1
+    }
+
+    /// Whether a certificate's validity was capped by its CA's expiry.
+    #[must_use]
+    pub fn is_cut_short(&self, seen: &Certificate) -> bool {
+        self.trusted.iter().any(|(_, authority)| authority.not_after == seen.not_after)
+    }
+
+    /// Writes a new certificate and its key into the new file `out`, mode 0600.
+    ///
+    /// # Errors
+    /// [`IdentityError`] when the file already exists, a host is invalid, or the CA has expired.
+    pub fn issue(
+        &self,
+        who: &ComponentId,
+        hosts: &[String],
+        now: i64,
+        days: u32,
+        out: &Path,
+    ) -> Result<Certificate, IdentityError> {
+        if out.exists() {
+            let hint = format!(
+                "`tidegate pki rotate {}` renews it as it is; one for other names goes into a new file, by --out",
+                out.display()
+            );
+            return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", out.display())));
+        }
+        self.sign(&who.id(&self.domain), hosts, now, i64::from(days) * DAY, out)
+    }
+
+    /// Replaces the key and certificate in `file`, keeping the id and hosts. The validity stays the same, unless `days`
+    /// is given or it was capped by the CA's expiry.
+    ///
+    /// # Errors
+    /// [`IdentityError`] when `file` holds no certificate of this trust domain, or the CA has expired. Nothing is changed then.
+    pub fn renew(&self, file: &Path, now: i64, days: Option<u32>) -> Result<Certificate, IdentityError> {
+        let old = issued(file)?;
+        let id = old.id().filter(|id| domain_of(id) == Some(&self.domain));
+        let id = id.ok_or_else(|| {
+            IdentityError(format!(
+                "{}: `{}` is not of {}: renew it where it was made",
+                file.display(),
+                old.display_name(),
+                self.domain
+            ))
+        })?;
+        let validity = match days {
+            Some(days) => i64::from(days) * DAY,
+            // A validity capped by the old CA's expiry must not carry over.
+            None if self.is_cut_short(&old) => i64::from(DAYS) * DAY,
+            None => old.not_after - old.not_before - SKEW,
+        };
+        self.sign(id, &old.hosts, now, validity, file)
+    }
+
+    fn sign(
+        &self,
+        id: &str,
+        hosts: &[String],
+        now: i64,
+        validity: i64,
+        out: &Path,
+    ) -> Result<Certificate, IdentityError> {
+        let last = self.signing_certificate().not_after;
+        if last <= now {
+            let hint = "`tidegate pki rotate --authority add` begins a new one";
+            return Err(IdentityError(format!("the authority ended on {}: {hint}", day(last))));
+        }
+        let failed = fault("no certificate could be made");
+        let key = KeyPair::generate().map_err(&failed)?;
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::CommonName, id.rsplit('/').next().unwrap_or(id));
+        params.subject_alt_names = vec![SanType::URI(text(id)?)];
+        for host in hosts {
+            params.subject_alt_names.push(match host.parse::<IpAddr>() {
+                Ok(ip) => SanType::IpAddress(ip),
+                Err(_) => SanType::DnsName(text(host)?),
+            });
+        }
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        // Only servers and agents accept connections.
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if Roles::default().of(id).is_some_and(|who| who.role.accepts_connections()) {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        // A certificate never outlives its CA.
+        let ends = (now + validity).min(last);
+        (params.not_before, params.not_after) = (at(now - SKEW)?, at(ends)?);
+        let certificate = params.signed_by(&key, &self.issuer).map_err(&failed)?;
+        write(out, &format!("{}{}", certificate.pem(), key.serialize_pem()), 0o600)?;
+        Certificate::read(certificate.der()).ok_or_else(|| IdentityError::new("the new certificate cannot be read"))
+    }
+
+    /// Returns the certificates issued into the CA's directory, sorted by file name.
+    #[must_use]
+    pub fn issued(&self) -> Vec<(PathBuf, Certificate)> {
+        let files = fs::read_dir(&self.dir).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
+        let files = files.filter(|path| path.extension().is_some_and(|end| end == "pem") && *path != self.dir.join(CA));
+        let mut all: Vec<_> = files.filter_map(|path| Some((path.clone(), issued(&path).ok()?))).collect();
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        all
+    }
+
+    fn lines(&self) -> String {
+        self.trusted.iter().map(|(lines, _)| lines.as_str()).collect()
+    }
+
+    /// Performs one step of a CA rotation and returns the updated CA.
+    ///
+    /// # Errors
+    /// [`IdentityError`] when another step is due, which the message names. Nothing is changed then.
+    pub fn rotate(&self, step: CaRotationStep, now: i64) -> Result<Self, IdentityError> {
+        let next = self.dir.join(NEXT_KEY);
+        let due = match (next.exists(), self.trusted.len()) {
+            (true, _) => CaRotationStep::Use,
+            (false, 2..) => CaRotationStep::Drop,
+            (false, _) => CaRotationStep::Add,
+        };
+        if step != due {
+            return Err(IdentityError::new(match due {
+                CaRotationStep::Add => "there is one authority alone: next is `tidegate pki rotate --authority add`",
+                CaRotationStep::Use => {
+                    "the new authority does not sign yet: next is `tidegate pki rotate --authority use`"
+                }
+                CaRotationStep::Drop => {
+                    "the old authority is trusted still: next is `tidegate pki rotate --authority drop`"
+                }
+            }));
+        }
+        let stays_old = |(_, seen): &(PathBuf, Certificate)| {
+            seen.issuer != self.signing_certificate().subject && seen.not_after > now
+        };
+        if step == CaRotationStep::Drop
+            && let Some((file, _)) = self.issued().into_iter().find(stays_old)
+        {
+            let hint = "`tidegate pki rotate --all` renews it; delete it if it is to open nothing any more";
+            return Err(IdentityError(format!("{} is still of the old authority: {hint}", file.display())));
+        }
+        match step {
+            CaRotationStep::Add => {
+                let (key, certificate) = new_ca(&self.domain, now, CA_DAYS)?;
+                // Write the key first, because trusting a CA whose key is lost would leave the rotation stuck.
+                write(&next, &key.serialize_pem(), 0o600)?;
+                write(&self.dir.join(CA), &format!("{}{certificate}", self.lines()), 0o644)?;
+            }
+            CaRotationStep::Use => fs::rename(&next, self.dir.join(CA_KEY))
+                .map_err(|e| IdentityError(format!("{} cannot be put to use: {e}", next.display())))?,
+            CaRotationStep::Drop => write(&self.dir.join(CA), &self.trusted[0].0, 0o644)?,
+        }
+        Self::open(&self.dir)
+    }
+}
+
+/// The first certificate in a file.
+///
+/// # Errors
+/// [`IdentityError`] when there is none.
+pub fn issued(file: &Path) -> Result<Certificate, IdentityError> {
+    let shown = file.display();
+    let text = fs::read(file).map_err(|e| IdentityError(format!("{shown} cannot be read: {e}")))?;
+    let der = CertificateDer::from_pem_slice(&text)
+        .map_err(|e| IdentityError(format!("{shown} holds no certificate: {e}")))?;
+    Certificate::read(&der).ok_or_else(|| IdentityError(format!("the certificate in {shown} cannot be read")))
+}
+
+/// Whether the certificate is for this key.
+fn is_of(der: &CertificateDer<'_>, key: &KeyPair) -> bool {
+    let parsed = rustls::server::ParsedCertificate::try_from(der);
+    parsed.is_ok_and(|parsed| parsed.subject_public_key_info().as_ref() == key.subject_public_key_info())
+}

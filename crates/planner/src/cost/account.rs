@@ -1,0 +1,120 @@
+//! Keeps a cost account up to date: the layouts that it tracks, and the moves made since the last tick.
+
+use super::feasible::CostSubject;
+use super::model::CostModel;
+use super::moves::{distance, one_way, push_move};
+use crate::padding::padded;
+use tidegate_domain::{
+    CostAccount, CostDecision, CostTotals, Layout, Millis, MoveBasis, MoveHistory, PicoDollars, Weight,
+};
+
+/// Maximum number of multi-region layouts to keep. The least recently used one is dropped first.
+const MIXED_MAX: usize = 8;
+/// How long an unused multi-region layout is kept.
+const MIXED_TTL: Millis = Millis(24 * Millis::HOUR.0);
+
+pub(super) fn open(subject: &CostSubject) -> CostAccount {
+    CostAccount {
+        class: subject.of.0,
+        group: subject.of.1,
+        layouts: vec![Layout { weights: subject.current.clone(), ..Layout::default() }],
+        active: 0,
+        shadow: 0,
+        tracking: false,
+        overflow: PicoDollars::ZERO,
+        rebate: PicoDollars::ZERO,
+        history: MoveHistory::default(),
+        totals: CostTotals::default(),
+    }
+}
+
+/// Returns the index of a layout. A new one is inserted as if it had just been reached by the cheapest move, and its
+/// work function counts `lead` per cent of that move. Layouts stay sorted by their weights.
+pub(super) fn track_layout(
+    account: &mut CostAccount,
+    costing: &CostModel,
+    weights: &[Weight],
+    now: Millis,
+    lead: u64,
+) -> usize {
+    if let Ok(at) = account.layouts.binary_search_by(|l| l.weights.as_slice().cmp(weights)) {
+        account.layouts[at].last_used = now;
+        return at;
+    }
+    let ways = || account.layouts.iter().map(|l| (l, distance(costing, &l.weights, weights)));
+    let mut new = Layout { weights: weights.to_vec(), last_used: now, ..Layout::default() };
+    new.work = ways().map(|(l, cost)| l.work + padded(cost).mul_div(lead, 100)).min().unwrap_or_default();
+    if let Some((from, cost)) = ways().min_by_key(|(l, cost)| l.best + *cost) {
+        (new.best, new.history) = (from.best + cost, from.history.clone());
+        push_move(&mut new.history, &from.weights, weights, now);
+    }
+    let at = account.layouts.partition_point(|l| l.weights.as_slice() < weights);
+    account.layouts.insert(at, new);
+    for index in [&mut account.active, &mut account.shadow] {
+        *index += usize::from(*index >= at);
+    }
+    at
+}
+
+/// Drops multi-region layouts that are no longer useful.
+pub(super) fn prune_layouts(account: &mut CostAccount, now: Millis) {
+    loop {
+        let mixed = || account.layouts.iter().enumerate().filter(|(_, l)| l.weights.len() > 1);
+        let optimum = || (0..account.layouts.len()).min_by_key(|k| account.layouts[*k].best).unwrap_or(0);
+        let idle = mixed().filter(|(k, _)| ![account.active, account.shadow, optimum()].contains(k));
+        let useless =
+            |l: &Layout| l.last_used == Millis(0) || l.last_used.0 + MIXED_TTL.0 < now.0 || mixed().count() > MIXED_MAX;
+        let Some((gone, _)) = idle.min_by_key(|(_, l)| l.last_used).filter(|(_, l)| useless(l)) else { return };
+        account.layouts.remove(gone);
+        for index in [&mut account.active, &mut account.shadow] {
+            *index -= usize::from(*index > gone);
+        }
+    }
+}
+
+/// Describes how an account reached its current layout.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ObservedMove<'a> {
+    /// The index of the layout.
+    pub(super) to: usize,
+    /// The earliest time at which the move can have begun.
+    pub(super) began: Millis,
+    /// The last cost decision, if it was to move. A follower may see a move that it has not decided on yet.
+    pub(super) decision: Option<&'a CostDecision>,
+    /// The move was forced. Returning after a forced move is failback, not a flap.
+    pub(super) forced: bool,
+    /// A ramp is still in progress.
+    pub(super) ramping: bool,
+}
+
+/// Records the move, if there was one, and returns its cost. A ramp is charged for its progress so far.
+pub(super) fn record_move(account: &mut CostAccount, costing: &CostModel, observed: ObservedMove) -> PicoDollars {
+    let ObservedMove { to, began, decision, forced, ramping } = observed;
+    let rebate = std::mem::take(&mut account.rebate);
+    let (was, is) = (&account.layouts[account.active].weights, &account.layouts[to].weights);
+    let totals = &mut account.totals;
+    let there = decision.is_some_and(|r| r.goal == *is);
+    if there {
+        totals.paid = totals.paid - rebate;
+    } else if account.tracking {
+        totals.allowance += rebate.max(PicoDollars::ZERO);
+    }
+    if to == account.active {
+        return PicoDollars::ZERO;
+    }
+    let cost = one_way(costing, was, is);
+    if decision.filter(|_| there || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis == MoveBasis::Limits) {
+        // The cost algorithm did not choose this move, and may have to undo it.
+        totals.allowance += distance(costing, was, is).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
+    }
+    if !forced {
+        let flaps = account.history.flaps;
+        push_move(&mut account.history, was, is, began);
+        account.history.flaps = if ramping { flaps } else { account.history.flaps };
+    }
+    totals.paid += cost;
+    totals.moving += cost;
+    totals.moves += u32::from(!ramping);
+    (account.active, account.overflow) = (to, PicoDollars::ZERO);
+    cost
+}

@@ -1,0 +1,192 @@
+//! Cost evaluation: decides whether a move pays off, by comparing the full cost of every feasible layout, tick by tick,
+//! with the cost of moving there.
+//!
+//! It maintains the cost state and produces cost decisions, but moves nothing itself: the planning cycle paces each
+//! move, and the linter checks the evidence again. It is separate from the cycle because it runs far less often and
+//! keeps days of history.
+
+mod account;
+mod breakdown;
+mod feasible;
+pub mod forecast;
+mod model;
+mod moves;
+mod prices;
+mod tick;
+mod work_function;
+
+pub use feasible::{LayoutProblem, LayoutProposal, LinearConstraint};
+pub use model::CostModel;
+pub use moves::FLAP_WINDOW;
+
+pub use breakdown::breakdowns;
+pub use prices::{InstancePrice, accept_reading};
+
+use crate::health::{self, HealthAssessment};
+use crate::ledger::{self, Ledger};
+use crate::place::{PlanQuery, PlanningContext, SplitMode};
+use crate::pods::{Assume, Load};
+use feasible::CostSubject;
+use tidegate_domain::{
+    Bps, CostDecision, CostState, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
+    PlannerState, PolicyMask, Quote, RegionIx, RttClass, Wall, Weight, Workload, apportion,
+};
+
+/// All inputs of a cost evaluation, apart from the cost state.
+#[derive(Debug, Clone, Copy)]
+pub struct CostInput<'a> {
+    pub fleet: &'a Fleet,
+    pub mask: &'a PolicyMask,
+    /// The state from the last cycle, with the active plan and the verdicts.
+    pub state: &'a PlannerState,
+    /// Observations, including the last cost decisions.
+    pub view: &'a Observations,
+    /// Indexed by region. May be shorter than the region list.
+    pub quotes: &'a [Quote],
+    pub now: Mono,
+}
+
+/// The result of one cost evaluation.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CostOutput {
+    /// For [`tidegate_domain::Weighed::decisions`].
+    pub decisions: Vec<CostDecision>,
+    /// For [`tidegate_domain::Weighed::cheapest`].
+    pub cheapest: Vec<RegionIx>,
+    /// For [`tidegate_domain::PodView::prices`].
+    pub instance_prices: Vec<(RegionIx, PicoDollars)>,
+    /// Problems for a solver to solve before the next evaluation, sorted by [`LayoutProblem::of`].
+    pub problems: Vec<LayoutProblem>,
+}
+
+/// Accounts for the `tick` (in real time) that begins now at current prices, and makes a decision for every
+/// cost-managed split. `proposals` must be sorted by [`LayoutProposal::of`]. The only side effect is on `books`, which must
+/// belong to the input's fleet.
+#[must_use]
+pub fn evaluate(input: &CostInput, costs: &mut CostState, proposals: &[LayoutProposal], tick: Millis) -> CostOutput {
+    CostContext::with(input, |evaluator| tick::run(evaluator, costs, proposals, tick))
+}
+
+/// The tables used by one cost evaluation.
+#[derive(Debug)]
+struct CostContext<'a> {
+    cx: &'a PlanningContext<'a>,
+    economics: &'a Economics,
+    /// Current load plus the load reserved for decided moves, so that two moves never claim the same headroom.
+    ledger: Ledger,
+    /// Indexed by region. `None` if the region has no pool.
+    prices: Vec<Option<InstancePrice>>,
+    /// By region: the part of its limit that is reserved as a buffer against evictions.
+    spare: Vec<Load>,
+    /// Group × region.
+    rtts: Vec<Option<Millis>>,
+}
+
+impl<'a> CostContext<'a> {
+    fn with<T: Default>(input: &CostInput, work: impl FnOnce(&mut CostContext) -> T) -> T {
+        let CostInput { fleet, mask, state, view, quotes, now } = *input;
+        let Some(economics) = fleet.economics.as_ref().filter(|_| state.plan.is_some()) else { return T::default() };
+        let assessment = HealthAssessment::from_state(state);
+        let cx = PlanningContext::build(PlanQuery {
+            fleet,
+            mask,
+            state,
+            view,
+            health: &assessment,
+            now,
+            assume: Assume::PodsStarted,
+        });
+        let (mut prices, mut spare) = (vec![None; cx.regions], vec![0; cx.regions]);
+        for pool in &economics.pools {
+            let at = pool.region.at();
+            let price = InstancePrice::of(economics, pool, &quotes.get(at).copied().unwrap_or_default());
+            prices[at] =
+                Some(InstancePrice { available: price.available && !is_mostly_evicted(&cx, pool.region), ..price });
+            let beyond = Load::from(pool.spare.of(u64::from(pool.spot_share.get())));
+            spare[at] = cx.limit[at] * beyond / (10_000 + beyond);
+        }
+        let rtts = (0..cx.groups).flat_map(|group| round_trips(input, group.into())).collect();
+        work(&mut CostContext { cx: &cx, economics, ledger: ledger::of_active_plan(&cx).0, prices, spare, rtts })
+    }
+
+    fn subjects(&self, workload: &'a Workload) -> Vec<CostSubject<'a>> {
+        let (cx, class) = (self.cx, workload.class);
+        let active_weights =
+            |split: usize| cx.q.state.plan.as_ref()?.split(class, cx.group_of(split)).map(|s| &s.weights);
+        let routed = |s: &usize| {
+            matches!(cx.mode[*s], SplitMode::Open | SplitMode::AllDown)
+                && active_weights(*s).is_some_and(|w| !w.is_empty())
+        };
+        let all: Vec<usize> = (class.at() * cx.groups..(class.at() + 1) * cx.groups).filter(routed).collect();
+        let demand = |splits: &[usize]| MilliRps(splits.iter().fold(0, |sum, s| cx.demand[*s].saturating_add(sum)));
+        let subject = |splits: &[usize]| {
+            let current = match splits {
+                [one] => active_weights(*one).cloned().unwrap_or_default(),
+                _ => {
+                    let load = |r: usize, s: usize| cx.demand[s].clamp(1, 1 << 40) * u64::from(self.ledger.row(s)[r]);
+                    weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
+                }
+            };
+            let (fleet, economics) = (cx.q.fleet, self.economics);
+            CostSubject {
+                of: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
+                splits: splits.to_vec(),
+                model: CostModel { fleet, economics, workload, demand: demand(splits), whole: demand(&all) },
+                current,
+            }
+        };
+        let together = if workload.single_site { all.len().max(1) } else { 1 };
+        all.chunks(together).map(subject).filter(|s| !s.current.is_empty()).collect()
+    }
+
+    fn fresh_until(&self, region: RegionIx) -> Wall {
+        self.prices[region.at()].map_or(Wall(i64::MAX), |p| p.until)
+    }
+
+    /// The mean round-trip time over the subject's requests.
+    fn rtt(&self, subject: &CostSubject, region: RegionIx) -> Option<Millis> {
+        let of = |split: usize| self.rtts[self.cx.group_of(split).at() * self.cx.regions + region.at()];
+        if subject.splits.len() == 1 || subject.model.demand.0 == 0 {
+            return of(subject.splits[0]);
+        }
+        let busy = subject.splits.iter().filter(|s| self.cx.demand[**s] > 0);
+        let sum: Option<u128> = busy.map(|s| Some(u128::from(of(*s)?.0) * u128::from(self.cx.demand[*s]))).sum();
+        Some(Millis((sum? / u128::from(subject.model.demand.0)) as u64))
+    }
+}
+
+/// Whether most of the region's instances have an eviction notice, in which case spot counts as unavailable there.
+/// Individual evictions are routine.
+fn is_mostly_evicted(cx: &PlanningContext, region: RegionIx) -> bool {
+    let locations = || (0..cx.q.fleet.services.len()).map(|service| cx.location_of(service, region));
+    cx.evicting[region.at()] && locations().map(|p| 2 * p.evicted).sum::<u32>() > locations().map(|p| p.total).sum()
+}
+
+fn weights(amounts: &[u64]) -> Vec<Weight> {
+    let shares = apportion(amounts).into_iter().enumerate().filter(|(_, share)| *share > Bps::ZERO);
+    shares.map(|(r, share)| Weight { region: r.into(), share }).collect()
+}
+
+/// By region: the median round-trip time to its endpoints, measured by the probers near the group's clients.
+fn round_trips(input: &CostInput, group: GroupIx) -> impl Iterator<Item = Option<Millis>> {
+    let mut counts = vec![[0_u32; 15]; input.fleet.regions.len()];
+    for vantage in health::probers_near(input.fleet, group) {
+        let report = input.view.reports.get(vantage.at()).and_then(Option::as_ref);
+        let Some(report) = report.filter(|_| health::not_eligible(input.fleet, report, input.now).is_none()) else {
+            continue;
+        };
+        for (endpoint, class) in input.fleet.endpoints.iter().zip(&report.rtt) {
+            if let Some(count) = counts[endpoint.region.at()].get_mut(usize::from(class.0)) {
+                *count += 1;
+            }
+        }
+    }
+    counts.into_iter().map(|counts| {
+        let (all, mut below) = (counts.iter().sum::<u32>(), 0);
+        let median = counts.iter().position(|count| {
+            below += count;
+            2 * below > all
+        });
+        RttClass(median? as u8).midpoint()
+    })
+}

@@ -1,0 +1,392 @@
+//! One cost evaluation: updates every account, finds the moves that pay off, and applies the rules that restrict
+//! economic moves.
+
+use super::account::{self, ObservedMove};
+use super::feasible::{BarReason, CostSubject, Feasible, LayoutProposal};
+use super::forecast::{self, SCALE, SpotForecast};
+use super::model::TONNE;
+use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
+use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
+use super::{CostContext, CostModel, CostOutput, weights};
+use crate::cost_goal::is_stepping;
+use crate::ledger::pinned;
+use crate::pace::{paused, step_blocker};
+use crate::place::{LocationStatus, SplitMode};
+use crate::previous::{is_displaced, is_ramping};
+use crate::why::reason_message;
+use tidegate_domain::{
+    Bps, CostAccount, CostDecision, CostState, CostTerm, Layout, MilliRps, Millis, MonthlySpend, MoveBasis, MoveKind,
+    PicoDollars, Reason, RegionIx, StayReason, Wall, Weight,
+};
+
+/// A decision stays valid for this many ticks, so that one late evaluation does not end a ramp.
+const DECISION_TICKS: u64 = 3;
+/// How long a layout may lack headroom or fresh data without losing its accumulated evidence.
+const INFEASIBLE_GRACE: Millis = Millis(900_000);
+/// About a trillion dollars. Capping hourly costs keeps forecast sums within 128 bits, however large the demand.
+const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
+
+/// The hourly cost of a whole subject in one region.
+#[derive(Debug, Clone, Copy, Default)]
+struct HourlyRate {
+    now: PicoDollars,
+    billed: PicoDollars,
+    /// The extra cost when spot capacity is unavailable.
+    swing: PicoDollars,
+    unavailable: bool,
+    carbon: u64,
+}
+
+/// The state shared by all accounts in one evaluation.
+struct CostTick<'a> {
+    /// The current time on the cost state's clock.
+    now: Millis,
+    /// The tick's length in price time.
+    span: Millis,
+    /// The tick's length in real time.
+    length: Millis,
+    until: Wall,
+    forecasts: Vec<SpotForecast>,
+    proposals: &'a [LayoutProposal],
+    output: CostOutput,
+}
+
+pub(super) fn run(
+    evaluator: &mut CostContext,
+    costs: &mut CostState,
+    proposals: &[LayoutProposal],
+    tick: Millis,
+) -> CostOutput {
+    let (cx, wall) = (evaluator.cx, evaluator.cx.q.view.wall);
+    let span = evaluator.economics.to_price_time(tick);
+    if std::mem::replace(&mut costs.month, month(wall)) < month(wall) {
+        costs.spent.clear();
+    }
+    costs.spent.resize(cx.q.fleet.services.len(), MonthlySpend::default());
+    costs.spot_history.resize_with(cx.regions, Default::default);
+    forecast::learn(costs, evaluator.prices.iter().map(|p| p.as_ref().filter(|p| p.until > wall)), span);
+    let subjects: Vec<CostSubject> = evaluator.economics.workloads.iter().flat_map(|w| evaluator.subjects(w)).collect();
+    let output = CostOutput {
+        cheapest: cheapest(evaluator, &subjects),
+        instance_prices: instance_prices(evaluator),
+        ..CostOutput::default()
+    };
+    let until = wall + Millis(tick.0.saturating_mul(DECISION_TICKS));
+    let mut tick = CostTick {
+        now: costs.clock,
+        span,
+        length: tick,
+        until,
+        forecasts: forecast::forecasts(costs),
+        proposals,
+        output,
+    };
+    // Record completed moves first, so that their headroom and budget are not given away again.
+    let mut indexes = Vec::with_capacity(subjects.len());
+    for subject in &subjects {
+        let found = costs.accounts.binary_search_by_key(&subject.of, |a| (a.class, a.group));
+        let at = found.unwrap_or_else(|at| {
+            costs.accounts.insert(at, account::open(subject));
+            at
+        });
+        costs.spent[cx.service_of(subject.splits[0]).at()].moves +=
+            tick.catch_up(evaluator, subject, &mut costs.accounts[at]);
+        indexes.push(at);
+    }
+    charge_spare_pods(evaluator, costs, span);
+    let mut promised = costs.spent.clone();
+    for (subject, running) in subjects.iter().filter_map(|s| Some((s, tick.running_decision(evaluator, s)?))) {
+        promised[cx.service_of(subject.splits[0]).at()].moves +=
+            one_way(&subject.model, &subject.current, &running.goal);
+    }
+    for (subject, at) in subjects.iter().zip(indexes) {
+        let service = cx.service_of(subject.splits[0]).at();
+        let decision = tick.decide(evaluator, subject, &mut costs.accounts[at], &mut promised[service]);
+        costs.spent[service].running = promised[service].running;
+        if decision.stay.is_none() {
+            reserve(evaluator, subject, &decision.goal);
+        }
+        tick.output
+            .decisions
+            .extend(subject.splits.iter().map(|s| CostDecision { group: cx.group_of(*s), ..decision.clone() }));
+    }
+    costs.clock.0 += span.0;
+    tick.output
+}
+
+/// Charges for pods that run without load: standby, and both sides of a move.
+fn charge_spare_pods(evaluator: &CostContext, costs: &mut CostState, span: Millis) {
+    let (fleet, economics) = (evaluator.cx.q.fleet, evaluator.economics);
+    for (placement, region, spare) in evaluator.cx.spare_pod_loads() {
+        let classes = &fleet.kubernetes.placements[placement.at()].classes;
+        let Some(workload) = classes.iter().find_map(|class| economics.workload(*class)) else { continue };
+        let model = CostModel { fleet, economics, workload, demand: MilliRps(spare), whole: MilliRps(spare) };
+        let hourly = model.hourly(region, evaluator.prices[region.at()].as_ref(), None)[CostTerm::Compute];
+        costs.spent[fleet.classes[workload.class.at()].service.at()].running += hourly.over(span);
+    }
+}
+
+/// The hourly cost of an instance, including carbon, in each region with fresh data.
+fn instance_prices(evaluator: &CostContext) -> Vec<(RegionIx, PicoDollars)> {
+    let priced = evaluator.prices.iter().enumerate().filter_map(|(region, price)| Some((region, price.as_ref()?)));
+    let fresh = priced.filter(|(_, price)| price.until > evaluator.cx.q.view.wall);
+    fresh
+        .map(|(region, price)| {
+            (region.into(), price.now() + evaluator.economics.carbon_price.mul_div(price.carbon, TONNE))
+        })
+        .collect()
+}
+
+/// The last decision, if it was to move.
+fn last_move_decision<'a>(evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
+    evaluator
+        .cx
+        .q
+        .view
+        .cost
+        .decision(subject.of.0, evaluator.cx.group_of(subject.splits[0]))
+        .filter(|r| r.stay.is_none())
+}
+
+fn has_economic_ramp(evaluator: &CostContext, subject: &CostSubject) -> bool {
+    subject.splits.iter().any(|s| is_ramping(evaluator.cx, *s, MoveKind::Economic))
+}
+
+fn reserve(evaluator: &mut CostContext, subject: &CostSubject, goal: &[Weight]) {
+    for (split, w) in subject.splits.iter().flat_map(|s| goal.iter().map(move |w| (*s, w))) {
+        let more = w.share.get().saturating_sub(evaluator.ledger.get(split, w.region));
+        evaluator.ledger.put(evaluator.cx, split, w.region, more);
+    }
+}
+
+impl CostTick<'_> {
+    /// The last decision while its ramp is running, since a ramp is a single move. A ramp that was held for long is
+    /// evaluated again.
+    fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
+        last_move_decision(evaluator, subject)
+            .filter(|_| subject.splits.iter().any(|s| is_stepping(evaluator.cx, *s, self.length)))
+    }
+
+    /// Whether moving to `to` resumes a ramp that has lost its decision. Turning back or going elsewhere is a new move.
+    fn resumes(&self, evaluator: &CostContext, subject: &CostSubject, account: &CostAccount, to: usize) -> bool {
+        let (from, to) = (&subject.current, &account.layouts[to].weights);
+        has_economic_ramp(evaluator, subject)
+            && to.iter().all(|w| share(from, w.region) > Bps::ZERO)
+            && flap_time_left(&account.history, from, to, self.now).is_none()
+    }
+
+    /// Records moves made since the last tick, and returns their cost.
+    fn catch_up(&self, evaluator: &mut CostContext, subject: &CostSubject, account: &mut CostAccount) -> PicoDollars {
+        if let Some(decision) = self.running_decision(evaluator, subject) {
+            reserve(evaluator, subject, &decision.goal);
+        }
+        let (cx, first) = (evaluator.cx, subject.splits[0]);
+        let to = account::track_layout(account, &subject.model, &subject.current, self.now, 100);
+        let lost = |w: Weight| is_displaced(cx, first, w.region) || pinned(cx.location(first, w.region));
+        let (decided, ramping) = (last_move_decision(evaluator, subject), has_economic_ramp(evaluator, subject));
+        let forced = decided.is_none() && gains(&subject.current, &account.layouts[account.active].weights).any(lost);
+        let began = Millis(self.now.0.saturating_sub(self.span.0));
+        let cost = account::record_move(
+            account,
+            &subject.model,
+            ObservedMove { to, began, decision: decided, forced, ramping },
+        );
+        if ramping {
+            account.layouts[to].last_used = Millis(0);
+        }
+        account::prune_layouts(account, self.now);
+        cost
+    }
+
+    fn decide(
+        &mut self,
+        evaluator: &CostContext,
+        subject: &CostSubject,
+        account: &mut CostAccount,
+        spent: &mut MonthlySpend,
+    ) -> CostDecision {
+        let cx = evaluator.cx;
+        let feasible = Feasible::of(evaluator, subject);
+        let rates = rates(evaluator, subject, &feasible);
+        for w in &subject.current {
+            spent.running += rates[w.region.at()].billed.share(w.share).over(self.span);
+        }
+        let (class, group) = (subject.of.0, cx.group_of(subject.splits[0]));
+        let mut decision = CostDecision {
+            class,
+            group,
+            goal: Vec::new(),
+            evidence: None,
+            stay: Some(StayReason::Best),
+            until: self.until,
+        };
+        if let Some(stale) = subject.current.iter().find(|w| evaluator.fresh_until(w.region) <= cx.q.view.wall) {
+            // Record nothing: regret based on a possibly wrong value would later count as evidence.
+            return CostDecision { stay: Some(StayReason::Stale(stale.region)), ..decision };
+        }
+        self.gather(subject, account, &feasible);
+        let margin = cx.q.fleet.rules.economic_margin;
+        let sound = |w: &Weight| {
+            matches!(cx.location(subject.splits[0], w.region).status, LocationStatus::Healthy | LocationStatus::Unknown)
+        };
+        let task = |(k, l): (usize, &Layout)| match k == account.active || feasible.admits(&l.weights, Bps::ZERO) {
+            true => self.task(&l.weights, &rates),
+            false => LayoutTick {
+                resting: self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(sound),
+                ..LayoutTick::default()
+            },
+        };
+        let tasks: Vec<LayoutTick> = account.layouts.iter().enumerate().map(task).collect();
+        let moves = MoveCosts::of(&subject.model, &account.layouts);
+        let violates_limits = !feasible.admits(&subject.current, margin);
+        let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violates_limits };
+        round.record(account);
+        let less = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
+        // Whether a rule, rather than the algorithm's own choice, keeps it in place for this tick.
+        let mut bound = true;
+        if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
+            decision = running.clone();
+        } else if let Some(BestMove { to, evidence, stay }) = round.choose(account) {
+            let resumed = || self.resumes(evaluator, subject, account, to);
+            let stay = stay.or_else(|| stay_reason(evaluator, subject, spent, evidence.cost, resumed()));
+            match stay {
+                None => {
+                    (bound, account.rebate, spent.moves) =
+                        (false, less(account.active, to), spent.moves + evidence.cost)
+                }
+                Some(StayReason::Best | StayReason::Evidence) => bound = evidence.basis == MoveBasis::Free,
+                Some(StayReason::Regret(_)) => {}
+                Some(_) => account.totals.forgone += less(account.active, to),
+            }
+            decision =
+                CostDecision { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..decision };
+        }
+        if account.tracking && bound {
+            account.totals.allowance += less(account.active, account.shadow).max(PicoDollars::ZERO);
+        }
+        let hourly: u128 = subject.current.iter().map(|w| u128::from(w.share.of(rates[w.region.at()].carbon))).sum();
+        let emitted = u64::try_from(hourly * u128::from(self.span.0) / u128::from(Millis::HOUR.0));
+        account.totals.carbon = account.totals.carbon.saturating_add(emitted.unwrap_or(u64::MAX));
+        account.totals.elapsed.0 += self.span.0;
+        self.output.problems.extend(feasible.problem(subject, |r| rates[r].now));
+        let figures = subject.current.iter().chain(&decision.goal).map(|w| evaluator.fresh_until(w.region));
+        CostDecision { until: figures.fold(self.until, Wall::min), ..decision }
+    }
+
+    /// Adds the candidate layouts: every region that can carry the load alone, and the solver's proposal.
+    fn gather(&self, subject: &CostSubject, account: &mut CostAccount, feasible: &Feasible) {
+        let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
+        let mut offer = |weights: &[Weight]| {
+            if feasible.admits(weights, Bps::ZERO) {
+                account::track_layout(account, &subject.model, weights, self.now, lead);
+            }
+        };
+        (0..feasible.max_share.len()).for_each(|r| offer(&[Weight { region: r.into(), share: Bps::FULL }]));
+        let proposal = self.proposals.binary_search_by_key(&subject.of, |p| p.of).ok().map(|at| &self.proposals[at]);
+        if let Some(proposal) = proposal.filter(|p| p.amounts.len() == feasible.max_share.len()) {
+            offer(&weights(&proposal.amounts));
+        }
+    }
+
+    fn task(&self, weights: &[Weight], rates: &[HourlyRate]) -> LayoutTick {
+        let (mut task, mut hourly, mut lacking) =
+            (LayoutTick { open: true, ..LayoutTick::default() }, PicoDollars::ZERO, 0);
+        for w in weights {
+            let rate = &rates[w.region.at()];
+            let (now, swing) = (rate.now.share(w.share), rate.swing.share(w.share));
+            let up = if rate.unavailable { now - swing } else { now };
+            for (expected, without) in task.expected.iter_mut().zip(self.forecasts[w.region.at()]) {
+                expected.0 += up.0 + ((swing.0 * i128::from(without)) >> SCALE);
+            }
+            hourly += now;
+            lacking += u64::from(rate.unavailable) * u64::from(w.share.get());
+        }
+        LayoutTick { cost: hourly.over(self.span), unavailable: Bps::clamped(lacking), ..task }
+    }
+}
+
+/// Indexed by region. Zero where the subject has no load and may not have any.
+fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) -> Vec<HourlyRate> {
+    let one = |region: RegionIx| {
+        let barred = matches!(feasible.bars[region.at()], Some(BarReason::Closed(_) | BarReason::Ring(_)));
+        if barred && share(&subject.current, region) == Bps::ZERO {
+            return HourlyRate::default();
+        }
+        let (model, price) = (&subject.model, evaluator.prices[region.at()].as_ref());
+        let terms = model.hourly(region, price, evaluator.rtt(subject, region));
+        HourlyRate {
+            now: terms.total().min(HOURLY_MAX),
+            billed: terms.billed(),
+            swing: price.map(|p| model.swing(p)).unwrap_or_default().clamp(PicoDollars::ZERO - HOURLY_MAX, HOURLY_MAX),
+            unavailable: price.is_some_and(|p| !p.available),
+            carbon: price.map_or(0, |p| model.carbon(p)),
+        }
+    };
+    (0..evaluator.cx.regions).map(RegionIx::from).map(one).collect()
+}
+
+/// The rule that blocks an otherwise worthwhile move, if any.
+fn stay_reason(
+    evaluator: &CostContext,
+    subject: &CostSubject,
+    spent: &MonthlySpend,
+    cost: PicoDollars,
+    resumed: bool,
+) -> Option<StayReason> {
+    let (cx, first) = (evaluator.cx, subject.splits[0]);
+    let dwell = cx.q.state.moved.get(subject.of.0.at()).copied().flatten().map(|at| cx.q.now.since(at));
+    if let Some(dwell) = dwell.filter(|dwell| *dwell < cx.q.fleet.rules.min_dwell && !resumed) {
+        return Some(StayReason::DwellTime(dwell));
+    }
+    let busy = |s: &usize| {
+        cx.mode[*s] != SplitMode::Open
+            || evaluator.ledger.unplaced[*s] > 0
+            || is_ramping(cx, *s, MoveKind::Voluntary)
+            || subject.current.iter().any(|w| pinned(cx.location(*s, w.region)))
+    };
+    let hold = paused(cx, MoveKind::Economic).or_else(|| step_blocker(cx, first)).map(|(reason, _)| reason);
+    // The cycle itself enforces the wait between steps.
+    let hold = hold.filter(|reason| !matches!(reason, Reason::ShareCap { .. }));
+    if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {
+        return Some(StayReason::Held(reason_message(&reason, cx.q.fleet)));
+    }
+    let left = (evaluator.economics.budget(cx.service_of(first))?.moves? - spent.moves).max(PicoDollars::ZERO);
+    (cost > left).then_some(StayReason::Budget(left))
+}
+
+/// Regions sorted by what the busiest subject would cost there, with stale ones last.
+fn cheapest(evaluator: &CostContext, subjects: &[CostSubject]) -> Vec<RegionIx> {
+    let Some(model) = subjects.iter().map(|s| s.model).max_by_key(|c: &CostModel| c.demand) else {
+        return Vec::new();
+    };
+    let mut order: Vec<RegionIx> = (0..evaluator.cx.regions).map(RegionIx::from).collect();
+    order.sort_by_cached_key(|r| {
+        let stale = evaluator.fresh_until(*r) <= evaluator.cx.q.view.wall;
+        (stale, model.hourly(*r, evaluator.prices[r.at()].as_ref(), None).total())
+    });
+    order
+}
+
+/// Year × 12 + month − 1, by the Gregorian calendar in UTC.
+fn month(wall: Wall) -> u32 {
+    // Starting the year in March puts the leap day last, and gives 153 days per five months.
+    let days = wall.0.max(0) / 86_400_000 + 719_468;
+    let century = (4 * days + 3) / 146_097;
+    let in_century = days - century * 146_097 / 4;
+    let year = (4 * in_century + 3) / 1_461;
+    let in_year = in_century - year * 1_461 / 4;
+    u32::try_from((century * 100 + year) * 12 + (5 * in_year + 2) / 153 + 2).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Wall, month};
+
+    #[test]
+    fn months_turn_at_midnight_in_utc() {
+        for (first, year, of) in [(1_709_251_200, 2024, 3), (1_798_761_600, 2027, 1), (4_107_542_400, 2100, 3)] {
+            assert_eq!(month(Wall(first * 1_000)), year * 12 + of - 1);
+            assert_eq!(month(Wall(first * 1_000 - 1)), year * 12 + of - 2);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The state machine from the current vote outcome to the verdict: down quickly, up slowly, and Unknown without a
+//! quorum.
+//!
+//! Also aggregates endpoint health into region and provider health.
+
+use super::quorum::VoteOutcome;
+use tidegate_domain::{EndpointHealth, Health, Millis, Mono, ServiceIx};
+
+/// Sentinel for `EndpointHealth::healthy_since`: the endpoint is not Healthy only because there was no quorum, or because
+/// its region or provider is Down. No quorum ever saw it fail, so it skips the recovery delay.
+pub(crate) const PRESUMED_HEALTHY: Mono = Mono(0);
+
+/// Sentinel for `EndpointHealth::healthy_since`: no quorum has voted on the endpoint since the server learned of it. The
+/// first quorum takes effect immediately, but there is no Healthy state yet that fewer votes could maintain.
+const NO_QUORUM_YET: Mono = Mono(1);
+
+/// The next state of one endpoint, based on its own votes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Transition {
+    pub(super) health: Health,
+    pub(super) healthy_since: Option<Mono>,
+    /// When the same votes would give a different result.
+    pub(super) wake: Option<Mono>,
+}
+
+/// Whether `was` has never been evaluated.
+pub(super) fn is_unevaluated(was: &EndpointHealth) -> bool {
+    *was == EndpointHealth::default()
+}
+
+/// Whether no quorum has ever voted on the endpoint.
+pub(super) fn never_had_quorum(health: &EndpointHealth) -> bool {
+    health.health == Health::Unknown && (is_unevaluated(health) || health.healthy_since == Some(NO_QUORUM_YET))
+}
+
+/// The transition table for one endpoint: (previous verdict, vote outcome) → new verdict.
+#[inline]
+pub(super) fn step(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_after: Millis) -> Transition {
+    let unknown = |since: Mono| was.health == Health::Unknown && was.healthy_since == Some(since);
+    let was_healthy = was.health == Health::Healthy || unknown(PRESUMED_HEALTHY);
+    let new = is_unevaluated(was) || unknown(NO_QUORUM_YET);
+    let presumed = was_healthy || new;
+    let to = |health| Transition { health, healthy_since: None, wake: None };
+    match outcome {
+        // Go down immediately.
+        VoteOutcome::Down { .. } => to(Health::Down),
+        VoteOutcome::WeaklyHealthy if was_healthy => to(Health::Healthy),
+        VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => {
+            let kept = if was_healthy { Some(PRESUMED_HEALTHY) } else { new.then_some(NO_QUORUM_YET) };
+            Transition { healthy_since: kept, ..to(Health::Unknown) }
+        }
+        VoteOutcome::Slow if presumed || was.health == Health::Degraded => to(Health::Degraded),
+        // Recovering to Degraded takes as long as recovering to Healthy.
+        VoteOutcome::Slow => match was.since + up_after {
+            due if now >= due => to(Health::Degraded),
+            due => Transition { wake: Some(due), ..to(was.health) },
+        },
+        VoteOutcome::Healthy if presumed => to(Health::Healthy),
+        // Recover only after being healthy without interruption.
+        VoteOutcome::Healthy => {
+            let start = was.healthy_since.unwrap_or(now);
+            let due = start + up_after;
+            if start == PRESUMED_HEALTHY || now >= due {
+                to(Health::Healthy)
+            } else {
+                Transition { health: was.health, healthy_since: Some(start), wake: Some(due) }
+            }
+        }
+    }
+}
+
+/// Counts of one region's endpoints by health.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct RegionCounts {
+    pub(super) all: u32,
+    down: u32,
+    unknown: u32,
+    degraded: u32,
+    service: Option<ServiceIx>,
+    services: bool,
+    down_service: Option<ServiceIx>,
+    down_services: bool,
+}
+
+/// A region is Down when this percentage of its endpoints is.
+pub const REGION_DOWN_PERCENT: u64 = 60;
+
+/// Whether `n` of `all` reaches [`REGION_DOWN_PERCENT`].
+pub(super) fn reaches_threshold(n: u32, all: u32) -> bool {
+    all > 0 && u64::from(n) * 100 >= u64::from(all) * REGION_DOWN_PERCENT
+}
+
+impl RegionCounts {
+    pub(super) fn add(&mut self, service: ServiceIx, health: Health) {
+        self.all += 1;
+        self.services |= *self.service.get_or_insert(service) != service;
+        match health {
+            Health::Down => {
+                self.down += 1;
+                self.down_services |= *self.down_service.get_or_insert(service) != service;
+            }
+            Health::Unknown => self.unknown += 1,
+            Health::Degraded => self.degraded += 1,
+            Health::Healthy => {}
+        }
+    }
+    /// A region without endpoints has nothing that could fail: Healthy.
+    pub(super) fn health(&self) -> Health {
+        let fallen = reaches_threshold(self.down, self.all);
+        if fallen && (!self.services || self.down_services) {
+            Health::Down
+        } else if self.unknown > 0 && !fallen && reaches_threshold(self.down + self.unknown, self.all) {
+            Health::Unknown
+        } else if reaches_threshold(self.degraded, self.all)
+            || (self.degraded > 0 && self.degraded + self.down + self.unknown == self.all)
+        {
+            Health::Degraded
+        } else {
+            Health::Healthy
+        }
+    }
+}
+
+/// The health of a provider, from its regions that have endpoints. It is Down if two of them are, or all.
+pub(super) fn provider_health(regions: impl Iterator<Item = Health>) -> Health {
+    let (mut all, mut down, mut unknown, mut degraded) = (0_u32, 0_u32, 0_u32, 0_u32);
+    for h in regions {
+        all += 1;
+        match h {
+            Health::Down => down += 1,
+            Health::Unknown => unknown += 1,
+            Health::Degraded => degraded += 1,
+            Health::Healthy => {}
+        }
+    }
+    if down > 0 && down >= all.min(2) {
+        Health::Down
+    } else if unknown * 2 > all || (unknown > 0 && unknown + down == all) {
+        Health::Unknown
+    } else if degraded > 0 && degraded + down + unknown == all {
+        Health::Degraded
+    } else {
+        Health::Healthy
+    }
+}

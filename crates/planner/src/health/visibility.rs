@@ -1,0 +1,135 @@
+//! Checks that most of a large fleet is reporting. In a large fleet only a few vantages probe each region, and most of
+//! them may be on the smaller side of a network partition. Their votes therefore count only while at least half of the
+//! fleet is reporting, and has reported since the failure votes began.
+//!
+//! This is about liveness only: a reporting vantage need not probe the subject.
+
+use super::quorum::{EndpointVotes, PROBE_FROM_ALL, VoteOutcome, Voter};
+use std::cmp::Reverse;
+use tidegate_domain::{Fleet, LowVisibility, Millis, Mono, PlannerState, ProviderIx, RegionIx};
+
+/// A vantage reports every second. If half of them have missed two reports, findings from that period do not represent
+/// the fleet.
+const SILENCE_MAX: Millis = Millis(2_000);
+
+/// How recently half of the configured vantages outside each location sent an eligible report.
+#[derive(Debug, Default)]
+pub(super) struct FleetVisibility {
+    /// `None` if every vantage probes everything, or all targets are healthy. The quorum rule is then sufficient.
+    reported: Option<MajorityReportTimes>,
+    /// Providers for which too few outside vantages reported recently.
+    pub(super) low_visibility: Vec<LowVisibility>,
+}
+
+/// By location: the latest time by which half of the outside vantages have reported. `None` if fewer than half are
+/// reporting.
+#[derive(Debug)]
+struct MajorityReportTimes {
+    regions: Vec<Option<Mono>>,
+    providers: Vec<Option<Mono>>,
+}
+
+impl FleetVisibility {
+    pub(super) fn of(
+        fleet: &Fleet,
+        voters: &[Voter<'_>],
+        counts: &[EndpointVotes],
+        before: &PlannerState,
+        now: Mono,
+    ) -> Self {
+        if fleet.vantages.len() <= PROBE_FROM_ALL {
+            return Self::default();
+        }
+        let reported = (!counts.iter().all(|c| c.all_healthy)).then(|| MajorityReportTimes::of(fleet, voters));
+        let low_visibility = (0..fleet.providers.len()).map(ProviderIx::from).filter_map(|provider| {
+            let was = before.low_visibility.iter().find(|u| u.provider == provider);
+            let quiet = |s: &MajorityReportTimes| s.providers[provider.at()].is_none_or(|at| at + SILENCE_MAX < now);
+            let until = match was.map(|u| u.until) {
+                _ if reported.as_ref().is_some_and(quiet) => None,
+                // Vantages that were cut off keep reporting their old observations for this long.
+                Some(None) => Some(now + fleet.rules.up_after),
+                Some(Some(until)) if until > now => Some(until),
+                _ => return None,
+            };
+            Some(LowVisibility { provider, until })
+        });
+        let low_visibility = low_visibility.collect();
+        Self { reported, low_visibility }
+    }
+
+    /// Whether any verdict must wait for reports from the wider fleet.
+    pub(super) fn is_required(&self) -> bool {
+        self.reported.is_some()
+    }
+
+    /// Whether too few vantages outside the provider are, or recently were, reporting. Votes on it may date from that
+    /// period.
+    pub(super) fn is_low(&self, provider: ProviderIx) -> bool {
+        self.low_visibility.iter().any(|u| u.provider == provider)
+    }
+
+    /// INVARIANT: in a large fleet, a quorum makes nothing newly Down or Degraded while fewer than half of all outside
+    /// vantages are reporting (`tests/visibility.rs`, `minority_side_of_a_partition_marks_nothing_unhealthy`).
+    pub(super) fn gate(&self, fleet: &Fleet, counts: &mut [EndpointVotes]) {
+        let Some(reported) = &self.reported else { return };
+        for (e, count) in fleet.endpoints.iter().zip(counts).filter(|(_, c)| !c.all_healthy) {
+            if reported.regions[e.region.at()].is_none() {
+                count.outside_region = downgrade(count.outside_region);
+            }
+            if reported.providers[fleet.provider_of(e.region).at()].is_none() {
+                count.outside_provider = downgrade(count.outside_provider);
+            }
+        }
+    }
+
+    /// The time from which a report on the region can confirm a suspicion that began at `since`. On the smaller side of
+    /// a partition, probers notice the lost targets one after another, and all have noticed after one probe period.
+    /// With up to nine vantages, the smaller side never has enough votes.
+    ///
+    /// INVARIANT: in a large fleet, no path failure starts on reports from probers that may not have noticed yet
+    /// (`tests/visibility.rs`, `minority_side_of_a_partition_finds_no_path_failure`).
+    pub(super) fn noticed_by(fleet: &Fleet, region: RegionIx, since: Mono) -> Mono {
+        if fleet.vantages.len() <= PROBE_FROM_ALL {
+            return since;
+        }
+        let checks =
+            fleet.endpoints.iter().filter(|e| e.region == region).map(|e| &fleet.services[e.service.at()].check);
+        since + Millis(checks.map(|c| c.interval.0 + c.timeout.0).max().unwrap_or(0))
+    }
+
+    /// Whether half of the vantages outside the region, and half of those outside its provider, have reported at or
+    /// after `since`. Both are false shortly after a period of low visibility.
+    pub(super) fn reported_since(&self, fleet: &Fleet, region: RegionIx, since: Mono) -> (bool, bool) {
+        let Some(reported) = &self.reported else { return (true, true) };
+        let provider = fleet.provider_of(region);
+        if self.is_low(provider) {
+            return (false, false);
+        }
+        (reported.regions[region.at()] >= Some(since), reported.providers[provider.at()] >= Some(since))
+    }
+}
+
+impl MajorityReportTimes {
+    fn of(fleet: &Fleet, voters: &[Voter<'_>]) -> Self {
+        let mut reporting: Vec<&Voter<'_>> = voters.iter().filter(|m| m.targets.is_some()).collect();
+        reporting.sort_by_key(|m| Reverse(m.arrived));
+        let half = |outside: &dyn Fn(&Voter<'_>) -> bool| -> Option<Mono> {
+            let needed = voters.iter().filter(|m| outside(m)).count().div_ceil(2);
+            reporting.iter().filter(|m| outside(m)).nth(needed.checked_sub(1)?)?.arrived
+        };
+        Self {
+            regions: (0..fleet.regions.len()).map(|r| half(&|m| m.region != RegionIx::from(r))).collect(),
+            providers: (0..fleet.providers.len()).map(|p| half(&|m| m.provider != ProviderIx::from(p))).collect(),
+        }
+    }
+}
+
+/// Downgrades a quorum's finding while most of the fleet is silent, so that it marks nothing as unhealthy. A slow
+/// response still proves liveness.
+fn downgrade(finding: VoteOutcome) -> VoteOutcome {
+    match finding {
+        VoteOutcome::Down { .. } => VoteOutcome::NoQuorum,
+        VoteOutcome::Slow => VoteOutcome::WeaklyHealthy,
+        VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy | VoteOutcome::Healthy => finding,
+    }
+}

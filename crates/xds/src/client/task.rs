@@ -1,0 +1,509 @@
+//! The client's I/O task: tonic connections, failover and backoff. It retries forever; while all servers are down, the
+//! caller keeps its current configuration.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backon::{BackoffBuilder, ExponentialBuilder};
+use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
+use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use tonic::transport::{Channel, Endpoint};
+
+use super::state::{AdsClientState, NodeIdentity, Update, UpdateToken};
+use crate::TypeUrl;
+
+/// Maximum requests queued for a server that is not reading. Beyond this the connection is treated as dead.
+const REQUESTS_MAX: usize = 256;
+
+/// Result of a connection attempt: a channel or an error message.
+pub type Connecting = Pin<Box<dyn Future<Output = Result<Channel, String>> + Send>>;
+
+/// Connector. Called for every connection, so certificates can be rotated between connections.
+#[derive(Clone)]
+pub struct Connect(Arc<dyn Fn(Endpoint) -> Connecting + Send + Sync>);
+
+impl Connect {
+    /// Wraps the function `how`.
+    pub fn new(how: impl Fn(Endpoint) -> Connecting + Send + Sync + 'static) -> Self {
+        Self(Arc::new(how))
+    }
+
+    pub(super) fn to(&self, endpoint: Endpoint) -> Connecting {
+        (self.0)(endpoint)
+    }
+}
+
+impl Default for Connect {
+    /// Connects without TLS.
+    fn default() -> Self {
+        Self::new(|endpoint| Box::pin(async move { endpoint.connect().await.map_err(|error| error_text(&error)) }))
+    }
+}
+
+impl fmt::Debug for Connect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Connect")
+    }
+}
+
+/// Client settings.
+#[derive(Debug, Clone)]
+pub struct ClientConfig {
+    /// Server addresses (`http://host:port` or `https://…`), at least one. Tried in an order derived from the node id.
+    pub servers: Vec<String>,
+    /// Start with the first server. Otherwise the node id picks the first, which spreads clients across all servers.
+    pub from_first: bool,
+    /// This client's identity.
+    pub node: NodeIdentity,
+    /// Initial subscriptions: names, or `*`.
+    pub subscriptions: Vec<(TypeUrl, Vec<String>)>,
+    /// Resources accepted by an earlier run and still held: type → name → version.
+    pub known: BTreeMap<TypeUrl, BTreeMap<String, String>>,
+    /// Connector. Plaintext by default.
+    pub connect: Connect,
+    /// Timeout for one attempt to connect and open the stream.
+    pub connect_timeout: Duration,
+    /// HTTP/2 PING interval and timeout, to detect a hung server.
+    pub keepalive: Duration,
+    /// Initial backoff after every server has failed; doubles, with jitter. After a stream that delivered responses,
+    /// the delay is uniform between zero and three times this.
+    pub backoff_min: Duration,
+    /// Maximum backoff.
+    pub backoff_max: Duration,
+    /// Maximum response size, in bytes.
+    pub response_bytes_max: usize,
+    /// Capacity of the event queue. While it is full, nothing is read from the server.
+    pub events_max: usize,
+    /// ACK every update automatically and discard its content, keeping names and versions. Lets a load generator run
+    /// thousands of clients on one runtime.
+    pub light: bool,
+}
+
+impl ClientConfig {
+    /// Default settings.
+    #[must_use]
+    pub fn new(servers: Vec<String>, node: NodeIdentity) -> Self {
+        Self {
+            servers,
+            node,
+            from_first: false,
+            subscriptions: Vec::new(),
+            known: BTreeMap::new(),
+            connect: Connect::default(),
+            // Matches the shipped Envoy bootstrap: a hung server is abandoned after 2 to 4 s.
+            connect_timeout: Duration::from_secs(1),
+            keepalive: Duration::from_secs(2),
+            backoff_min: Duration::from_millis(100),
+            backoff_max: Duration::from_secs(5),
+            response_bytes_max: 16 << 20,
+            events_max: 64,
+            light: false,
+        }
+    }
+}
+
+/// Error creating or using a client. Retrying with the same configuration fails again.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// No server address.
+    #[error("no server address is configured")]
+    NoServer,
+    /// A server address cannot be used.
+    #[error("server address {address}: {reason}")]
+    Address {
+        /// The address.
+        address: String,
+        /// Why it is invalid.
+        reason: String,
+    },
+    /// The client's task has ended.
+    #[error("the client has ended")]
+    Ended,
+}
+
+/// Event delivered to the caller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClientEvent {
+    /// A stream was established.
+    Connected {
+        /// The server's address.
+        server: String,
+        /// Connection number, starting at 1.
+        connection: u64,
+    },
+    /// A stream ended, or an attempt failed. The next attempt is under way.
+    Disconnected {
+        /// The server's address.
+        server: String,
+        /// Error message from the server or the transport.
+        reason: String,
+    },
+    /// A response, to be answered with [`AdsClient::ack`] or [`AdsClient::nack`] (in light mode it already was).
+    Update(Update),
+}
+
+#[derive(Debug)]
+enum Command {
+    Subscribe(TypeUrl, Vec<String>),
+    Unsubscribe(TypeUrl, Vec<String>),
+    Answer(UpdateToken, Option<String>),
+    NackPartial(UpdateToken, BTreeSet<String>, String),
+    Leave(u64, String),
+}
+
+/// The caller's handle. When the last clone is dropped, the client ends.
+#[derive(Debug, Clone)]
+pub struct AdsClient {
+    commands: mpsc::Sender<Command>,
+}
+
+impl AdsClient {
+    /// Returns the client handle, its event receiver and its task, which the caller must run.
+    ///
+    /// # Errors
+    /// [`ClientError`] when an address is invalid.
+    pub fn new(mut config: ClientConfig) -> Result<(Self, mpsc::Receiver<ClientEvent>, ClientTask), ClientError> {
+        if config.servers.is_empty() {
+            return Err(ClientError::NoServer);
+        }
+        if !config.from_first {
+            let first = first_server_index(&config.node.id, config.servers.len());
+            config.servers.rotate_left(first);
+        }
+        shuffle(&config.node.id, &mut config.servers[1..]);
+        let endpoints = config.servers.iter().map(|address| endpoint(address, &config)).collect::<Result<_, _>>()?;
+        let (commands, commands_rx) = mpsc::channel(64);
+        let (events, events_rx) = mpsc::channel(config.events_max.max(1));
+        let mut machine = AdsClientState::new(config.node.clone());
+        for (type_url, known) in &config.known {
+            machine.seed(*type_url, known.clone());
+        }
+        for (type_url, names) in &config.subscriptions {
+            machine.subscribe(*type_url, names);
+        }
+        let task = ClientTask {
+            config,
+            endpoints,
+            machine,
+            commands: commands_rx,
+            events,
+            queue: VecDeque::new(),
+            requests: None,
+            leaving: None,
+        };
+        Ok((Self { commands }, events_rx, task))
+    }
+
+    /// [`AdsClient::new`], with the task spawned; the caller joins or aborts it.
+    ///
+    /// # Errors
+    /// [`ClientError`] when an address cannot be used.
+    pub fn spawn(config: ClientConfig) -> Result<(Self, mpsc::Receiver<ClientEvent>, JoinHandle<()>), ClientError> {
+        let (client, events, task) = Self::new(config)?;
+        Ok((client, events, tokio::spawn(task.run())))
+    }
+
+    async fn send(&self, command: Command) -> Result<(), ClientError> {
+        self.commands.send(command).await.map_err(|_| ClientError::Ended)
+    }
+
+    /// Subscribes to more names (`*` for all) of a type.
+    ///
+    /// # Errors
+    /// [`ClientError::CallerGone`].
+    pub async fn subscribe(&self, type_url: TypeUrl, names: Vec<String>) -> Result<(), ClientError> {
+        self.send(Command::Subscribe(type_url, names)).await
+    }
+
+    /// Unsubscribes from names of a type.
+    ///
+    /// # Errors
+    /// [`ClientError::CallerGone`].
+    pub async fn unsubscribe(&self, type_url: TypeUrl, names: Vec<String>) -> Result<(), ClientError> {
+        self.send(Command::Unsubscribe(type_url, names)).await
+    }
+
+    /// Accepts the update.
+    ///
+    /// # Errors
+    /// [`ClientError::CallerGone`].
+    pub async fn ack(&self, token: &UpdateToken) -> Result<(), ClientError> {
+        self.send(Command::Answer(token.clone(), None)).await
+    }
+
+    /// Rejects the update. The reason is shown to operators.
+    ///
+    /// # Errors
+    /// [`ClientError::CallerGone`].
+    pub async fn nack(&self, token: &UpdateToken, reason: &str) -> Result<(), ClientError> {
+        self.send(Command::Answer(token.clone(), Some(reason.to_owned()))).await
+    }
+
+    /// Rejects the resources in `refused` and accepts the rest. The reason must name each rejected resource.
+    ///
+    /// # Errors
+    /// [`ClientError::CallerGone`].
+    pub async fn nack_partial(
+        &self,
+        token: &UpdateToken,
+        refused: BTreeSet<String>,
+        reason: &str,
+    ) -> Result<(), ClientError> {
+        self.send(Command::NackPartial(token.clone(), refused, reason.to_owned())).await
+    }
+
+    /// Closes the connection once queued requests are sent, and tries the next server. Use it when nothing from this
+    /// server is usable. Counts as a failed attempt, so the backoff grows.
+    ///
+    /// # Errors
+    /// [`ClientError::CallerGone`].
+    pub async fn leave(&self, token: &UpdateToken, reason: &str) -> Result<(), ClientError> {
+        self.send(Command::Leave(token.connection, reason.to_owned())).await
+    }
+}
+
+/// Index of the first server that `node` tries. Stable across restarts.
+fn first_server_index(node: &str, servers: usize) -> usize {
+    // FNV-1a's high bits barely depend on the last bytes, which is where edge names differ, so mix further.
+    let hash = node.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
+    let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+    mixed as usize % servers.max(1)
+}
+
+/// Shuffles the servers per node (Fisher–Yates), so the clients of a failed server spread across all the others.
+fn shuffle(node: &str, servers: &mut [String]) {
+    for last in (1..servers.len()).rev() {
+        servers.swap(last, first_server_index(&format!("{last} {node}"), last + 1));
+    }
+}
+
+pub(super) fn endpoint(address: &str, config: &ClientConfig) -> Result<Endpoint, ClientError> {
+    let wrong = |reason: String| ClientError::Address { address: address.to_owned(), reason };
+    let endpoint = Endpoint::from_shared(address.to_owned())
+        .map_err(|e| wrong(e.to_string()))?
+        .connect_timeout(config.connect_timeout)
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(config.keepalive)
+        .keep_alive_timeout(config.keepalive)
+        .keep_alive_while_idle(true);
+    Ok(endpoint)
+}
+
+/// The caller dropped its handle or its receiver.
+struct CallerGone;
+
+/// The client's background task. Start it with [`ClientTask::run`].
+#[derive(Debug)]
+pub struct ClientTask {
+    config: ClientConfig,
+    endpoints: Vec<Endpoint>,
+    machine: AdsClientState,
+    commands: mpsc::Receiver<Command>,
+    events: mpsc::Sender<ClientEvent>,
+    /// Events not yet delivered to the caller. While any are queued, nothing is read from the server.
+    queue: VecDeque<ClientEvent>,
+    requests: Option<mpsc::Sender<DeltaDiscoveryRequest>>,
+    /// Why the caller is leaving this server, and the deadline for the server to read the remaining requests.
+    leaving: Option<(String, Instant)>,
+}
+
+impl ClientTask {
+    /// Runs until the caller drops its handles or its receiver.
+    pub async fn run(mut self) {
+        let backoff = ExponentialBuilder::default()
+            .with_min_delay(self.config.backoff_min)
+            .with_max_delay(self.config.backoff_max)
+            .without_max_times()
+            .with_jitter();
+        let mut pauses = backoff.build();
+        let (mut server, mut failed) = (0, 0);
+        loop {
+            let served = match self.connection(server).await {
+                Ok(served) => served,
+                Err(CallerGone) => return,
+            };
+            server = (server + 1) % self.endpoints.len();
+            if served {
+                // A stream that closes after delivering responses is not an error (gRPC A57), but a failed server's
+                // clients must not all reach the next server at once.
+                pauses = backoff.build();
+                failed = 0;
+            } else {
+                failed += 1;
+            }
+            if served || failed % self.endpoints.len() == 0 {
+                let pause = pauses.next().unwrap_or(self.config.backoff_max);
+                // The first delay is `backoff_min` plus up to the same again in jitter.
+                let jitter = pause.saturating_sub(self.config.backoff_min);
+                let pause = if served { jitter * 3 } else { pause.min(self.config.backoff_max) };
+                if self.serve_caller_during(sleep(pause)).await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Runs one connection until it ends. Returns whether it delivered any response.
+    async fn connection(&mut self, server: usize) -> Result<bool, CallerGone> {
+        let address = self.config.servers[server].clone();
+        let endpoint = self.endpoints[server].clone();
+        let limit = self.config.connect_timeout;
+        let connecting = timeout(limit, self.config.connect.to(endpoint));
+        let channel = match self.serve_caller_during(connecting).await? {
+            Ok(Ok(channel)) => channel,
+            Ok(Err(error)) => return self.disconnected(address, &error).map(|()| false),
+            Err(_) => return self.disconnected(address, "time-out while connecting").map(|()| false),
+        };
+        let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
+        let opening = self.machine.on_connected();
+        self.requests = Some(requests);
+        for request in opening {
+            self.request(Some(request));
+        }
+        let mut rpc =
+            AggregatedDiscoveryServiceClient::new(channel).max_decoding_message_size(self.config.response_bytes_max);
+        let call = async move { timeout(limit, rpc.delta_aggregated_resources(ReceiverStream::new(outgoing))).await };
+        let (served, reason) = match self.serve_caller_during(call).await? {
+            Err(_) => (false, "time-out while opening the stream".to_owned()),
+            Ok(Err(status)) => (false, status_text(&status)),
+            Ok(Ok(response)) => self.stream(&address, response.into_inner()).await?,
+        };
+        (self.requests, self.leaving) = (None, None);
+        self.machine.on_disconnected();
+        self.disconnected(address, &reason)?;
+        Ok(served)
+    }
+
+    async fn stream(
+        &mut self,
+        address: &str,
+        mut responses: Streaming<DeltaDiscoveryResponse>,
+    ) -> Result<(bool, String), CallerGone> {
+        let connection = self.machine.connection();
+        self.queue.push_back(ClientEvent::Connected { server: address.to_owned(), connection });
+        let events = self.events.clone();
+        let mut served = false;
+        loop {
+            let left = self.leaving.clone();
+            if self.requests.is_none() && left.is_none() {
+                return Ok((served, "the server does not read requests".to_owned()));
+            }
+            tokio::select! {
+                command = self.commands.recv() => self.command(command)?,
+                () = until(left.as_ref()), if left.is_some() => return Ok((false, left.map(|l| l.0).unwrap_or_default())),
+                permit = events.reserve(), if !self.queue.is_empty() => {
+                    let permit = permit.map_err(|_| CallerGone)?;
+                    if let Some(event) = self.queue.pop_front() {
+                        permit.send(event);
+                    }
+                }
+                message = responses.message(), if self.queue.is_empty() => match message {
+                    // The request stream is closed. The server reads what remains and then closes the response stream.
+                    Ok(Some(_)) if left.is_some() => {}
+                    Ok(None) | Err(_) if left.is_some() => return Ok((false, left.map(|l| l.0).unwrap_or_default())),
+                    Ok(Some(response)) => {
+                        served = true;
+                        self.response(response);
+                    }
+                    Ok(None) => return Ok((served, "the server closed the stream".to_owned())),
+                    Err(status) => return Ok((served, status_text(&status))),
+                },
+            }
+        }
+    }
+
+    fn response(&mut self, response: DeltaDiscoveryResponse) {
+        let light = self.config.light;
+        let Some(update) = self.machine.on_response(response, !light) else { return };
+        if light {
+            let answer = self.machine.answer(&update.token, None);
+            self.request(answer);
+        }
+        self.queue.push_back(ClientEvent::Update(update));
+    }
+
+    fn disconnected(&mut self, server: String, reason: &str) -> Result<(), CallerGone> {
+        tracing::debug!(server, reason, "xDS stream ended");
+        // While the caller is not reading events, keep only the latest failure.
+        if matches!(self.queue.back(), Some(ClientEvent::Disconnected { .. })) {
+            self.queue.pop_back();
+        }
+        self.queue.push_back(ClientEvent::Disconnected { server, reason: reason.to_owned() });
+        if self.events.is_closed() { Err(CallerGone) } else { Ok(()) }
+    }
+
+    /// Awaits `work` while still handling commands and delivering events.
+    async fn serve_caller_during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, CallerGone> {
+        tokio::pin!(work);
+        let events = self.events.clone();
+        loop {
+            tokio::select! {
+                done = &mut work => return Ok(done),
+                command = self.commands.recv() => self.command(command)?,
+                permit = events.reserve(), if !self.queue.is_empty() => {
+                    let permit = permit.map_err(|_| CallerGone)?;
+                    if let Some(event) = self.queue.pop_front() {
+                        permit.send(event);
+                    }
+                }
+            }
+        }
+    }
+
+    fn command(&mut self, command: Option<Command>) -> Result<(), CallerGone> {
+        let request = match command.ok_or(CallerGone)? {
+            Command::Subscribe(type_url, names) => self.machine.subscribe(type_url, &names),
+            Command::Unsubscribe(type_url, names) => self.machine.unsubscribe(type_url, &names),
+            Command::Answer(token, refusal) => self.machine.answer(&token, refusal),
+            Command::NackPartial(token, refused, words) => self.machine.nack_partial(&token, &refused, words),
+            Command::Leave(connection, reason) => {
+                if connection == self.machine.connection() && self.requests.take().is_some() {
+                    self.leaving = Some((reason, Instant::now() + self.config.connect_timeout));
+                }
+                return Ok(());
+            }
+        };
+        self.request(request);
+        Ok(())
+    }
+
+    fn request(&mut self, request: Option<DeltaDiscoveryRequest>) {
+        let Some(request) = request.filter(|_| self.leaving.is_none()) else { return };
+        let sent = self.requests.as_ref().is_some_and(|r| r.try_send(request).is_ok());
+        if !sent {
+            // Losing a request would lose a subscription: start over instead.
+            self.requests = None;
+        }
+    }
+}
+
+async fn until(left: Option<&(String, Instant)>) {
+    if let Some((_, at)) = left {
+        sleep_until(*at).await;
+    }
+}
+
+/// Formats a status with its source chain, which is the only explanation a broken connection gives.
+pub(super) fn status_text(status: &tonic::Status) -> String {
+    let text = format!("{:?}: {}", status.code(), status.message());
+    std::error::Error::source(status).map_or_else(|| text.clone(), |cause| format!("{text}: {}", error_text(cause)))
+}
+
+pub(super) fn error_text(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(cause) = source {
+        text = format!("{text}: {cause}");
+        source = cause.source();
+    }
+    text
+}

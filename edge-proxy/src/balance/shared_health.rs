@@ -1,0 +1,69 @@
+//! Health state shared by all classes of an edge: failures per address, and responsiveness per locality.
+//!
+//! A dead endpoint is dead for every class it serves, so only one class should have to discover that. Failures specific
+//! to one class (its data or code) are counted separately; [`super::Host`] keeps both counts. Entries last only while a
+//! cluster uses them.
+
+use super::host::Health;
+use super::silence::SilenceDetector;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// Service and region.
+type Site = (String, String);
+
+/// Shared by all clusters of an edge.
+#[derive(Debug, Default)]
+pub(crate) struct SharedHealth {
+    addresses: Mutex<BTreeMap<SocketAddr, Weak<Health>>>,
+    sites: Mutex<BTreeMap<Site, Weak<SilenceDetector>>>,
+}
+
+impl SharedHealth {
+    pub(crate) fn address(&self, of: SocketAddr) -> Arc<Health> {
+        get_or_create(&self.addresses, of)
+    }
+
+    pub(crate) fn site(&self, service: &str, region: &str) -> Arc<SilenceDetector> {
+        get_or_create(&self.sites, (service.to_owned(), region.to_owned()))
+    }
+
+    /// Forgets what no cluster uses any more.
+    pub(crate) fn sweep(&self) {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, known| known.strong_count() > 0);
+        self.sites.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, known| known.strong_count() > 0);
+    }
+}
+
+/// Returns the existing value while it is still referenced, or else a new one.
+fn get_or_create<K: Ord, V: Default>(known: &Mutex<BTreeMap<K, Weak<V>>>, key: K) -> Arc<V> {
+    let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+    let slot = known.entry(key).or_default();
+    if let Some(here) = slot.upgrade() {
+        return here;
+    }
+    let made = Arc::new(V::default());
+    *slot = Arc::downgrade(&made);
+    made
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_shared_while_used_and_swept_afterwards() {
+        let memory = SharedHealth::default();
+        let at = SocketAddr::from(([127, 0, 0, 1], 1));
+        let (one, two) = (memory.address(at), memory.address(at));
+        assert!(Arc::ptr_eq(&one, &two));
+        let site = memory.site("payroll", "aws/a");
+        assert!(Arc::ptr_eq(&site, &memory.site("payroll", "aws/a")));
+        assert!(!Arc::ptr_eq(&site, &memory.site("other", "aws/a")), "another service may be another program");
+        drop((one, two));
+        memory.sweep();
+        assert!(memory.addresses.lock().unwrap().is_empty());
+        assert_eq!(memory.sites.lock().unwrap().len(), 1, "the site is still held");
+    }
+}

@@ -1,0 +1,504 @@
+//! The agent's event loop: feeds events to the state machine and executes its effects in order.
+//!
+//! INVARIANT: the new state is published to the gate before any effect runs, and after a stamp fails to persist, no
+//! effect other than a stop runs.
+
+use super::claims::ClaimThrottle;
+use super::data_dir::Upstream;
+use super::link::{LinkEvent, WatchdogLink};
+use super::promote::promote;
+use super::rejoin::RejoinAction;
+use super::{AgentDeps, AgentInput};
+use crate::clock;
+use crate::gate::GateState;
+use crate::watchdog::{WatchdogCommand as ToGuard, WatchdogStatus, reload};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_domain::{EpochStamp, FailoverPhase, MemberSet, Mono, SyncMode};
+use tidegate_failover::core::agent::{Agent, AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, PostgresRole};
+use tidegate_failover::core::{LeaseClaim, LeaseDeniedError};
+use tidegate_failover::wire::AgentCommand;
+use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Maximum time between clock checks, because timers do not advance while the host is suspended.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between unprompted reads of the record. `READ_INTERVAL_FAILOVER` applies during a failover.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+const READ_INTERVAL_FAILOVER: Duration = Duration::from_millis(100);
+/// Read interval while a new primary is about to serve, since its writes may be waiting for this member.
+const READ_INTERVAL_PROMOTING: Duration = Duration::from_millis(20);
+/// Interval between comparisons of the local standby with its primary.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay after PostgreSQL fails to start.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct EventLoop {
+    machine: Agent,
+    gate_state: Arc<GateState>,
+    deps: AgentDeps,
+    watchdog: WatchdogLink,
+    inputs: mpsc::Sender<AgentInput>,
+    /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat.
+    awaited: watch::Sender<bool>,
+    /// Effects not yet executed.
+    pending: VecDeque<AgentEffect>,
+    /// Coordinators waiting for all pending effects to finish.
+    waiters: Vec<oneshot::Sender<AgentReport>>,
+    callers: Vec<(ConfirmationRequest, oneshot::Sender<()>)>,
+    /// The most recently seen record.
+    last_record: Option<StoredDatabaseRecord>,
+    claims: ClaimThrottle<LeaseClaim>,
+    read_at: Instant,
+    /// While a read is in flight, the newest stamp seen before it started.
+    reading: Option<EpochStamp>,
+    /// The last record read was older than that stamp, and this has been logged.
+    record_is_stale: bool,
+    /// A stop was requested, and PostgreSQL has not exited yet.
+    is_stopping: bool,
+    /// The data directory is being prepared for a standby.
+    is_preparing: bool,
+    /// Time of the next comparison with the primary. `None` while one is running.
+    compare_at: Option<Instant>,
+    /// The watchdog's deadline for running as primary.
+    until: Mono,
+    /// The synchronous standbys that PostgreSQL was configured to wait for.
+    sync: SyncMode,
+    /// Writing that setting or the upstream failed. It is retried, because commits may depend on it.
+    config_write_failed: bool,
+    promotion: Option<AbortHandle>,
+    jobs: JoinSet<()>,
+}
+
+impl EventLoop {
+    pub(super) fn new(
+        machine: Agent,
+        gate_state: Arc<GateState>,
+        deps: AgentDeps,
+        watchdog: WatchdogLink,
+        (inputs, awaited): (mpsc::Sender<AgentInput>, watch::Sender<bool>),
+    ) -> Self {
+        Self {
+            sync: SyncMode { quorum: machine.settings.sync.quorum, standbys: MemberSet::NONE },
+            machine,
+            gate_state,
+            deps,
+            watchdog,
+            inputs,
+            awaited,
+            pending: VecDeque::new(),
+            waiters: Vec::new(),
+            callers: Vec::new(),
+            last_record: None,
+            claims: ClaimThrottle::NONE,
+            read_at: Instant::now(),
+            reading: None,
+            record_is_stale: false,
+            is_stopping: false,
+            is_preparing: false,
+            compare_at: Some(Instant::now()),
+            until: Mono(0),
+            config_write_failed: false,
+            promotion: None,
+            jobs: JoinSet::new(),
+        }
+    }
+
+    /// Runs until the watchdog link closes.
+    pub(super) async fn run(
+        mut self,
+        effects: Vec<AgentEffect>,
+        mut input_rx: mpsc::Receiver<AgentInput>,
+        mut link_events: mpsc::Receiver<LinkEvent>,
+    ) {
+        self.pending.extend(effects);
+        self.run_effects().await;
+        let mut ticked = Instant::now();
+        loop {
+            let now = clock::now();
+            let left = self
+                .machine
+                .deadline(now)
+                .map_or(CLOCK_CHECK_INTERVAL, |at| Duration::from_nanos(at.0.saturating_sub(now.0)));
+            // Measured from the last tick, so that frequent requests cannot postpone it.
+            let due = (Instant::now() + left).min(ticked + CLOCK_CHECK_INTERVAL.min(self.read_interval()));
+            tokio::select! {
+                news = link_events.recv() => match news {
+                    Some(news) => self.on_link_event(news).await,
+                    None => return,
+                },
+                Some(input) = input_rx.recv() => self.on_input(input).await,
+                Some(_) = self.jobs.join_next() => {}
+                () = sleep_until(due) => {
+                    ticked = Instant::now();
+                    self.tick().await;
+                }
+            }
+        }
+    }
+
+    async fn handle(&mut self, event: AgentEvent) {
+        let effects = self.machine.handle(event, clock::now());
+        self.gate_state.publish(&self.machine);
+        self.pending.extend(effects);
+        self.run_effects().await;
+    }
+
+    async fn tick(&mut self) {
+        self.handle(AgentEvent::Tick).await;
+        let is_starting =
+            self.machine.postgres == PostgresRole::Primary(self.machine.seen) && self.machine.lease.is_none();
+        if is_starting && !self.is_stopping {
+            // There is no heartbeat until it accepts writes. Replay may take long, which is safe while the gate is
+            // closed and the agent is alive.
+            self.allow(clock::now() + self.deps.me.times.lease);
+        }
+        let alone = self.machine.lease.is_some() && self.sync.standbys.len() < u32::from(self.sync.quorum);
+        let awaited = is_starting || alone;
+        self.awaited.send_if_modified(|before| std::mem::replace(before, awaited) != awaited);
+        if self.config_write_failed && !self.is_preparing {
+            self.write_config();
+        }
+        if self.read_at.elapsed() >= self.read_interval() {
+            self.read();
+        }
+    }
+
+    /// Reads more often during a failover, so that standbys follow a new primary as soon as it exists.
+    fn read_interval(&self) -> Duration {
+        let Some(StoredDatabaseRecord { record, .. }) = &self.last_record else { return READ_INTERVAL_FAILOVER };
+        match record.phase {
+            FailoverPhase::Promoting(_) => READ_INTERVAL_PROMOTING,
+            FailoverPhase::Fencing if record.switchover_target.is_some() => READ_INTERVAL_PROMOTING,
+            FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding
+                if record.stamp == self.machine.seen =>
+            {
+                READ_INTERVAL
+            }
+            FailoverPhase::Steady
+            | FailoverPhase::Routing
+            | FailoverPhase::Rebuilding
+            | FailoverPhase::Fencing
+            | FailoverPhase::Blocked(_) => READ_INTERVAL_FAILOVER,
+        }
+    }
+
+    async fn on_link_event(&mut self, link_event: LinkEvent) {
+        match link_event {
+            LinkEvent::Lost => tracing::error!("the watchdog is gone, so PostgreSQL is shutting down"),
+            LinkEvent::Connected(WatchdogStatus::Running) if self.machine.postgres == PostgresRole::Stopped => {
+                self.stop()
+            }
+            LinkEvent::Connected(WatchdogStatus::Running) => self.watchdog.send(ToGuard::Allow(self.until)),
+            LinkEvent::Changed(WatchdogStatus::Running) => {}
+            LinkEvent::Connected(WatchdogStatus::Stopped) | LinkEvent::Changed(WatchdogStatus::Stopped) => {
+                self.is_stopping = false;
+                self.promotion.take().iter().for_each(AbortHandle::abort);
+                // PostgreSQL is expected to be stopped while the data directory is being prepared.
+                if !self.is_preparing {
+                    self.handle(AgentEvent::Stopped).await;
+                }
+            }
+        }
+    }
+
+    async fn on_input(&mut self, input: AgentInput) {
+        match input {
+            AgentInput::Event(AgentEvent::Heartbeat(mut observations)) => {
+                if self.sync.quorum == 0 {
+                    // In asynchronous mode it waits for no standby, whatever it was configured with.
+                    observations.waits_for = self.sync.standbys;
+                }
+                self.handle(AgentEvent::Heartbeat(observations)).await;
+            }
+            AgentInput::Event(event) => self.handle(event).await,
+            AgentInput::Command(order, reply) => {
+                self.waiters.push(reply);
+                match order {
+                    AgentCommand::Status | AgentCommand::Checkpoint => self.run_effects().await,
+                    AgentCommand::HandOver(stamp) => self.handle(AgentEvent::HandOver(stamp)).await,
+                    AgentCommand::Seal(stamp) => self.handle(AgentEvent::Seal(stamp)).await,
+                    AgentCommand::Promote(stamp) => self.handle(AgentEvent::Promote(stamp)).await,
+                }
+            }
+            AgentInput::HoldRequest(call, reply) => {
+                self.callers.push((call, reply));
+                self.handle(AgentEvent::ConfirmationRequested(call)).await;
+            }
+            AgentInput::Read(read) => self.on_record_read(read).await,
+            AgentInput::Claimed(sent, answer) => {
+                self.on_claim_result(sent, answer).await;
+                let due = self.claims.answered(sent);
+                self.claim(due);
+            }
+            AgentInput::Compared(stamp, action) => self.rejoin(stamp, action),
+            AgentInput::Prepared(done) => {
+                self.is_preparing = false;
+                match done {
+                    Ok(()) if self.machine.postgres == PostgresRole::Stopped => {}
+                    Ok(()) => self.watchdog.send(ToGuard::Start(None)),
+                    Err(error) => {
+                        tracing::error!("cannot start PostgreSQL as a standby: {error}");
+                        self.handle(AgentEvent::Stopped).await;
+                    }
+                }
+            }
+        }
+    }
+
+    fn claim(&mut self, due: Option<(LeaseClaim, Mono)>) {
+        let Some((claim, sent)) = due else { return };
+        let (ledger, known, inputs) = (self.deps.ledger.clone(), self.last_record.clone(), self.inputs.clone());
+        self.jobs.spawn(async move {
+            let claimed = ledger.with(move |ledger| ledger.renew(known, &claim)).await;
+            let _ = inputs.send(AgentInput::Claimed(sent, claimed)).await;
+        });
+    }
+
+    async fn on_claim_result(&mut self, sent: Mono, answer: Result<StoredDatabaseRecord, DatabaseRecordError>) {
+        match answer {
+            Ok(stored) => {
+                let standing = stored.standing();
+                self.last_record = Some(stored);
+                if let Some(standing) = standing {
+                    self.handle(AgentEvent::Renewed { sent, summary: standing }).await;
+                }
+            }
+            Err(DatabaseRecordError::Denied(
+                why @ (LeaseDeniedError::OtherSystem | LeaseDeniedError::WalRegressed),
+            )) => {
+                tracing::error!("lease denied: {why}");
+                // Its heartbeats would soon advance it past the recorded position, on divergent WAL.
+                let is_starting =
+                    matches!(self.machine.postgres, PostgresRole::Primary(_)) && self.machine.lease.is_none();
+                if why == LeaseDeniedError::WalRegressed && is_starting {
+                    if let Err(error) = self.deps.folder.mark(RejoinAction::Copy) {
+                        tracing::error!("cannot mark the data directory as unusable: {error}");
+                    }
+                    self.stop();
+                }
+            }
+            // Its members would keep confirming it alongside the primary that the old record names.
+            Err(DatabaseRecordError::Denied(why @ LeaseDeniedError::StoreRolledBack(_))) => {
+                tracing::error!("stopping this primary: {why}");
+                self.stop();
+            }
+            // The record has more detail than the refusal.
+            Err(DatabaseRecordError::Denied(_) | DatabaseRecordError::Conflict) => self.read(),
+            Err(error) => tracing::warn!("lease renewal failed: {error}"),
+        }
+    }
+
+    async fn on_record_read(&mut self, read: Result<StoredDatabaseRecord, DatabaseRecordError>) {
+        let seen = self.reading.take();
+        let stored = match read {
+            Ok(stored) => stored,
+            Err(error) => return tracing::warn!("cannot read the record: {error}"),
+        };
+        let standing = stored.standing();
+        if let Some((standing, seen)) = standing.zip(seen).filter(|(standing, seen)| !standing.stamp.follows(*seen)) {
+            if !std::mem::replace(&mut self.record_is_stale, true) {
+                let why = LeaseDeniedError::StoreRolledBack(standing.stamp);
+                tracing::error!("this member has seen epoch {} and ignores the older record: {why}", seen.epoch);
+            }
+            return;
+        }
+        (self.last_record, self.record_is_stale) = (Some(stored), false);
+        let Some(standing) = standing else { return };
+        self.handle(AgentEvent::Recorded(standing)).await;
+        let primary = standing.primary.and_then(|id| self.deps.me.database.member(id));
+        self.gate_state.set_primary_hint(primary.map(|member| format!("{} at {}", member.name, member.writer)));
+        // During a switchover, stay with the old primary, which is still sending WAL.
+        if self.is_standby() && !standing.handover {
+            self.write_config();
+            self.compare(standing.stamp);
+        }
+    }
+
+    fn is_standby(&self) -> bool {
+        self.machine.postgres == PostgresRole::Standby && !self.is_preparing && !self.is_stopping
+    }
+
+    fn compare(&mut self, stamp: EpochStamp) {
+        let Some(upstream) = self.upstream() else { return };
+        if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
+            let (folder, sql, inputs) = (self.deps.folder.clone(), self.deps.sql.clone(), self.inputs.clone());
+            self.jobs.spawn(async move {
+                // It may have just been pointed at this primary, and usually follows on its own.
+                sleep(COMPARE_INTERVAL / 2).await;
+                let action = tokio::time::timeout(COMPARE_INTERVAL * 10, folder.compare(&sql, &upstream)).await;
+                let _ =
+                    inputs.send(AgentInput::Compared(stamp, action.ok().flatten().unwrap_or(RejoinAction::Wait))).await;
+            });
+        }
+    }
+
+    fn rejoin(&mut self, stamp: EpochStamp, action: RejoinAction) {
+        self.compare_at = Some(Instant::now() + COMPARE_INTERVAL);
+        if stamp != self.machine.seen || !self.is_standby() {
+            return;
+        }
+        match (self.deps.folder.mark(action), action) {
+            (Err(error), _) => {
+                tracing::error!(?action, "cannot persist this standby's rejoin action: {error}")
+            }
+            (Ok(()), RejoinAction::Streaming | RejoinAction::Wait) => {}
+            (Ok(()), RejoinAction::Rewind | RejoinAction::Copy) => {
+                tracing::warn!(
+                    ?action,
+                    "stopping this standby: it cannot follow the primary without a rewind or a new copy"
+                );
+                self.shut_down();
+            }
+        }
+    }
+
+    /// The primary to follow, according to the record.
+    fn upstream(&self) -> Option<Upstream> {
+        self.deps.me.upstream(self.last_record.as_ref()?.standing()?.primary?)
+    }
+
+    /// Configures PostgreSQL's upstream and synchronous standbys.
+    fn write_config(&mut self) {
+        let (upstream, names) = (self.upstream(), self.deps.me.names(self.sync));
+        let written = self.deps.folder.write_config(upstream.as_ref(), &names);
+        let again = std::mem::replace(&mut self.config_write_failed, written.is_err());
+        match written {
+            Ok(changed) if changed || again => reload(&self.deps.folder.data),
+            Err(error) if !again => tracing::error!("cannot write PostgreSQL's replication settings: {error}"),
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    fn read(&mut self) {
+        if self.reading.is_none() {
+            (self.reading, self.read_at) = (Some(self.machine.seen), Instant::now());
+            let (ledger, inputs) = (self.deps.ledger.clone(), self.inputs.clone());
+            self.jobs.spawn(async move {
+                let read = ledger.with(DatabaseRecordStore::read).await;
+                // Sending fails only if the loop has ended.
+                let _ = inputs.send(AgentInput::Read(read)).await;
+            });
+        }
+    }
+
+    fn stop(&mut self) {
+        if !std::mem::replace(&mut self.is_stopping, true) {
+            self.watchdog.send(ToGuard::Stop);
+        }
+    }
+
+    fn shut_down(&mut self) {
+        self.is_stopping = true;
+        self.watchdog.send(ToGuard::ShutDown);
+    }
+
+    fn allow(&mut self, until: Mono) {
+        self.until = self.until.max(until);
+        self.watchdog.send(ToGuard::Allow(until));
+    }
+
+    /// Executes pending effects in order, then replies to the waiting callers.
+    async fn run_effects(&mut self) {
+        while let Some(effect) = self.pending.front().copied() {
+            if let Err(error) = self.run_one(effect).await {
+                tracing::error!("cannot persist the newest epoch; the agent is blocked until it can: {error}");
+                if matches!(self.machine.postgres, PostgresRole::Primary(mine) if mine != self.machine.seen) {
+                    // The gate is closed, but local jobs would keep committing (rule 6).
+                    self.stop();
+                }
+                return;
+            }
+            self.pending.pop_front();
+        }
+        let word = self.machine.status(clock::now());
+        for waiter in self.waiters.drain(..) {
+            // The caller may have stopped waiting.
+            let _ = waiter.send(word);
+        }
+        // Dropping the senders refuses every hold request that was not confirmed.
+        self.callers.clear();
+    }
+
+    async fn run_one(&mut self, effect: AgentEffect) -> io::Result<()> {
+        match effect {
+            AgentEffect::Persist(stamp) => {
+                let seals = self.deps.seals.clone();
+                let stored = tokio::task::spawn_blocking(move || seals.persist(stamp)).await;
+                return stored.unwrap_or_else(|error| Err(io::Error::other(error)));
+            }
+            // Already done by publishing the state to the gate.
+            AgentEffect::Cut => {}
+            AgentEffect::Stop => self.stop(),
+            AgentEffect::ShutDown => self.shut_down(),
+            AgentEffect::Read => self.read(),
+            AgentEffect::StartStandby => self.start_standby(),
+            AgentEffect::StartPrimary => match self.deps.folder.to_primary() {
+                Ok(()) => self.watchdog.send(ToGuard::Start(Some(self.until))),
+                Err(error) => {
+                    tracing::error!("cannot start PostgreSQL as primary: {error}");
+                    self.later(AgentInput::Event(AgentEvent::Stopped));
+                }
+            },
+            AgentEffect::Promote => {
+                let (sql, folder, epoch) = (self.deps.sql.clone(), self.deps.folder.clone(), self.machine.seen.epoch);
+                self.promotion = Some(self.jobs.spawn(promote(sql, folder, epoch)));
+            }
+            AgentEffect::WaitFor(sync) => {
+                self.sync = sync;
+                self.write_config();
+            }
+            AgentEffect::ExtendWatchdog(until) => self.allow(until),
+            AgentEffect::Claim { claim, sent } => {
+                let due = self.claims.submit(claim, sent);
+                self.claim(due);
+            }
+            AgentEffect::RequestConfirmation(call, members) => members.iter().for_each(|member| {
+                let (agents, inputs) = (Arc::clone(&self.deps.agents), self.inputs.clone());
+                self.jobs.spawn(async move {
+                    match agents.call(member, call).await {
+                        Ok(()) => {
+                            let (stamp, sent) = (call.stamp, call.sent);
+                            let _ = inputs.send(AgentInput::Event(AgentEvent::Confirmed { from: member, stamp, sent })).await;
+                        }
+                        Err(why) => tracing::warn!(%member, why, "a member did not confirm this primary while the store is unavailable"),
+                    }
+                });
+            }),
+            AgentEffect::Confirm(call) => {
+                if let Some(at) = self.callers.iter().position(|(pending_call, _)| *pending_call == call) {
+                    let _ = self.callers.swap_remove(at).1.send(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn start_standby(&mut self) {
+        if std::mem::replace(&mut self.is_preparing, true) {
+            return;
+        }
+        let (folder, upstream, inputs) = (self.deps.folder.clone(), self.upstream(), self.inputs.clone());
+        let names = self.deps.me.names(SyncMode { standbys: MemberSet::NONE, ..self.sync });
+        self.jobs.spawn(async move {
+            let done = folder.to_standby(upstream.as_ref()).await;
+            let done = done.and_then(|()| folder.write_config(upstream.as_ref(), &names).map(drop));
+            if done.is_err() {
+                sleep(RETRY_DELAY).await;
+            }
+            let _ = inputs.send(AgentInput::Prepared(done)).await;
+        });
+    }
+
+    fn later(&mut self, input: AgentInput) {
+        let inputs = self.inputs.clone();
+        self.jobs.spawn(async move {
+            sleep(RETRY_DELAY).await;
+            let _ = inputs.send(input).await;
+        });
+    }
+}

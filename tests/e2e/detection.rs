@@ -1,0 +1,215 @@
+//! Failure detection: dead probers do not take healthy regions down, one faulty prober moves nothing, and a hung
+//! backend counts as down.
+
+use anyhow::{Result, ensure};
+use std::time::{Duration, Instant};
+use tidegate_api::Splits;
+use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_e2e::{Backend, Testbed, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_prober_minority_causes_no_missed_or_false_verdict() -> Result<()> {
+    let mut testbed = Testbed::wide().await?;
+    ensure!(testbed.share("one/a").await? > 0 && testbed.share("two/b").await? > 0);
+    // The provider fails with its two probers, and two more die elsewhere, leaving four of eight.
+    testbed.one.clear();
+    for i in [0, 1, 3] {
+        testbed.probers[i].sigkill()?;
+    }
+    until("the verdict comes", TIMEOUT, || async {
+        ensure!(testbed.verdict("provider", "one").await? == "down");
+        ensure!(testbed.share("one/a").await? == 0);
+        Ok(())
+    })
+    .await?;
+    testbed.probers[7].sigkill()?;
+    until("four votes are left", TIMEOUT, || async {
+        let status = testbed.status().await?;
+        ensure!(status.vantages_eligible == 4, "{status:?}");
+        Ok(())
+    })
+    .await?;
+    let seen = testbed.status().await?.generation;
+    until("the verdict has held for two more seconds", TIMEOUT, || async {
+        let status = testbed.status().await?;
+        let dead = status.unhealthy.iter().any(|u| u.what == "provider one" && u.health == "down" && u.for_ms > 4_000);
+        ensure!(dead, "{:?}", status.unhealthy);
+        ensure!(status.unhealthy.iter().all(|u| !u.what.contains("two") && !u.what.contains("three")), "{status:?}");
+        Ok(())
+    })
+    .await?;
+    ensure!(testbed.share("one/a").await? == 0, "the failed region got weight again");
+    let (two, three) = (testbed.share("two/b").await?, testbed.share("three/c").await?);
+    ensure!(two > 0 && two + three == 10_000, "the healthy regions lost weight: {two} and {three}");
+    ensure!(testbed.status().await?.generation == seen, "a dead prober moved traffic");
+    testbed.verify_records()
+}
+
+/// Waits until each of `liars` is eligible and votes `region` down.
+async fn await_false_votes(testbed: &Testbed, region: &str, liars: &[usize]) -> Result<()> {
+    until("the false reports count as votes", TIMEOUT, || async {
+        let verdicts = testbed.verdicts().await?.verdicts;
+        let votes: Vec<_> =
+            verdicts.iter().filter(|v| v.kind == "region" && v.name == region).flat_map(|v| &v.votes).collect();
+        for liar in liars {
+            let name = testbed.vantage(*liar);
+            ensure!(votes.iter().any(|v| v.vantage == name && v.vote == "down"), "{name} does not vote: {votes:?}");
+        }
+        let status = testbed.status().await?;
+        ensure!(status.vantages_eligible == status.vantages_configured, "a liar must be eligible: {status:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// Checks for two seconds that nothing is globally down and the splits are unchanged. A path lost by one provider's
+/// probers may be reported, but moves no weight.
+async fn nothing_moves(testbed: &Testbed, before: &Splits) -> Result<()> {
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_secs(2) {
+        let status = testbed.status().await?;
+        let for_all = status.unhealthy.iter().filter(|u| !u.what.starts_with("path from"));
+        ensure!(for_all.clone().all(|u| u.health != "down"), "a lie became a verdict: {:?}", status.unhealthy);
+        ensure!(testbed.splits().await? == *before, "a lie moved traffic");
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+    Ok(())
+}
+
+/// Control case: enough votes from two providers do move traffic, which shows that the earlier votes were counted.
+async fn await_move(testbed: &Testbed) -> Result<()> {
+    until("enough votes move the traffic", TIMEOUT, || async {
+        ensure!(testbed.verdict("region", "one/a").await? == "down");
+        ensure!(testbed.share("one/a").await? == 0);
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_lying_vantage_moves_nothing() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let before = testbed.splits().await?;
+    testbed.make_prober_lie(3, &testbed.at.one.clone()).await?;
+    await_false_votes(&testbed, "one/a", &[3]).await?;
+    nothing_moves(&testbed, &before).await?;
+    testbed.make_prober_lie(1, &testbed.at.one.clone()).await?;
+    await_move(&testbed).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_vantage_that_alone_sees_everything_dead_loses_its_vote() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let before = testbed.splits().await?;
+    testbed.make_prober_lie(3, &testbed.backend_addresses()).await?;
+    let liar = testbed.vantage(3);
+    until("its vote is discarded", TIMEOUT, || async {
+        let verdicts = testbed.verdicts().await?.verdicts;
+        let votes: Vec<_> = verdicts.iter().filter(|v| v.kind == "region").flat_map(|v| &v.votes).collect();
+        let struck = |v: &&&tidegate_api::VoteLine| v.vantage == liar && v.vote == "cut-off";
+        ensure!(votes.iter().any(|v| struck(&v)), "{votes:?}");
+        Ok(())
+    })
+    .await?;
+    nothing_moves(&testbed, &before).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_alone_sees_the_biggest_cloud_dead_moves_nothing() -> Result<()> {
+    let mut testbed = Testbed::wide().await?;
+    let before = testbed.splits().await?;
+    let biggest = testbed.at.one.clone();
+    ensure!(testbed.share("one/a").await? == 6_000, "the biggest carries 60 %: {before:?}");
+    // Both vantages of one provider lose their path to the largest provider but still see everything else.
+    for i in [4, 5] {
+        testbed.make_prober_lie(i, &biggest).await?;
+    }
+    await_false_votes(&testbed, "one/a", &[4, 5]).await?;
+    nothing_moves(&testbed, &before).await?;
+    for i in [2, 3] {
+        testbed.make_prober_lie(i, &biggest).await?;
+    }
+    await_move(&testbed).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backends_that_accept_and_never_answer_are_down_within_four_seconds() -> Result<()> {
+    let testbed = Testbed::start().await?;
+    testbed.one.iter().for_each(Backend::hang);
+    let hung = Instant::now();
+    until("nothing goes to the hung region", TIMEOUT, || async {
+        ensure!(testbed.share("one/a").await? == 0);
+        Ok(())
+    })
+    .await?;
+    let took = hung.elapsed();
+    eprintln!("moved {} ms after it hung", took.as_millis());
+    ensure!(testbed.verdict("region", "one/a").await? == "down");
+    ensure!(took < Duration::from_secs(4), "{took:?}");
+    ensure!(testbed.share("two/b").await? == 10_000);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paused_automation_reports_outage_and_acts_when_resumed() -> Result<()> {
+    let mut testbed = Testbed::start().await?;
+    let before = testbed.splits().await?;
+    testbed.tidegate(&["automation", "pause", "--only", "safety", "--reason", "hands off"])?;
+    // Keep its prober alive. Without it this small fleet soon cannot confirm that the other provider is healthy, and
+    // holds its weights.
+    testbed.one.clear();
+    until("the verdict has held for two seconds", TIMEOUT, || async {
+        let status = testbed.status().await?;
+        let seen = status.unhealthy.iter().any(|u| u.what == "provider one" && u.health == "down" && u.for_ms > 2_000);
+        ensure!(seen, "{:?}", status.unhealthy);
+        Ok(())
+    })
+    .await?;
+    ensure!(testbed.splits().await?.splits == before.splits, "a paused automation moved traffic");
+    let shown = testbed.tidegate(&["status"])?;
+    ensure!(shown.contains("hands off") && shown.contains("admin-person"), "{shown}");
+    ensure!(shown.lines().any(|l| l.starts_with("down") && l.contains("one")), "{shown}");
+    testbed.tidegate(&["automation", "resume", "--only", "safety", "--reason", "go on"])?;
+    let resumed = Instant::now();
+    until("it acts", TIMEOUT, || async {
+        ensure!(testbed.share("one/a").await? == 0);
+        Ok(())
+    })
+    .await?;
+    let took = resumed.elapsed();
+    ensure!(took < Duration::from_millis(1_500), "it acted only after {took:?}");
+    testbed.verify_records()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn join_token_admits_a_new_prober_once() -> Result<()> {
+    let mut testbed = Testbed::wide().await?;
+    let name = testbed.vantage(0).to_owned();
+    testbed.probers[0].sigkill()?;
+    until("its vote is missing", TIMEOUT, || async {
+        let status = testbed.status().await?;
+        ensure!(status.vantages_eligible + 1 == status.vantages_configured, "{status:?}");
+        Ok(())
+    })
+    .await?;
+    let token = testbed.tidegate(&["join-token", &name, "--for", "10m", "--reason", "a new machine"])?;
+    let unknown = testbed.cli(&["join-token", "nobody", "--reason", "a typing error"])?;
+    ensure!(!unknown.status.success() && String::from_utf8_lossy(&unknown.stderr).contains(&name), "{unknown:?}");
+    testbed.probers[0] = testbed.new_prober(0, "new-machine", &token)?;
+    testbed.await_healthy().await?;
+    // A copy of the token cannot be used again.
+    let thief = testbed.new_prober(0, "thief", &token)?;
+    until("the copy is refused", TIMEOUT, || async {
+        ensure!(thief.printed().contains("used already"), "{}", thief.printed());
+        Ok(())
+    })
+    .await?;
+    let audit = testbed.tidegate(&["audit"])?;
+    for expected in
+        [format!("join token for vantage {name}"), format!("vantage {name} was let in"), "nobody".to_owned()]
+    {
+        ensure!(audit.contains(&expected), "no `{expected}` in\n{audit}");
+    }
+    ensure!(!audit.contains(token.trim()), "the token must never be stored");
+    testbed.verify_records()
+}

@@ -1,0 +1,188 @@
+//! Three servers on a real etcd, with a real Envoy and our edge under load. The leader is killed, alone and together
+//! with a serving region, and it acts on reports from edges connected only to followers.
+
+use anyhow::{Context, Result, ensure};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use tidegate_api::{Edges, EventLine, Members};
+use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
+
+/// Waits until another server is leader. Returns its address and the time taken.
+async fn await_takeover(testbed: &Testbed, began: Instant) -> Result<(SocketAddr, Duration)> {
+    let next = until("another server becomes leader", TIMEOUT, || async {
+        for other in &testbed.others {
+            if testbed.leader_at(other.api).await?.here {
+                return Ok(other.api);
+            }
+        }
+        anyhow::bail!("all servers are followers")
+    });
+    Ok((next.await?, began.elapsed()))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_leader_is_replaced_without_failed_requests() -> Result<()> {
+    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&remote).await?;
+    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
+    let edge = testbed.edge().await?;
+    let loads = [Load::start(testbed.at.listener)?, Load::start(edge.listener)?];
+    let before = testbed.splits().await?.splits;
+    testbed.server.sigkill()?;
+    let began = Instant::now();
+    let (next, took) = await_takeover(&testbed, began).await?;
+    let name = testbed.leader_at(next).await?.name;
+    until("all servers know the leader", TIMEOUT, || async {
+        for other in &testbed.others {
+            ensure!(testbed.leader_at(other.api).await?.name == name);
+        }
+        Ok(())
+    })
+    .await?;
+    // The first listed server is dead and the next may be a follower. The command must still find the leader.
+    let output = testbed.cli(&["drain", "two", "--dry-run", "--reason", "is anybody there"])?;
+    ensure!(output.status.code() == Some(3), "changes are pending: {}", String::from_utf8_lossy(&output.stderr));
+    until("both edges have found another server", TIMEOUT, || async {
+        for other in &testbed.others {
+            let edges = testbed.status_at(other.api).await?.edges;
+            ensure!(edges == 2, "{edges}");
+        }
+        Ok(())
+    })
+    .await?;
+    testbed.restart_server()?;
+    until("the restarted server is a follower", TIMEOUT, || async {
+        let leader = testbed.leader_at(testbed.api).await?;
+        ensure!(!leader.here && !leader.name.is_empty(), "{leader:?}");
+        Ok(())
+    })
+    .await?;
+    ensure!(testbed.leader_at(next).await?.here, "a live leader must not be replaced");
+    for api in testbed.apis() {
+        check_events(&testbed, api, "became leader in term 2").await?;
+    }
+    let after = testbed.splits().await?.splits;
+    let events = testbed.get_at(next, "/v1/events?last=200").await?;
+    ensure!(after == before, "the leader change moved weights: {before:?}, then {after:?}\n{events}");
+    for load in loads {
+        let (sent, failed) = load.end().await?;
+        eprintln!("takeover after {} ms; {failed} of {sent} GETs failed", took.as_millis());
+        ensure!(sent > 0 && failed == 0, "{failed} of {sent} GETs failed");
+    }
+    ensure!(took < Duration::from_secs(6), "{took:?}");
+    testbed.verify_records()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn region_that_dies_with_the_leader_is_evacuated() -> Result<()> {
+    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&remote).await?;
+    ensure!(testbed.share("one/a").await? > 0);
+    testbed.server.sigkill()?;
+    testbed.one.clear();
+    let began = Instant::now();
+    let (next, took) = await_takeover(&testbed, began).await?;
+    testbed.api = next;
+    until("the failed region has no weight", TIMEOUT, || async {
+        let share = testbed.share("one/a").await?;
+        ensure!(share == 0, "{share}");
+        Ok(())
+    })
+    .await?;
+    let left = began.elapsed();
+    eprintln!("takeover after {} ms, region evacuated after {} ms", took.as_millis(), left.as_millis());
+    ensure!(left < Duration::from_secs(12), "{left:?}");
+    testbed.verify_records()
+}
+
+/// The edges known to the server at `api`, each with the server it is connected to.
+async fn edges(testbed: &Testbed, api: SocketAddr) -> Result<Vec<(String, String)>> {
+    let edges: Edges = serde_json::from_str(&testbed.get_at(api, "/v1/edges").await?)?;
+    ensure!(edges.edges.iter().all(|e| e.state == "synced"), "{edges:?}");
+    let mut found: Vec<(String, String)> = edges.edges.into_iter().map(|e| (e.node, e.server)).collect();
+    found.sort();
+    Ok(found)
+}
+
+/// Checks that the server at `api` serves the journal's events without gaps, including one that contains `words`.
+async fn check_events(testbed: &Testbed, api: SocketAddr, expected: &str) -> Result<()> {
+    until("the events match the journal", TIMEOUT, || async {
+        let text = testbed.get_at(api, "/v1/events?last=200").await?;
+        let events: Vec<EventLine> = text.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+        ensure!(events.iter().any(|e| e.text.contains(expected)), "no `{expected}` at {api}: {text}");
+        let mut numbers: Vec<u64> = events.iter().map(|e| e.sequence).collect();
+        numbers.sort_unstable();
+        ensure!(numbers.windows(2).all(|n| n[1] == n[0] + 1), "gap or duplicate at {api}: {text}");
+        Ok(())
+    })
+    .await
+}
+
+/// Checks that every server sees the others and serves the journal.
+async fn all_know_each_other(testbed: &Testbed) -> Result<()> {
+    for api in testbed.apis() {
+        let members: Members = serde_json::from_str(&testbed.get_at(api, "/v1/members").await?)?;
+        ensure!(members.servers.len() == 3 && members.servers.iter().all(|s| s.state == "alive"), "{members:?}");
+        ensure!(members.servers.iter().filter(|s| s.is_leader).map(|s| &s.name).eq(["server-1"]), "{members:?}");
+        // One machine, one clock.
+        ensure!(members.servers.iter().all(|s| s.ahead_ms.is_some_and(|ms| ms.abs() < 500)), "{members:?}");
+        check_events(testbed, api, "asked to drain two").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_acts_on_reports_from_followers_edges() -> Result<()> {
+    let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
+    let mut testbed = Testbed::with_three_servers(&remote).await?;
+    testbed.edges_at = vec![testbed.others[0].xds];
+    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
+    testbed.edges_at = vec![testbed.others[1].xds];
+    let edge = testbed.edge().await?;
+    let pair = |node: &str, server: &str| (node.to_owned(), server.to_owned());
+    let all = [pair("edge-1", "server-3"), pair("envoy-1", "server-2")];
+    for api in testbed.apis() {
+        until("each server shows all edges", TIMEOUT, || async {
+            let found = edges(&testbed, api).await?;
+            ensure!(found == all, "{found:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    let loads = [Load::start(testbed.at.listener)?, Load::start(edge.listener)?];
+    until("requests go to both regions", TIMEOUT, || async {
+        ensure!([&testbed.one, &testbed.two].iter().all(|place| place[0].count() >= 50));
+        Ok(())
+    })
+    .await?;
+    let began = Instant::now();
+    let wait = ["drain", "two", "--reason", "empty it", "--wait", "--grace", "10m", "--timeout", "60s"];
+    let drained = testbed.tidegate(&wait)?;
+    let took = began.elapsed();
+    eprintln!("drained after {} ms: {drained}", took.as_millis());
+    all_know_each_other(&testbed).await?;
+    testbed.tidegate(&["restore", "two", "--reason", "it is empty"])?;
+    until("the drained region fills again", TIMEOUT, || async {
+        let share = testbed.share("two/b").await?;
+        ensure!(share >= 4_000, "{share}");
+        Ok(())
+    })
+    .await?;
+    // Every request fails there, while every probe succeeds.
+    testbed.one.iter().for_each(Backend::fail_requests);
+    let began = Instant::now();
+    until("a region that only edges see failing loses its weight", TIMEOUT, || async {
+        let share = testbed.share("one/a").await?;
+        ensure!(share == 0, "{share}");
+        Ok(())
+    })
+    .await
+    .with_context(|| testbed.server.printed())?;
+    eprintln!("a region that only edges see failing was evacuated after {} ms", began.elapsed().as_millis());
+    ensure!(testbed.leader_at(testbed.api).await?.here, "the leader is still the server without edges");
+    for load in loads {
+        load.end().await?;
+    }
+    testbed.verify_records()
+}

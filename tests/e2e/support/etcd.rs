@@ -1,0 +1,118 @@
+//! A real etcd, and stores on it.
+
+use crate::skip;
+use crate::testbed::HOST_LOCK;
+use anyhow::Result;
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
+use std::sync::Arc;
+use tempfile::TempDir;
+use tidegate_harness::etcd::{Etcd, EtcdTls};
+use tidegate_store_etcd::EtcdLocation;
+use tokio::sync::RwLockReadGuard;
+
+/// Three members on loopback.
+#[derive(Debug)]
+pub struct TestEtcd {
+    pub etcd: Etcd,
+    dir: TempDir,
+}
+
+/// A cluster that holds the shared host lock, which excludes tests that measure time.
+#[derive(Debug)]
+pub struct LockedTestEtcd {
+    remote: TestEtcd,
+    _machine: RwLockReadGuard<'static, ()>,
+}
+impl Deref for LockedTestEtcd {
+    type Target = TestEtcd;
+    fn deref(&self) -> &TestEtcd {
+        &self.remote
+    }
+}
+impl DerefMut for LockedTestEtcd {
+    fn deref_mut(&mut self) -> &mut TestEtcd {
+        &mut self.remote
+    }
+}
+
+impl TestEtcd {
+    /// Starts the cluster. Returns `None` if etcd is missing and not required.
+    ///
+    /// # Errors
+    /// If it fails to start.
+    pub async fn start() -> Result<Option<LockedTestEtcd>> {
+        let machine = HOST_LOCK.read().await;
+        Ok(Self::with(None, None).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
+    }
+    /// Like [`Self::start`], but leaves the first member stopped.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn with_first_stopped() -> Result<Option<LockedTestEtcd>> {
+        let machine = HOST_LOCK.read().await;
+        Ok(Self::with(None, Some(0)).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
+    }
+    /// Starts the cluster without taking the host lock, for callers that already hold it or are about to start a
+    /// testbed.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_unlocked(tls: Option<&EtcdTls>) -> Result<Option<Self>> {
+        Self::with(tls, None).await
+    }
+
+    async fn with(tls: Option<&EtcdTls>, stopped: Option<usize>) -> Result<Option<Self>> {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        if !std::env::split_paths(&path).any(|dir| dir.join("etcd").is_file()) {
+            skip("etcd is not on PATH: run `cargo xtask setup`")?;
+            return Ok(None);
+        }
+        let dir = tempfile::tempdir()?;
+        let etcd = match stopped {
+            Some(stopped) => Etcd::with_one_stopped(dir.path(), 3, stopped).await?,
+            None => Etcd::on_loopback(dir.path(), 3, tls).await?,
+        };
+        Ok(Some(Self { etcd, dir }))
+    }
+
+    /// Data directory.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Opens a store under `prefix`. It uses member 0 as long as that responds.
+    ///
+    /// # Errors
+    /// If it cannot be opened.
+    pub fn open(&self, prefix: &str) -> Result<Arc<tidegate_store_etcd::Etcd>> {
+        self.open_at(prefix, 0)
+    }
+    /// Opens a store that tries member `i` first.
+    ///
+    /// # Errors
+    /// If it cannot be opened.
+    pub fn open_at(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
+        let mut place: EtcdLocation = self.etcd.store_url(prefix).parse()?;
+        place.members.rotate_left(i);
+        Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
+    }
+    /// Opens a store that knows only member `i`, and so is cut off whenever that member is.
+    ///
+    /// # Errors
+    /// If it cannot be opened.
+    pub fn open_alone(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
+        let mut place: EtcdLocation = self.etcd.store_url(prefix).parse()?;
+        place.members = vec![place.members.swap_remove(i)];
+        Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
+    }
+
+    /// An etcd client for member `i` only.
+    ///
+    /// # Errors
+    /// If its address is invalid.
+    pub async fn client(&self, i: usize) -> Result<etcd_client::Client> {
+        Ok(etcd_client::Client::connect([self.etcd.clients()[i].to_string()], None).await?)
+    }
+}

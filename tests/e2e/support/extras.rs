@@ -1,0 +1,229 @@
+//! Helpers that only some tests need: Tidegate's edge, a faulty prober, seeded randomness, and exclusive use of the
+//! host.
+
+use crate::fleet::vantages;
+use crate::pki;
+use crate::process::{Process, program};
+use crate::testbed::{HOST_LOCK, LISTEN_IP, TIMEOUT, Testbed, client, flat, free, ip};
+use crate::until;
+use anyhow::{Context, Result, ensure};
+use std::fs;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::net::SocketAddr;
+use tidegate_api::{DecisionDetail, Verdicts};
+use tokio::sync::RwLockWriteGuard;
+
+/// Waits for exclusive use of the host, for tests that measure time.
+pub async fn exclusive_host() -> RwLockWriteGuard<'static, ()> {
+    HOST_LOCK.write().await
+}
+
+/// Seeded random number generator. The seed is printed, and `TIDEGATE_SEED` replays it.
+#[derive(Debug)]
+pub struct SeededRng(u64);
+
+impl SeededRng {
+    /// Uses `TIDEGATE_SEED` if set, and a random seed otherwise.
+    #[must_use]
+    pub fn new() -> Self {
+        let requested = std::env::var("TIDEGATE_SEED").ok().and_then(|s| s.parse().ok());
+        let seed = requested.unwrap_or_else(|| RandomState::new().build_hasher().finish());
+        eprintln!("TIDEGATE_SEED={seed}");
+        Self(seed)
+    }
+
+    /// A number below `limit` (SplitMix64).
+    pub fn below(&mut self, limit: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        (z ^ (z >> 31)) % limit.max(1)
+    }
+}
+
+impl Default for SeededRng {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// A running `edge-proxy`.
+#[derive(Debug)]
+pub struct Edge {
+    pub process: Process,
+    /// Listen address for requests.
+    pub listener: SocketAddr,
+    /// Metrics address.
+    pub admin: SocketAddr,
+    args: Vec<String>,
+}
+
+impl Edge {
+    /// Restarts the edge with the same addresses and on-disk state.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn restart(&mut self) -> Result<()> {
+        self.process = Process::start(&program("edge-proxy")?, &self.args, &self.process.log)?;
+        Ok(())
+    }
+}
+
+impl Testbed {
+    /// Starts an edge on its own listener and waits until it serves.
+    ///
+    /// # Errors
+    /// If it fails to start.
+    pub async fn edge(&self) -> Result<Edge> {
+        self.edge_as("edge-1").await
+    }
+
+    /// Like [`Self::edge`], with the given node name.
+    ///
+    /// # Errors
+    /// As [`Self::edge`].
+    pub async fn edge_as(&self, node: &str) -> Result<Edge> {
+        let (listener, admin) = (free(LISTEN_IP)?, free(LISTEN_IP)?);
+        let home = self.file("");
+        let scheme = pki::scheme(&home);
+        let mut args: Vec<String> =
+            self.all_xds().iter().flat_map(|xds| ["--server".to_owned(), format!("{scheme}://{xds}")]).collect();
+        args.extend(pki::flags(&home, "edge-de"));
+        args.extend(flat(&[
+            ("--node", node.to_owned()),
+            ("--group", "edge-de".to_owned()),
+            ("--state-dir", self.file(&format!("state-{node}")).display().to_string()),
+            ("--admin", admin.to_string()),
+            ("--listen-override", format!("public={listener}")),
+        ]));
+        let (program, log) = (self.program("edge-proxy")?, self.file(&format!("{node}.log")));
+        let process = Process::start(&program, &args, &log)?;
+        let edge = Edge { process, listener, admin, args };
+        await_serving(listener).await.with_context(|| edge.process.printed())?;
+        Ok(edge)
+    }
+
+    /// Starts prober `i` again.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn restart_prober(&mut self, i: usize) -> Result<()> {
+        self.probers[i] = self.prober_process(i, None, &[])?;
+        Ok(())
+    }
+
+    /// Restarts prober `i` with its wall clock `ms` milliseconds ahead. Returns false if libfaketime is missing and not
+    /// required.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn restart_prober_ahead(&mut self, i: usize, ms: u32) -> Result<bool> {
+        let folders = fs::read_dir("/usr/lib")?.filter_map(|f| Some(f.ok()?.path()));
+        let Some(library) = folders.map(|f| f.join("faketime/libfaketimeMT.so.1")).find(|f| f.is_file()) else {
+            crate::skip("libfaketime not found: run `cargo xtask setup`")?;
+            return Ok(false);
+        };
+        let env = [
+            ("LD_PRELOAD", library.display().to_string()),
+            ("FAKETIME", format!("+{}.{:03}", ms / 1_000, ms % 1_000)),
+            // Skew only the wall clock.
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+        ];
+        self.probers[i].sigkill()?;
+        self.probers[i] = self.prober_process(i, None, &env.map(|(name, value)| (name.to_owned(), value)))?;
+        Ok(true)
+    }
+
+    /// Restarts prober `i` with its own target list, in which the targets at `dead` point to a closed port, so that it
+    /// reports them down.
+    ///
+    /// # Errors
+    /// If the revision cannot be read or the prober cannot be started.
+    pub async fn make_prober_lie(&mut self, i: usize, dead: &[SocketAddr]) -> Result<()> {
+        let decision = self.status().await?.decision.context("no decision yet")?;
+        let detail: DecisionDetail = serde_json::from_str(&self.get(&format!("/v1/decisions/{}", decision.id)).await?)?;
+        let closed = free(ip(69, 1))?;
+        let check = serde_json::json!({
+            "kind": { "http": { "path": "/healthz", "host": "shop.test" } },
+            "interval_ms": 250, "timeout_ms": 250, "unhealthy_after": 2, "healthy_after": 2,
+        });
+        // Use configuration order, which matches the server's own list.
+        let all = [&self.at.one, &self.at.two, &self.at.three].into_iter().flatten();
+        let targets = all.enumerate().map(|(n, address)| {
+            let at = if dead.contains(address) { closed } else { *address };
+            serde_json::json!({ "endpoint": format!("t{n}"), "host": at.ip(), "port": at.port(), "check": check })
+        });
+        let references = self.at.references.iter().enumerate().map(|(n, address)| {
+            serde_json::json!({ "name": format!("ref-{n}"), "address": address, "network": format!("net-{n}") })
+        });
+        let list = serde_json::json!({
+            "format": 1,
+            "revision": detail.fleet,
+            "targets": targets.collect::<Vec<_>>(),
+            "references": references.collect::<Vec<_>>(),
+            "peers": self.at.gossip,
+        });
+        let path = self.file(&format!("lies-{i}.json"));
+        fs::write(&path, list.to_string())?;
+        self.probers[i].sigkill()?;
+        self.probers[i] = self.prober_process(i, Some(&path), &[])?;
+        Ok(())
+    }
+
+    /// Every backend's address.
+    #[must_use]
+    pub fn backend_addresses(&self) -> Vec<SocketAddr> {
+        [&self.at.one, &self.at.two, &self.at.three].into_iter().flatten().copied().collect()
+    }
+
+    /// Name of vantage `i`.
+    #[must_use]
+    pub fn vantage(&self, i: usize) -> &'static str {
+        vantages(!self.three.is_empty())[i].0
+    }
+
+    /// `/v1/verdicts`.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn verdicts(&self) -> Result<Verdicts> {
+        Ok(serde_json::from_str(&self.get("/v1/verdicts").await?)?)
+    }
+
+    /// The verdict on `kind name`.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub async fn verdict(&self, kind: &str, name: &str) -> Result<String> {
+        let verdicts = self.verdicts().await?.verdicts;
+        let found = verdicts.into_iter().find(|v| v.kind == kind && v.name == name);
+        found.map(|v| v.health).with_context(|| format!("no verdict on {kind} {name}"))
+    }
+
+    /// Checks that every decision replays to identical bytes and that the journal's hash chain is intact.
+    ///
+    /// # Errors
+    /// If either check fails.
+    pub fn verify_records(&self) -> Result<()> {
+        let replayed = self.tidegate(&["replay", "all"])?;
+        ensure!(replayed.lines().count() > 0 && replayed.lines().all(|l| l.starts_with("+ ok")), "{replayed}");
+        self.tidegate(&["audit"])?;
+        Ok(())
+    }
+}
+
+/// Waits until the proxy at `listener` serves the test class.
+///
+/// # Errors
+/// On timeout.
+pub async fn await_serving(listener: SocketAddr) -> Result<()> {
+    let client = client()?;
+    until("the proxy answers for the class", TIMEOUT, || async {
+        let request = client.get(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
+        let status = request.send().await?.status();
+        ensure!(status == 200, "{status}");
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,54 @@
+//! Testbed helpers for several servers that share a store.
+
+use crate::etcd::TestEtcd;
+use crate::testbed::{TIMEOUT, Testbed};
+use crate::until;
+use anyhow::{Context, Result, ensure};
+use std::net::SocketAddr;
+use std::path::Path;
+use tidegate_api::{LeaderStatus, Status};
+
+impl Testbed {
+    /// Starts the small fleet with three servers on a real etcd, with the first as leader.
+    ///
+    /// # Errors
+    /// If a component does not start in time.
+    pub async fn with_three_servers(remote: &TestEtcd) -> Result<Self> {
+        let mut testbed = Self::on_store(Path::new(&remote.etcd.store_url("/cell"))).await?;
+        testbed.add_server(2)?;
+        testbed.add_server(3)?;
+        until("all servers serve the first one's plan", TIMEOUT, || async {
+            let first = testbed.status().await?;
+            for other in &testbed.others {
+                let (there, leader) = (testbed.status_at(other.api).await?, testbed.leader_at(other.api).await?);
+                ensure!(there.generation == first.generation && there.summary == "ok", "{there:?}");
+                ensure!(!leader.here && leader.name == "server-1", "{leader:?}");
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(testbed)
+    }
+
+    /// The operator API of every server.
+    #[must_use]
+    pub fn apis(&self) -> Vec<SocketAddr> {
+        [self.api].into_iter().chain(self.others.iter().map(|o| o.api)).collect()
+    }
+
+    /// `/v1/status` of the server at `api`.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn status_at(&self, api: SocketAddr) -> Result<Status> {
+        Ok(serde_json::from_str(&self.get_at(api, "/v1/status").await?)?)
+    }
+
+    /// The leader, according to the server at `api`.
+    ///
+    /// # Errors
+    /// If the request fails or that server uses a local store.
+    pub async fn leader_at(&self, api: SocketAddr) -> Result<LeaderStatus> {
+        self.status_at(api).await?.leader.context("a server on etcd reports its leader")
+    }
+}

@@ -1,0 +1,587 @@
+//! The end-to-end testbed: a temporary directory, the fleet's files, and its processes.
+
+use crate::backend::Backend;
+use crate::fleet::{Addresses, vantages};
+use crate::pki;
+use crate::process::{Process, envoy, program};
+use crate::until;
+use anyhow::{Context, Result, ensure};
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::Duration;
+use tempfile::TempDir;
+use tidegate_api::{Edges, Splits, Status};
+pub use tidegate_harness::ports::reserve as free;
+use tokio::sync::{RwLock, RwLockReadGuard};
+
+/// Testbeds hold this for reading. A test that needs the host to itself takes it for writing; see
+/// [`crate::extras::alone`].
+pub(crate) static HOST_LOCK: RwLock<()> = RwLock::const_new(());
+
+/// Listen address of servers, edges and metrics. 127.0.0.1 is avoided because outgoing connections use it, and one
+/// could take a port that was just found free.
+pub const LISTEN_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 70, 1));
+/// Timeout for operations that take a second or two on an idle host.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An additional server.
+#[derive(Debug)]
+pub struct ExtraServer {
+    pub process: Process,
+    /// The operator API.
+    pub api: SocketAddr,
+    /// gRPC.
+    pub xds: SocketAddr,
+}
+
+/// A fleet on loopback. Dropping it stops all its processes.
+#[derive(Debug)]
+pub struct Testbed {
+    /// Addresses of the fleet.
+    pub at: Addresses,
+    /// The server.
+    pub server: Process,
+    /// Probers, in the order of the vantages.
+    pub probers: Vec<Process>,
+    /// Backends of `one/a`.
+    pub one: Vec<Backend>,
+    /// Backends of `two/b`.
+    pub two: Vec<Backend>,
+    /// Backends of `three/c`; none in the small fleet.
+    pub three: Vec<Backend>,
+    /// Metrics address of each prober.
+    pub prober_metrics: Vec<SocketAddr>,
+    references: Vec<Backend>,
+    /// The operator API.
+    pub api: SocketAddr,
+    /// gRPC.
+    pub xds: SocketAddr,
+    /// The server's gossip address.
+    pub gossip: SocketAddr,
+    /// Additional servers on the same store. Components started after them are given all servers.
+    pub others: Vec<ExtraServer>,
+    /// Extra server flags, applied at the next restart.
+    pub server_flags: Vec<String>,
+    /// Directory of the programs to start from now on. `None` means this build's.
+    pub programs: Option<PathBuf>,
+    /// Servers given to edges started from now on. Empty means all.
+    pub edges_at: Vec<SocketAddr>,
+    store: PathBuf,
+    dir: TempDir,
+    _machine: RwLockReadGuard<'static, ()>,
+}
+
+pub(crate) fn ip(c: u8, d: u8) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(127, 0, c, d))
+}
+
+fn program_of(folder: Option<&Path>, name: &str) -> Result<PathBuf> {
+    folder.map_or_else(|| program(name), |folder| Ok(folder.join(name)))
+}
+
+fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
+    fs::write(path, text).with_context(|| path.display().to_string())?;
+    Ok(fs::set_permissions(path, fs::Permissions::from_mode(mode))?)
+}
+
+impl Testbed {
+    /// Starts the backends, references, server and probers, and waits until a plan is committed and all probers vote.
+    ///
+    /// # Errors
+    /// If a component does not start in time. The error includes its log.
+    pub async fn start() -> Result<Self> {
+        Self::with((false, false), None, None).await
+    }
+
+    /// Like [`Self::start`], with mutual TLS between all components.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn with_tls() -> Result<Self> {
+        Self::with((false, true), None, None).await
+    }
+
+    /// Like [`Self::with_tls`], with the store at `store`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn with_tls_on(store: &Path) -> Result<Self> {
+        Self::with((false, true), Some(store.to_owned()), None).await
+    }
+
+    /// Starts the wide fleet, with a third provider and two vantages per location.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn wide() -> Result<Self> {
+        Self::with((true, false), None, None).await
+    }
+
+    /// The small fleet with its store in `store`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn on_store(store: &Path) -> Result<Self> {
+        Self::with((false, false), Some(store.to_owned()), None).await
+    }
+
+    /// Like [`Self::on_store`], using another version's programs from the directory `programs`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn on_store_with_programs(store: &Path, programs: Option<PathBuf>) -> Result<Self> {
+        Self::with((false, false), Some(store.to_owned()), programs).await
+    }
+
+    /// Starts the small fleet after `edit` has changed its configuration directory. Does not wait for a healthy plan.
+    ///
+    /// # Errors
+    /// If `edit` fails or the server does not start.
+    pub async fn edited(
+        tls: bool,
+        store: Option<PathBuf>,
+        edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
+    ) -> Result<Self> {
+        Self::launch((false, tls), store, None, edit).await
+    }
+
+    async fn with(kind: (bool, bool), store: Option<PathBuf>, programs: Option<PathBuf>) -> Result<Self> {
+        let testbed = Self::launch(kind, store, programs, |_, _| Ok(())).await?;
+        testbed.await_healthy().await?;
+        Ok(testbed)
+    }
+
+    async fn launch(
+        (wide, tls): (bool, bool),
+        store: Option<PathBuf>,
+        programs: Option<PathBuf>,
+        edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
+    ) -> Result<Self> {
+        let machine = HOST_LOCK.read().await;
+        let dir = tempfile::tempdir()?;
+        let (one, two) = (backends("one/a", 61, 2).await?, backends("two/b", 62, 2).await?);
+        let three = if wide { backends("three/c", 67, 2).await? } else { Vec::new() };
+        let references = backends("reference", 63, 3).await?;
+        let places = if wide { &[64, 64, 65, 65, 68, 68, 66, 66][..] } else { &[64, 65, 66, 66] };
+        let gossip = (1..).zip(places).map(|(i, c)| free(ip(*c, i))).collect::<Result<_>>()?;
+        let of = |list: &[Backend]| list.iter().map(|b| b.address).collect::<Vec<_>>();
+        let listener = free(LISTEN_IP)?;
+        let references_at = of(&references);
+        let (one_at, two_at, three_at) = (of(&one), of(&two), of(&three));
+        let at = Addresses { one: one_at, two: two_at, three: three_at, gossip, references: references_at, listener };
+        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
+        let prober_metrics = places.iter().map(|_| free(LISTEN_IP)).collect::<Result<_>>()?;
+        fs::create_dir_all(dir.path().join("fleet"))?;
+        for (name, text) in at.documents() {
+            fs::write(dir.path().join("fleet").join(name), text)?;
+        }
+        edit(&dir.path().join("fleet"), &at)?;
+        secrets(dir.path())?;
+        if tls {
+            pki::make(dir.path(), vantages(wide).iter().map(|(name, _)| *name))?;
+        }
+        let store = store.unwrap_or_else(|| dir.path().join("store"));
+        let own = program_of(programs.as_deref(), "xds-server")?;
+        let server = Self::server_process(&own, [dir.path(), &store], "server-1", [api, xds, gossip], &[])?;
+        let probers = Vec::new();
+        let mut testbed = Self {
+            at,
+            server,
+            probers,
+            one,
+            two,
+            three,
+            prober_metrics,
+            references,
+            api,
+            xds,
+            gossip,
+            others: Vec::new(),
+            server_flags: Vec::new(),
+            programs,
+            edges_at: Vec::new(),
+            store,
+            dir,
+            _machine: machine,
+        };
+        let alive = until("the server is alive", TIMEOUT, || testbed.get("/healthz"));
+        alive.await.with_context(|| testbed.server.printed())?;
+        for i in 0..testbed.at.gossip.len() {
+            testbed.probers.push(testbed.prober_process(i, None, &[])?);
+        }
+        ensure!(testbed.references.len() == 3);
+        Ok(testbed)
+    }
+
+    /// Waits until every vantage votes and everything is healthy.
+    ///
+    /// # Errors
+    /// On timeout.
+    pub async fn await_healthy(&self) -> Result<()> {
+        until("every vantage votes and everything is healthy", TIMEOUT, || async {
+            let status = self.status().await?;
+            ensure!(status.vantages_eligible == status.vantages_configured && status.summary == "ok", "{status:?}");
+            Ok(())
+        })
+        .await
+        .with_context(|| self.log_tails())
+    }
+
+    /// The last lines of the server and of every prober.
+    fn log_tails(&self) -> String {
+        let mut tails = String::new();
+        for process in [&self.server].into_iter().chain(&self.probers) {
+            let printed = process.printed();
+            let lines: Vec<&str> = printed.lines().collect();
+            let last = lines[lines.len().saturating_sub(12)..].join("\n");
+            tails += &format!("{}:\n{last}\n", process.log.display());
+        }
+        tails
+    }
+
+    fn server_process(
+        program: &Path,
+        [dir, store]: [&Path; 2],
+        name: &str,
+        [api, xds, gossip]: [SocketAddr; 3],
+        more: &[String],
+    ) -> Result<Process> {
+        let file = |name: &str| dir.join(name).display().to_string();
+        let args = [
+            ("--name", name.to_owned()),
+            ("--config", file("fleet")),
+            ("--store", store.display().to_string()),
+            ("--tokens", file("tokens")),
+            ("--keyring", file("keyring")),
+            ("--api", api.to_string()),
+            ("--xds", xds.to_string()),
+            ("--gossip", gossip.to_string()),
+            ("--shutdown-spread-ms", "200".to_owned()),
+        ];
+        let args = [flat(&args), pki::flags(dir, name), more.to_vec()].concat();
+        Process::start(program, &args, &dir.join(format!("{name}.log")))
+    }
+
+    /// Starts prober `i` as if on a new host: with a join token, but no state or keyring.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn new_prober(&self, i: usize, home: &str, token: &str) -> Result<Process> {
+        let dir = self.dir.path().join(home);
+        fs::create_dir_all(&dir)?;
+        write(&dir.join("token"), token, 0o600)?;
+        let args = [
+            ("--name", self.vantage(i).to_owned()),
+            ("--gossip", self.at.gossip[i].to_string()),
+            ("--server", format!("{}://{}", pki::scheme(self.dir.path()), self.xds)),
+            ("--keyring", dir.join("keyring").display().to_string()),
+            ("--join-token", dir.join("token").display().to_string()),
+        ];
+        let args = [flat(&args), pki::flags(self.dir.path(), self.vantage(i))].concat();
+        Process::start(&program("health-prober")?, &args, &dir.join("log"))
+    }
+
+    /// Starts prober `i`. If `targets` is given, it uses that list instead of the server's.
+    pub(crate) fn prober_process(&self, i: usize, targets: Option<&Path>, env: &[(String, String)]) -> Result<Process> {
+        let dir = self.dir.path();
+        let name = vantages(!self.three.is_empty())[i].0;
+        let source = match targets {
+            Some(file) => ("--targets", file.display().to_string()),
+            None => ("--server", format!("{}://{}", pki::scheme(dir), self.xds)),
+        };
+        let args = [
+            ("--name", name.to_owned()),
+            ("--gossip", self.at.gossip[i].to_string()),
+            source,
+            ("--keyring", dir.join("keyring").display().to_string()),
+            ("--state-dir", dir.join(format!("prober-{name}")).display().to_string()),
+            ("--metrics", self.prober_metrics[i].to_string()),
+        ];
+        let mut args = [flat(&args), pki::flags(dir, name)].concat();
+        if targets.is_some() {
+            args.extend(["--seed".to_owned(), self.gossip.to_string()]);
+        }
+        Process::start_with(&self.program("health-prober")?, &args, env, &dir.join(format!("{name}.log")))
+    }
+
+    /// Path of the program `name` in the currently selected version.
+    pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
+        program_of(self.programs.as_deref(), name)
+    }
+
+    /// Starts the server again on the same store, addresses and configuration.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn restart_server(&mut self) -> Result<()> {
+        let addresses = [self.api, self.xds, self.gossip];
+        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
+        self.server = Self::server_process(&program, at, "server-1", addresses, &self.server_flags)?;
+        Ok(())
+    }
+
+    /// A second server on the same store, at other addresses.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn second_server(&self) -> Result<Process> {
+        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
+        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
+        Self::server_process(&program, at, "server-2", [api, xds, gossip], &[])
+    }
+
+    /// Starts server `number` on the shared store.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn add_server(&mut self, number: usize) -> Result<()> {
+        let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
+        let name = format!("server-{number}");
+        pki::add_server(self.dir.path(), &name)?;
+        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
+        let process = Self::server_process(&program, at, &name, [api, xds, gossip], &[])?;
+        self.others.push(ExtraServer { process, api, xds });
+        Ok(())
+    }
+
+    /// Starts `others[index]` again, with the same API and xDS addresses.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn restart_other(&mut self, index: usize) -> Result<()> {
+        let addresses = [self.others[index].api, self.others[index].xds, free(LISTEN_IP)?];
+        let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
+        self.others[index].process =
+            Self::server_process(&program, at, &format!("server-{}", index + 2), addresses, &[])?;
+        Ok(())
+    }
+
+    /// xDS addresses given to new edges. All servers by default.
+    #[must_use]
+    pub fn all_xds(&self) -> Vec<SocketAddr> {
+        if !self.edges_at.is_empty() {
+            return self.edges_at.clone();
+        }
+        [self.xds].into_iter().chain(self.others.iter().map(|o| o.xds)).collect()
+    }
+
+    /// A server with an empty store, at exactly these addresses: API, xDS, gossip.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn other_server(&self, name: &str, addresses: [SocketAddr; 3]) -> Result<Process> {
+        let (program, store) = (self.program("xds-server")?, self.dir.path().join(name));
+        Self::server_process(&program, [self.dir.path(), &store], "server-1", addresses, &[])
+    }
+
+    /// Location of the server's store.
+    #[must_use]
+    pub fn store(&self) -> &Path {
+        &self.store
+    }
+
+    /// Starts a real Envoy with our bootstrap. Returns `None` if Envoy is not installed.
+    ///
+    /// # Errors
+    /// If it fails to start, or is missing but required.
+    pub async fn envoy(&self) -> Result<Option<(Process, SocketAddr)>> {
+        let Some(envoy) = envoy() else {
+            return crate::skip(crate::NO_ENVOY).map(|()| None);
+        };
+        let admin = free(LISTEN_IP)?;
+        let admin_text = admin.to_string();
+        let mut args = vec!["bootstrap", "envoy", "--node", "envoy-1", "--group", "edge-de", "--admin", &admin_text];
+        let servers: Vec<String> = self.all_xds().iter().map(ToString::to_string).collect();
+        args.extend(servers.iter().flat_map(|server| ["--xds", server]));
+        let certificates = pki::flags(self.dir.path(), "edge-de");
+        args.extend(certificates.iter().map(String::as_str));
+        let written = self.cli(&args)?;
+        ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
+        let path = self.dir.path().join("envoy.json");
+        fs::write(&path, &written.stdout)?;
+        let args = [
+            ("-c", path.display().to_string()),
+            ("--concurrency", "1".to_owned()),
+            ("--log-level", "warning".to_owned()),
+        ];
+        let mut args = flat(&args);
+        args.push("--disable-hot-restart".to_owned());
+        let process = Process::start(&envoy, &args, &self.dir.path().join("envoy.log"))?;
+        let ready = until("Envoy answers for the class", TIMEOUT, || async {
+            let (status, body) = self.request("eu").await?;
+            ensure!(status == 200, "{status} {body}");
+            Ok(())
+        });
+        ready.await.with_context(|| process.printed())?;
+        Ok(Some((process, admin)))
+    }
+
+    /// A path in the testbed's directory.
+    #[must_use]
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Runs `tidegate` with the admin's token.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn cli(&self, args: &[&str]) -> Result<Output> {
+        self.cli_as("token-admin", args)
+    }
+
+    /// Runs `tidegate` with another token.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn cli_as(&self, token: &str, args: &[&str]) -> Result<Output> {
+        let scheme = pki::scheme(self.dir.path());
+        let servers =
+            [self.api].into_iter().chain(self.others.iter().map(|o| o.api)).map(|api| format!("{scheme}://{api}"));
+        let out = Command::new(program("tidegate")?)
+            .args(args)
+            .envs(pki::trust(self.dir.path()))
+            .env("TIDEGATE_SERVER", servers.collect::<Vec<_>>().join(","))
+            .env("TIDEGATE_TOKEN_FILE", self.file(token))
+            .env("NO_COLOR", "1")
+            .output()?;
+        Ok(out)
+    }
+
+    /// Runs `tidegate` and returns its standard output.
+    ///
+    /// # Errors
+    /// If it exits with a non-zero code.
+    pub fn tidegate(&self, args: &[&str]) -> Result<String> {
+        let out = self.cli(args)?;
+        let text = String::from_utf8_lossy(&out.stdout).into_owned();
+        ensure!(out.status.success(), "tidegate {}: {} {text}", args.join(" "), String::from_utf8_lossy(&out.stderr));
+        Ok(text)
+    }
+
+    /// GETs an API path with the admin token.
+    ///
+    /// # Errors
+    /// If the status is not 200.
+    pub async fn get(&self, path: &str) -> Result<String> {
+        self.get_at(self.api, path).await
+    }
+
+    /// Like [`Self::get`], from the server at `api`.
+    ///
+    /// # Errors
+    /// If the status is not 200.
+    pub async fn get_at(&self, api: SocketAddr, path: &str) -> Result<String> {
+        self.get_with(&self.api_client(Duration::from_secs(5))?, api, path).await
+    }
+
+    /// A client that trusts the present CA and reuses connections, for a test that polls often.
+    ///
+    /// # Errors
+    /// If the CA cannot be read.
+    pub fn api_client(&self, timeout: Duration) -> Result<reqwest::Client> {
+        Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.dir.path())?.build()?)
+    }
+
+    /// [`Self::get_at`] with an existing client.
+    ///
+    /// # Errors
+    /// If the status is not 200.
+    pub async fn get_with(&self, client: &reqwest::Client, api: SocketAddr, path: &str) -> Result<String> {
+        let token = fs::read_to_string(self.file("token-admin"))?;
+        let dir = self.dir.path();
+        let request = client.get(format!("{}://{api}{path}", pki::scheme(dir))).bearer_auth(token.trim());
+        Ok(request.send().await?.error_for_status()?.text().await?)
+    }
+
+    /// `/v1/status`.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn status(&self) -> Result<Status> {
+        Ok(serde_json::from_str(&self.get("/v1/status").await?)?)
+    }
+
+    /// `/v1/splits`.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn splits(&self) -> Result<Splits> {
+        Ok(serde_json::from_str(&self.get("/v1/splits").await?)?)
+    }
+
+    /// `/v1/edges`.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn edges(&self) -> Result<Edges> {
+        Ok(serde_json::from_str(&self.get("/v1/edges").await?)?)
+    }
+
+    /// Share of class `eu` at `region` in basis points, by the committed plan.
+    ///
+    /// # Errors
+    /// When the plan cannot be read.
+    pub async fn share(&self, region: &str) -> Result<u16> {
+        let splits = self.splits().await?;
+        let split = splits.splits.iter().find(|s| s.class == "shop/eu").context("no split")?;
+        Ok(split.weights.iter().find(|w| w.region == region).map_or(0, |w| w.share_bps))
+    }
+
+    /// Sends one request through the edge and returns its status and body.
+    ///
+    /// # Errors
+    /// If there is no response.
+    pub async fn request(&self, class: &str) -> Result<(u16, String)> {
+        let request = client()?
+            .get(format!("http://{}/x", self.at.listener))
+            .header("host", "shop.test")
+            .header("x-class", class);
+        let answer = request.send().await?;
+        Ok((answer.status().as_u16(), answer.text().await?))
+    }
+}
+
+/// An HTTP client without a pool, so that every request opens a new connection.
+///
+/// # Errors
+/// If it cannot be built.
+pub fn client() -> Result<reqwest::Client> {
+    Ok(client_builder().build()?)
+}
+
+fn client_builder() -> reqwest::ClientBuilder {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).pool_max_idle_per_host(0)
+}
+
+async fn backends(region: &str, c: u8, count: u8) -> Result<Vec<Backend>> {
+    let mut list = Vec::new();
+    for i in 1..=count {
+        list.push(Backend::start(region, (ip(c, i), 0).into()).await?);
+    }
+    Ok(list)
+}
+
+pub(crate) fn flat(args: &[(&str, String)]) -> Vec<String> {
+    args.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.clone()]).collect()
+}
+
+fn secrets(dir: &Path) -> Result<()> {
+    let mut lines = String::new();
+    for role in ["viewer", "operator", "admin"] {
+        let out = Command::new(program("xds-server")?)
+            .args(["token", "--subject", &format!("{role}-person"), "--role", role])
+            .output()?;
+        lines += &String::from_utf8(out.stdout)?;
+        let stderr = String::from_utf8(out.stderr)?;
+        let token = stderr.split_whitespace().find(|w| w.starts_with("tg_")).context("no token was printed")?;
+        write(&dir.join(format!("token-{role}")), token, 0o600)?;
+    }
+    write(&dir.join("tokens"), &lines, 0o600)?;
+    let key = Command::new(program("xds-server")?).arg("key").output()?;
+    write(&dir.join("keyring"), &String::from_utf8(key.stdout)?, 0o600)
+}

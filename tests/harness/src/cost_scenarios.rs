@@ -1,0 +1,278 @@
+//! The cost scenarios. Each runs on its own deployment of the priced example, with fake provider feeds that the server
+//! polls.
+//!
+//! They run on loopback, the only network on which a feed's key may be sent in plaintext.
+
+use crate::databases::{DatabaseTestbed, Region, TestDatabase, TestDatabaseSpec, WriteLoad};
+use crate::deployment::{DeploymentOptions, TestDeployment};
+use crate::fleet_dir::{self, FleetConfig};
+use crate::pod_scenarios::payroll::{self, PAYROLL_KUBERNETES};
+use crate::runner::ScenarioRunner;
+use crate::scenarios::{DemoScenario, Step};
+use crate::timeline::{Icon, Timeline};
+use crate::topology::ControlPlane;
+use anyhow::{Context, Result, ensure};
+use std::path::Path;
+use std::time::Duration;
+use tidegate_domain::{CarbonMethod, Endpoint, FeedValue, Fleet, MilliRps, Millis, Name, PicoDollars, RegionName};
+use tidegate_feeds::{FeedKind, fake::FakeFeeds};
+
+pub(crate) const SPIKE: &str = "price-spike";
+pub(crate) const STORM: &str = "eviction-storm";
+pub(crate) const PAYROLL: &str = "payroll";
+/// Each name is also the run's subdirectory for that scenario's raw files.
+pub(crate) const NAMES: [&str; 4] = [SPIKE, STORM, PAYROLL, PAYROLL_KUBERNETES];
+
+/// The class shown on screen, and the pool that initially carries most of it.
+pub(crate) const CLASS: &str = "payroll/eu";
+pub(crate) const POOL: &str = "azure/westeurope";
+pub(crate) const BELGIUM: &str = "gcp/europe-west1";
+/// Regions of the database members. The first hosts the primary and fails.
+pub(crate) const AMERICA: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azure/eastus"];
+/// Requests per second per proxy. The scenarios' savings and capacity thresholds are tuned to this rate.
+const RATE: u64 = 100;
+/// Made-up spot prices, in cents per instance-hour.
+const SPOT: [(&str, u64); 8] = [
+    ("aws/ap-southeast-1", 17),
+    ("aws/eu-central-1", 15),
+    ("aws/us-east-1", 12),
+    ("azure/eastus", 16),
+    (POOL, 12),
+    ("gcp/asia-southeast1", 19),
+    ("gcp/europe-west4", 17),
+    ("gcp/us-east4", 14),
+];
+
+/// A step specific to cost scenarios.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum CostStep {
+    /// Waits until every pool has fresh data.
+    AwaitPrices,
+    /// Sets Azure's spot prices to this multiple of normal.
+    AzurePrice(u64),
+    /// Waits until [`CLASS`] has left [`POOL`].
+    AwaitMove,
+    /// Runs `tidegate` with these arguments and prints its output.
+    Show(&'static str),
+    /// Sends eviction notices to instances of [`POOL`] at these seconds, and kills each when its notice expires.
+    Storm(&'static [u64]),
+    /// Kills everything in the first region of [`AMERICA`] and waits for traffic to leave.
+    KillRegion,
+    /// Waits until another database member accepts writes.
+    AwaitPromotion,
+    /// Explains and replays the decision that responded to the outage.
+    Explain,
+}
+
+/// Fixtures that run alongside the deployment.
+#[derive(Debug)]
+pub(crate) struct CostFixtures {
+    pub feeds: FakeFeeds,
+    pub database: Option<(WriteLoad, TestDatabase)>,
+    /// Id of the decision that responded to the outage.
+    pub decision: u64,
+}
+
+fn scenario(name: &'static str) -> DemoScenario {
+    use Step::{Act, After, Before, Cost};
+    let watch = |seconds| Step::Watch(Duration::from_secs(seconds));
+    let (headline, steps) = match name {
+        SPIKE => (
+            "Azure's spot price triples: no forbidden or premature move, then one move that pays off",
+            vec![
+                Cost(CostStep::Show("cost feeds")),
+                Act("first, a ten-minute spike"),
+                Cost(CostStep::AzurePrice(3)),
+                watch(10),
+                Cost(CostStep::AzurePrice(1)),
+                watch(8),
+                Step::SharesSame,
+                Cost(CostStep::AzurePrice(3)),
+                watch(5),
+                Cost(CostStep::Show("cost explain payroll/eu")),
+                Cost(CostStep::AwaitMove),
+                After,
+                watch(5),
+                Cost(CostStep::AzurePrice(1)),
+                watch(15),
+                Cost(CostStep::Show("cost report")),
+            ],
+        ),
+        STORM => (
+            "Azure evicts 6 of a pool's 10 spot instances, each with 30 s of notice: no request fails",
+            vec![
+                watch(3),
+                Act("the evictions begin"),
+                Cost(CostStep::Storm(&[0, 0, 10, 20, 20, 20])),
+                watch(12),
+                After,
+                Cost(CostStep::Show("audit")),
+            ],
+        ),
+        PAYROLL_KUBERNETES => (payroll::HEADLINE, payroll::steps()),
+        _ => (
+            "us-east-1 dies with the database's primary, while Azure's price spikes and Belgium costs $0 and 0 g",
+            vec![
+                Cost(CostStep::Show("plan --price azure=3x --lose aws/us-east-1")),
+                Cost(CostStep::AzurePrice(3)),
+                watch(3),
+                Cost(CostStep::KillRegion),
+                Cost(CostStep::AwaitPromotion),
+                Cost(CostStep::Explain),
+                Cost(CostStep::Show("cost explain payroll/eu")),
+                Cost(CostStep::AwaitMove),
+                watch(8),
+                After,
+                Cost(CostStep::Show("cost report")),
+            ],
+        ),
+    };
+    DemoScenario {
+        name,
+        headline,
+        short: false,
+        steps: [vec![Cost(CostStep::AwaitPrices), Before, watch(3)], steps].concat(),
+    }
+}
+
+/// Runs one of [`NAMES`] and leaves its deployment running.
+pub(crate) async fn run<'a>(
+    name: &'static str,
+    defaults: &DeploymentOptions,
+    timeline: &'a Timeline,
+) -> Result<ScenarioRunner<'a>> {
+    timeline.title("Tidegate", "real proxies, real load; the provider feeds are fakes with made-up prices");
+    let (feeds, runs) = (FakeFeeds::start().await?, defaults.runs.join(name));
+    let mut shipped = fleet(name)?;
+    shipped.server_flags.push(format!("--signals={}", populate_feeds(&feeds, &shipped.fleet, &runs.join("feeds"))?));
+    let mut db = None;
+    if has_database(name) {
+        ensure!(TestDatabase::is_available(), "`{name}` needs PostgreSQL and etcd: run `cargo xtask setup`");
+        let (regions, class) = match name {
+            PAYROLL => (AMERICA.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
+            _ => (payroll::DATABASE_REGIONS, "payroll/us"),
+        };
+        let plan = TestDatabaseSpec { regions: regions.to_vec(), ..TestDatabaseSpec::default() };
+        let made = db.insert(TestDatabase::start_unmanaged(DatabaseTestbed::on_loopback()?, &plan, class).await?);
+        shipped.server_flags.extend(made.coordinator_flags());
+        timeline.log(
+            Icon::Note,
+            "Belgium's $0 and 0 g are set in the configuration; a feed reporting them would be rejected as implausible",
+        );
+    }
+    if name != STORM {
+        timeline.log(
+            Icon::Note,
+            "ONE MINUTE SIMULATES ONE HOUR: each second is a minute of prices, and the dwell time is 30 s",
+        );
+    }
+    let servers = ControlPlane::Single;
+    let rate = if name == PAYROLL_KUBERNETES { payroll::RATE } else { RATE };
+    let options =
+        DeploymentOptions { runs, servers, loopback: true, baseline: false, links: None, rate, ..defaults.clone() };
+    let mut deployment = TestDeployment::prepare(options, shipped.clone(), timeline)?;
+    let clusters =
+        if name == PAYROLL_KUBERNETES { payroll::start_clusters(&mut deployment, timeline).await? } else { vec![] };
+    deployment.start_all(&shipped, timeline).await?;
+    if name == STORM {
+        deployment.start_watchers(POOL, |machine| feeds.notices_url(FeedKind::AzureNotices, machine)).await?;
+        timeline.log(
+            Icon::Note,
+            "this scenario runs in real time; each instance of the pool runs a notice watcher with its own token",
+        );
+    }
+    if let Some(db) = &mut db {
+        db.managed_by(deployment.server.clone()).await?;
+        timeline.log(Icon::Seen, &format!("a PostgreSQL primary accepts writes in {}, with two standbys", AMERICA[0]));
+    }
+    deployment.write_metadata(&[name])?;
+    let mut runner = ScenarioRunner::new(deployment, timeline).await?;
+    runner.cost_fixtures = Some(CostFixtures { feeds, database: db.map(|db| (db.load(), db)), decision: 0 });
+    runner.clusters = clusters;
+    runner.run_cost_scenario(&scenario(name)).await;
+    runner.replay_all().await;
+    Ok(runner)
+}
+
+/// Whether us-east-1 dies in this scenario, with the primary of a database.
+pub(crate) fn has_database(name: &str) -> bool {
+    [PAYROLL, PAYROLL_KUBERNETES].contains(&name)
+}
+
+/// The priced example, starting from its cheapest placement. Except in [`PAYROLL`], cost is evaluated only for
+/// [`CLASS`].
+fn fleet(name: &str) -> Result<FleetConfig> {
+    let (mut shipped, prices) = match name {
+        PAYROLL_KUBERNETES => (payroll::fleet()?, payroll::PRICES),
+        _ => (fleet_dir::example()?, tidegate_config::EXAMPLE_PRICES),
+    };
+    let keep = |document: &&str| has_database(name) || !document.contains("kind: Workload") || document.contains(CLASS);
+    let mut prices = prices.split_inclusive("---\n").filter(keep).collect::<String>();
+    let mut edit = |from: &str, to: &str| {
+        ensure!(prices.contains(from), "the priced example no longer contains `{from}`");
+        prices = prices.replacen(from, to, 1);
+        Ok(())
+    };
+    edit("  carbonPrice", if name == STORM { "  tick: 1s\n  carbonPrice" } else { "  hour: 1min\n  carbonPrice" })?;
+    if has_database(name) {
+        edit("listPrice: $0.10", "listPrice: $0")?;
+        edit("110 g/kWh", "0 g/kWh")?;
+    }
+    let fleet = &mut shipped.fleet;
+    let pool = fleet.region(&RegionName::new(POOL)?).context("the example has no such pool")?;
+    fleet.regions[pool.at()].cost_per_million = PicoDollars::DOLLAR.mul_div(25, 100);
+    if name == STORM {
+        fleet.regions[pool.at()].capacity = MilliRps(180_000);
+        let like = fleet.endpoints.iter().find(|e| e.region == pool).context("the pool is empty")?.clone();
+        fleet.endpoints.retain(|e| e.region != pool);
+        for n in 0..10 {
+            fleet.endpoints.push(Endpoint {
+                name: Name::new(&format!("spot-{n}"))?,
+                port: like.port + n,
+                ..like.clone()
+            });
+        }
+        shipped.machines = Some(POOL);
+    } else {
+        (fleet.rules.min_dwell, fleet.rules.settle) = (Millis(30_000), Millis(5_000));
+    }
+    shipped.with_file("prices.yaml", prices)
+}
+
+/// Loads prices into the fake feeds and writes the server's feed settings. Returns the path of that file.
+fn populate_feeds(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
+    for pool in fleet.economics.iter().flat_map(|economics| &economics.pools) {
+        let region = fleet.regions[pool.region.at()].name.to_string();
+        feeds.set(&region, FeedValue::OnDemand(pool.list_price));
+        feeds.set(&region, FeedValue::Carbon(pool.carbon.unwrap_or(0), CarbonMethod::AverageLifecycle));
+    }
+    set_spot(feeds, "", 1);
+    let serves = |name: &&str| fleet.regions.iter().any(|r| !r.vantage_only && r.name.to_string() == *name);
+    let serving = || SPOT.iter().map(|spot| spot.0).filter(serves);
+    let of = |provider| serving().filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
+    let [aws, azure, gcp] = ["aws", "azure", "gcp"].map(of);
+    let all = [
+        (FeedKind::AwsSpot, &aws[..]),
+        (FeedKind::AzurePrices, &azure),
+        (FeedKind::GcpPrices, &gcp),
+        (FeedKind::ElectricityMaps, &azure),
+    ];
+    std::fs::create_dir_all(dir)?;
+    Ok(feeds.write_settings(dir, &all, Millis(1_000), Millis(30_000))?.display().to_string())
+}
+
+/// Sets the spot prices of `provider` to `times` normal.
+pub(crate) fn set_spot(feeds: &FakeFeeds, provider: &str, times: u64) {
+    for (region, cents) in SPOT.into_iter().filter(|spot| spot.0.starts_with(provider)) {
+        feeds.set(region, FeedValue::Spot(PicoDollars::DOLLAR.mul_div(cents * times, 100)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn shipped_example_yields_a_fleet_for_each_scenario() {
+        let workload_count = |name| super::fleet(name).unwrap().fleet.economics.unwrap().workloads.len();
+        assert_eq!(super::NAMES.map(workload_count), [1, 1, 5, 3]);
+    }
+}

@@ -1,0 +1,404 @@
+//! Runs scenarios on a deployment: executes each step, writes marks and narrates. Requests are counted separately by
+//! `summary`, from the raw files.
+
+mod control;
+mod cost;
+mod degraded;
+mod detection;
+mod operator;
+mod outage;
+mod pods;
+mod rollout;
+mod splits;
+
+pub(crate) use pods::follow_pods;
+
+use crate::backend::BASELINE_PROXY;
+use crate::clock::now_ns;
+use crate::deployment::TestDeployment;
+use crate::process::until;
+use crate::raw::{LineWriter, Mark, MarkKind};
+use crate::scenarios::{DemoScenario, FailureMode, Step};
+use crate::server_api::Split;
+use crate::summary::CONTROL_SUFFIX;
+use crate::timeline::{Icon, Timeline, split_table};
+use crate::topology::ControlPlane;
+use splits::{covers, describe_step};
+use std::time::{Duration, Instant};
+
+/// Longer than the fleet's settle time of 10 s.
+const SETTLED: Duration = Duration::from_secs(12);
+
+/// Runs scenarios one after another on a deployment.
+#[derive(Debug)]
+pub(crate) struct ScenarioRunner<'a> {
+    /// Clusters of a Kubernetes scenario.
+    pub clusters: Vec<crate::kubernetes::Cluster>,
+    pub deployment: TestDeployment,
+    /// Fixtures of a cost scenario.
+    pub cost_fixtures: Option<crate::cost_scenarios::CostFixtures>,
+    marks: LineWriter,
+    timeline: &'a Timeline,
+    /// Name of the current scenario, including the suffix of a control run.
+    scenario: String,
+    zero_ns: u64,
+    /// Active faults.
+    failing: Vec<(FailureMode, String)>,
+    /// Processes that were killed and not yet restarted.
+    killed: Vec<String>,
+    /// Splits at the start of the run.
+    original: Vec<Split>,
+    before: Vec<Split>,
+    /// A weight differed from `before` at a time when none should move.
+    moved: bool,
+    /// The server's configuration differs from the original.
+    changed_config: bool,
+    demand_percent: u64,
+    /// The generation that was current when the server was killed.
+    last_generation: u64,
+    http: reqwest::Client,
+    /// Task that records a region's weight while a scenario watches it.
+    weight_recorder: Option<tokio::task::AbortHandle>,
+}
+
+impl<'a> ScenarioRunner<'a> {
+    pub(crate) async fn new(deployment: TestDeployment, timeline: &'a Timeline) -> anyhow::Result<Self> {
+        let marks = LineWriter::append(&deployment.options.runs.join("marks.jsonl"))?;
+        let original = deployment.server.splits().await.map(|(_, s)| s).unwrap_or_default();
+        let http = reqwest::Client::builder().timeout(Duration::from_millis(800)).no_proxy().build()?;
+        Ok(Self {
+            clusters: Vec::new(),
+            deployment,
+            cost_fixtures: None,
+            marks,
+            timeline,
+            scenario: String::new(),
+            zero_ns: now_ns(),
+            failing: Vec::new(),
+            killed: Vec::new(),
+            original,
+            before: Vec::new(),
+            moved: false,
+            changed_config: false,
+            demand_percent: 100,
+            last_generation: 0,
+            http,
+            weight_recorder: None,
+        })
+    }
+
+    fn mark(&self, what: MarkKind) {
+        self.mark_at(now_ns(), what);
+    }
+    fn mark_at(&self, t_ns: u64, what: MarkKind) {
+        self.marks.write(&Mark { t_ns, scenario: self.scenario.clone(), what });
+    }
+    /// Records an assertion as a mark, for the summary to pick up.
+    pub(crate) fn claim(&self, text: &str, held: bool) {
+        self.timeline.log(if held { Icon::Passed } else { Icon::Failed }, text);
+        self.mark(MarkKind::Claim { text: text.to_owned(), held });
+    }
+    fn say(&self, icon: Icon, text: &str) {
+        self.timeline.log(icon, text);
+    }
+
+    /// Runs one scenario. A failed step is reported and ends this scenario only.
+    pub(crate) async fn run(&mut self, scenario: &DemoScenario) {
+        let reset_result = if scenario.name == "recovery" { Ok(()) } else { self.reset().await };
+        // Voluntary moves wait for earlier ones, so the tail of the previous scenario's ramp would count against this
+        // one.
+        let needs_settled_plan = |s: &Step| matches!(s, Step::Degrade(..) | Step::Apply { .. });
+        let reset_result = match reset_result {
+            Ok(()) if scenario.steps.iter().any(needs_settled_plan) => self.settled(Duration::from_secs(120)).await,
+            other => other,
+        };
+        self.timeline.title(scenario.name, scenario.headline);
+        scenario.name.clone_into(&mut self.scenario);
+        self.zero_ns = now_ns();
+        self.mark(MarkKind::Begin);
+        if let Some(fault) = not_restored(&reset_result) {
+            self.claim(&fault, false);
+        }
+        if let Some(why) = self.skip_reason(scenario) {
+            self.say(Icon::Note, &format!("skipped: {why}"));
+            self.mark(MarkKind::Skipped { why });
+            self.mark(MarkKind::End);
+            return;
+        }
+        for step in &scenario.steps {
+            if let Err(e) = self.step(step).await {
+                self.claim(&format!("{step:?}: {e:#}"), false);
+                break;
+            }
+        }
+        for exit in self.deployment.unexpected_exits(&self.killed) {
+            self.claim(&exit, false);
+        }
+        if let Some(recorder) = self.weight_recorder.take() {
+            recorder.abort();
+        }
+        self.mark(MarkKind::End);
+    }
+
+    fn skip_reason(&self, scenario: &DemoScenario) -> Option<String> {
+        let holed = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::BlackHoled, _)));
+        if holed && self.deployment.network.name() == "loopback" {
+            return Some("packets cannot be dropped on loopback".to_owned());
+        }
+        // In this mode a failing server and store respond with TCP resets.
+        let returns_errors = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::ReturnsErrors, _)));
+        if returns_errors
+            && scenario.control() == ControlPlane::EachProvider
+            && self.deployment.network.name() == "loopback"
+        {
+            return Some("connections cannot be reset on loopback".to_owned());
+        }
+        if scenario.name == "recovery" && self.failing.is_empty() {
+            return Some("nothing has failed: run an outage scenario first".to_owned());
+        }
+        let steered = self.deployment.proxies().iter().filter(|p| p.name != BASELINE_PROXY).count();
+        if scenario.steps.iter().any(|s| matches!(s, Step::Apply { .. })) && steered < 2 {
+            return Some("two proxies are needed to show that only one gets the configuration".to_owned());
+        }
+        None
+    }
+
+    /// Replays every decision from the server's record and checks that the output is byte-identical.
+    ///
+    /// The result is attributed to the last scenario, so a mismatch fails that one.
+    pub(crate) async fn replay_all(&mut self) {
+        self.scenario = base_name(&self.scenario).to_owned();
+        let all = match self.deployment.server.decisions().await {
+            Ok(all) => all,
+            Err(e) => return self.claim(&format!("the decisions can be read: {e:#}"), false),
+        };
+        let (mut same, mut other) = (0_u64, Vec::new());
+        for decision in &all {
+            match self.deployment.server.replay(decision.line.id).await {
+                Ok(replay) if replay.same => same += 1,
+                Ok(replay) => other.push(format!("{} ({} instead of {})", replay.id, replay.got, replay.expected)),
+                Err(e) => other.push(format!("{} ({e:#})", decision.line.id)),
+            }
+        }
+        if other.is_empty() {
+            self.claim(&format!("replaying {same} recorded decisions gives identical bytes"), same > 0);
+        } else {
+            self.claim(&format!("replay differs for: {}", other.join(", ")), false);
+        }
+    }
+
+    /// Stops the deployment and the clusters.
+    pub(crate) async fn close(self) {
+        // Keep the pods serving until the load has stopped.
+        let Self { clusters, deployment, .. } = self;
+        deployment.close().await;
+        drop(clusters);
+    }
+
+    /// Between scenarios, restores every process and waits for the original traffic split.
+    pub(crate) async fn reset(&mut self) -> anyhow::Result<()> {
+        let idle =
+            self.failing.is_empty() && self.killed.is_empty() && !self.changed_config && self.demand_percent == 100;
+        // If an earlier scenario did not restore the split, wait for it here and report any failure.
+        if idle && (self.original.is_empty() || covers(&self.splits().await, &self.original)) {
+            return Ok(());
+        }
+        "between".clone_into(&mut self.scenario);
+        self.timeline.zero(now_ns());
+        self.say(Icon::Act, "restoring the initial state");
+        self.repair().await?;
+        if self.demand_percent != 100 {
+            self.demand(100).await?;
+        }
+        if self.changed_config {
+            self.restore_config().await?;
+        }
+        self.await_original_shares(Duration::from_secs(120)).await
+    }
+
+    async fn step(&mut self, step: &Step) -> anyhow::Result<()> {
+        match step {
+            Step::Before => (self.before, self.moved) = (self.splits().await, false),
+            Step::After => {
+                let after = self.splits().await;
+                self.timeline.block(&split_table(&self.before, &after));
+            }
+            Step::Fault(fault, providers) => self.inject_fault(*fault, providers).await?,
+            Step::Degrade(fault, region) => self.degrade(*fault, region).await?,
+            Step::AwaitZeroWeight(region, bound) => self.await_zero_weight(region, *bound).await?,
+            Step::Act(text) => self.act(text),
+            Step::Verdict(bound) => self.await_verdict(*bound).await?,
+            Step::Acked(bound) => self.await_acks(*bound).await?,
+            Step::Watch(time) => self.watch(*time).await,
+            Step::CheckAllHealthy(time) => self.check_all_healthy(*time).await?,
+            Step::CheckNoFalsePositives => self.check_no_false_positives()?,
+            Step::Repair => self.repair().await?,
+            Step::SharesBack(bound) => {
+                let back = self.await_original_shares(*bound).await;
+                self.claim("every region carries its share again", back.is_ok());
+            }
+            Step::Drain(place) => self.drain(place).await?,
+            Step::DrainDone(place, bound) => self.drain_done(place, *bound).await?,
+            Step::Restore(place) => {
+                self.mark(MarkKind::Refilling { provider: provider_of(place).to_owned() });
+                self.deployment.server.restore(place, "demo: maintenance is over").await?;
+                self.say(Icon::Act, &format!("{place} is restored by the operator"));
+            }
+            Step::Cheapest { region, unrestricted } => self.make_cheapest(region, *unrestricted).await?,
+            Step::RestoreConfig => self.restore_config().await?,
+            Step::Apply { replace } => self.apply(*replace).await?,
+            Step::HealthPath(path) => self.health_path(path).await?,
+            Step::AllSeenDown(bound) => self.all_seen_down(*bound).await?,
+            Step::Demand(percent) => self.demand(*percent).await?,
+            Step::DemandOver(provider) => {
+                let left = |r: &&crate::topology::Region| r.provider != *provider;
+                let capacity: u64 =
+                    self.deployment.topology.regions.iter().filter(left).map(|r| r.safe_milli_rps).sum();
+                let declared: u64 =
+                    self.deployment.fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
+                // Exceed the remaining capacity only slightly. High-priority classes cannot go everywhere, so a larger
+                // excess would shed them too.
+                self.demand((capacity * 102).div_ceil(declared.max(1))).await?;
+            }
+            Step::Pause(time) => self.pause(*time).await,
+            Step::KillServer => self.kill_server().await,
+            Step::MoveLeader { provider, store_leads } => self.move_leader_to(provider, *store_leads).await?,
+            Step::KillLeader => self.kill_leader().await?,
+            Step::TakenOver(bound) => self.await_takeover(*bound).await?,
+            Step::AwaitSingleLeader(bound) => self.await_single_leader(*bound).await?,
+            Step::RollingRestart => self.rolling_restart().await?,
+            Step::ServerBack(bound) => self.server_back(*bound).await?,
+            Step::RestartEdge => self.restart_edge().await?,
+            Step::Cost(cost_step) => self.cost_step(cost_step).await?,
+            Step::Pods(step) => self.pod_step(step).await?,
+            Step::Control => self.begin_control_run(),
+            Step::SharesSame => {
+                let now = self.splits().await;
+                let same = now == self.before && !now.is_empty() && !self.moved;
+                self.claim("no weight has moved", same);
+            }
+            Step::CarriesWithin { class, region, bound } => {
+                let what = format!("{region} serves {class}");
+                let found =
+                    until(&what, *bound, || async { (self.share(class, region).await > 0).then_some(()) }).await;
+                self.claim(&format!("without the rule, {what}, which exercises the counter"), found.is_ok());
+            }
+            Step::Carries { class, region, something } => self.carries(class, region, *something).await,
+        }
+        Ok(())
+    }
+
+    /// Starts the scenario's clock without injecting a fault.
+    fn act(&mut self, text: &str) {
+        self.start_clock();
+        self.say(Icon::Act, text);
+        self.mark_at(self.zero_ns, MarkKind::Fault { providers: Vec::new() });
+    }
+
+    /// Keeps the load running, and checks several times a second whether a weight has moved.
+    async fn watch(&mut self, time: Duration) {
+        let end = tokio::time::Instant::now() + time;
+        let mut ticks = tokio::time::interval(Duration::from_millis(250));
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        while tokio::time::timeout_at(end, ticks.tick()).await.is_ok() {
+            // While the server is down there is no response, and nothing moves.
+            if let Ok(Ok((_, now))) = tokio::time::timeout_at(end, self.deployment.server.splits()).await {
+                self.moved |= now != self.before;
+            }
+        }
+    }
+
+    fn start_clock(&mut self) {
+        self.zero_ns = now_ns();
+        self.timeline.zero(self.zero_ns);
+    }
+
+    async fn splits(&self) -> Vec<Split> {
+        self.deployment.server.splits().await.map(|(_, s)| s).unwrap_or_default()
+    }
+
+    /// Waits until every region has at least 90% of its original share.
+    async fn await_original_shares(&mut self, bound: Duration) -> anyhow::Result<()> {
+        let (original, server) = (self.original.clone(), self.deployment.server.clone());
+        let mut last: Vec<Split> = Vec::new();
+        let timeline = self.timeline;
+        let deadline = now_ns() + u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX / 2);
+        loop {
+            if let Ok((generation, now)) = server.splits().await {
+                if !last.is_empty() && now != last {
+                    timeline.log(Icon::Moved, &format!("plan {generation}: {}", describe_step(&last, &now)));
+                }
+                if covers(&now, &original) {
+                    return Ok(());
+                }
+                last = now;
+            }
+            anyhow::ensure!(now_ns() < deadline, "not within {} s", bound.as_secs());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Waits until the plan has been unchanged for slightly longer than the settle time.
+    async fn settled(&self, bound: Duration) -> anyhow::Result<()> {
+        let (server, began) = (self.deployment.server.clone(), Instant::now());
+        let (mut last, mut since) = (0, began);
+        while since.elapsed() < SETTLED {
+            if let Ok((generation, _)) = server.splits().await
+                && generation != last
+            {
+                (last, since) = (generation, Instant::now());
+            }
+            anyhow::ensure!(began.elapsed() < bound, "the plan is still changing after {} s", bound.as_secs());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    }
+
+    fn begin_control_run(&mut self) {
+        self.mark(MarkKind::End);
+        self.scenario.push_str(CONTROL_SUFFIX);
+        self.mark(MarkKind::Begin);
+    }
+
+    /// Basis points of `class` at `region`, all client groups together.
+    async fn share(&self, class: &str, region: &str) -> u64 {
+        let splits = self.splits().await;
+        let of = |s: &&Split| s.class.rsplit('/').next() == Some(class);
+        splits.iter().filter(of).filter_map(|s| s.shares.get(region)).sum()
+    }
+
+    async fn carries(&self, class: &str, region: &str, something: bool) {
+        let share = self.share(class, region).await;
+        let text =
+            if something { format!("{region} serves {class}") } else { format!("{region} serves no {class} traffic") };
+        self.claim(&text, (share > 0) == something);
+    }
+}
+
+/// Strips the control run suffix from a scenario name.
+fn base_name(scenario: &str) -> &str {
+    scenario.strip_suffix(CONTROL_SUFFIX).unwrap_or(scenario)
+}
+
+/// The violation to report if the deployment was not restored before a scenario.
+fn not_restored(reset_result: &anyhow::Result<()>) -> Option<String> {
+    reset_result.as_ref().err().map(|e| format!("the deployment was not back to normal when the scenario began: {e:#}"))
+}
+
+fn provider_of(region: &str) -> &str {
+    region.split('/').next().unwrap_or("")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_reset_fails_the_next_scenario() {
+        assert_eq!(not_restored(&Ok(())), None);
+        let violation = not_restored(&Err(anyhow::anyhow!("not within 120 s")));
+        assert!(violation.is_some_and(|s| s.contains("not within 120 s")));
+        assert_eq!(base_name("forbidden-cheapest/control"), "forbidden-cheapest");
+        assert_eq!(base_name("recovery"), "recovery");
+    }
+}

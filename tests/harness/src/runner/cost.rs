@@ -1,0 +1,212 @@
+//! Steps and narration of the cost scenarios. `summary` evaluates the results.
+
+use super::ScenarioRunner;
+use crate::clock::now_ns;
+use crate::cost_scenarios::{AMERICA, CLASS, CostFixtures, CostStep, PAYROLL, POOL, set_spot};
+use crate::databases::scenarios::outcome::DatabaseOutcome;
+use crate::databases::{ALL_PROCESSES, WriteEvidence, output};
+use crate::process::until;
+use crate::raw::{MarkKind, ServerLine};
+use crate::scenarios::{DemoScenario, FailureMode};
+use crate::server_api::{ApiClient, EventLog};
+use crate::timeline::{Icon, Timeline};
+use anyhow::{Context, Result};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+use tidegate_api::{CostExplanation, CostFeeds};
+use tidegate_domain::{Bps, Millis, PicoDollars};
+
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Azure's eviction notice for a spot instance, in seconds.
+const NOTICE_SECONDS: u64 = 30;
+/// Minimum interval between narrations of a refusal whose figures keep changing.
+const REPEAT_INTERVAL_NS: u64 = 7_000_000_000;
+
+impl ScenarioRunner<'_> {
+    /// Runs a scenario while narrating cost decisions.
+    pub(crate) async fn run_cost_scenario(&mut self, scenario: &DemoScenario) {
+        let (server, feed, timeline) = (self.deployment.server.clone(), self.deployment.feed.clone(), self.timeline);
+        tokio::select! {
+            () = self.run(scenario) => {}
+            never = super::follow_pods(&server, timeline) => match never {},
+            never = follow_cost_decisions(&server, &feed, timeline) => match never {},
+        }
+    }
+
+    fn cost_fixtures(&mut self) -> Result<&mut CostFixtures> {
+        self.cost_fixtures.as_mut().context("this deployment has no feeds")
+    }
+
+    pub(super) async fn cost_step(&mut self, step: &CostStep) -> Result<()> {
+        match step {
+            CostStep::AwaitPrices => {
+                let fresh = |all: &CostFeeds| all.pools.iter().all(|pool| !pool.stale);
+                let poll = || async { self.deployment.server.get("/v1/cost/feeds").await.ok().filter(fresh) };
+                until("every pool has fresh data", STEP_TIMEOUT, poll).await?;
+            }
+            CostStep::AzurePrice(1) => {
+                set_spot(&self.cost_fixtures()?.feeds, "azure", 1);
+                self.say(Icon::Act, "Azure's spot price is back to normal");
+            }
+            CostStep::AzurePrice(times) => {
+                set_spot(&self.cost_fixtures()?.feeds, "azure", *times);
+                self.mark(MarkKind::Spiked);
+                self.say(Icon::Fault, &format!("Azure's spot price is {times} times normal"));
+            }
+            CostStep::AwaitMove => {
+                let left = || async {
+                    tokio::time::sleep(Duration::from_millis(250)).await;
+                    self.splits()
+                        .await
+                        .into_iter()
+                        .find(|s| s.class == CLASS && !s.shares.is_empty() && !s.shares.contains_key(POOL))
+                };
+                until("the class leaves the expensive pool", Duration::from_secs(120), left).await?;
+            }
+            CostStep::Show(command_line) => self.timeline.block(&self.tidegate(command_line).await?),
+            CostStep::Storm(seconds) => self.storm(seconds).await?,
+            CostStep::KillRegion => self.kill_region().await?,
+            CostStep::AwaitPromotion => self.await_promotion().await?,
+            CostStep::Explain => {
+                let id = self.cost_fixtures()?.decision;
+                let explained = self.tidegate(&format!("explain decision {id}")).await?;
+                // Omit the tables, which have a line for every class, region and vote.
+                let head = explained.lines().take_while(|line| line.starts_with("decision") || line.starts_with("  "));
+                self.timeline.block(&head.chain(["…"]).collect::<Vec<_>>().join("\n"));
+                self.timeline.block(&self.tidegate(&format!("replay {id}")).await?);
+            }
+        }
+        Ok(())
+    }
+
+    async fn tidegate(&self, command_line: &str) -> Result<String> {
+        let mut command = tokio::process::Command::new(self.deployment.paths.program("tidegate")?);
+        command.env("TIDEGATE_SERVER", format!("http://{}", self.deployment.topology.servers[0].api));
+        let printed = output(
+            command.env("TIDEGATE_TOKEN_FILE", &self.deployment.secrets.token_file).args(command_line.split(' ')),
+        )
+        .await;
+        self.say(Icon::Act, &format!("tidegate {command_line}"));
+        printed
+    }
+
+    async fn storm(&mut self, seconds: &[u64]) -> Result<()> {
+        let (begun, machines) = (tokio::time::Instant::now(), self.deployment.machines(POOL));
+        let mut all: Vec<_> = seconds
+            .iter()
+            .zip(machines)
+            .flat_map(|(at, m)| [(*at, false, m.clone()), (at + NOTICE_SECONDS, true, m)])
+            .collect();
+        all.sort();
+        for (at, ends, endpoint) in all {
+            tokio::time::sleep_until(begun + Duration::from_secs(at)).await;
+            if ends {
+                self.kill(&[format!("backend {endpoint}"), format!("watcher {endpoint}")]).await;
+                self.say(Icon::Fault, &format!("{endpoint} is killed"));
+                self.mark(MarkKind::Evicted { endpoint });
+            } else {
+                self.cost_fixtures()?.feeds.evict(&endpoint, Millis(NOTICE_SECONDS * 1_000));
+                self.say(Icon::Fault, &format!("{endpoint} receives an eviction notice"));
+                self.mark(MarkKind::Noticed { endpoint });
+            }
+        }
+        Ok(())
+    }
+
+    async fn kill(&mut self, names: &[String]) {
+        self.deployment.kill(names).await;
+        self.killed.extend_from_slice(names);
+    }
+
+    async fn kill_region(&mut self) -> Result<()> {
+        let (region, fleet) = (AMERICA[0], &self.deployment.fleet);
+        let probers = fleet.vantages.iter().filter(|v| fleet.regions[v.region.at()].name.to_string() == region);
+        let mut affected: Vec<String> =
+            probers.map(|v| format!("prober {}", v.name)).chain([format!("backend {region}")]).collect();
+        affected.extend(self.deployment.cluster_processes(region));
+        self.start_clock();
+        self.mark_at(self.zero_ns, MarkKind::Fault { providers: vec![region.to_owned()] });
+        self.kill(&affected).await;
+        for cluster in self.clusters.extract_if(.., |cluster| cluster.region == region) {
+            let text = format!("{}: its control plane, nodes, gateways and agent are killed", cluster.name);
+            self.timeline.log_at(self.zero_ns, Icon::Fault, &text);
+        }
+        self.cost_fixtures()?.database.as_mut().context("no database")?.1.members[0].kill(ALL_PROCESSES).await;
+        self.failing.push((FailureMode::Refused, region.to_owned()));
+        self.timeline.log_at(
+            self.zero_ns,
+            Icon::Fault,
+            &format!("{region}: backends, prober and the database's primary are killed"),
+        );
+        let t_ns =
+            until("the verdict", STEP_TIMEOUT, || async { self.deployment.feed.provider_down(region, self.zero_ns) })
+                .await?;
+        self.deployment.feed.write(&ServerLine::Verdict { t_ns, provider: region.to_owned(), down: true });
+        self.timeline.log_at(t_ns, Icon::Seen, &format!("verdict: {region} is down"));
+        self.await_acks(STEP_TIMEOUT).await?;
+        self.cost_fixtures()?.decision = self.deployment.server.status().await?.decision.context("no decision")?.id;
+        Ok(())
+    }
+
+    async fn await_promotion(&mut self) -> Result<()> {
+        let (load, db) =
+            self.cost_fixtures.as_ref().and_then(|fixtures| fixtures.database.as_ref()).context("no database")?;
+        let first = load.first(|ack| ack.member != 0).await.with_context(|| db.logs())?;
+        let new_primary = &db.members[first.member];
+        self.timeline.log_at(
+            first.acked_ns,
+            Icon::Moved,
+            &format!("first commit on {} in {}", new_primary.name, new_primary.region.name),
+        );
+        let reported = db.wait_for("the promotion is reported", |line| {
+            line.last_promotion.as_ref().is_some_and(|p| p.to == new_primary.name)
+        });
+        let (promotion, evidence) = (reported.await?.last_promotion, WriteEvidence::gather(db, load).await?);
+        DatabaseOutcome { fault_ns: self.zero_ns, promotion, evidence, ..DatabaseOutcome::default() }
+            .write(&self.deployment.options.runs, PAYROLL)
+    }
+}
+
+/// Records every cost decision. Narrates every move, plus the refusals and shares of [`CLASS`].
+async fn follow_cost_decisions(server: &ApiClient, feed: &EventLog, timeline: &Timeline) -> Infallible {
+    let (mut last, mut last_summary, mut narrated_ns) = (BTreeMap::new(), String::new(), 0);
+    loop {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let Ok(all) = server.get::<CostExplanation>("/v1/cost/explain/payroll").await else { continue };
+        for breakdown in all.breakdowns {
+            let (Some(decision), t_ns) = (breakdown.decision, now_ns()) else { continue };
+            let (class, group, hourly_micros) = (breakdown.class, breakdown.group, breakdown.hourly_micros);
+            let who = format!("{class} at {}", group.as_deref().unwrap_or("all"));
+            let before = last.insert(who.clone(), (decision.clone(), hourly_micros));
+            let changed = before.as_ref().is_none_or(|(was, _)| was.outcome != decision.outcome);
+            if before == Some((decision.clone(), hourly_micros)) {
+                continue;
+            }
+            if decision.outcome == "moves" && changed {
+                timeline.log(Icon::Moved, &format!("{who} MOVES: {}", decision.message));
+            } else if class == CLASS
+                && (changed
+                    || (t_ns > narrated_ns + REPEAT_INTERVAL_NS && !["best", "moves"].contains(&&*decision.outcome)))
+            {
+                timeline.log(Icon::Seen, &format!("{who} stays: {}", decision.message));
+                narrated_ns = t_ns;
+            }
+            let shares = breakdown
+                .regions
+                .iter()
+                .filter(|r| r.share_bps > 0)
+                .map(|r| format!("{} {}, ", r.region, Bps::clamped(r.share_bps.into())));
+            let summary = format!(
+                "{who}: {}{} per hour",
+                shares.collect::<String>(),
+                PicoDollars(i128::from(hourly_micros) * 1_000_000)
+            );
+            if class == CLASS && summary != last_summary {
+                timeline.log(Icon::Note, &summary);
+                last_summary = summary;
+            }
+            feed.write(&ServerLine::CostDecided { t_ns, class, group, hourly_micros, decision });
+        }
+    }
+}

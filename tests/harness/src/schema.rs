@@ -1,0 +1,427 @@
+//! Schema of the JSON that the demo writes, filled in by `summary`. Other tools read it, so keys may be added but never
+//! renamed or removed.
+
+use crate::scenarios::{DEAD_CLOUD, FAR};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The whole file.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DemoJson {
+    /// No invariant or scenario assertion was violated.
+    pub ok: bool,
+    /// Envoy's version, or empty if it was not found.
+    pub envoy_version: String,
+    /// `namespaces`, `namespaces with late links` or `loopback`.
+    pub network: String,
+    /// One row per scenario.
+    #[serde(rename = "stories")]
+    pub scenarios: Vec<ScenarioRow>,
+    /// Inconsistencies found in the run's files.
+    #[serde(default)]
+    pub faults: Vec<String>,
+}
+
+/// Results of one scenario.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ScenarioRow {
+    /// For example `provider-refused`.
+    pub name: String,
+    /// Totals over the steered proxies.
+    #[serde(flatten)]
+    pub measures: Measures,
+    /// The static baseline Envoy, if it ran.
+    #[serde(rename = "anchor")]
+    pub baseline: Option<Measures>,
+    /// The reason it was skipped, or null.
+    pub skipped: Option<String>,
+    /// Violated invariants and assertions.
+    #[serde(rename = "broken")]
+    pub violations: Vec<String>,
+}
+
+impl ScenarioRow {
+    /// Whether the scenario includes a failure that must produce a verdict.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.name.starts_with("provider-")
+            || crate::cost_scenarios::has_database(&self.name)
+            || ["capacity-cascade", "two-providers", "control-plane-death", FAR, DEAD_CLOUD]
+                .contains(&self.name.as_str())
+    }
+}
+
+/// Impact of a primary change on a database's writers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DatabaseMeasures {
+    /// The new primary.
+    pub promoted: String,
+    /// From the kill or switchover command to the new primary's first acknowledged row.
+    pub kill_to_first_commit_ms: i64,
+    /// From the old primary's last acknowledged row to the new primary's first.
+    pub writes_paused_ms: i64,
+    /// Rows whose commit was acknowledged to a client.
+    pub acked_rows: u64,
+    /// Acknowledged rows that the new primary lacks.
+    pub lost_rows: u64,
+    /// The server's bound on lost WAL bytes, or null if unknown.
+    pub bound_bytes: Option<u64>,
+    /// The same bound as a duration of writes.
+    pub bound_ms: Option<u64>,
+    /// Rows that only the old primary had, acknowledged or not, from its divergence report.
+    pub diverged_rows: u64,
+    /// The same in WAL bytes.
+    pub diverged_bytes: u64,
+    /// `confirmed-stop`, `lease-waited-out` or `routes-cut`.
+    pub fence_proof: String,
+    /// Reasons why promotion was initially refused.
+    pub refusals: Vec<String>,
+    /// An operator eventually accepted the data loss.
+    pub break_glass: bool,
+}
+
+/// Measurements for one set of proxies.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Measures {
+    /// Present in database scenarios, which have no proxies.
+    #[serde(flatten)]
+    pub database: Option<DatabaseMeasures>,
+    /// From the fault until every failed provider has a verdict.
+    pub fault_to_verdict_ms: Option<i64>,
+    /// From the fault to the last acknowledgement of all proxies and subscribers.
+    pub fault_to_all_acked_ms: Option<i64>,
+    /// From the fault to the scheduled time of the last failed request, or 0 if none failed.
+    pub fault_to_last_failed_request_ms: LastFailed,
+    /// Requests scheduled between the fault and the end of the scenario.
+    pub requests: u64,
+    /// Failed GETs among `requests`.
+    pub failed_get: u64,
+    /// Failed POSTs among `requests`.
+    pub failed_post: u64,
+    /// POST ids that backends executed more than once.
+    pub double_posts: u64,
+    /// Requests that reached, or were answered from, a region forbidden for their class.
+    pub forbidden_requests: u64,
+    /// Time in which a region carried more than its limit.
+    pub over_limit_ms: u64,
+    /// Requests rejected deliberately for lack of capacity.
+    pub shed: u64,
+    /// Failed or shed requests of the highest class: the sum of `failed_high_get`, `failed_high_post` and `shed_high`.
+    pub failed_high: u64,
+    /// GETs that completed or failed more than 200 ms after their scheduled time.
+    pub over_200ms_get: u64,
+    /// Attempts to the failed providers' endpoints before each proxy's acknowledgement.
+    pub reached_dead_before_ack: u64,
+    /// Such attempts after the acknowledgement.
+    pub reached_dead_after_ack: u64,
+    /// GETs scheduled within 10 s of the fault that their proxy is permitted to serve.
+    pub get_10s: u64,
+    /// Failed GETs among `get_10s`.
+    pub failed_get_10s: u64,
+    /// Late GETs among `get_10s`.
+    pub over_200ms_get_10s: u64,
+    /// Permitted requests scheduled within 10 s of the fault.
+    pub requests_10s: u64,
+    /// Failures among `requests_10s`. Shed requests do not count as failures.
+    pub failed_10s: u64,
+    /// GETs of the highest class that failed.
+    pub failed_high_get: u64,
+    /// Failed POSTs of the highest class. A POST in flight when its backend dies cannot be retried.
+    pub failed_high_post: u64,
+    /// Requests of the highest class that were shed.
+    pub shed_high: u64,
+    /// Failed requests of the highest class that were scheduled after all acknowledgements, and so were not in flight.
+    pub failed_high_after_ack: u64,
+    /// Requests that were in flight at the fault and failed. They are excluded from all other counts, because a POST
+    /// cannot be retried once its backend has it.
+    pub failed_in_flight: u64,
+    /// Requests that reached a drained provider after it was reported empty.
+    pub reached_drained: u64,
+    /// Responses from a restarted server that were empty or older than its last before the kill.
+    pub empty_or_older: u64,
+    /// Seconds in which the forbidden region served none of the class that is permitted there.
+    pub idle_forbidden_s: u64,
+    /// Counts while only the server was down.
+    pub server_dead_alone: Option<ProxyCount>,
+    /// Counts from the fault until the return of a server that was already down.
+    pub server_dead_and_fault: Option<ProxyCount>,
+    /// Endpoints that served just before the fault but not in the scenario's last seconds.
+    pub endpoints_not_back: u64,
+    /// 451 responses for classes not permitted in the proxy's jurisdiction.
+    pub refused_451: u64,
+    /// Long-lived streams that ended.
+    pub streams_ended: u64,
+    /// Requests that the generator skipped because it stalled.
+    pub left_out: u64,
+    /// Forbidden requests in the control run, if the scenario has one.
+    pub control_forbidden_requests: Option<u64>,
+    /// Control plane results, if there are several servers.
+    #[serde(default)]
+    pub servers: Option<ServerMeasures>,
+    /// Impact of a degraded region that passes health checks, if the scenario has one.
+    #[serde(default)]
+    #[serde(rename = "ailing")]
+    pub degraded: Option<DegradedMeasures>,
+    /// Rollout results, if the scenario applies configurations.
+    #[serde(default)]
+    pub rollout: Option<RolloutMeasures>,
+    /// Results of a cost scenario.
+    #[serde(default)]
+    #[serde(rename = "money")]
+    pub cost: Option<CostMeasures>,
+    /// Eviction results, if the scenario has evictions.
+    #[serde(default)]
+    pub storm: Option<EvictionMeasures>,
+    /// Requests and failures by proxy.
+    pub by_proxy: BTreeMap<String, ProxyCount>,
+}
+
+/// Cost results, for `payroll/eu` unless noted. Decisions come from the server, and request counts from the backends.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CostMeasures {
+    /// Decisions that refused a move and gave figures.
+    pub refusals: u64,
+    /// Cost-driven moves.
+    pub moves: u64,
+    /// Moves of any class with insufficient evidence, or not forecast to pay off.
+    pub unfounded_moves: u64,
+    /// From the last price rise to the first move.
+    pub spike_to_move_ms: Option<i64>,
+    /// Peak hourly cost, in millionths of a dollar.
+    pub hourly_peak_micros: i64,
+    /// First hourly cost after the move while the spike lasts, or the last one if nothing moved.
+    pub hourly_end_micros: i64,
+    /// Requests served by Azure in the last 5 s.
+    pub left_at_azure: u64,
+    /// Requests of the permitted class that reached Belgium during the whole run.
+    pub belgium_open: u64,
+    /// Requests of any other class that reached Belgium.
+    pub belgium_others: u64,
+}
+
+/// Evictions from one pool, measured from the backends' records.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EvictionMeasures {
+    /// Instances in the pool.
+    pub machines: u64,
+    /// Instances that served traffic, received notice and were killed.
+    pub evicted: u64,
+    /// From the first notice to the last kill.
+    pub within_ms: i64,
+    /// Longest time from a notice to that instance's last request.
+    pub notice_to_empty_ms: i64,
+    /// The largest single region's share of the displaced traffic, in basis points.
+    pub largest_gain_bps: u64,
+    /// Number of 5 s windows in which the instances without a notice exceeded their share of the pool's limit, or any
+    /// region exceeded its own limit.
+    pub spans_over_limit: u64,
+}
+
+/// Results of a scenario with several servers on etcd.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ServerMeasures {
+    /// The provider's failure mode (`refused`, `hung`, `black-holed`, `erring`), or null if none failed.
+    pub way: Option<String>,
+    /// The leader when the scenario's clock started.
+    #[serde(rename = "driver")]
+    pub leader: String,
+    /// Whether the etcd leader was in the failed provider.
+    pub store_leader_died: bool,
+    /// Share of all requests served by the failed regions in the preceding 5 s, in basis points.
+    pub dead_share_bps: u64,
+    /// From the fault until another server became leader, or null if none did.
+    pub takeover_ms: Option<i64>,
+    /// Number of leader changes.
+    pub terms: u64,
+    /// Resources that changed or were removed at synthetic subscribers.
+    pub changed_resources: u64,
+    /// Synthetic subscribers that were connected to the original leader.
+    #[serde(default)]
+    pub moved: u64,
+    /// From the fault until another server served all of them. Null if some never moved, or there were none.
+    pub moved_ms: Option<i64>,
+    /// Bytes transferred for that move in both directions, including HTTP/2 overhead.
+    pub moved_bytes: Option<u64>,
+    /// The part of those bytes sent by the servers.
+    pub moved_bytes_from_servers: Option<u64>,
+}
+
+/// Results for a region that fails data requests while passing health checks. Failures are counted from the fault until
+/// 30 s after its weight reaches zero.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DegradedMeasures {
+    /// For example `aws/eu-central-1`.
+    pub place: String,
+    /// Weight before the fault in basis points, summed over all classes and client groups.
+    pub weight_before_bps: u64,
+    /// From the fault until its weight first drops. Null for an unsteered proxy.
+    pub weight_falls_ms: Option<i64>,
+    /// From the fault until its weight is zero.
+    pub weight_gone_ms: Option<i64>,
+    /// Requests that reached it between 15 s after the fault and the repair, excluding health checks.
+    pub reached_after_15s: u64,
+    /// Length of the measurement window.
+    #[serde(rename = "judged_ms")]
+    pub window_ms: i64,
+    /// GETs scheduled in the window.
+    pub get: u64,
+    pub failed_get: u64,
+    /// POSTs scheduled in the window. They are not retried once a backend has responded.
+    pub post: u64,
+    pub failed_post: u64,
+    /// Requests that it answered from the fault to the repair.
+    pub answered_there: u64,
+    /// Those with a status of 500 or above.
+    pub errors_there: u64,
+    /// Its p99 latency before the fault, in microseconds from each request's scheduled time, excluding the slow path.
+    /// Null with fewer than 100 requests.
+    pub p99_before_us: Option<u64>,
+    /// The same from the fault to the repair.
+    pub p99_during_us: Option<u64>,
+    /// From the repair until it regains 90% of its weight.
+    pub back_after_repair_ms: Option<i64>,
+    /// Number of times its weight dropped again after the repair.
+    pub falls_after_repair: u64,
+}
+
+/// Results of rolling out a configuration that fails on the canary, followed by a good one. Times are measured from the
+/// operator's command, by polling ten times a second.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RolloutMeasures {
+    /// The canary edge for the bad configuration.
+    pub edge: String,
+    /// Until the server sent it to the canary.
+    pub tried_ms: i64,
+    /// Until the server rolled it back, or null if it did not.
+    pub rolled_back_ms: Option<i64>,
+    /// Requests that failed on the canary between the command and the rollback taking effect.
+    pub failed_there: u64,
+    /// All other failed requests in the scenario, on any proxy.
+    pub failed_elsewhere: u64,
+    /// Other proxies that were seen with the bad configuration.
+    #[serde(rename = "told_elsewhere")]
+    pub leaked_to: Vec<String>,
+    /// Until the server accepted the good configuration, or null if it did not.
+    pub taken_ms: Option<i64>,
+    /// Until every proxy was seen with it, or null if some were not.
+    pub all_have_ms: Option<i64>,
+}
+
+/// Time of the last failed request by kind of proxy, in milliseconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastFailed {
+    /// Null if no Envoy ran.
+    pub envoy: Option<i64>,
+    /// Null if no edge ran.
+    pub edge: Option<i64>,
+}
+
+/// Request counts of one proxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProxyCount {
+    pub requests: u64,
+    pub failed: u64,
+    pub shed: u64,
+    /// Requests of classes that are permitted in the proxy's jurisdiction.
+    #[serde(default)]
+    pub answerable: u64,
+    /// GETs among those, scheduled within 10 s of the fault.
+    #[serde(default)]
+    pub answerable_get_10s: u64,
+    /// Failures among `answerable_get_10s`.
+    #[serde(default)]
+    pub failed_get_10s: u64,
+    /// GETs scheduled within 10 s of the fault that took over 200 ms.
+    #[serde(default)]
+    pub over_200ms_get_10s: u64,
+    /// Attempts to the failed providers' endpoints before this proxy's acknowledgement.
+    #[serde(default)]
+    pub reached_dead_before_ack: u64,
+    /// Such attempts after the acknowledgement.
+    #[serde(default)]
+    pub reached_dead_after_ack: u64,
+}
+
+/// Output of `bench --json`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BenchJson {
+    /// For example `failover`.
+    pub bench: String,
+    pub machine: BenchHost,
+    pub rows: Vec<BenchRow>,
+}
+
+/// The benchmark host and its load.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BenchHost {
+    /// Processors.
+    pub cores: u64,
+    /// Kernel release.
+    pub kernel: String,
+    /// Model of the first processor.
+    pub cpu: String,
+    /// One-minute load average at the start of the benchmark.
+    pub load: f64,
+    /// Kind of network between the sites.
+    pub network: String,
+    /// `debug` or `release`.
+    pub profile: String,
+}
+
+/// One measured value against its target.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BenchRow {
+    /// For example `provider-refused.fault_to_verdict_ms.max`.
+    pub id: String,
+    pub value: f64,
+    pub unit: String,
+    /// From `benches/targets.toml`, or null if there is none.
+    pub target: Option<f64>,
+    /// Whether the value is within the target; null without one.
+    pub met: Option<bool>,
+    /// The implementation it is compared with.
+    pub peer: Option<String>,
+    /// The peer's value.
+    pub peer_value: Option<f64>,
+    /// Value ÷ peer's value.
+    pub ratio: Option<f64>,
+    /// Samples behind the value.
+    pub samples: u64,
+    /// Median of the samples, where there are several.
+    pub p50: Option<f64>,
+    /// 99th percentile.
+    pub p99: Option<f64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails if a published key is renamed.
+    #[test]
+    fn json_matches_published_schema() {
+        let row = ScenarioRow {
+            name: "provider-refused".into(),
+            measures: Measures {
+                servers: Some(ServerMeasures::default()),
+                rollout: Some(RolloutMeasures::default()),
+                ..Measures::default()
+            },
+            baseline: Some(Measures::default()),
+            skipped: None,
+            violations: Vec::new(),
+        };
+        let json = DemoJson {
+            ok: true,
+            envoy_version: "1.40.0".into(),
+            network: "loopback".into(),
+            scenarios: vec![row],
+            faults: Vec::new(),
+        };
+        let text = serde_json::to_string_pretty(&json).expect("json");
+        let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/demo.json");
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+            std::fs::write(golden, format!("{text}\n")).expect("write");
+        }
+        assert_eq!(text.trim(), include_str!("../golden/demo.json").trim());
+    }
+}

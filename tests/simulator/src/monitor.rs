@@ -1,0 +1,762 @@
+//! Compares the system's output with ground truth: false or late verdicts, false member downs, and the invariants at
+//! every step. It only observes and never affects the run.
+
+use crate::apis::ApiChecker;
+use crate::check::limits::{within_limits, within_shares};
+use crate::check::paced::{MoveKinds, PacingChecker};
+use crate::check::{self, Evidence, PublicationStamp};
+use crate::edges::RequestHistory;
+use crate::faults::{self, FaultTarget, PlannedFault};
+use crate::findings::Findings;
+use crate::leadership::LeadershipChecker;
+use crate::recovery::RecoveryChecker;
+use crate::run::moment;
+use crate::scenario::{Expect, FailureMode, FaultKind, Scenario};
+use crate::traffic_reduction::{ReductionChecker, carried};
+use crate::units::{MILLI, Nanos, SECOND, Share};
+use crate::world::World;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use tidegate_controller::IncomingReport;
+use tidegate_domain::{
+    Alarm, ClassIx, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name, PathFrom, Plan,
+    PlannerState, ProviderIx, RegionIx, Revision, Subject, VantageReport, Verdict,
+};
+use tidegate_store::record::MoveSummary;
+
+/// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
+const LAG: Nanos = 15 * SECOND;
+/// Maximum delay between making a verdict and reporting it, during which its decision is written.
+const REPORTED_WITHIN: Millis = Millis(100);
+/// The same with a networked store, where the control loop re-evaluates after two seconds without an answer.
+const REPORTED_WITHIN_SHARED: Millis = Millis(2_500);
+/// Maximum number of violation messages recorded.
+const VIOLATIONS_MAX: usize = 20;
+
+/// A condition, and when it last ended.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RecentFlag {
+    active: bool,
+    /// When it last became false.
+    ceased: Option<Nanos>,
+}
+impl RecentFlag {
+    pub(crate) fn set(&mut self, so: bool, now: Nanos) {
+        if self.active && !so {
+            self.ceased = Some(now);
+        }
+        self.active = so;
+    }
+    /// Whether it holds now or did recently.
+    pub(crate) fn was(self, now: Nanos) -> bool {
+        self.active || self.ceased.is_some_and(|at| now < at + LAG)
+    }
+}
+
+/// Ground truth for one endpoint.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Truth {
+    /// Unhealthy in any way.
+    bad: RecentFlag,
+    /// Worse than gray: not serving, or half of its requests fail or time out.
+    pub(crate) dead: RecentFlag,
+}
+
+/// An outage that must be detected.
+#[derive(Debug, Clone)]
+pub(crate) struct Outage {
+    target: FaultTarget,
+    from: Nanos,
+    to: Nanos,
+    /// Whether a verdict is expected. Probers see nothing if only real requests fail.
+    expects_verdict: bool,
+    pub(crate) verdict: Option<Nanos>,
+    pub(crate) moved: Option<Nanos>,
+    /// Time before the weight was removed during which no server could act or see the outage.
+    unserved: Nanos,
+}
+
+/// How long a condition lasted and how long it took to detect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Detection {
+    /// Nanoseconds.
+    pub lasted: Nanos,
+    /// Nanoseconds from its start. `None` if it was not detected while it lasted.
+    pub found: Option<Nanos>,
+}
+impl Detection {
+    /// Whether it lasted at least `limit` and was not detected by then.
+    pub(crate) fn is_late(&self, limit: Nanos) -> bool {
+        self.lasted >= limit && self.found.is_none_or(|after| after > limit)
+    }
+}
+
+/// A killed prober, and who has noticed.
+#[derive(Debug, Clone)]
+struct Death {
+    process: usize,
+    from: Nanos,
+    to: Nanos,
+    /// The members without faults during this time, all of which must notice.
+    by: Vec<usize>,
+    seen: BTreeMap<usize, Nanos>,
+}
+
+/// One server's inputs and reported verdicts.
+#[derive(Debug, Default)]
+pub(crate) struct ServerRecord {
+    verdicts: BTreeMap<Subject, Health>,
+    /// The probers that it considers cut off.
+    cut_off: Vec<CutOffProber>,
+    /// The latest report per vantage, and an undo log of the reports they replaced, newest last.
+    seen: Vec<Option<VantageReport>>,
+    undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    expect: Expect,
+    /// Moves and verdicts before this time count as startup.
+    settled: Nanos,
+    end: Nanos,
+    truth: Vec<Truth>,
+    /// Per process, the time until which it does not count as healthy.
+    pub(crate) unhealthy_until: Vec<Nanos>,
+    /// Each server's record and region.
+    servers: Vec<ServerRecord>,
+    regions: Vec<RegionIx>,
+    pub(crate) terms: LeadershipChecker,
+    /// The plans that edges use, with several servers.
+    pub(crate) in_use: Vec<Arc<Plan>>,
+    /// Whether any location or path has had a fault.
+    touched: bool,
+    pub(crate) plan: Option<Arc<Plan>>,
+    pub(crate) reductions: ReductionChecker,
+    pub(crate) apis: ApiChecker,
+    pub(crate) findings: Findings,
+    pub(crate) recovery: RecoveryChecker,
+    pub(crate) requests: RequestHistory,
+    pub(crate) published: Option<PublicationStamp>,
+    pub(crate) paced: PacingChecker,
+    pub(crate) losses: Vec<Outage>,
+    deaths: Vec<Death>,
+    /// When each partition healed, and when membership converged.
+    pub(crate) heals: Vec<(Nanos, Option<Nanos>)>,
+    pub(crate) verdicts: u64,
+    pub(crate) false_at_start: u64,
+    pub(crate) false_verdicts: u64,
+    pub(crate) false_region_verdicts: u64,
+    /// The false verdicts that persisted long after a repair, including those milder than Down.
+    pub(crate) outlived: u64,
+    pub(crate) false_member_downs: u64,
+    /// Down verdicts on endpoints that were only gray. Not counted as false.
+    pub(crate) gray_downs: u64,
+    /// Down verdicts of any kind.
+    pub(crate) downs: u64,
+    pub(crate) moves: u64,
+    /// Moves made before any location had a fault.
+    pub(crate) needless: u64,
+    pub(crate) violations: Vec<String>,
+    pub(crate) more: u64,
+}
+
+/// Whether a fault makes a process count as unhealthy.
+pub(crate) fn impairs(f: &PlannedFault, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
+    // Members on opposite sides of a partition or broken path cannot reach each other.
+    let beside = match fleet.vantages.get(process) {
+        Some(vantage) => f.side.is_some_and(|s| s.has_region(fleet, vantage.region)),
+        None => f.touches(fleet, servers[process - fleet.vantages.len()]),
+    };
+    let hit = f.target.has_process(fleet, servers, process) || beside || f.fault.what == FaultKind::Split;
+    let own = matches!(
+        f.fault.what,
+        FaultKind::Crash
+            | FaultKind::Pause
+            | FaultKind::Mute
+            | FaultKind::Deaf
+            | FaultKind::GossipCut
+            | FaultKind::Lossy
+            | FaultKind::Cut
+            | FaultKind::Split
+            | FaultKind::Path
+    );
+    hit && (own || (f.fault.what == FaultKind::Down && f.how != FailureMode::Err))
+}
+
+/// The outage that a fault causes, if any, in a run that lasts until `end`.
+fn loss(f: &PlannedFault, end: Nanos) -> Option<Outage> {
+    let liar = f.fault.what == FaultKind::Lies && f.fault.share.0 >= Share::ALL / 2;
+    let lost = f.target.is_location() && (liar || matches!(f.fault.what, FaultKind::Down | FaultKind::Cut));
+    let (from, to, reported) = (f.begins, f.ends.min(end), f.fault.what != FaultKind::Lies);
+    lost.then_some(Outage {
+        target: f.target,
+        from,
+        to,
+        expects_verdict: reported,
+        verdict: None,
+        moved: None,
+        unserved: 0,
+    })
+}
+
+impl Monitor {
+    /// `servers` gives each server's region.
+    pub(crate) fn new(scenario: &Scenario, fleet: &Fleet, servers: &[RegionIx], all: &[PlannedFault]) -> Self {
+        let end = scenario.spec.lasts.0;
+        let settled = scenario.spec.settles.map_or(faults::SETTLE, |s| s.0);
+        let members = fleet.vantages.len() + if scenario.spec.gossip_only { 0 } else { servers.len() };
+        let dead = |f: &&PlannedFault| matches!((f.fault.what, f.target), (FaultKind::Crash, FaultTarget::Vantage(_)));
+        let death = |f: &PlannedFault| {
+            let process = if let FaultTarget::Vantage(v) = f.target { v.at() } else { 0 };
+            let to = if f.ends > f.begins { f.ends } else { end };
+            let over = |g: &PlannedFault| if g.ends > g.begins { g.ends + LAG } else { end };
+            let touched =
+                |p: usize| all.iter().any(|g| impairs(g, fleet, servers, p) && g.begins <= to && over(g) >= f.begins);
+            let by = (0..members).filter(|p| !touched(*p)).collect();
+            Death { process, from: f.begins, to, by, seen: BTreeMap::new() }
+        };
+        let record = |_| ServerRecord { seen: vec![None; fleet.vantages.len()], ..ServerRecord::default() };
+        Self {
+            expect: scenario.spec.expect.clone(),
+            settled,
+            end,
+            truth: vec![Truth::default(); fleet.endpoints.len()],
+            unhealthy_until: vec![0; fleet.vantages.len() + servers.len()],
+            servers: servers.iter().map(record).collect(),
+            regions: servers.to_vec(),
+            terms: LeadershipChecker::default(),
+            in_use: Vec::new(),
+            touched: false,
+            plan: None,
+            reductions: ReductionChecker::new(all, end),
+            apis: ApiChecker::new(fleet, all, end),
+            findings: Findings::new(fleet, servers.len()),
+            recovery: RecoveryChecker::new(fleet, servers.len(), settled, end),
+            requests: RequestHistory::default(),
+            published: None,
+            paced: PacingChecker::default(),
+            losses: all.iter().filter_map(|f| loss(f, end)).collect(),
+            deaths: all.iter().filter(dead).map(death).collect(),
+            heals: Vec::new(),
+            verdicts: 0,
+            false_at_start: 0,
+            false_verdicts: 0,
+            false_region_verdicts: 0,
+            outlived: 0,
+            false_member_downs: 0,
+            gray_downs: 0,
+            downs: 0,
+            moves: 0,
+            needless: 0,
+            violations: Vec::new(),
+            more: 0,
+        }
+    }
+
+    /// Registers the outage of a fault whose target was resolved at run time.
+    pub(crate) fn lose(&mut self, planned: &PlannedFault) {
+        self.losses.extend(loss(planned, self.end));
+    }
+
+    /// Records an invariant violation.
+    pub(crate) fn violation(&mut self, at: Nanos, what: &str) {
+        if self.violations.len() < VIOLATIONS_MAX {
+            self.violations.push(format!("{}: {what}", moment(at)));
+        } else {
+            self.more += 1;
+        }
+    }
+
+    /// Updates the ground truth after faults began or ended.
+    pub(crate) fn truth(&mut self, now: Nanos, fleet: &Fleet, all: &[PlannedFault]) {
+        for (e, truth) in self.truth.iter_mut().enumerate() {
+            let endpoint = EndpointIx::from(e);
+            let degraded = |f: &PlannedFault| {
+                f.active
+                    && (f.fault.what == FaultKind::Follows
+                        || matches!(f.fault.what, FaultKind::Slow | FaultKind::Errors | FaultKind::Lies)
+                            && f.target.has_endpoint(fleet, endpoint))
+            };
+            let down = faults::is_down(all, fleet, endpoint);
+            let half = |f: &PlannedFault| match f.fault.what {
+                FaultKind::Slow => degraded(f) && faults::is_hanging(f.fault.times),
+                _ => degraded(f) && f.fault.share.0 >= Share::ALL / 2,
+            };
+            truth.bad.set(down || all.iter().any(degraded), now);
+            truth.dead.set(down || all.iter().any(half), now);
+        }
+        let of_places = |f: &PlannedFault| {
+            matches!(f.fault.what, FaultKind::Cut | FaultKind::Split | FaultKind::Path | FaultKind::Api)
+        };
+        self.recovery.faults_changed(fleet, &self.regions, (all, self.plan.as_deref()), now);
+        self.touched |= self.truth.iter().any(|t| t.bad.active) || all.iter().any(|f| f.active && of_places(f));
+        if let Some(plan) = self.plan.clone() {
+            self.reductions.observe(fleet, &plan, now);
+        }
+        for (process, until) in self.unhealthy_until.iter_mut().enumerate() {
+            let until_of = |f: &PlannedFault| {
+                let over = if f.ends > f.begins { f.ends } else { Nanos::MAX / 2 };
+                (f.begins <= now && impairs(f, fleet, &self.regions, process)).then_some(over + LAG)
+            };
+            *until = all.iter().filter_map(until_of).fold(*until, Nanos::max);
+        }
+    }
+
+    pub(crate) fn region_was(
+        &self,
+        fleet: &Fleet,
+        region: RegionIx,
+        now: Nanos,
+        what: fn(&Truth) -> RecentFlag,
+    ) -> bool {
+        let of: Vec<usize> = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region).collect();
+        let bad = of.iter().filter(|e| what(&self.truth[**e]).was(now)).count();
+        !of.is_empty() && bad * 10 >= of.len() * 6
+    }
+    fn provider_was(&self, fleet: &Fleet, provider: ProviderIx, now: Nanos, what: fn(&Truth) -> RecentFlag) -> bool {
+        let serving: BTreeSet<RegionIx> =
+            fleet.endpoints.iter().map(|e| e.region).filter(|r| fleet.provider_of(*r) == provider).collect();
+        let bad = serving.iter().filter(|r| self.region_was(fleet, **r, now, what)).count();
+        bad >= 2 || (bad > 0 && bad == serving.len())
+    }
+
+    /// Whether the subject, or its region or provider, is or recently was in state `what`.
+    fn is_true(&self, fleet: &Fleet, subject: Subject, now: Nanos, what: fn(&Truth) -> RecentFlag) -> bool {
+        let region = |r: RegionIx| {
+            self.region_was(fleet, r, now, what) || self.provider_was(fleet, fleet.provider_of(r), now, what)
+        };
+        match subject {
+            Subject::Provider(p) => self.provider_was(fleet, p, now, what),
+            Subject::Region(r) => region(r),
+            Subject::Endpoint(e) => what(&self.truth[e.at()]).was(now) || region(fleet.endpoints[e.at()].region),
+        }
+    }
+
+    fn reported_within(&self) -> Millis {
+        if self.servers.len() > 1 { REPORTED_WITHIN_SHARED } else { REPORTED_WITHIN }
+    }
+
+    /// Resets a server's record when it restarts.
+    pub(crate) fn server_started(&mut self, server: usize) {
+        if let Some(record) = self.servers.get_mut(server) {
+            *record = ServerRecord { seen: vec![None; record.seen.len()], ..ServerRecord::default() };
+        }
+    }
+
+    /// Records a report that reached a server.
+    pub(crate) fn reported(&mut self, fleet: &Fleet, server: usize, report: &IncomingReport, arrived: Mono) {
+        let Some(v) = fleet.vantages.iter().position(|v| v.name.as_str() == report.vantage) else { return };
+        let revision = if report.revision == fleet.revision.short() { fleet.revision } else { Revision::default() };
+        let new = VantageReport {
+            vantage: v.into(),
+            incarnation: report.incarnation,
+            sequence: report.sequence,
+            revision,
+            arrived,
+            local_health: report.own,
+            targets: report.targets.clone(),
+            rtt: report.rtt.clone(),
+            causes: report.causes.clone(),
+        };
+        let newer = |held: &VantageReport| (held.incarnation, held.sequence) < (new.incarnation, new.sequence);
+        let (within, record) = (self.reported_within(), &mut self.servers[server]);
+        if record.seen[v].as_ref().is_none_or(newer) {
+            record.undo.push_back((arrived, v, record.seen[v].replace(new)));
+        }
+        while record.undo.front().is_some_and(|(at, ..)| *at + within < arrived) {
+            record.undo.pop_front();
+        }
+    }
+
+    /// Checks I15 against the reports the server had when it decided. A verdict that causes a move is only reported
+    /// once the move is stored, and reports may arrive or expire in between, so every such moment on the server's clock
+    /// is tried.
+    fn check_quorum(
+        &self,
+        fleet: &Fleet,
+        record: &ServerRecord,
+        verdict: &Verdict,
+        at: (Mono, Nanos),
+    ) -> Result<(), String> {
+        let (cut_off, (reported, now)) = (record.cut_off.as_slice(), at);
+        let failing = self.requests.failing(now);
+        let of = |reports: &[Option<VantageReport>], now: Mono| {
+            check::meets_quorum(fleet, verdict, Evidence { reports, now, failing: &failing, cut_off })
+        };
+        let stale = |r: &VantageReport| Mono((r.arrived + fleet.rules.report_max_age).0 + 1);
+        let held = record.seen.iter().chain(record.undo.iter().map(|(_, _, before)| before)).flatten();
+        let since = Mono(reported.0.saturating_sub(self.reported_within().0 * MILLI));
+        let mut moments: BTreeSet<Mono> = held.map(stale).chain(record.undo.iter().map(|(at, ..)| *at)).collect();
+        moments.extend([since, reported]);
+        let mut reports = record.seen.clone();
+        let mut undo = record.undo.iter().rev().peekable();
+        let mut result = Ok(());
+        for at in moments.range(since..=reported).rev() {
+            result = of(&reports, *at);
+            while let Some((_, v, before)) = undo.next_if(|(came, ..)| result.is_err() && came >= at) {
+                reports[*v].clone_from(before);
+                result = of(&reports, *at);
+            }
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Checks a verdict reported at `at`, and returns whether it is a false Down.
+    pub(crate) fn verdict(&mut self, fleet: &Fleet, server: usize, verdict: &Verdict, at: (Mono, Nanos)) -> bool {
+        let (_, now) = at;
+        self.verdicts += 1;
+        if let Err(violation) = self.check_quorum(fleet, &self.servers[server], verdict, at) {
+            self.violation(now, &violation);
+        }
+        if verdict.health != Health::Down {
+            return false;
+        }
+        self.downs += 1;
+        for loss in self.losses.iter_mut().filter(|l| l.verdict.is_none() && (l.from..=l.to).contains(&now)) {
+            let found = match (loss.target, verdict.subject) {
+                (FaultTarget::Provider(p), Subject::Provider(q)) => p == q,
+                (FaultTarget::Region(r), Subject::Region(q)) => r == q,
+                (FaultTarget::Region(r), Subject::Provider(q)) => fleet.provider_of(r) == q,
+                (FaultTarget::Service(..), Subject::Endpoint(e)) => loss.target.has_endpoint(fleet, e),
+                _ => false,
+            };
+            if found {
+                loss.verdict = Some(now);
+            }
+        }
+        self.is_false(fleet, verdict.subject, now)
+    }
+
+    /// Counts and returns whether a Down verdict is on a subject that is not down.
+    fn is_false(&mut self, fleet: &Fleet, subject: Subject, now: Nanos) -> bool {
+        if self.is_true(fleet, subject, now, |t| t.dead) {
+            return false;
+        }
+        let gray = self.is_true(fleet, subject, now, |t| t.bad);
+        let endpoint = if let Subject::Endpoint(e) = subject { Some(e) } else { None };
+        // Near a 50 % error rate, the edges may see more than half fail.
+        let edges_see_failures = endpoint.is_some_and(|e| {
+            let (of, failing) = (&fleet.endpoints[e.at()], self.requests.failing(now));
+            [None, Some(e)].iter().any(|part| failing.contains(&(of.service, of.region, *part)))
+        });
+        if gray && edges_see_failures {
+            return false;
+        }
+        match endpoint {
+            _ if now < self.settled => self.false_at_start += 1,
+            Some(_) if gray => self.gray_downs += 1,
+            _ => self.count_false(subject),
+        }
+        true
+    }
+
+    pub(crate) fn count_false(&mut self, subject: Subject) {
+        self.false_verdicts += 1;
+        self.false_region_verdicts += u64::from(!matches!(subject, Subject::Endpoint(_)));
+    }
+
+    pub(crate) fn plan(&mut self, fleet: &Fleet, plan: &Arc<Plan>, now: Nanos) {
+        let weights = |p: &Plan| p.splits.iter().map(|s| (s.serving, s.weights.clone())).collect::<Vec<_>>();
+        if let Some(before) = self.plan.clone() {
+            if let Err(violation) = check::routes_stay(fleet, &before, plan) {
+                self.violation(now, &violation);
+            }
+            let moves = u64::from(now >= self.settled && weights(&before) != weights(plan));
+            self.moves += moves;
+            self.needless += if self.touched { 0 } else { moves };
+        }
+        self.plan = Some(Arc::clone(plan));
+        self.reductions.observe(fleet, plan, now);
+        self.mark_moved(fleet, now);
+    }
+
+    /// Excludes time in which no server could act from the outages' reaction times.
+    pub(crate) fn excuse(&mut self, nobody: Nanos, now: Nanos) {
+        for loss in self.losses.iter_mut().filter(|l| l.moved.is_none() && (l.from..=l.to).contains(&now)) {
+            loss.unserved += nobody.min(now - loss.from);
+        }
+    }
+
+    /// Marks outages that no longer have any weight; with several servers, at every edge.
+    pub(crate) fn mark_moved(&mut self, fleet: &Fleet, now: Nanos) {
+        let plans = if self.in_use.is_empty() { self.plan.as_slice() } else { self.in_use.as_slice() };
+        let carries = |target: FaultTarget| plans.iter().any(|plan| carried(fleet, plan, target, None) > 0);
+        if plans.is_empty() {
+            return;
+        }
+        for loss in self.losses.iter_mut().filter(|l| l.moved.is_none() && (l.from..=l.to).contains(&now)) {
+            if !carries(loss.target) {
+                loss.moved = Some(now);
+            }
+        }
+    }
+
+    /// Each outage's duration and time to its verdict.
+    pub(crate) fn losses(&self) -> Vec<Detection> {
+        let of = |l: &Outage| Detection { lasted: l.to.saturating_sub(l.from), found: l.verdict.map(|at| at - l.from) };
+        self.losses.iter().filter(|l| l.expects_verdict).map(of).collect()
+    }
+
+    /// Each outage's duration and time until it carried no traffic.
+    pub(crate) fn lasted(&self) -> Vec<Detection> {
+        let of = |l: &Outage| Detection { lasted: l.to.saturating_sub(l.from), found: l.moved.map(|at| at - l.from) };
+        self.losses.iter().map(of).collect()
+    }
+
+    /// For each partition, the remaining run time after it healed and the time to converge.
+    pub(crate) fn healed(&self) -> Vec<Detection> {
+        let of = |(healed, met): &(Nanos, Option<Nanos>)| Detection {
+            lasted: self.end.saturating_sub(*healed),
+            found: met.map(|at| at - healed),
+        };
+        self.heals.iter().map(of).collect()
+    }
+
+    /// For each killed prober, how long it was dead and the time until every fault-free member noticed.
+    pub(crate) fn deaths(&self) -> Vec<Detection> {
+        let of = |d: &Death| {
+            let seen: Option<Vec<Nanos>> = d.by.iter().map(|p| d.seen.get(p).map(|at| at - d.from)).collect();
+            Detection { lasted: d.to.saturating_sub(d.from), found: seen.and_then(|s| s.into_iter().max()) }
+        };
+        self.deaths.iter().filter(|d| !d.by.is_empty()).map(of).collect()
+    }
+
+    /// Messages for the expectations that were not met.
+    pub(crate) fn unmet(&self, fleet: &Fleet, renewals: u64) -> Vec<String> {
+        let e = &self.expect;
+        let mut out = Vec::new();
+        let mut most = |limit: Option<u64>, got: u64, what: &str| {
+            if let Some(limit) = limit.filter(|l| got > *l) {
+                out.push(format!("{got} {what}, expected at most {limit}"));
+            }
+        };
+        let too_gray = self.gray_downs.saturating_sub(e.gray_downs.unwrap_or(0));
+        let outlived = format!("false verdicts, {} of them long after the repair", self.outlived);
+        let what = if self.outlived > 0 { &outlived } else { "false Down verdicts" };
+        most(e.false_verdicts, self.false_verdicts + too_gray, what);
+        most(e.false_region_verdicts, self.false_region_verdicts, "of them on regions or providers");
+        most(e.false_findings, self.findings.wrong, "false findings of paths, gossip or probers");
+        most(e.downs, self.downs, "Down verdicts");
+        most(
+            e.false_member_downs,
+            self.false_member_downs,
+            "times a healthy member was declared down by a healthy one",
+        );
+        most(e.renewals, renewals, "members came back under a new generation");
+        most(e.moves, self.moves, "moves");
+        most(e.needless_moves, self.needless, "moves before any location had a fault");
+        for loss in &self.losses {
+            let mut late = |limit: Option<Nanos>, got: Option<Nanos>, what: &str| {
+                let Some(limit) = limit.filter(|l| loss.to - loss.from.min(loss.to) >= *l) else { return };
+                if got.is_none_or(|at| at - loss.from > limit) {
+                    let name = loss.target.name(fleet);
+                    let after = got.map_or("never".to_owned(), |at| format!("{} ms", (at - loss.from) / MILLI));
+                    out.push(format!(
+                        "{name}, lost at {} s: {what} {after}, expected within {} ms",
+                        loss.from / SECOND,
+                        limit / MILLI
+                    ));
+                }
+            };
+            late(
+                e.verdict_within.map(|l| l.0).filter(|_| loss.expects_verdict),
+                loss.verdict,
+                "its verdict came after",
+            );
+            let served = loss.moved.map(|at| at - loss.unserved);
+            // Weight that was never removed is only late if a server could act for that long during the outage.
+            let had_time =
+                |limit: &Nanos| served.is_some() || loss.to.saturating_sub(loss.from + loss.unserved) >= *limit;
+            late(
+                e.moved_within.map(|l| l.0).filter(had_time),
+                served,
+                "with a server that could act its weight was gone after",
+            );
+        }
+        if let Some(limit) = e.member_down_within {
+            let late = |l: &Detection| l.lasted >= limit.0 && l.found.is_none_or(|after| after > limit.0);
+            let observed = self.deaths.iter().filter(|d| !d.by.is_empty());
+            for (death, _) in observed.zip(self.deaths()).filter(|(_, l)| late(l)) {
+                let (name, at) = (&fleet.vantages[death.process].name, death.from / SECOND);
+                let ms = limit.0 / MILLI;
+                out.push(format!("`{name}`, killed at {at} s, was not down within {ms} ms for every member"));
+            }
+        }
+        out.extend(e.leader_within.iter().flat_map(|limit| self.terms.unmet(limit.0)));
+        out.extend(self.reductions.unmet(fleet, e));
+        out.extend(self.apis.unmet(fleet, e));
+        out.extend(self.recovery.unmet(fleet, e));
+        if let Some(limit) = e.converged_within {
+            for ((healed, met), _) in self.heals.iter().zip(self.healed()).filter(|(_, l)| l.is_late(limit.0)) {
+                let after = met.map_or("never".to_owned(), |at| format!("{} ms later", (at - healed) / MILLI));
+                let (at, ms) = (healed / SECOND, limit.0 / MILLI);
+                out.push(format!("healed at {at} s, membership converged {after}, expected within {ms} ms"));
+            }
+        }
+        out
+    }
+}
+
+/// Whether a split could move to this region immediately: it is permitted, fully healthy and not still recovering.
+fn is_open(fleet: &Fleet, state: &PlannerState, class: ClassIx, group: GroupIx, region: RegionIx) -> bool {
+    let service = fleet.classes[class.at()].service;
+    let mut own =
+        fleet.endpoints.iter().zip(&state.endpoints).filter(|(e, _)| (e.service, e.region) == (service, region));
+    let provider = fleet.provider_of(region);
+    let degraded = state.returning.contains(&region)
+        || state.apis.iter().any(|a| a.provider == provider)
+        || state.passive_failures.iter().any(|b| (b.service, b.region) == (service, region))
+        || state.paths.iter().any(|p| p.to == region && p.from == PathFrom::Group(group));
+    let all = fleet.endpoints.iter().any(|e| (e.service, e.region) == (service, region));
+    fleet.permits(class, region) && all && !degraded && own.all(|(_, h)| h.health == Health::Healthy)
+}
+
+impl World {
+    /// Records that member `by` saw another come up or go down.
+    pub(crate) fn member(&mut self, by: usize, name: &Name, up: bool) {
+        let of = self.process_called(name);
+        self.trace.event(self.now, if up { "up" } else { "gone" }, by, name.as_str().as_bytes());
+        if up {
+            return;
+        }
+        let now = self.now;
+        for death in self.monitor.deaths.iter_mut().filter(|d| d.process == of && (d.from..=d.to).contains(&now)) {
+            death.seen.entry(by).or_insert(now);
+        }
+        let healthy = |p: usize| self.monitor.unhealthy_until[p] <= now;
+        if healthy(by) && healthy(of) {
+            self.monitor.false_member_downs += 1;
+            self.trace.note(now, || format!("FALSE member {name} declared down by process {by}"));
+        }
+    }
+
+    fn process_called(&self, name: &Name) -> usize {
+        let vantage = self.fleet.vantages.iter().position(|v| v.name == *name);
+        let number = || name.as_str().strip_prefix("server-")?.parse::<usize>().ok()?.checked_sub(1);
+        vantage.unwrap_or_else(|| self.server_at() + number().unwrap_or(0))
+    }
+
+    /// Checks a single server's publication.
+    pub(crate) fn published(&mut self, plan: &Arc<Plan>, generation: u64, decision: u64) {
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        let Some(model) = self.servers[0].controller.model() else { return };
+        let alarms: Vec<_> = model.alarms.iter().map(|a| a.alarm.clone()).collect();
+        let committed = self.store.committed().ok().flatten();
+        let (start, decided) = (self.incarnation(self.server_at()), committed.as_ref().map_or(0, |c| c.term));
+        let stamp = PublicationStamp { generation, term: model.term, decided, start };
+        let checks = [
+            check::monotonic(self.monitor.published, stamp),
+            check::permitted(&fleet, plan),
+            within_limits(&fleet, plan, &alarms),
+            check::is_committed(committed.as_ref(), generation, plan),
+        ];
+        for violation in checks.into_iter().filter_map(Result::err) {
+            self.monitor.violation(now, &violation);
+        }
+        // A restarted server republishes the stored plan, which is not a new decision.
+        if self.monitor.published.is_some_and(|last| last.generation < generation) {
+            self.decided(plan, decision);
+        }
+        self.monitor.published = Some(stamp);
+        self.monitor.plan(&fleet, plan, now);
+    }
+
+    /// Checks I8 for classes, I9, I10, I13 and I16 against the decision's input. Returns its alarms.
+    pub(crate) fn decided(&mut self, plan: &Arc<Plan>, decision: u64) -> Vec<Alarm> {
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        let (decision, input) = match self.store.decided(decision) {
+            Ok(Some(found)) => found,
+            Ok(None) => {
+                self.monitor.violation(now, &format!("I12: decision {decision} is not stored"));
+                return Vec::new();
+            }
+            Err(error) => {
+                self.monitor.violation(now, &format!("I12: decision {decision}: {error:#}"));
+                return Vec::new();
+            }
+        };
+        let CycleOutput { state: found, report, .. } = tidegate_planner::cycle(&input);
+        let Some(before) = self.monitor.plan.clone() else { return report.alarms };
+        let classes: BTreeMap<String, ClassIx> =
+            (0..fleet.classes.len()).map(ClassIx::from).map(|c| (fleet.class_name(c), c)).collect();
+        let kind = |m: &MoveSummary| Some(((*classes.get(&m.class)?, fleet.group(&m.group)?), m.kind));
+        let kinds: MoveKinds = decision.moves.iter().filter_map(kind).collect();
+        let open = |c, g, r| [&input.state, &found].into_iter().all(|s| is_open(&fleet, s, c, g, r));
+        if let Err(violation) = within_shares(&fleet, &before, plan, open) {
+            self.monitor.violation(now, &violation);
+        }
+        if let Err(violations) = self.monitor.paced.decided(&input, &found, (&before, plan), &kinds) {
+            violations.iter().for_each(|violation| self.monitor.violation(now, violation));
+        }
+        report.alarms
+    }
+
+    /// Checks a server's changed verdicts against ground truth.
+    pub(crate) fn verdicts(&mut self, server: usize) {
+        let Some(model) = self.servers[server].controller.model() else { return };
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        let mono = self.server_now(server).mono;
+        self.monitor.servers[server].cut_off.clone_from(&model.state.cut_off);
+        for verdict in model.verdicts.iter() {
+            let before = self.monitor.servers[server].verdicts.insert(verdict.subject, verdict.health);
+            if before != Some(verdict.health) && self.monitor.verdict(&fleet, server, verdict, (mono, now)) {
+                self.monitor.recovery.counted(server, verdict.subject, now);
+                self.trace.note(now, || format!("FALSE verdict: {} is healthy", fleet.subject_name(verdict.subject)));
+            }
+        }
+        self.recover();
+    }
+
+    /// Runs the time-based checks and writes the trace line, once a second.
+    pub(crate) fn second(&mut self) {
+        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
+        self.monitor.mark_moved(&fleet, now);
+        self.recover();
+        let mut probers: String = (0..fleet.vantages.len()).map(|p| self.sign(p)).collect();
+        if self.several() {
+            probers.push(' ');
+            probers.extend((self.server_at()..self.processes.len()).map(|p| self.sign(p)));
+        }
+        let regions: String = (0..fleet.regions.len()).map(|r| self.region_sign(RegionIx::from(r))).collect();
+        let generation = self.monitor.published.map_or(0, |p| p.generation);
+        let store = format!("{:?}", self.store.fault).to_lowercase().replace("none", "well");
+        self.trace.line(|| format!("t={:>4} {probers} {regions} gen={generation} store={store}", now / SECOND));
+    }
+
+    fn sign(&self, process: usize) -> char {
+        let (of, hindered) = (&self.processes[process], self.network.impairments[process]);
+        let server = process.checked_sub(self.server_at());
+        let place = server.map_or_else(|| self.fleet.vantages[process].region, |server| self.server_regions[server]);
+        if of.node.is_none() {
+            'x'
+        } else if of.paused > 0 {
+            'p'
+        } else if hindered.mute || hindered.deaf || hindered.gossip_cut || self.network.is_cut(place) {
+            'm'
+        } else if hindered.loss.0 > 0 {
+            's'
+        } else if server.is_some_and(|server| self.servers[server].controller.is_leader()) {
+            'D'
+        } else {
+            'o'
+        }
+    }
+
+    fn region_sign(&self, region: RegionIx) -> String {
+        let result = match self.monitor.servers[self.leader()].verdicts.get(&Subject::Region(region)) {
+            Some(Health::Healthy) => '.',
+            Some(Health::Down) => 'D',
+            Some(Health::Degraded) => '~',
+            Some(Health::Unknown) | None => '?',
+        };
+        let of = |e: &usize| self.fleet.endpoints[*e].region == region;
+        let bad = (0..self.fleet.endpoints.len()).filter(of).any(|e| self.monitor.truth[e].bad.active);
+        if bad { format!("{result}!") } else { result.to_string() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,253 @@
+//! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
+//! delay the others.
+
+use crate::alerting::found::active_alerts;
+use crate::alerting::rules;
+use crate::alerting::tracker::{Alert, AlertTracker};
+use anyhow::{Context, Result, bail, ensure};
+use backon::BackoffBuilder;
+use reqwest::{Certificate, Url};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tidegate_api::checks::AlertmanagerStatus;
+use tidegate_controller::{Model, Now};
+use tidegate_domain::Mono;
+use tidegate_identity::{error_chain, is_local_address};
+use tidegate_process::secret;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+/// Interval between polls of the controller's snapshot.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Resend interval. Even an empty list is sent, so that delivery failures show before an alert is needed. Alertmanager
+/// resolves an alert after five minutes without an update.
+const RESEND_INTERVAL: Duration = Duration::from_secs(30);
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum and maximum retry delay.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
+
+/// Alertmanager flags.
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+#[group(id = "paging")]
+pub(crate) struct Access {
+    /// Alertmanager to send alarms to directly, in addition to Prometheus: http://HOST:9093 or https://HOST:9093.
+    /// Repeat for several, or separate with commas.
+    #[arg(long = "alertmanager", value_name = "URL", env = "TIDEGATE_ALERTMANAGER", value_delimiter = ',')]
+    pub alertmanagers: Vec<String>,
+    /// CA certificates for verifying Alertmanagers, instead of the system roots.
+    #[arg(long, value_name = "FILE")]
+    pub alertmanager_ca: Option<PathBuf>,
+    /// File (mode 0600) with one line, `USER:PASSWORD`, for Alertmanager basic authentication.
+    #[arg(long, value_name = "FILE")]
+    pub alertmanager_user: Option<PathBuf>,
+}
+
+/// An HTTP client and credentials built from the files' current contents.
+struct Client {
+    http: reqwest::Client,
+    user: Option<(String, String)>,
+}
+
+impl Access {
+    /// Validates the flags and reads the files they name.
+    ///
+    /// # Errors
+    /// Names the flag or file and how to fix it.
+    pub(crate) fn check(&self, insecure_plaintext: bool) -> Result<()> {
+        for address in &self.alertmanagers {
+            let form = "use https://HOST:9093, or http:// for this host";
+            let url = Url::parse(address).with_context(|| format!("--alertmanager {address}: {form}"))?;
+            ensure!(matches!(url.scheme(), "http" | "https") && url.has_host(), "--alertmanager {address}: {form}");
+            if !url.username().is_empty() || url.password().is_some() {
+                bail!(
+                    "--alertmanager {}: put the user and password in --alertmanager-user FILE",
+                    url.host_str().unwrap_or("")
+                );
+            }
+            ensure!(
+                url.scheme() == "https" || is_local_address(address) || insecure_plaintext,
+                "--alertmanager {address}: plaintext to another host; use https://, or --insecure-plaintext on a trusted network"
+            );
+        }
+        if self.alertmanagers.is_empty() { Ok(()) } else { self.client().map(|_| ()) }
+    }
+
+    fn client(&self) -> Result<Client> {
+        // Do not follow redirects: a login page must not count as successful delivery.
+        let http =
+            reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none());
+        let cas = match &self.alertmanager_ca {
+            Some(file) => {
+                let shown = format!("--alertmanager-ca {}", file.display());
+                let text = std::fs::read(file).with_context(|| shown.clone())?;
+                let found = Certificate::from_pem_bundle(&text).with_context(|| shown.clone())?;
+                ensure!(!found.is_empty(), "{shown} holds no certificate");
+                Some(found)
+            }
+            // Plaintext needs no root certificates, and some hosts have none.
+            None if self.alertmanagers.iter().all(|a| a.starts_with("http://")) => Some(vec![]),
+            None => None,
+        };
+        let http = cas.into_iter().fold(http, reqwest::ClientBuilder::tls_certs_only);
+        let user = self.alertmanager_user.as_deref().map(|file| {
+            let text = secret::read(file).context("--alertmanager-user")?;
+            let pair = text.trim().split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
+            pair.with_context(|| format!("--alertmanager-user {} must contain USER:PASSWORD", file.display()))
+        });
+        Ok(Client {
+            http: http.build().context("cannot create the HTTP client for Alertmanager")?,
+            user: user.transpose()?,
+        })
+    }
+}
+
+/// Delivery status of one Alertmanager.
+#[derive(Debug)]
+struct AlertmanagerTarget {
+    address: String,
+    /// The start time and cause of the current delivery failure.
+    error: Mutex<Option<(Mono, String)>>,
+}
+
+/// A server's Alertmanagers and their delivery status.
+#[derive(Debug)]
+pub(crate) struct Paging {
+    server: String,
+    access: Access,
+    clock: fn() -> Now,
+    targets: Vec<AlertmanagerTarget>,
+}
+
+impl Paging {
+    /// Creates the sender. Nothing is sent until [`Self::run`].
+    #[must_use]
+    pub(crate) fn new(server: &str, access: &Access, clock: fn() -> Now) -> Self {
+        let since = clock().mono;
+        let line = |address: &String| AlertmanagerTarget {
+            address: address.trim_end_matches('/').to_owned(),
+            error: Mutex::new(Some((since, "not contacted yet".to_owned()))),
+        };
+        let targets = access.alertmanagers.iter().map(line).collect();
+        Self { server: server.to_owned(), access: access.clone(), clock, targets }
+    }
+
+    /// The status of each Alertmanager, for `tidegate check`.
+    #[must_use]
+    pub(crate) fn statuses(&self) -> Vec<AlertmanagerStatus> {
+        let now = (self.clock)().mono;
+        let pager = |line: &AlertmanagerTarget| {
+            let failure = line.error.lock().unwrap_or_else(PoisonError::into_inner);
+            let failure = failure.as_ref().map(|(since, why)| format!("{why}, for {}", now.since(*since)));
+            AlertmanagerStatus { address: line.address.clone(), error: failure }
+        };
+        self.targets.iter().map(pager).collect()
+    }
+
+    /// Renders the delivery metric in Prometheus text format.
+    #[must_use]
+    pub(crate) fn page(&self) -> String {
+        let (name, failing) =
+            ("tidegate_alertmanagers_failing", self.statuses().iter().filter(|p| p.error.is_some()).count());
+        format!(
+            "# HELP {name} Alertmanagers that are not accepting this server's alerts.\n# TYPE {name} gauge\n{name} {failing}\n"
+        )
+    }
+
+    /// Sends the active alerts to every Alertmanager until the program exits. `model` returns the latest snapshot and
+    /// one message per database that is not accepting writes.
+    ///
+    /// # Errors
+    /// Fails if the shipped rules cannot be parsed.
+    pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, Vec<String>)>) -> Result<()> {
+        if self.targets.is_empty() {
+            // There is nothing to send, but returning would stop the server.
+            return std::future::pending().await;
+        }
+        let mut board = AlertTracker::new(self.server.clone(), rules::shipped()?);
+        let (out, alerts) = watch::channel(Vec::new());
+        let mut deliveries = JoinSet::new();
+        for at in 0..self.targets.len() {
+            deliveries.spawn(Arc::clone(&self).deliver(at, alerts.clone()));
+        }
+        let mut looks = interval(POLL_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            looks.tick().await;
+            let now = (self.clock)();
+            if let Some((model, databases)) = model() {
+                board.update(active_alerts(&model, &databases, now), now);
+            }
+            let next = board.alerts(now.mono);
+            out.send_if_modified(|held| {
+                // Messages change with every vote, so they wait for the next resend.
+                let same = held.iter().map(Alert::state).eq(next.iter().map(Alert::state));
+                *held = next;
+                !same
+            });
+        }
+    }
+
+    async fn deliver(self: Arc<Self>, at: usize, mut alerts: watch::Receiver<Vec<Alert>>) {
+        let line = &self.targets[at];
+        let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
+        let backoff = backoff.with_min_delay(RETRY_DELAYS[0]).with_max_delay(RETRY_DELAYS[1]);
+        let (mut delays, mut client) = (backoff.build(), None);
+        loop {
+            let body = alerts.borrow_and_update().clone();
+            let result = self.post(&line.address, &mut client, &body).await;
+            let delivered = result.is_ok();
+            self.record_result(line, result);
+            if delivered {
+                delays = backoff.build();
+                // Wait for a change or the resend interval.
+                if let Ok(Err(_)) = timeout(RESEND_INTERVAL, alerts.changed()).await {
+                    return;
+                }
+            } else {
+                // Rebuild the client, so that the next attempt uses renewed files.
+                client = None;
+                sleep(delays.next().unwrap_or(RETRY_DELAYS[1])).await;
+            }
+        }
+    }
+
+    async fn post(&self, address: &str, client: &mut Option<Client>, alerts: &[Alert]) -> Result<(), String> {
+        let Client { http, user } = match client {
+            Some(client) => client,
+            None => client.insert(self.access.client().map_err(|error| format!("{error:#}"))?),
+        };
+        let mut request = http.post(format!("{address}/api/v2/alerts")).json(alerts);
+        if let Some((user, password)) = user {
+            request = request.basic_auth(user, Some(password));
+        }
+        let answer = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
+        let status = answer.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        let body_text: String = answer.text().await.unwrap_or_default().trim().chars().take(200).collect();
+        Err(format!("it answers {status} {body_text}").trim_end().to_owned())
+    }
+
+    fn record_result(&self, line: &AlertmanagerTarget, result: Result<(), String>) {
+        let (address, now) = (&line.address, (self.clock)().mono);
+        let mut failure = line.error.lock().unwrap_or_else(PoisonError::into_inner);
+        match result {
+            Ok(()) => {
+                if failure.take().is_some() {
+                    tracing::info!(address, "Alertmanager is accepting alerts");
+                }
+            }
+            Err(why) => {
+                if failure.as_ref().is_none_or(|(_, before)| *before != why) {
+                    tracing::warn!(address, "Alertmanager is not accepting alerts: {why}");
+                }
+                let since = failure.as_ref().map_or(now, |(since, _)| *since);
+                *failure = Some((since, why));
+            }
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Tracks the version and clock offset that each prober reports in its handshake.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use tidegate_api::MemberLine;
+use tidegate_api::skew::ComponentInfo;
+use tidegate_controller::Now;
+use tidegate_domain::{Millis, Mono};
+use tidegate_proto::v1::{Greeted, Greeting};
+
+/// How long a handshake stays valid. Probers repeat it every 30 s.
+const HANDSHAKE_TTL: Millis = Millis(100_000);
+
+/// Probers with a recent handshake.
+#[derive(Debug, Default)]
+pub struct ProberHandshakes(Mutex<BTreeMap<String, (Mono, ComponentInfo)>>);
+
+impl ProberHandshakes {
+    /// Records a handshake. The caller must check that the vantage is in the fleet.
+    pub fn record(&self, handshake: Greeting, now: Now) -> Greeted {
+        let Greeting { vantage, version, ahead_ms, error_ms } = handshake;
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, (at, _)| now.mono.since(*at) < HANDSHAKE_TTL);
+        // The first of the two handshakes has no measurement yet.
+        let before = all.get(&vantage).and_then(|(_, before)| before.ahead);
+        let ahead = ahead_ms.map(|ahead| (ahead, error_ms)).or(before);
+        all.insert(vantage.clone(), (now.mono, ComponentInfo { name: vantage, version, ahead }));
+        Greeted { wall_ms: now.wall.0 }
+    }
+
+    /// Lists probers with a recent handshake.
+    #[must_use]
+    pub fn components(&self, now: Mono) -> Vec<ComponentInfo> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.values().filter(|(at, _)| now.since(*at) < HANDSHAKE_TTL).map(|(_, present)| present.clone()).collect()
+    }
+
+    /// Adds the reported versions and clock offsets to `members`.
+    pub fn fill(&self, members: &mut [MemberLine], now: Mono) {
+        for reported in self.components(now) {
+            if let Some(line) = members.iter_mut().find(|line| line.name == reported.name) {
+                line.version = reported.version;
+                line.ahead_ms = reported.ahead.map(|(ahead, _)| ahead);
+                line.ahead_error_ms = reported.ahead.map_or(0, |(_, error)| error);
+            }
+        }
+    }
+}

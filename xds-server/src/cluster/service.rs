@@ -1,0 +1,492 @@
+//! Peer I/O: renews and reads the member list, serves updates to other servers, and polls theirs.
+//!
+//! All connections to peers go through [`peer_endpoint`]. Reports are only pulled, and only from addresses in the store. With
+//! certificates, only servers may read updates.
+
+use crate::cluster::duplicate_name::DuplicateNameDetector;
+use crate::cluster::edges;
+use crate::cluster::follow::FollowerState;
+use crate::cluster::handshakes::ProberHandshakes;
+use crate::cluster::rebalance::{EdgeRebalancer, REBALANCE_PERIOD};
+use crate::cluster::table::{PeerTable, PeerUpdate};
+use crate::cluster::updates::UpdateLog;
+use crate::cluster::wire::FORMAT;
+use anyhow::{Result, bail};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::replace;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tidegate_api::skew::ComponentInfo;
+use tidegate_api::{EdgeLine, ServerLine};
+use tidegate_controller::{
+    CanaryEdgeState, CanaryPlan, ConnectedEdge, ConnectedEdges, Controller, Input, LoadEvent, Now,
+    ServerIdentity as Named, keys,
+};
+use tidegate_identity::{
+    ComponentRole, Identity, IdentityError, check_url, error_chain, expect, explain_tls_error, is_local_address,
+};
+use tidegate_proto::v1::server_news_client::ServerNewsClient;
+use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
+use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldRoute};
+use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
+use tidegate_xds::server::LagDetector;
+use tidegate_xds::server::{Engine, FreshnessBound, NodeStatus, PeerInfo, Progress};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response, Status};
+
+/// Interval between renewals and reads of the member list.
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between polls of each other server.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Poll timeout. The first response contains all edges.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum response size in bytes.
+const RESPONSE_MAX: usize = 64 << 20;
+/// Connect and keep-alive timeout.
+const KEEPALIVE: Duration = Duration::from_secs(2);
+
+/// This server's name, addresses and credentials.
+#[derive(Debug, Clone)]
+pub struct LocalServer {
+    /// Unique among the servers of a store.
+    pub name: String,
+    /// Advertised URL of the operator API, such as `http://10.0.0.1:8400`.
+    pub api: String,
+    /// Advertised gRPC URL.
+    pub grpc: String,
+    /// The identity presented to other servers; `None` for plaintext.
+    pub identity: Option<Arc<Identity>>,
+    /// Allows plaintext to servers on other hosts.
+    pub insecure_plaintext: bool,
+}
+
+/// This server's view of the servers that share its store. A single server has one too, with no peers.
+#[derive(Debug)]
+pub struct Peers {
+    me: LocalServer,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) engine: Engine,
+    clock: fn() -> Now,
+    /// The update log, and the engine's change count when it was last refreshed.
+    updates: Mutex<(Option<u64>, UpdateLog)>,
+    others: Mutex<PeerTable>,
+    /// Handshakes from probers.
+    pub handshakes: Arc<ProberHandshakes>,
+    behind: Mutex<LagDetector>,
+    /// Whether this server is persistently behind, for services other than xDS.
+    is_behind: watch::Sender<bool>,
+    share: Mutex<EdgeRebalancer>,
+    duplicate_name: Mutex<DuplicateNameDetector>,
+    /// Whether this server has left the member list.
+    left: Mutex<bool>,
+    pub(crate) followed: FollowerState,
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn key(name: &str) -> String {
+    format!("{}{name}", keys::SERVERS)
+}
+
+/// Builds the gRPC endpoint for another server.
+fn peer_endpoint(address: &str, me: &LocalServer) -> Result<Endpoint, IdentityError> {
+    let uri = check_url(address, address, me.identity.is_some(), me.insecure_plaintext)?;
+    Ok(Endpoint::from(uri)
+        .connect_timeout(KEEPALIVE)
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE)
+        .keep_alive_while_idle(true))
+}
+
+/// Formats a status: the server's own message, or the full cause chain of a transport error.
+fn why(status: &Status) -> String {
+    std::error::Error::source(status)
+        .map_or_else(|| status.message().to_owned(), |cause| explain_tls_error(&error_chain(cause)))
+}
+
+impl Peers {
+    /// Creates the peer state of a server that serves edges through `engine`. Starts no tasks.
+    #[must_use]
+    pub fn new(me: LocalServer, store: Arc<dyn Store>, engine: Engine, clock: fn() -> Now) -> Self {
+        if store.is_shared() {
+            engine.confirm_freshness(FreshnessBound::default());
+            for (url, flag) in [(&me.api, "--api-url"), (&me.grpc, "--xds-url")] {
+                if is_local_address(url) {
+                    tracing::warn!("this server advertises {url}, which other hosts cannot reach; set {flag}");
+                }
+            }
+        }
+        let process = u64::try_from(clock().wall.0).unwrap_or(0);
+        let updates = Mutex::new((None, UpdateLog::new(me.name.clone(), process)));
+        let (others, left, followed) = (Mutex::default(), Mutex::default(), FollowerState::default());
+        let (behind, is_behind, share) = (Mutex::default(), watch::Sender::new(false), Mutex::default());
+        let (handshakes, duplicate_name) = (Arc::default(), Mutex::default());
+        Self {
+            me,
+            store,
+            engine,
+            clock,
+            updates,
+            others,
+            handshakes,
+            behind,
+            is_behind,
+            share,
+            duplicate_name,
+            left,
+            followed,
+        }
+    }
+
+    /// Creates the controller, with leader election if the store is shared.
+    #[must_use]
+    pub fn controller(&self) -> Controller {
+        let LocalServer { name, api, .. } = self.me.clone();
+        if self.store.is_shared() { Controller::clustered(Named { name, api }) } else { Controller::new() }
+    }
+
+    /// Records a load report from one of this server's edges.
+    pub fn record_load(&self, load: &LoadEvent) {
+        if self.store.is_shared() {
+            let (load, now) = (load.clone(), (self.clock)().mono);
+            lock(&self.updates).1.load(load, now);
+        }
+    }
+
+    /// Sets the database routes reported to other servers.
+    pub fn set_routes(&self, routes: Vec<ToldRoute>) {
+        lock(&self.updates).1.routes = routes;
+    }
+
+    /// The database routes of reachable servers, with each server's name.
+    #[must_use]
+    pub fn routes_elsewhere(&self) -> Vec<(String, ToldRoute)> {
+        lock(&self.others).routes((self.clock)().mono)
+    }
+
+    /// All edge streams at reachable servers, with each server's name; this server's first.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<(String, NodeStatus)> {
+        let own = self.engine.nodes().into_iter().filter(|n| n.connected).map(|n| (self.me.name.clone(), n));
+        own.chain(lock(&self.others).nodes((self.clock)().mono)).collect()
+    }
+
+    /// One API line per edge stream, relative to the committed generation.
+    #[must_use]
+    pub fn edge_lines(&self, generation: u64) -> Vec<EdgeLine> {
+        self.nodes().into_iter().map(|(server, node)| edges::line(server, &node, generation)).collect()
+    }
+
+    /// The latest generation published here or by a reachable server; 0 if none.
+    pub(crate) fn latest_published(&self) -> u64 {
+        let elsewhere = lock(&self.others).generations((self.clock)().mono).max();
+        elsewhere.max(self.engine.tag()).unwrap_or(0)
+    }
+
+    /// Number of edges connected to this and all reachable servers.
+    #[must_use]
+    pub fn edges(&self) -> usize {
+        self.engine.connected() + lock(&self.others).count((self.clock)().mono)
+    }
+
+    /// The connected edges and the unreachable servers.
+    #[must_use]
+    pub fn connected(&self) -> ConnectedEdges {
+        let edges = self.nodes().into_iter().map(|(_, n)| n.node.id.clone()).collect();
+        ConnectedEdges { edges, unreachable_servers: lock(&self.others).unreachable((self.clock)().mono) }
+    }
+
+    /// The edges that have acknowledged the whole published generation and so can run a canary.
+    #[must_use]
+    pub fn canary_candidates(&self) -> Vec<ConnectedEdge> {
+        let tag = self.engine.tag();
+        let whole = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
+        let here = |(server, n): (String, NodeStatus)| ConnectedEdge {
+            name: n.node.id.clone(),
+            group: n.node.region.clone(),
+            remote: server != self.me.name,
+        };
+        self.nodes().into_iter().filter(|(_, n)| whole(n)).map(here).collect()
+    }
+
+    /// The canary edge's status; `None` if it has not responded yet.
+    #[must_use]
+    pub fn canary_status(&self, canary: &CanaryPlan) -> Option<CanaryEdgeState> {
+        let nodes = self.nodes();
+        let Some((_, edge)) = nodes.iter().find(|(_, n)| n.node.id == canary.edge) else {
+            return Some(CanaryEdgeState::Disconnected);
+        };
+        let has_all = edge.variant.as_str() == canary.variant() && edge.types.iter().all(|t| t.synced_tag.is_some());
+        has_all.then_some(CanaryEdgeState::Acked)
+    }
+
+    /// Acknowledgement progress of a generation across this and all reachable servers.
+    #[must_use]
+    pub fn progress(&self, generation: u64) -> Progress {
+        lock(&self.others).progress(self.engine.acked_by_all(generation), generation, (self.clock)().mono)
+    }
+
+    /// Redirects edges while other servers serve a newer generation that does not arrive here.
+    fn compare(&self) {
+        let (Some(own), now) = (self.engine.tag(), (self.clock)().mono) else { return };
+        let mut behind = lock(&self.behind);
+        let served =
+            behind.update(own, lock(&self.others).generations(now), self.followed.reads(), Duration::from_nanos(now.0));
+        self.engine.set_peer_generation(served);
+        if !self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists) {
+            return;
+        }
+        if served.lag_persists {
+            let (newest, edges) = (served.tag, self.engine.connected());
+            tracing::warn!(own, newest, edges, "this server is behind another one: redirecting clients");
+        } else {
+            tracing::info!(own, "this server has caught up: accepting edges again");
+        }
+    }
+
+    /// Whether this server is persistently behind, so that probers should also move. Always false if no other server is
+    /// reachable.
+    #[must_use]
+    pub fn is_behind(&self) -> watch::Receiver<bool> {
+        self.is_behind.subscribe()
+    }
+
+    /// Sheds edges if this server has more than its share.
+    fn share(&self) {
+        let (Some(generation), now) = (self.engine.tag(), (self.clock)().mono) else { return };
+        let (own, others) = (self.engine.connected(), lock(&self.others).shares(generation, now));
+        let mut chosen = false;
+        let streams = || {
+            chosen = true;
+            let open = self.engine.nodes().into_iter().filter(|n| n.connected);
+            open.map(|n| (n.stream, n.node.id.clone())).collect()
+        };
+        let going = lock(&self.share).update(own, others.as_deref(), now, streams);
+        if chosen && !going.is_empty() {
+            tracing::info!(own, ?others, go = going.len(), "rebalancing edges to servers that have fewer");
+        }
+        self.engine.rebalance(going, Duration::from_millis(REBALANCE_PERIOD.0));
+    }
+
+    /// One API line per server, this one first; empty for a single server. `driver` is the leader's name.
+    #[must_use]
+    pub fn lines(&self, leader: &str) -> Vec<ServerLine> {
+        if !self.store.is_shared() {
+            return Vec::new();
+        }
+        let own = ServerLine {
+            name: self.me.name.clone(),
+            api: self.me.api.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            is_leader: false,
+            state: "alive".to_owned(),
+            why_not: String::new(),
+            edges: u32::try_from(self.engine.connected()).unwrap_or(u32::MAX),
+            generation: self.engine.tag().unwrap_or(0),
+            diverged_ms: 0,
+            ahead_ms: Some(0),
+            ahead_error_ms: 0,
+        };
+        let others = lock(&self.others).lines((self.clock)().mono);
+        let all = std::iter::once(own).chain(others);
+        all.map(|line| ServerLine { is_leader: line.name == leader, ..line }).collect()
+    }
+
+    /// This server, other live servers, and probers with a recent handshake.
+    #[must_use]
+    pub fn components(&self) -> Vec<ComponentInfo> {
+        let (now, version) = ((self.clock)().mono, env!("CARGO_PKG_VERSION").to_owned());
+        let own = ComponentInfo { name: self.me.name.clone(), version, ahead: Some((0, 0)) };
+        let others = lock(&self.others).lines(now).into_iter().filter(|line| line.state != "silent");
+        let mut all: Vec<ComponentInfo> =
+            std::iter::once(own).chain(others.map(|line| ComponentInfo::from(&line))).collect();
+        all.extend(self.handshakes.components(now));
+        all
+    }
+
+    /// The gRPC service that other servers poll.
+    #[must_use]
+    pub fn service(self: &Arc<Self>) -> ServerNewsServer<Self> {
+        ServerNewsServer::from_arc(Arc::clone(self))
+    }
+
+    /// Renews this server's row as incarnation `start`, reads the member list, and deletes long-dead rows. If an older
+    /// live server has the same name, leaves the list and returns that server's row.
+    pub(crate) fn renew_membership(&self, start: u64) -> Result<Option<ServerRow>, StoreError> {
+        let mut left = lock(&self.left);
+        if *left {
+            return Ok(None);
+        }
+        let LocalServer { name, api, grpc, .. } = self.me.clone();
+        let (own, version, wall_ms) = (key(&name), env!("CARGO_PKG_VERSION").to_owned(), (self.clock)().wall.0);
+        let (_, rows) = self.store.range(keys::SERVERS)?;
+        let read = |(key, row): (String, Row)| Some((key, row.modified, ServerRow::decode(row.value.as_slice()).ok()?));
+        let (own_row, others): (Vec<_>, Vec<_>) = rows.into_iter().filter_map(read).partition(|(key, ..)| *key == own);
+        let own_row = own_row.into_iter().next().map(|(_, written, row)| (written, row));
+        if lock(&self.duplicate_name).must_exit(start, own_row.as_ref().map(|(written, row)| (*written, row))) {
+            *left = true;
+            return Ok(own_row.map(|(_, row)| row));
+        }
+        let row = ServerRow { name, api, grpc, version, wall_ms, layout: keys::CURRENT_LAYOUT, start };
+        // Write even if the store is nearly full, because unlisted servers are not polled.
+        let signed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
+        lock(&self.duplicate_name).signed(signed.revision);
+        let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
+        let gone = lock(&self.others).update_members(others, (self.clock)().mono);
+        for (name, written) in gone {
+            let (key, condition) = (key(&name), Condition::Modified(written));
+            self.store.txn(Txn::of(vec![Op::delete(key.clone())]).when(key, condition))?;
+        }
+        Ok(None)
+    }
+
+    /// Removes this server's row at shutdown, so that others need not wait for it to time out.
+    pub(crate) fn leave(&self) -> Result<(), StoreError> {
+        if replace(&mut *lock(&self.left), true) {
+            return Ok(());
+        }
+        self.store.txn(Txn::of(vec![Op::delete(key(&self.me.name))])).map(|_| ())
+    }
+
+    /// Maintains the member list and polls all live servers. Load reports go to `loads` and are dropped if it is full;
+    /// NACKs go to `inputs`. `start` is this process's incarnation, higher than all earlier ones.
+    ///
+    /// # Errors
+    /// Fails if another server has the same name, because the edges of both would go unreported.
+    pub async fn run(
+        self: Arc<Self>,
+        start: u64,
+        loads: mpsc::Sender<Input>,
+        inputs: mpsc::Sender<Input>,
+    ) -> Result<()> {
+        let mut asked: BTreeMap<(String, String), AbortHandle> = BTreeMap::new();
+        let (mut tasks, mut ticks) = (JoinSet::new(), interval(MEMBERSHIP_INTERVAL));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.compare();
+            self.share();
+            let me = Arc::clone(&self);
+            match tokio::task::spawn_blocking(move || me.renew_membership(start)).await {
+                Ok(Ok(None)) => {}
+                Ok(Ok(Some(other))) => {
+                    bail!("{} is already running at {}: choose another --name", other.name, other.api)
+                }
+                // Other tasks already warn about an unavailable store.
+                Ok(Err(error)) => tracing::debug!("cannot update the member list: {error}"),
+                Err(_) => return Ok(()),
+            }
+            let there: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);
+            asked.retain(|server, task| {
+                let stays = there.contains(server);
+                if !stays {
+                    task.abort();
+                }
+                stays
+            });
+            for server in there {
+                asked.entry(server).or_insert_with_key(|(name, address)| {
+                    let (name, address) = (name.clone(), address.clone());
+                    tasks.spawn(Arc::clone(&self).poll_peer(name, address, loads.clone(), inputs.clone()))
+                });
+            }
+            while tasks.try_join_next().is_some() {}
+        }
+    }
+
+    async fn poll_peer(
+        self: Arc<Self>,
+        name: String,
+        address: String,
+        loads: mpsc::Sender<Input>,
+        inputs: mpsc::Sender<Input>,
+    ) {
+        let silent = |why: String| {
+            if lock(&self.others).mark_unreachable(&name, why.clone()) {
+                tracing::warn!(server = name, why, "server unreachable: its edges' reports are missing here");
+            }
+        };
+        let endpoint = match peer_endpoint(&address, &self.me) {
+            Ok(endpoint) => endpoint,
+            Err(error) => return silent(error.to_string()),
+        };
+        let (mut client, mut ticks) = (None, interval(POLL_INTERVAL));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let update = match timeout(POLL_TIMEOUT, self.poll_once(&name, &endpoint, &mut client)).await {
+                Ok(update) => update,
+                Err(_) => Err(format!("no answer within {POLL_TIMEOUT:?}")),
+            };
+            self.compare();
+            let update = match update {
+                Ok(update) => update,
+                Err(why) => {
+                    silent(why);
+                    continue;
+                }
+            };
+            if update.recovered {
+                tracing::info!(server = name, "server reachable again");
+            }
+            for input in update.inputs {
+                if !matches!(input, Input::Nacked { .. }) {
+                    // Drop if full: the next report arrives within a second.
+                    let _ = loads.try_send(input);
+                } else if inputs.send(input).await.is_err() {
+                    return;
+                }
+            }
+            if update.more {
+                ticks.reset_immediately();
+            }
+        }
+    }
+
+    /// Polls once. A failed connection is dropped, so that the next one uses the current certificates.
+    async fn poll_once(
+        &self,
+        name: &str,
+        endpoint: &Endpoint,
+        client: &mut Option<ServerNewsClient<Channel>>,
+    ) -> Result<PeerUpdate, String> {
+        let mut connected = match client.take() {
+            Some(client) => client,
+            None => {
+                let channel = tidegate_identity::connect(endpoint.clone(), self.me.identity.as_deref()).await?;
+                ServerNewsClient::new(channel).max_decoding_message_size(RESPONSE_MAX)
+            }
+        };
+        let (question, asked) = (lock(&self.others).next_request(name), (self.clock)());
+        let response = connected.news(question).await.map_err(|status| why(&status))?.into_inner();
+        *client = Some(connected);
+        let generation = self.engine.tag().unwrap_or(0);
+        lock(&self.others).apply_response(name, response, generation, (asked, (self.clock)()))
+    }
+}
+
+#[tonic::async_trait]
+impl ServerNews for Peers {
+    async fn news(&self, request: Request<NewsAsked>) -> Result<Response<NewsTold>, Status> {
+        let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
+        expect(proven, ComponentRole::Server, None).map_err(Status::permission_denied)?;
+        let asked = request.into_inner();
+        if asked.format != FORMAT {
+            let why = format!("unsupported message version {}; this server uses {FORMAT}", asked.format);
+            return Err(Status::invalid_argument(why));
+        }
+        let mut updates = lock(&self.updates);
+        let changes = self.engine.changes();
+        if updates.0 != Some(changes) {
+            updates.1.edges(&self.engine.nodes(), (self.clock)().mono);
+            updates.0 = Some(changes);
+        }
+        Ok(Response::new(updates.1.respond(&asked, self.engine.tag().unwrap_or(0), (self.clock)())))
+    }
+}

@@ -1,0 +1,163 @@
+//! Converts cost breakdowns, cost decisions and cost state to API types.
+
+use tidegate_api::{self as api, ApiError, Code, render};
+use tidegate_controller::{Model, Now};
+use tidegate_domain::{
+    CostAccount, CostBreakdown, CostDecision, CostLine, CostTerm, CostTerms, Economics, Fleet, GroupIx, PicoDollars,
+    StayReason,
+};
+
+/// Converts to millionths of a dollar, rounding to nearest.
+pub(crate) fn micros(amount: PicoDollars) -> i64 {
+    amount.0.saturating_add(500_000).div_euclid(1_000_000).clamp(i64::MIN.into(), i64::MAX.into()) as i64
+}
+
+fn accounting(fleet: &Fleet) -> Result<api::Accounting, Box<ApiError>> {
+    let remedy = "declare Economics, pools and workloads; see docs/how-to/cost.md";
+    let Economics { carbon_method, carbon_price, hour, .. } = fleet
+        .economics
+        .as_ref()
+        .ok_or_else(|| ApiError::new(Code::NotFound, "cost evaluation is not configured for this fleet", remedy))?;
+    Ok(api::Accounting {
+        carbon_method: carbon_method.as_str().to_owned(),
+        carbon_price_micros: micros(*carbon_price),
+        hour_ms: hour.0,
+    })
+}
+
+fn group(fleet: &Fleet, group: Option<GroupIx>) -> Option<String> {
+    group.map(|group| fleet.groups[group.at()].name.to_string())
+}
+
+/// Breaks down a service's cost in every region. Lays out the whole fleet, so do not call it on an I/O thread.
+///
+/// # Errors
+/// Fails if cost evaluation is not configured or the service is unknown.
+pub(crate) fn explain(model: &Model, service: &str, now: Now) -> Result<api::CostExplanation, Box<ApiError>> {
+    let (fleet, accounting) = (&model.fleet, accounting(&model.fleet)?);
+    let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == service) else {
+        let why = format!("the fleet has no service `{service}`");
+        return Err(
+            ApiError::new(Code::NotFound, why, "`tidegate cost report` lists the services evaluated for cost").into()
+        );
+    };
+    let breakdowns = model.cost_breakdowns(Some(at.into()), now).iter().map(|s| breakdown(fleet, s)).collect();
+    let unevaluated = fleet.services[at]
+        .classes
+        .iter()
+        .filter(|c| !fleet.is_cost_managed(**c))
+        .map(|c| fleet.class_name(*c))
+        .collect();
+    Ok(api::CostExplanation { api_version: api::VERSION.to_owned(), accounting, breakdowns, unevaluated })
+}
+
+fn breakdown(fleet: &Fleet, breakdown: &CostBreakdown) -> api::CostBreakdown {
+    let line = |line: &CostLine| api::RegionCost {
+        region: fleet.regions[line.region.at()].name.to_string(),
+        share_bps: line.share.get(),
+        max_share_bps: line.max_share.get(),
+        hourly: cost(&line.hourly, &[CostTerm::DoubleRunning, CostTerm::Migration]),
+        carbon_mg: line.carbon,
+        moving: cost(&line.moving, &[CostTerm::Compute, CostTerm::Dns, CostTerm::Carbon, CostTerm::Latency]),
+        rtt_ms: line.rtt.map(|rtt| rtt.0),
+        barred: line.barred.clone(),
+        decides: line.deciding_term.map(|term| term.as_str().to_owned()),
+    };
+    api::CostBreakdown {
+        class: fleet.class_name(breakdown.class),
+        group: group(fleet, breakdown.group),
+        demand_milli_rps: breakdown.demand.0,
+        hourly_micros: micros(breakdown.lines.iter().map(|line| line.hourly.total().share(line.share)).sum()),
+        regions: breakdown.lines.iter().map(line).collect(),
+        decision: breakdown.decision.as_ref().map(|r| decision_line(fleet, r)),
+    }
+}
+
+fn cost(terms: &CostTerms, never: &[CostTerm]) -> api::Cost {
+    let one = |term: CostTerm| api::CostTerm { term: term.as_str().to_owned(), micros: micros(terms[term]) };
+    api::Cost {
+        total_micros: micros(terms.total()),
+        terms: CostTerm::ALL.into_iter().filter(|t| !never.contains(t)).map(one).collect(),
+    }
+}
+
+pub(crate) fn outcome(decision: &CostDecision) -> &'static str {
+    match decision.stay {
+        None => "moves",
+        Some(StayReason::Best) => "best",
+        Some(StayReason::Evidence) => "evidence",
+        Some(StayReason::Regret(_)) => "regret",
+        Some(StayReason::ReturnBudget(_)) => "return-budget",
+        Some(StayReason::DwellTime(_)) => "residency",
+        Some(StayReason::Budget(_)) => "budget",
+        Some(StayReason::Stale(_)) => "stale",
+        Some(StayReason::Held(_)) => "held",
+    }
+}
+
+pub(crate) fn is_blocked(decision: &CostDecision) -> bool {
+    !matches!(decision.stay, None | Some(StayReason::Best))
+}
+
+pub(crate) fn decision_line(fleet: &Fleet, decision: &CostDecision) -> api::CostDecisionLine {
+    api::CostDecisionLine {
+        outcome: outcome(decision).to_owned(),
+        message: tidegate_planner::why::decision_message(decision, fleet),
+        goal: render::shares(fleet, &decision.goal),
+        evidence: decision.evidence.map(|e| api::EvidenceLine {
+            has_micros: micros(e.accumulated),
+            needs_micros: micros(e.required),
+            regret_micros: micros(e.regret),
+            cost_micros: micros(e.cost),
+            saving_micros: micros(e.saving),
+            horizon_ms: e.horizon.0,
+        }),
+    }
+}
+
+/// Reports the cost since tracking began, with the best cost in hindsight and the guaranteed bound.
+///
+/// # Errors
+/// Fails if cost evaluation is not configured.
+pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
+    let fleet = &model.fleet;
+    let line = |CostAccount { class, group: of, totals, .. }: &CostAccount| api::AccountLine {
+        class: fleet.class_name(*class),
+        group: group(fleet, *of),
+        booked_ms: totals.elapsed.0,
+        paid_micros: micros(totals.paid),
+        moving_micros: micros(totals.moving),
+        moves: totals.moves,
+        best_micros: micros(totals.best),
+        bound_micros: micros(totals.bound()),
+        allowance_micros: micros(totals.allowance),
+        forgone_micros: micros(totals.forgone),
+        carbon_mg: totals.carbon,
+    };
+    let accounts = model.economy.cost_state.accounts.iter().map(line).collect();
+    Ok(api::CostReport {
+        api_version: api::VERSION.to_owned(),
+        accounting: accounting(fleet)?,
+        accounts,
+        month: month(model),
+    })
+}
+
+pub(crate) fn month(model: &Model) -> Vec<api::SpentLine> {
+    let fleet = &model.fleet;
+    let all = fleet.services.iter().zip(&model.economy.cost_state.spent).enumerate();
+    let evaluated = all.filter(|(_, (service, _))| service.classes.iter().any(|class| fleet.is_cost_managed(*class)));
+    let lines = evaluated.map(|(at, (service, spent))| {
+        let budget = fleet.economics.as_ref().and_then(|economics| economics.budget(at.into()));
+        let ((moves, total), sum) = (budget.map_or((None, None), |b| (b.moves, b.total)), spent.running + spent.moves);
+        api::SpentLine {
+            service: service.name.to_string(),
+            total_micros: micros(sum),
+            total_budget_micros: total.map(micros),
+            moves_micros: micros(spent.moves),
+            moves_budget_micros: moves.map(micros),
+            over_budget: total.is_some_and(|most| sum > most) || moves.is_some_and(|most| spent.moves > most),
+        }
+    });
+    lines.collect()
+}

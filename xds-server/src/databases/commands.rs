@@ -1,0 +1,206 @@
+//! Operator commands to a database. Each is validated and audited before it runs.
+
+use crate::databases::render::{self, name, with_names};
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_api::{self as api, AcceptedLoss, ApiError, Code, DatabaseOrder};
+use tidegate_config::{Database, DatabaseMember};
+use tidegate_domain::{
+    CandidateRejection, DatabaseRecord, FailoverBlocker, FailoverPhase, LossBound, MemberId, MemberSet, Millis,
+};
+use tidegate_failover::core::{OperatorRequest, RequestDeclinedError};
+use tidegate_failover::wire::AgentCommand;
+use tidegate_failover::{Agents, DatabaseSnapshot, FailoverRequest, FailoverRequestError};
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// Maximum attempts to get a checkpoint that finishes within the agent request timeout.
+const CHECKPOINTS: usize = 10;
+/// Timeout for the coordinator to accept and answer a command.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
+
+type BoxedApiError = Box<ApiError>;
+
+/// Handle to a database that this server coordinates.
+#[derive(Debug, Clone)]
+pub(crate) struct DatabaseHandle {
+    pub(crate) database: Arc<Database>,
+    pub(crate) agents: Arc<Agents>,
+    pub(crate) snapshot: watch::Receiver<DatabaseSnapshot>,
+    pub(crate) requests: mpsc::Sender<FailoverRequest>,
+}
+
+impl DatabaseHandle {
+    /// Starts the requested command, which the coordinator then completes. `audit` is awaited before any change, and is
+    /// skipped for dry runs and for commands that fail validation.
+    ///
+    /// # Errors
+    /// Returns the blocker and its remedy. Nothing has changed unless the error says that the store was unavailable.
+    pub(crate) async fn execute<T>(
+        &self,
+        request: &api::DatabaseRequest,
+        audit: impl Future<Output = Result<T, BoxedApiError>>,
+    ) -> Result<api::DatabaseAnswer, BoxedApiError> {
+        let intent = to_intent(&self.database, &request.command)?;
+        let mut record = self.submit(intent, true).await?;
+        if let Some(would) = record.as_ref().filter(|_| !request.dry_run) {
+            if let (OperatorRequest::Switchover(_), Some(primary)) = (intent, would.primary) {
+                self.checkpoint(primary).await?;
+            }
+            audit.await?;
+            record = self.submit(intent, false).await?;
+        }
+        Ok(answer(&self.database, intent, record.as_ref()))
+    }
+
+    /// Returns the record that results from `wish`, or `None` if it is already satisfied.
+    async fn submit(&self, intent: OperatorRequest, dry_run: bool) -> Result<Option<DatabaseRecord>, BoxedApiError> {
+        let (reply, answer) = oneshot::channel();
+        let response = async {
+            self.requests.send(FailoverRequest { command: intent, dry_run, reply }).await.ok()?;
+            answer.await.ok()
+        };
+        let why = match tokio::time::timeout(REPLY_TIMEOUT, response).await.ok().flatten() {
+            Some(Ok(record)) => return Ok(Some(record)),
+            Some(Err(FailoverRequestError::Declined(why))) => {
+                return refusal(&self.database, &why).map_or(Ok(None), Err);
+            }
+            Some(Err(FailoverRequestError::Store(error))) => error.to_string(),
+            None => "the failover coordinator did not respond".to_owned(),
+        };
+        let remedy = if dry_run {
+            "try again when `tidegate status` shows that the store is healthy"
+        } else {
+            "the command may still have started; check with `tidegate replicas`"
+        };
+        Err(Box::new(ApiError::new(Code::StoreUnavailable, why, remedy).retryable()))
+    }
+
+    /// Checkpoints while writes are still served, to shorten the shutdown checkpoint that writers must wait for.
+    async fn checkpoint(&self, primary: MemberId) -> Result<(), BoxedApiError> {
+        let mut last = String::new();
+        for _ in 0..CHECKPOINTS {
+            match self.agents.command(primary, AgentCommand::Checkpoint).await {
+                Ok(_) => return Ok(()),
+                Err(why) => last = why,
+            }
+        }
+        let why = format!(
+            "{} did not finish a checkpoint in time ({last}): a switchover would pause writes for too long",
+            name(&self.database, primary)
+        );
+        Err(Box::new(ApiError::new(Code::PromotionRefused, why, "try again when the write load is lower").retryable()))
+    }
+}
+
+fn to_intent(database: &Database, command: &DatabaseOrder) -> Result<OperatorRequest, BoxedApiError> {
+    Ok(match command {
+        DatabaseOrder::Switchover { to } => OperatorRequest::Switchover(members_at(database, to)?),
+        DatabaseOrder::Promote { to, break_glass } => OperatorRequest::Promote {
+            among: to.as_deref().map(|to| members_at(database, to)).transpose()?,
+            loss: break_glass.map(|loss| match loss {
+                AcceptedLoss::UpToMs(ms) => LossBound::UpTo(Millis(ms)),
+                AcceptedLoss::Unknown => LossBound::Unbounded,
+            }),
+        },
+        DatabaseOrder::Attest { destroyed } => {
+            let id = |name: &String| {
+                database.named(name).map(|member| member.id).ok_or_else(|| no_such_member(database, name))
+            };
+            OperatorRequest::AttestDestroyed(destroyed.iter().map(id).collect::<Result<_, _>>()?)
+        }
+    })
+}
+
+fn region(member: &DatabaseMember) -> String {
+    member.region.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Resolves a member name, region or provider to members.
+fn members_at(database: &Database, target: &str) -> Result<MemberSet, BoxedApiError> {
+    if let Some(member) = database.named(target) {
+        return Ok(MemberSet::only(member.id));
+    }
+    let there = |member: &&DatabaseMember| region(member) == target || region(member).split('/').next() == Some(target);
+    let found: MemberSet = database.members.iter().filter(there).map(|member| member.id).collect();
+    if found.is_empty() { Err(no_such_member(database, target)) } else { Ok(found) }
+}
+
+fn no_such_member(database: &Database, target: &str) -> BoxedApiError {
+    let known: Vec<String> = database.members.iter().map(|m| format!("{} in {}", m.name, region(m))).collect();
+    let why = format!("`{target}` matches no member of {}", database.name);
+    Box::new(ApiError::new(Code::NotFound, why, format!("its members are {}", known.join(", "))))
+}
+
+/// Converts a rejection to an API error; `None` if the request is already satisfied.
+fn refusal(database: &Database, why: &RequestDeclinedError) -> Option<BoxedApiError> {
+    let refused = |why: &str, remedy: &str| ApiError::new(Code::PromotionRefused, with_names(database, &why), remedy);
+    Some(Box::new(match why {
+        RequestDeclinedError::AlreadyPrimary => return None,
+        RequestDeclinedError::PrimaryServing => {
+            refused("the primary is serving", "`tidegate switchover DB --to PLACE --reason WHY` moves it without loss")
+        }
+        RequestDeclinedError::WalEndUnknown => refused(
+            "replication was asynchronous, and the primary cannot send its remaining log to the requested member",
+            "omit --to to promote the most up-to-date member, then switch over",
+        ),
+        RequestDeclinedError::Backlog(who, behind) => refused(
+            &format!("{who} has not replayed the last {behind} of the log: writes would be paused until it has"),
+            "try again when it has caught up; a long query or `pg_wal_replay_pause()` may be blocking replay",
+        )
+        .retryable(),
+        RequestDeclinedError::NoPrimary => refused(
+            "there is no primary to switch over from",
+            "`tidegate promote DB --dry-run` shows which member can be promoted",
+        ),
+        RequestDeclinedError::InProgress(stage) => {
+            refused(&format!("a failover is under way: {}", stage.as_str()), "watch it with `tidegate replicas -w`")
+                .retryable()
+        }
+        RequestDeclinedError::NotAwaited(who) => refused(
+            &format!("recovery from a store restore is not waiting for {who}"),
+            "`tidegate replicas` shows which members it is waiting for",
+        ),
+        RequestDeclinedError::Blocked(why) => {
+            let forbidden =
+                |against: &[CandidateRejection]| against.iter().any(|r| matches!(r, CandidateRejection::Forbidden(_)));
+            let code = match why {
+                FailoverBlocker::NoCandidate(all) if !all.is_empty() && all.iter().all(|(_, r)| forbidden(r)) => {
+                    Code::PlaceForbidden
+                }
+                _ => Code::PromotionRefused,
+            };
+            let detail = |line: api::BlockerLine| {
+                let who = line.member.map_or_else(String::new, |member| member + " ");
+                format!("{who}{} (runbook {})", line.why, line.runbook)
+            };
+            let details = render::blockers(database, why).into_iter().map(detail).collect();
+            let remedy = format!("to unblock: {}", render::remedies(database, why).join("; "));
+            ApiError::new(code, "nothing was changed", remedy).with_details(details)
+        }
+    }))
+}
+
+fn answer(database: &Database, intent: OperatorRequest, record: Option<&DatabaseRecord>) -> api::DatabaseAnswer {
+    let api_version = api::VERSION.to_owned();
+    let Some(record) = record else {
+        let steps = vec![format!("the primary of {} is there already", database.name)];
+        return api::DatabaseAnswer { api_version, epoch: None, to: None, steps };
+    };
+    let (epoch, chosen) =
+        (record.stamp.epoch, record.last_promotion.as_ref().filter(|c| record.phase == FailoverPhase::Promoting(c.to)));
+    let to = chosen.map(|choice| choice.to).or(record.switchover_target).map(|id| name(database, id));
+    let old = record.primary.map_or_else(|| "the previous primary".to_owned(), |id| name(database, id));
+    let new = to.as_deref().unwrap_or("the most up-to-date member");
+    let steps = match (chosen, intent) {
+        (Some(choice), _) => vec![render::promotion(database, choice).message()],
+        (None, OperatorRequest::Switchover(_)) => vec![
+            format!("epoch {epoch}: {old} closes its writers' sessions, sends the rest of its log, and stops"),
+            format!("{new} is promoted if it has the full log; otherwise {old} resumes serving"),
+        ],
+        (None, OperatorRequest::Promote { .. } | OperatorRequest::AttestDestroyed(_)) => vec![
+            format!("epoch {epoch}: {old} is fenced"),
+            format!("once fencing is proven, {new} is promoted if its lag is within the limit"),
+        ],
+    };
+    api::DatabaseAnswer { api_version, epoch: Some(epoch.0), to, steps }
+}

@@ -1,0 +1,225 @@
+//! Turns gossip, load reports and xDS client events into controller inputs.
+
+use crate::app::App;
+use crate::cluster::Peers;
+use anyhow::Result;
+use arc_swap::ArcSwap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tidegate_controller::{
+    ClassLoad, EndpointLoad, EndpointLoads, IncomingReport, Input, LoadEvent, RegionLoad, persist,
+};
+use tidegate_detector::gossip::task::{self, Clock, GossipOptions, RunningGossip, Snapshot};
+use tidegate_detector::gossip::{GossipOutput, KeyFile, Keyring, Role};
+use tidegate_domain::{Millis, Name};
+use tidegate_proto::load::RESPONSE_MS;
+use tidegate_translate::names::EndpointAddressIndex;
+use tidegate_xds::server::lrs::{ClusterLoad, LoadObserver, LocalityLoad, MetricLoad};
+use tidegate_xds::server::{Event, NodeInfo};
+use tokio::sync::{mpsc, watch};
+
+/// Joins the gossip as a non-probing member. Also returns this process's incarnation number.
+pub(crate) async fn join(app: &App, keys: (KeyFile, Keyring), seeds: Vec<SocketAddr>) -> Result<(u64, RunningGossip)> {
+    let (name, bind, advertise) = (Name::new(&app.flags.name)?, app.flags.gossip, app.flags.advertise);
+    let (store, of) = (Arc::clone(&app.store), app.flags.name.clone());
+    let wall_ms = u64::try_from(crate::clock::wall().0).unwrap_or(0);
+    let number =
+        move || persist::number_start(&*store, &of, |last| tidegate_detector::gossip::next_start(last, wall_ms));
+    let incarnation = tokio::task::spawn_blocking(number).await?.unwrap_or_else(|error| {
+        tracing::warn!(
+            "cannot store the incarnation number; using the wall clock, which must not have moved backwards: {error}"
+        );
+        wall_ms
+    });
+    let start = GossipOptions { name, incarnation, bind, advertise, seeds, keys, role: Role::Observer };
+    Ok((incarnation, task::start(start, Clock::start()).await?))
+}
+
+/// Forwards reports to the main loop and publishes the member list.
+pub(crate) async fn listen(
+    app: Arc<App>,
+    mut outputs: mpsc::Receiver<GossipOutput>,
+    mut snapshot: watch::Receiver<Snapshot>,
+) {
+    let mut last_sent: Option<Vec<String>> = None;
+    loop {
+        tokio::select! {
+            output = outputs.recv() => match output {
+                Some(GossipOutput::Report(report)) => {
+                    if app.inputs.send(Input::Report(to_controller_report(report))).await.is_err() {
+                        return;
+                    }
+                }
+                Some(GossipOutput::MemberUp(name)) => tracing::info!(member = %name, "member reachable"),
+                Some(GossipOutput::MemberDown(name)) => tracing::warn!(member = %name, "member unreachable"),
+                None => return,
+            },
+            changed = snapshot.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let now = snapshot.borrow_and_update().clone();
+                let members: Vec<String> = now.members.iter().map(|m| m.name.to_string()).collect();
+                app.gossip.store(Arc::new(now));
+                // The counters change constantly, so send an input only when membership changes.
+                let news = last_sent.as_ref() != Some(&members);
+                last_sent = Some(members.clone());
+                if news && app.inputs.send(Input::Members(members)).await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> IncomingReport {
+    let tidegate_detector::gossip::ReceivedReport {
+        vantage,
+        incarnation,
+        sequence,
+        revision_short,
+        own,
+        states,
+        rtt,
+        causes,
+    } = report;
+    IncomingReport {
+        vantage: vantage.to_string(),
+        incarnation,
+        sequence,
+        revision: revision_short,
+        own,
+        targets: states,
+        rtt,
+        causes,
+    }
+}
+
+/// Forwards load reports to the main loop and to other servers. Reports are dropped when the queue is full; the next
+/// arrives in a second.
+#[derive(Debug)]
+pub(crate) struct LoadForwarder(
+    pub(crate) mpsc::Sender<Input>,
+    pub(crate) Arc<ArcSwap<EndpointAddressIndex>>,
+    pub(crate) Arc<Peers>,
+);
+
+impl LoadForwarder {
+    fn send(&self, load: LoadEvent) {
+        self.2.record_load(&load);
+        if self.0.try_send(Input::Load(load)).is_err() {
+            tracing::debug!("load report dropped: queue full");
+        }
+    }
+}
+
+/// Number of successful responses and their total duration.
+fn times(of: &[MetricLoad]) -> (u64, Millis) {
+    let took = of.iter().find(|m| m.name == RESPONSE_MS);
+    // The cast saturates.
+    took.map_or((0, Millis(0)), |m| (m.finished, Millis(m.total as u64)))
+}
+
+/// Extracts a cluster's load for known endpoints.
+fn endpoints<'a>(addresses: &'a EndpointAddressIndex, of: &'a ClusterLoad) -> impl Iterator<Item = EndpointLoad> + 'a {
+    of.localities.iter().flat_map(|l| &l.endpoints).filter_map(|e| {
+        let (timed, took) = times(&e.metrics);
+        let endpoint = addresses.endpoint(&of.cluster, e.address)?;
+        Some(EndpointLoad { endpoint, issued: e.issued, errors: e.errors, timed, took })
+    })
+}
+
+fn location_load(of: LocalityLoad) -> RegionLoad {
+    let (timed, took) = times(&of.metrics);
+    RegionLoad { region: of.region, issued: of.issued, errors: of.errors, open: of.in_progress, timed, took }
+}
+
+impl LoadObserver for LoadForwarder {
+    fn opened(&self, node: &Arc<NodeInfo>, stream: u64) {
+        self.send(LoadEvent::Opened { edge: node.id.clone(), stream });
+    }
+
+    /// Envoy clusters and localities are named after classes and regions (`translate::names`).
+    fn reported(&self, node: &Arc<NodeInfo>, stream: u64, clusters: Vec<ClusterLoad>) {
+        let addresses = self.1.load();
+        let rows = clusters.iter().flat_map(|of| endpoints(&addresses, of)).collect();
+        let endpoints = EndpointLoads { revision: addresses.revision, rows };
+        let classes = clusters.into_iter().map(|of| ClassLoad {
+            class: of.cluster,
+            interval: Millis(u64::try_from(of.interval.as_millis()).unwrap_or(u64::MAX)),
+            dropped: of.dropped,
+            regions: of.localities.into_iter().map(location_load).collect(),
+        });
+        let (edge, group) = (node.id.clone(), node.region.clone());
+        self.send(LoadEvent::Reported { edge, group, stream, classes: classes.collect(), endpoints });
+    }
+
+    fn disconnected(&self, node: &Arc<NodeInfo>, stream: u64) {
+        self.send(LoadEvent::Gone { edge: node.id.clone(), stream });
+    }
+}
+
+/// Turns ACKs into one progress input per burst, and NACKs into inputs.
+pub(crate) async fn subscribers(app: Arc<App>, mut events: mpsc::Receiver<Event>) {
+    let mut burst = Vec::with_capacity(256);
+    loop {
+        burst.clear();
+        if events.recv_many(&mut burst, 256).await == 0 {
+            return;
+        }
+        for event in burst.drain(..) {
+            match event {
+                Event::Acked(_) => {}
+                Event::Nacked(nack) => {
+                    // A NACK from the canary edge is expected, so it must not trigger an alert.
+                    let is_canary = app.model.load().as_ref().is_some_and(|m| m.is_canary(&nack.answer.node.id));
+                    app.metrics.nacks.inc_by(u64::from(!is_canary));
+                    let input = Input::Nacked {
+                        node: nack.answer.node.id.clone(),
+                        resource_type: nack.answer.type_url.short().to_owned(),
+                        generation: nack.answer.tag,
+                        message: nack.message,
+                    };
+                    if app.inputs.send(input).await.is_err() {
+                        return;
+                    }
+                }
+                Event::Connected(node, _) => {
+                    tracing::info!(node = node.id, group = node.region, agent = node.user_agent, "edge connected")
+                }
+                Event::Disconnected(node, _) => tracing::info!(node = node.id, "edge disconnected"),
+            }
+        }
+        let Some(progress) = progress(&app) else { continue };
+        if app.inputs.send(progress).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Acknowledgement progress of the published generation across all servers' edges; `None` before the first publication.
+pub(crate) fn progress(app: &App) -> Option<Input> {
+    let generation = app.engine.tag()?;
+    let progress = app.peers.progress(generation);
+    let acked = u32::try_from(progress.acked).unwrap_or(u32::MAX);
+    Some(Input::Progress { generation, acked, outstanding: progress.outstanding })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_xds::server::lrs::MetricLoad;
+
+    /// Edges of every version use this metric name.
+    #[test]
+    fn response_time_metric_is_found_by_name() {
+        let metric = |name: &str, total| MetricLoad { name: name.to_owned(), finished: 2, total };
+        let of = |metrics| {
+            location_load(LocalityLoad { region: "aws/eu-central-1".to_owned(), metrics, ..Default::default() })
+        };
+        let found = of(vec![metric("other", 7.0), metric("tidegate.response_ms", 430.0)]);
+        assert_eq!((found.timed, found.took), (2, Millis(430)));
+        let none = of(vec![metric("other", 7.0)]);
+        assert_eq!((none.timed, none.took), (0, Millis(0)));
+    }
+}

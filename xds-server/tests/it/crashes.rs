@@ -1,0 +1,112 @@
+//! Crash tests: kills the server at every write, with the write applied or lost, and restarts it on the resulting
+//! store.
+
+use crate::wire;
+use crate::world::store::{SimulatedStore, StoreFault};
+use crate::world::*;
+use std::sync::Arc;
+use tidegate_store::conformance::ManualClock;
+use tidegate_store::{Embedded, Options};
+
+/// Runs a drain, an outage, a restore and a reload, unless the store is cut off first.
+fn run_scenario(w: &mut World) {
+    w.start();
+    w.run(8_000);
+    w.send_command(drain("azure/westeurope"));
+    w.run(3_000);
+    w.kill("aws");
+    w.run(4_000);
+    w.dead.clear();
+    w.send_command(restore("azure/westeurope"));
+    w.run(3_000);
+    let new = payroll(&[("settle: 10s", "settle: 5s")]);
+    let ask = reload(&new, w.model().fleet.revision);
+    w.send_command(ask);
+    w.run(2_000);
+}
+
+#[test]
+fn crash_at_any_write_leaves_old_or_new_state() {
+    let mut whole = World::new(payroll(&[]));
+    run_scenario(&mut whole);
+    checks::whole(&whole).unwrap();
+    let writes = whole.sim_store.writes;
+    assert!(writes >= 10, "{writes}");
+    for at in 1..=writes {
+        for kept in [false, true] {
+            let mut w = World::new(payroll(&[]));
+            w.sim_store.cut = Some((at, kept));
+            run_scenario(&mut w);
+            let (found, shown) = (w.sim_store.committed(), w.published.last().cloned());
+            w.sim_store.cut = None;
+            w.dead.clear();
+            if let Some(then) = found.as_ref().filter(|f| f.fleet != w.candidate.fleet.revision) {
+                // The reload was persisted, so the next start uses the new configuration.
+                w.candidate = payroll(&[("settle: 10s", "settle: 5s")]);
+                assert_eq!(then.fleet, w.candidate.fleet.revision);
+            }
+            // Nothing published is missing from the store, and the store is ahead by at most the interrupted write.
+            let (has, saw) = (found.map_or(0, |f| f.generation), shown.map_or(0, |s| s.generation));
+            assert!(has == saw || (kept && has == saw + 1), "cut {at} (kept: {kept}): {has} stored, {saw} shown");
+            w.restart();
+            w.run(3_000);
+            assert!(!w.stopped && w.published.last().unwrap().generation >= has.max(1), "cut {at}");
+            checks::whole(&w).unwrap();
+            wire::check_residency(&w.fleet(), &w.plan()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn embedded_store_survives_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || {
+        let options = Options { reserve_bytes: 256 * 1024, ..Options::default() };
+        SimulatedStore::on(Arc::new(
+            Embedded::open(&dir.path().join("store"), options, ManualClock::default().clock()).unwrap(),
+        ))
+    };
+    let mut w = World::new(payroll(&[]));
+    w.sim_store = open();
+    run_scenario(&mut w);
+    w.candidate = payroll(&[("settle: 10s", "settle: 5s")]);
+    let (generation, plan_before) = (w.published.last().unwrap().generation, w.plan());
+    let decisions = checks::whole(&w).unwrap();
+    assert!(decisions >= 4, "{decisions} decisions replay");
+    // Close the file and reopen it.
+    w.sim_store = SimulatedStore::memory();
+    w.sim_store = open();
+    w.restart();
+    let last = w.published.last().unwrap();
+    assert_eq!((last.generation, &last.plan), (generation, &plan_before));
+    w.fault(StoreFault::None);
+    w.run(3_000);
+    checks::whole(&w).unwrap();
+}
+
+#[test]
+fn restored_backup_continues_above_published_generation() {
+    let mut w = World::new(payroll(&[]));
+    run_scenario(&mut w);
+    w.candidate = payroll(&[("settle: 10s", "settle: 5s")]);
+    let head = tidegate_store::record::BackupHeader {
+        at: tidegate_domain::Wall(1_700_000_000_000),
+        version: "0.1.0".to_owned(),
+    };
+    let (mut backup, plan_before) = (Vec::new(), w.plan());
+    xds_server::backup::write(&*w.sim_store.store.snapshot().unwrap(), &head, &mut backup).unwrap();
+    w.kill("aws");
+    w.run(4_000);
+    let seen = w.published.last().unwrap().generation;
+    w.dead.clear();
+
+    w.sim_store = SimulatedStore::memory();
+    xds_server::backup::restore(std::io::Cursor::new(backup), &*w.sim_store.store, head.at).unwrap();
+    w.restart();
+    let last = w.published.last().unwrap();
+    assert!(last.generation > seen, "{} after {seen}", last.generation);
+    assert_eq!(last.plan, plan_before);
+    w.run(3_000);
+    let kept = checks::journal(&w.sim_store).unwrap();
+    assert!(kept.len() > 80, "{} entries", kept.len());
+}
