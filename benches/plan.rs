@@ -171,6 +171,13 @@ fn rows(ids: &[&str]) -> Result<Vec<Value>> {
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
+    // nextest first asks for the list of tests, and then for the ignored ones.
+    if args.iter().any(|a| a == "--list") {
+        if !args.iter().any(|a| a == "--ignored") {
+            println!("every_step_succeeds: test");
+        }
+        return Ok(());
+    }
     // `cargo test` runs benches without `--bench`: every step once.
     let measures = args.iter().any(|a| a == "--bench");
     let cases = cases(if measures { 10_000 } else { 100 })?;

@@ -1,7 +1,7 @@
 //! The commands that build and run something: test, ci, demo, simulate, bench and schemas.
 
 use crate::setup::Purpose;
-use crate::shell::{output, run, run_with};
+use crate::shell::{output, root, run, run_with};
 use crate::{prober, setup, tidy, upgrade};
 use anyhow::{Context, Result, bail};
 use std::path::Path;
@@ -11,11 +11,6 @@ pub(crate) const ALL: &[&str] = &["--workspace", "--features", "xds-server/etcd,
 
 fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
     run("cargo", &[&[verb], ALL, rest].concat())
-}
-
-/// Builds all programs and tests.
-fn build() -> Result<()> {
-    cargo("build", &["--all-targets"]).context("the workspace does not build")
 }
 
 /// Builds the programs that scenarios run, which excludes the simulator.
@@ -101,16 +96,36 @@ pub(crate) fn verify_run(dir: &str) -> Result<()> {
 
 pub(crate) fn test(filter: Option<&str>) -> Result<()> {
     setup::setup(Purpose::Tests, false)?;
-    build()?;
-    run_tests(filter)
+    let binaries = build_tests()?;
+    run_tests(&binaries, filter)?;
+    if filter.is_none() { doc_tests() } else { Ok(()) }
 }
 
-fn run_tests(filter: Option<&str>) -> Result<()> {
+/// Builds all programs and tests. Returns the flags with which nextest runs them without calling cargo again, so that
+/// it does not wait for the lints to release the build directory.
+fn build_tests() -> Result<[String; 2]> {
+    cargo("build", &["--bins", "--tests"]).context("the workspace does not build")?;
+    let list = ["nextest", "list", "--list-type", "binaries-only", "--message-format", "json"];
+    let save = |flag: &str, json: String| -> Result<String> {
+        let path = root().join(target_dir()).join(format!("{flag}.json"));
+        std::fs::write(&path, json).with_context(|| path.display().to_string())?;
+        Ok(format!("--{flag}={}", path.display()))
+    };
+    Ok([
+        save("binaries-metadata", output("cargo-nextest", &[&list, ALL].concat())?)?,
+        save("cargo-metadata", output("cargo", &["metadata", "--format-version", "1", "--all-features"])?)?,
+    ])
+}
+
+fn run_tests([binaries, metadata]: &[String; 2], filter: Option<&str>) -> Result<()> {
     // With this variable, a test that lacks a real service fails instead of being skipped.
     let env = [("TIDEGATE_REAL_PARTS", "required")];
-    run_with("cargo-nextest", &[&["nextest", "run", "--all-targets"], ALL, filter.as_slice()].concat(), &env)?;
-    // nextest does not run examples in documentation, and only the harness has any.
-    if filter.is_none() { cargo("test", &["--doc"]) } else { Ok(()) }
+    run_with("cargo-nextest", &[&["nextest", "run", binaries, metadata], filter.as_slice()].concat(), &env)
+}
+
+/// nextest does not run the examples in documentation.
+fn doc_tests() -> Result<()> {
+    cargo("test", &["--doc", "--quiet"])
 }
 
 /// The features that expose entry points to fuzz targets. Only the lints compile them.
@@ -121,10 +136,10 @@ pub(crate) fn ci() -> Result<()> {
     setup::setup(Purpose::Tests, false)?;
     run("cargo", &["fmt", "--all", "--", "--check"])?;
     tidy::tidy()?;
-    build()?;
+    let binaries = build_tests()?;
     // Tests with real services mostly wait, so the lints run beside them.
     let lints = std::thread::spawn(lint);
-    let tested = run_tests(None);
+    let tested = run_tests(&binaries, None).and_then(|()| doc_tests());
     let linted = lints.join().unwrap_or_else(|_| bail!("the lint thread panicked"));
     if let (Err(_), Err(too)) = (&tested, &linted) {
         eprintln!("xtask: {too:#}");
@@ -132,13 +147,10 @@ pub(crate) fn ci() -> Result<()> {
     tested.and(linted.map(|()| eprintln!("clippy and rustdoc: no warnings")))
 }
 
-/// Runs clippy and rustdoc at idle priority, and shows their output only if they fail. They have their own target
-/// directory, so that they do not hold the build lock that the tests need.
+/// Runs clippy and rustdoc at idle priority, and shows their output only if they fail.
 fn lint() -> Result<()> {
-    let target = format!("{}/lint", target_dir());
     let idle = |verb: &str, rest: &[&str]| {
-        let cargo =
-            ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet", "--target-dir", &target];
+        let cargo = ["RUSTDOCFLAGS=-D warnings", "chrt", "--idle", "0", "cargo", verb, "--quiet"];
         output("env", &[&cargo, ALL, &["--features", FUZZING], rest].concat()).map(drop)
     };
     idle("clippy", &["--all-targets", "--", "-D", "warnings"])?;
