@@ -27,6 +27,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Subcommands {
     /// Run the watchdog, which starts PostgreSQL on the agent's command and stops it if the agent goes silent.
+    #[command(name = "watchdog", alias = "guard")]
     Guard(PostgresPaths),
     /// Run the agent: the client gate, lease renewal, and the RPC service.
     Run(Box<RunArgs>),
@@ -107,7 +108,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) reader: Option<SocketAddr>,
     /// PEM file (mode 0600) with the TLS certificate and key that the gate presents to clients.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "gate-cert", alias = "door-cert", value_name = "FILE")]
     pub(crate) door_cert: Option<PathBuf>,
     /// Admit remote clients even if PostgreSQL asks for no password (`trust` in pg_hba.conf).
     #[arg(long)]
@@ -133,7 +134,7 @@ pub(crate) struct RunArgs {
     /// The libpq `sslmode` for standby connections to the primary.
     #[arg(long, default_value = "verify-full")]
     pub(crate) standby_sslmode: String,
-    /// CA that signed the members' --door-cert, if it is not --tls-ca.
+    /// CA that signed the members' --gate-cert, if it is not --tls-ca.
     #[arg(long, value_name = "FILE")]
     pub(crate) standby_ca: Option<PathBuf>,
     #[command(flatten)]

@@ -62,7 +62,7 @@ fn check_plain_text(run: &RunArgs) -> anyhow::Result<()> {
     if run.door_cert.is_none() {
         let ports = [Some(run.writer), Some(run.replication), run.reader];
         exposed
-            .extend(ports.into_iter().flatten().filter(far).map(|at| format!("the gate port at {at} (--door-cert)")));
+            .extend(ports.into_iter().flatten().filter(far).map(|at| format!("the gate port at {at} (--gate-cert)")));
     }
     if !run.tls.is_given() && far(&run.listen) {
         exposed.push(format!("--listen {}", run.listen));

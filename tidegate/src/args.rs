@@ -90,7 +90,7 @@ pub(crate) enum Verb {
         #[command(flatten)]
         order: DatabaseArgs,
         /// Target region, provider or member.
-        #[arg(long, value_name = "PLACE")]
+        #[arg(long, value_name = "LOCATION")]
         to: String,
     },
     /// Promote a standby when a database is BLOCKED, or its primary is down while automation is paused.
@@ -113,11 +113,11 @@ pub(crate) enum Verb {
         #[arg(long, value_name = "DIR")]
         config: Option<PathBuf>,
         /// Provider or region to lose, such as `aws` or `gcp/europe-west4`. Repeat to lose several together.
-        #[arg(long, value_name = "PLACE", required_unless_present_any = ["config", "price"])]
+        #[arg(long, value_name = "LOCATION", required_unless_present_any = ["config", "price"])]
         lose: Vec<String>,
         /// Scale spot and on-demand instance prices, such as `azure/westeurope=3x` or `aws=0.5x`. Repeatable. Requires
         /// a server.
-        #[arg(long, value_name = "PLACE=FACTOR", conflicts_with = "config", value_parser = crate::plan::price)]
+        #[arg(long, value_name = "LOCATION=FACTOR", conflicts_with = "config", value_parser = crate::plan::price)]
         price: Vec<String>,
     },
     /// Show cost and carbon by region, spending, and the sources of the figures.
@@ -131,6 +131,7 @@ pub(crate) enum Verb {
     /// Return traffic to a provider or region, using the slow ramp.
     Restore {
         /// Provider or region, such as `aws` or `aws/us-east-1`.
+        #[arg(value_name = "LOCATION")]
         place: String,
         /// Restore only this service instead of all.
         #[arg(long)]
@@ -257,7 +258,7 @@ pub(crate) struct Promote {
     #[command(flatten)]
     pub(crate) order: DatabaseArgs,
     /// Target region, provider or member. Defaults to the most up-to-date member.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     pub(crate) to: Option<String>,
     /// Accept the loss of acknowledged writes. Never bypasses residency or fencing. Requires the admin role.
     #[arg(long, requires = "loss_bound")]
@@ -278,6 +279,7 @@ fn accepted_loss(text: &str) -> Result<AcceptedLoss, DurationError> {
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
     /// Provider or region, such as `aws` or `aws/us-east-1`.
+    #[arg(value_name = "LOCATION")]
     pub(crate) place: String,
     /// Drain only this service instead of all.
     #[arg(long)]
@@ -327,10 +329,10 @@ pub(crate) struct ProviderApi {
     /// Provider name, such as `aws`.
     pub(crate) provider: String,
     /// Mark the API as impaired.
-    #[arg(long)]
+    #[arg(long = "impaired", alias = "trouble")]
     pub(crate) trouble: bool,
     /// Mark the API as healthy, regardless of the probes.
-    #[arg(long)]
+    #[arg(long = "healthy", alias = "well")]
     pub(crate) well: bool,
     /// Clear the override and use the probes again.
     #[arg(long)]
@@ -512,7 +514,7 @@ pub(crate) enum PkiVerb {
         all: bool,
         /// Run one of the three steps of a CA rotation instead. Distribute the files to every component before the next
         /// step.
-        #[arg(long, value_enum, conflicts_with_all = ["file", "all", "days"])]
+        #[arg(long = "ca", alias = "authority", value_name = "STEP", value_enum, conflicts_with_all = ["file", "all", "days"])]
         authority: Option<CaRotationStep>,
         /// CA directory.
         #[arg(long, default_value = "pki")]
@@ -537,7 +539,7 @@ pub(crate) enum CaRotationStep {
 pub(crate) struct PkiIssue {
     /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies, or
     /// `operator` for a user or program that runs this command.
-    #[arg(value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::word)).try_map(|word| word.parse::<ComponentRole>()))]
+    #[arg(value_name = "ROLE", value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::word)).try_map(|word| word.parse::<ComponentRole>()))]
     pub(crate) part: ComponentRole,
     /// Certificate name. For a prober, its vantage; for an edge, its client group.
     pub(crate) name: String,

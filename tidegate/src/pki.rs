@@ -48,7 +48,7 @@ fn now() -> i64 {
 /// Warns when the CA's expiry shortens a certificate, because renewing it will not help.
 fn warn_if_capped_by_ca(authority: &CertificateAuthority, made: &Certificate) {
     if authority.is_cut_short(made) {
-        let next = "start a CA rotation with `tidegate pki rotate --authority add`";
+        let next = "start a CA rotation with `tidegate pki rotate --ca add`";
         eprintln!("no certificate can outlast its CA, which expires on {}: {next}", day(made.not_after));
     }
 }
@@ -177,13 +177,13 @@ fn rotate_ca(out: Output, step: StepArg, dir: &Path) -> Result<(), Failure> {
         StepArg::Add => (
             CaRotationStep::Add,
             "now contains both CAs, and the old one still signs. Install it on every host, then run:\n  \
-             tidegate pki rotate --authority use",
+             tidegate pki rotate --ca use",
         ),
         StepArg::Use => (
             CaRotationStep::Use,
             "the new CA now signs. Renew all certificates and install them on every host:\n  \
              tidegate pki rotate --all\nWhen every component has its new certificate, run:\n  \
-             tidegate pki rotate --authority drop",
+             tidegate pki rotate --ca drop",
         ),
         StepArg::Drop => {
             (CaRotationStep::Drop, "now contains only the new CA. Install it on every host to finish the rotation.")

@@ -67,7 +67,7 @@ const FINDINGS: [(&str, &str, &str); 4] = [
     (
         "the providers' APIs answer",
         "api ",
-        "if the API is healthy, override with `tidegate provider api NAME --well --reason \"...\"`",
+        "if the API is healthy, override with `tidegate provider api NAME --healthy --reason \"...\"`",
     ),
     (
         "the gossip is whole",

@@ -23,7 +23,7 @@ pub enum Role {
 
 impl Role {
     /// All role names.
-    pub const NAMES: [&str; 4] = ["machine", "viewer", "operator", "admin"];
+    pub const NAMES: [&str; 4] = ["instance", "viewer", "operator", "admin"];
 
     /// The role's name, such as `viewer`.
     #[must_use]
@@ -40,8 +40,10 @@ impl Role {
 impl FromStr for Role {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
+        // Token files keep the older name, so that an older server can still read them.
+        let text = if text == "instance" { "machine" } else { text };
         let known = [Self::Machine, Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.as_str() == text);
-        known.ok_or_else(|| format!("`{text}` is not a role; use machine, viewer, operator or admin"))
+        known.ok_or_else(|| format!("`{text}` is not a role; use instance, viewer, operator or admin"))
     }
 }
 

@@ -22,7 +22,7 @@ pub struct TlsArgs {
     pub tls_ca: Option<PathBuf>,
     /// Maps a SPIFFE id from another PKI to a role. A trailing `*` matches any text. Repeat the flag, or separate with
     /// commas.
-    #[arg(long, value_name = "PART[/NAME]=ID", env = "TIDEGATE_TLS_ROLE", value_delimiter = ',')]
+    #[arg(long, value_name = "ROLE[/NAME]=ID", env = "TIDEGATE_TLS_ROLE", value_delimiter = ',')]
     pub tls_role: Vec<RoleMapping>,
 }
 

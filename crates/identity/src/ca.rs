@@ -125,7 +125,7 @@ impl CertificateAuthority {
             let path = dir.join(name);
             if path.exists() {
                 let hint =
-                    "`tidegate pki rotate --authority add` begins a new one; or name another directory with --dir";
+                    "`tidegate pki rotate --ca add` begins a new one; or name another directory with --dir";
                 return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", path.display())));
             }
         }
@@ -243,7 +243,7 @@ impl CertificateAuthority {
     ) -> Result<Certificate, IdentityError> {
         let last = self.signing_certificate().not_after;
         if last <= now {
-            let hint = "`tidegate pki rotate --authority add` begins a new one";
+            let hint = "`tidegate pki rotate --ca add` begins a new one";
             return Err(IdentityError(format!("the authority ended on {}: {hint}", day(last))));
         }
         let failed = fault("no certificate could be made");
@@ -301,12 +301,12 @@ impl CertificateAuthority {
         };
         if step != due {
             return Err(IdentityError::new(match due {
-                CaRotationStep::Add => "there is one authority alone: next is `tidegate pki rotate --authority add`",
+                CaRotationStep::Add => "there is one authority alone: next is `tidegate pki rotate --ca add`",
                 CaRotationStep::Use => {
-                    "the new authority does not sign yet: next is `tidegate pki rotate --authority use`"
+                    "the new authority does not sign yet: next is `tidegate pki rotate --ca use`"
                 }
                 CaRotationStep::Drop => {
-                    "the old authority is trusted still: next is `tidegate pki rotate --authority drop`"
+                    "the old authority is trusted still: next is `tidegate pki rotate --ca drop`"
                 }
             }));
         }

@@ -298,7 +298,7 @@ fn nothing_is_overwritten_and_keys_are_the_owners_alone() {
     let whole = next.renew(&file, start, None).unwrap();
     assert_eq!(whole.not_after, start + 365 * DAY, "what the old authority cut short is whole again by the new one");
     let message = pki.authority.renew(&file, start + 31 * DAY, None).unwrap_err().to_string();
-    assert!(message.contains("the authority ended on") && message.contains("--authority add"), "{message}");
+    assert!(message.contains("the authority ended on") && message.contains("--ca add"), "{message}");
 }
 
 /// Follows the runbook's order: at each step some components have the new files and some have the previous ones.
@@ -316,7 +316,7 @@ async fn ca_rotation_disconnects_nobody() {
     let (identity, at) = serve_by(&server).await;
     let url = format!("https://{at}");
     let early = pki.authority.rotate(CaRotationStep::Use, now()).unwrap_err().to_string();
-    assert!(early.contains("--authority add"), "{early}");
+    assert!(early.contains("--ca add"), "{early}");
     for step in [CaRotationStep::Add, CaRotationStep::Use, CaRotationStep::Drop] {
         pki.authority = pki.authority.rotate(step, now()).unwrap();
         for access in [&server, &edge] {

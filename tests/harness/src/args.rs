@@ -59,10 +59,10 @@ enum Subcommands {
         /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
         /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`: a row
         /// id.
-        #[arg(long, visible_alias = "only", value_name = "PART")]
+        #[arg(long = "only", alias = "part", value_name = "SECTION")]
         part: Vec<String>,
         /// Provider failure mode in `outlive`. By default, rotates through all four.
-        #[arg(long, value_name = "WAY", value_parser = parse_failure_mode)]
+        #[arg(long = "failure-mode", alias = "way", value_name = "MODE", value_parser = parse_failure_mode)]
         way: Option<FailureMode>,
         /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
         #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]
@@ -99,10 +99,10 @@ struct DemoArgs {
     #[arg(long, conflicts_with_all = ["all", "story"])]
     short: bool,
     /// Run only this scenario; may be repeated.
-    #[arg(long)]
+    #[arg(long = "scenario", alias = "story", value_name = "SCENARIO")]
     story: Vec<String>,
     /// Provider failure mode in `server-in-dead-cloud`. Defaults to black-holed if packets can be dropped.
-    #[arg(long, value_name = "WAY", value_parser = parse_failure_mode)]
+    #[arg(long = "failure-mode", alias = "way", value_name = "MODE", value_parser = parse_failure_mode)]
     way: Option<FailureMode>,
     /// Keep running afterwards and print commands to try.
     #[arg(long)]
@@ -301,6 +301,7 @@ mod tests {
         };
         assert_eq!(scenarios(&["--stay"]), ["payroll-kubernetes"]);
         assert_eq!(scenarios(&["--story", "gray"]), ["gray"]);
+        assert_eq!(scenarios(&["--scenario", "gray"]), ["gray"]);
         for flag in ["--short", "--anchor", "--all", "--rate=50"] {
             assert!(scenarios(&[flag]).is_empty(), "{flag}");
         }

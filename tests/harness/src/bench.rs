@@ -60,7 +60,7 @@ pub(crate) struct BenchOptions {
 pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
     anyhow::ensure!(
         options.failure_mode.is_none() || options.name == "outlive",
-        "`--way` only applies to `bench outlive`"
+        "`--failure-mode` only applies to `bench outlive`"
     );
     let kubernetes = options.name == "kubernetes";
     anyhow::ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
@@ -69,7 +69,7 @@ pub(crate) async fn bench(options: BenchOptions) -> anyhow::Result<bool> {
             "outlive" => &outlive::PARTS,
             "promotion" => &promotion::PARTS,
             "kubernetes" => &kubernetes::ROWS,
-            _ => anyhow::bail!("`--part` only applies to `bench outlive`, `bench promotion` and `bench kubernetes`"),
+            _ => anyhow::bail!("`--only` only applies to `bench outlive`, `bench promotion` and `bench kubernetes`"),
         };
         anyhow::ensure!(known.contains(&part.as_str()), "unknown part `{part}`; expected one of: {}", known.join(", "));
     }

@@ -22,7 +22,7 @@ struct ReplayArgs {
     #[arg(long, value_name = "DIR")]
     fleet: Option<PathBuf>,
     /// Treat spot capacity as available where a trace has at least this many instances.
-    #[arg(long, value_name = "MACHINES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "INSTANCES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     need: u32,
     /// Random seed for generated traces, synthetic prices and short lifetimes.
     #[arg(long, default_value_t = 1)]
@@ -38,7 +38,7 @@ pub(crate) struct Backtest {
     policy: Option<PathBuf>,
     /// Comma-separated baselines: Rego files, or static-home, static-best, greedy, greedy-20, greedy-20-dwell,
     /// four-hour, rent-or-buy, work-function. Defaults to all built-in baselines.
-    #[arg(long, value_name = "RIVAL", value_delimiter = ',', num_args = 1..)]
+    #[arg(long, value_name = "BASELINE", value_delimiter = ',', num_args = 1..)]
     against: Vec<String>,
     /// Run seven price models and lifetimes of 2 to 16 days. Takes about ten times as long.
     #[arg(long, conflicts_with = "fleet")]

@@ -42,7 +42,7 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
     ensure!(options.runs > 0, "--runs must be at least 1");
     let wanted = |part: &str| options.parts.is_empty() || options.parts.iter().any(|p| p == part);
-    let parts: String = options.parts.iter().map(|part| format!(" --part {part}")).collect();
+    let parts: String = options.parts.iter().map(|part| format!(" --only {part}")).collect();
     runner.timeline.always(&format!(
         "cargo xtask bench promotion --runs {}{parts}\n\
          peer: {PEER}; ttl 20, loop_wait 1, retry_timeout 3, failsafe_mode, quorum commit; ratio = ours / peer",
@@ -65,7 +65,7 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
         let testbed = DatabaseTestbed::with_namespaces()?;
         ensure!(
             testbed.can_cut() || !wanted("black-holed"),
-            "`black-holed` needs root: select other parts with --part"
+            "`black-holed` needs root: select other parts with --only"
         );
         network = testbed.network.name();
         let mut comparison = PatroniComparison::start(testbed).await?;
