@@ -26,6 +26,13 @@ const KINDS: [&str; 16] = [
     "Placement",
 ];
 
+/// Keys that have an older spelling, which stays valid: the type that holds the key, its name and its older name.
+pub(crate) const KEY_ALIASES: [(&str, &str, &str); 3] = [
+    ("RulesSpec", "massFailureWindow", "doubtWindow"),
+    ("RulesSpec", "minDwell", "minResidency"),
+    ("WorkloadSpec", "perInstance", "perMachine"),
+];
+
 /// Reads every document of one YAML file into `raw`.
 pub(crate) fn file(name: &str, text: &str, raw: &mut Raw, sink: &mut Sink) {
     let file: Arc<str> = Arc::from(name);
@@ -166,7 +173,9 @@ fn structural_error(src: &Src, text: &str, error: &serde_saphyr::Error, sink: &m
             if !key.ends_with(field.as_str()) {
                 key = if key.is_empty() { field.clone() } else { format!("{key}.{field}") };
             }
-            (format!("unknown key `{field}`"), suggestion(field, expected))
+            let current: Vec<&str> =
+                expected.iter().copied().filter(|key| KEY_ALIASES.iter().all(|(_, _, old)| old != key)).collect();
+            (format!("unknown key `{field}`"), suggestion(field, &current))
         }
         E::SerdeMissingField { field, .. } => {
             (format!("`{field}` is missing"), format!("add `{field}:` to the mapping that starts here"))

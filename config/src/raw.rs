@@ -399,10 +399,12 @@ pub(crate) struct RulesSpec {
     /// Minimum time between two voluntary steps of one class. Defaults to 10s.
     pub(crate) settle: Option<At<DurationText>>,
     /// Dwell time: how long a cost move waits after any move of the class. Defaults to 30min.
+    #[serde(rename = "minDwell", alias = "minResidency")]
     pub(crate) min_residency: Option<At<DurationText>>,
     /// Age at which a vantage report becomes stale. Defaults to 3s.
     pub(crate) report_fresh: Option<At<DurationText>>,
     /// Window in which down verdicts are evaluated together to detect a mass failure. Defaults to 60s.
+    #[serde(rename = "massFailureWindow", alias = "doubtWindow")]
     pub(crate) doubt_window: Option<At<DurationText>>,
     /// How long health may be unknown before an alarm is raised. Defaults to 60s.
     pub(crate) unknown_alarm: Option<At<DurationText>>,

@@ -31,12 +31,31 @@ pub fn json_schema() -> Value {
         ("Placement", g.subschema_for::<PlacementSpec>()),
     ];
     let documents: Vec<Value> = kinds.iter().map(|(kind, spec)| document(kind, spec.as_value())).collect();
+    let mut definitions = Value::Object(g.take_definitions(true));
+    for (spec, key, old) in crate::parse::KEY_ALIASES {
+        add_alias(&mut definitions[spec], key, old);
+    }
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "A Tidegate configuration document, apiVersion tidegate/v1",
         "oneOf": documents,
-        "$defs": Value::Object(g.take_definitions(true)),
+        "$defs": definitions,
     })
+}
+
+/// Allows `old` in place of `key`, but not both. `schemars` ignores serde's aliases.
+fn add_alias(spec: &mut Value, key: &str, old: &str) {
+    let mut property = spec["properties"][key].clone();
+    property["description"] = json!(format!("Older spelling of `{key}`."));
+    property["deprecated"] = json!(true);
+    spec["properties"][old] = property;
+    spec["dependentSchemas"][old] = json!({ "not": { "required": [key] } });
+    if let Some(required) = spec.get_mut("required").and_then(Value::as_array_mut)
+        && let Some(at) = required.iter().position(|name| name == key)
+    {
+        required.remove(at);
+        spec["anyOf"] = json!([{ "required": [key] }, { "required": [old] }]);
+    }
 }
 
 fn document(kind: &str, spec: &Value) -> Value {

@@ -1,5 +1,6 @@
 //! Tests of whole configurations: the example, error reporting, revisions, the reload guard and the schema.
 
+mod aliases;
 mod economics;
 mod kubernetes;
 mod user_path;
@@ -531,10 +532,7 @@ fn every_key_is_compared() {
             "WIDENS  clients of edge-de: their jurisdiction is now NL and was DE",
         ),
         (&[("policy.yaml", "shareCap: 34 %", "shareCap: 50 %")], "changes Rules shareCap: 34 % -> 50 %"),
-        (
-            &[("policy.yaml", "minResidency: 30min", "minResidency: 1ms")],
-            "changes Rules minResidency: 1800000 ms -> 1 ms",
-        ),
+        (&[("policy.yaml", "minResidency: 30min", "minResidency: 1ms")], "changes Rules minDwell: 1800000 ms -> 1 ms"),
         (&[("senses.yaml", "name: outside-2", "name: outside-3")], "adds    Vantage outside-3"),
         (&[("senses.yaml", "network: north", "network: east")], "changes Reference reference-1 network: north -> east"),
         (

@@ -79,7 +79,7 @@ fn workload(workload: &Workload, fleet: &Fleet) -> (String, Keys) {
         rtt_mean_max,
     } = workload;
     let values = keys([
-        ("perMachine", per_instance.to_string()),
+        ("perInstance", per_instance.to_string()),
         ("oneSite", single_site.to_string()),
         ("response", size(*response_bytes)),
         ("nat", size(*nat_bytes)),

@@ -170,14 +170,14 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
     if units::load(&raw.per_machine.value.0) == Ok(MilliRps(0)) {
         spec.error(
             &raw.per_machine,
-            "perMachine",
+            "perInstance",
             "an instance must be able to serve some load",
             "write a load above 0",
         );
     }
     Workload {
         class,
-        per_instance: spec.read(&raw.per_machine, units::load, "perMachine"),
+        per_instance: spec.read(&raw.per_machine, units::load, "perInstance"),
         single_site: raw.one_site.as_ref().is_some_and(|at| at.value),
         response_bytes: spec.or_zero(&raw.response, units::size, "response"),
         nat_bytes: spec.or_zero(&raw.nat, units::size, "nat"),

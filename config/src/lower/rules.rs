@@ -35,9 +35,9 @@ fn apply(spec: &RulesSpec, src: &Src, rules: &mut SafetyRules, sink: &mut Sink) 
         }
     };
     time(&spec.settle, &mut rules.settle, "spec.settle", false);
-    time(&spec.min_residency, &mut rules.min_dwell, "spec.minResidency", false);
+    time(&spec.min_residency, &mut rules.min_dwell, "spec.minDwell", false);
     time(&spec.report_fresh, &mut rules.report_max_age, "spec.reportFresh", false);
-    time(&spec.doubt_window, &mut rules.mass_failure_window, "spec.doubtWindow", false);
+    time(&spec.doubt_window, &mut rules.mass_failure_window, "spec.massFailureWindow", false);
     time(&spec.unknown_alarm, &mut rules.unknown_alarm, "spec.unknownAlarm", false);
     time(&spec.up_after, &mut rules.up_after, "spec.upAfter", true);
     let mut share = |text: &Option<At<ShareText>>, into: &mut Bps, key: &str, zero: bool| {
