@@ -124,8 +124,7 @@ impl CertificateAuthority {
         for name in [CA, CA_KEY, NEXT_KEY] {
             let path = dir.join(name);
             if path.exists() {
-                let hint =
-                    "`tidegate pki rotate --ca add` begins a new one; or name another directory with --dir";
+                let hint = "`tidegate pki rotate --ca add` begins a new one; or name another directory with --dir";
                 return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", path.display())));
             }
         }
@@ -302,12 +301,8 @@ impl CertificateAuthority {
         if step != due {
             return Err(IdentityError::new(match due {
                 CaRotationStep::Add => "there is one authority alone: next is `tidegate pki rotate --ca add`",
-                CaRotationStep::Use => {
-                    "the new authority does not sign yet: next is `tidegate pki rotate --ca use`"
-                }
-                CaRotationStep::Drop => {
-                    "the old authority is trusted still: next is `tidegate pki rotate --ca drop`"
-                }
+                CaRotationStep::Use => "the new authority does not sign yet: next is `tidegate pki rotate --ca use`",
+                CaRotationStep::Drop => "the old authority is trusted still: next is `tidegate pki rotate --ca drop`",
             }));
         }
         let stays_old = |(_, seen): &(PathBuf, Certificate)| {
