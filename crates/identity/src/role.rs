@@ -128,7 +128,7 @@ pub(crate) fn domain_of(id: &str) -> Option<&str> {
     id.strip_prefix(SCHEME)?.split('/').next().filter(|domain| is_domain(domain))
 }
 
-/// Maps ids of another PKI to a role: `PART[/NAME]=ID`. A trailing `*` in the id matches any text.
+/// Maps ids of another PKI to a role: `ROLE[/NAME]=ID`. A trailing `*` in the id matches any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoleMapping {
     role: ComponentRole,
@@ -140,7 +140,7 @@ pub struct RoleMapping {
 impl FromStr for RoleMapping {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let form = "write PART[/NAME]=ID, as in prober=spiffe://corp.example/ns/probers/sa/*";
+        let form = "write ROLE[/NAME]=ID, as in prober=spiffe://corp.example/ns/probers/sa/*";
         let (who, id) = text.split_once('=').ok_or_else(|| format!("`{text}` has no `=`: {form}"))?;
         let (role, name) = who.split_once('/').map_or((who, None), |(role, name)| (role, Some(name)));
         let role = role.parse()?;
