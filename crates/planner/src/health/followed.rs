@@ -3,13 +3,11 @@
 //!
 //! This module moves nothing itself; `pace` moves the traffic back.
 
-use super::traffic::{ERRORS_MIN, EdgeStats, RegionStats, hold};
+use super::traffic::{ERRORS_MIN, EdgeStats, OBSERVATION_TIME, RegionStats, hold};
 use tidegate_domain::{
     Diversion, FollowedFailure, Health, Millis, Mono, PassiveFailure, PlannerState, RegionIx, ServiceIx, TrafficStats,
 };
 
-/// A receiver's statistics count once the window holds nothing from before the move, and one more report has arrived.
-const OBSERVATION_TIME: Millis = Millis(TrafficStats::WINDOW.0 + 1_000);
 /// After a failure was last seen to follow the traffic, no new passive failure is recorded for the service for this
 /// long.
 const SUPPRESSION_TIME: Millis = Millis(60_000);
@@ -68,22 +66,6 @@ pub(super) fn evaluate(sums: &RegionStats, before: &PlannerState, now: Mono) -> 
     let observed_at = before.diversions.iter().flat_map(|r| [r.since + OBSERVATION_TIME, r.at + OBSERVATION_TIME]);
     let wake = found.iter().map(|f| f.until).chain(observed_at).filter(|at| *at > now).min();
     (found, wake)
-}
-
-/// Whether to suppress a new passive failure for the region: either it took over traffic too recently to be evaluated,
-/// or the service's failure is known to follow its traffic.
-pub(super) fn suppresses_failure(
-    followed: &[FollowedFailure],
-    received: &[Diversion],
-    (service, region): (ServiceIx, RegionIx),
-    health: Health,
-    now: Mono,
-) -> bool {
-    let mut diversions = received.iter().filter(|r| (r.service, r.to) == (service, region)).peekable();
-    let follows = followed.iter().any(|f| f.service == service);
-    // A region that took over no traffic and fails outright has a problem of its own.
-    let own = health == Health::Down && diversions.peek().is_none();
-    (follows && !own) || diversions.any(|r| r.at + OBSERVATION_TIME > now)
 }
 
 /// The region that the traffic left.

@@ -3,14 +3,15 @@
 //!
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
-use super::followed;
 use super::quorum::{EndpointVotes, VoteOutcome};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Bps, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure, PathFrom,
-    PlannerState, RegionIx, ServiceIx, Slowness, TrafficStats,
+    Bps, Diversion, EndpointIx, Fleet, FollowedFailure, Health, Millis, Mono, Observations, Outlier, PassiveFailure,
+    PathFrom, PlannerState, RegionIx, ServiceIx, Slowness, TrafficStats,
 };
 
+/// A receiver's statistics count once the window holds nothing from before the move, and one more report has arrived.
+pub(super) const OBSERVATION_TIME: Millis = Millis(TrafficStats::WINDOW.0 + 1_000);
 /// A single edge's report never moves traffic.
 const EDGES_MIN: u32 = 2;
 /// Minimum number of failed requests. A few failures among few requests are noise.
@@ -185,6 +186,22 @@ impl EdgeStats {
     }
 }
 
+/// Whether to suppress a new passive failure for the region: either it took over traffic too recently to be evaluated,
+/// or the service's failure is known to follow its traffic.
+fn suppresses_failure(
+    followed: &[FollowedFailure],
+    received: &[Diversion],
+    (service, region): (ServiceIx, RegionIx),
+    health: Health,
+    now: Mono,
+) -> bool {
+    let mut diversions = received.iter().filter(|r| (r.service, r.to) == (service, region)).peekable();
+    let follows = followed.iter().any(|f| f.service == service);
+    // A region that took over no traffic and fails outright has a problem of its own.
+    let own = health == Health::Down && diversions.peek().is_none();
+    (follows && !own) || diversions.any(|r| r.at + OBSERVATION_TIME > now)
+}
+
 /// How long a failure stays active after edges last observed it.
 pub(super) fn hold(b: &PassiveFailure) -> Millis {
     Millis(HOLD.0 << b.relapses.min(RELAPSES_MAX))
@@ -246,7 +263,7 @@ pub(super) fn evaluate(
         let Some(complaint) = sum.complaint() else { continue };
         let is_active = before.iter().any(|b| (b.service, b.region) == key && b.health != Health::Healthy);
         if is_seen_down(fleet, counts, key, sum.gets_through())
-            || (!is_active && followed::suppresses_failure(followed, received, key, complaint.health, now))
+            || (!is_active && suppresses_failure(followed, received, key, complaint.health, now))
             || !has_healthy_sibling(fleet, counts, sums, before, key, complaint.slowness.is_some())
         {
             continue;
