@@ -547,7 +547,8 @@ fn every_key_is_compared() {
     // Class order is part of the revision, so the diff must show it.
     let text = example_payroll().into_iter().find(|f| f.0 == s).expect("service").1;
     let us_ca = &text[text.find("    - name: us-ca").expect("us-ca")..text.find("    - name: us\n").expect("us")];
-    let moved = diff_lines(&[(s, us_ca, ""), (s, "  # Where it runs.", &format!("{us_ca}  # Where it runs."))]);
+    let moved =
+        diff_lines(&[(s, us_ca, ""), (s, "  # An endpoint without", &format!("{us_ca}  # An endpoint without"))]);
     assert_eq!(
         moved,
         ["changes Service payroll classes in order: eu, us-ca, us, apac, open -> eu, us, apac, open, us-ca"]

@@ -244,7 +244,7 @@ fn leader_url<'a>(servers: &'a [String], follower: &str, leader: &'a str) -> Res
 /// Reads a file that only its owner may access. Errors call it `what` and mention `flag`.
 pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String, Failure> {
     let shown = path.display();
-    let text = secret::read(path).map_err(|error| match error {
+    let text = secret::read_owner_only(path).map_err(|error| match error {
         SecretError::Unreadable { error, .. } => {
             Failure::usage(format!("{what} {shown}: {error}"), format!("set it with {flag}"))
         }

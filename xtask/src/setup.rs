@@ -132,7 +132,7 @@ pub(crate) enum Purpose {
 }
 
 /// Debian packages that only tests use.
-const TESTS_ONLY: &[&str] = &["prometheus", "prometheus-alertmanager", "faketime", "openssl", "strace"];
+const TESTS_ONLY: &[&str] = &["prometheus", "prometheus-alertmanager", "faketime", "openssl", "strace", "curl"];
 const RUNTIME_PACKAGES: [&str; 4] = ["containerd", "runc", "busybox-static", "containernetworking-plugins"];
 
 /// Installs whatever is missing for `purpose`. With `dry_run`, only prints it.

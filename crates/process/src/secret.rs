@@ -1,7 +1,7 @@
 //! Reads files that hold keys, tokens and passwords, and refuses those that other users can access.
 
 use nix::unistd::{Gid, getegid, getgroups};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -24,11 +24,20 @@ pub enum SecretError {
 /// # Errors
 /// If the file cannot be read, or other users can access it.
 pub fn read(path: &Path) -> Result<String, SecretError> {
+    read_checked(path, |metadata| is_private(metadata.mode(), metadata.uid() == 0, is_own_group(metadata.gid().into())))
+}
+
+/// Like [`read`], but without the exception for root's files.
+pub fn read_owner_only(path: &Path) -> Result<String, SecretError> {
+    read_checked(path, |metadata| is_private(metadata.mode(), false, false))
+}
+
+fn read_checked(path: &Path, is_allowed: fn(&Metadata) -> bool) -> Result<String, SecretError> {
     let unreadable = |error| SecretError::Unreadable { path: path.to_owned(), error };
     // Checking the open file, not the path, leaves no gap in which the file could be replaced.
     let file = File::open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
-    if !is_private(metadata.mode(), metadata.uid() == 0, is_own_group(metadata.gid().into())) {
+    if !is_allowed(&metadata) {
         return Err(SecretError::Exposed { path: path.to_owned(), mode: metadata.mode() & 0o777 });
     }
     let mut text = String::new();

@@ -151,7 +151,7 @@ fn read(path: &Path) -> Result<String, EtcdLocationError> {
     std::fs::read_to_string(path).map_err(|e| EtcdLocationError(format!("{} cannot be read: {e}", path.display())))
 }
 fn secret(path: &Path) -> Result<String, EtcdLocationError> {
-    tidegate_process::secret::read(path).map_err(|error| EtcdLocationError(error.to_string()))
+    tidegate_process::secret::read_owner_only(path).map_err(|error| EtcdLocationError(error.to_string()))
 }
 
 #[cfg(test)]

@@ -165,7 +165,7 @@ mod tests {
         {
             assert_eq!(Length::read(text), Some(Length(nanos)), "{text}");
         }
-        for bad in ["", "5", "s", "1.5s", "-1s", "99999999999999h"] {
+        for bad in ["", "5", "s", "1.s", "-1s", "99999999999999h"] {
             assert_eq!(Length::read(bad), None, "{bad}");
         }
         for (text, millionths) in [("5 %", 50_000), ("0.5%", 5_000), ("100 %", 1_000_000), ("0.0001 %", 1)] {

@@ -202,7 +202,7 @@ fn read_text(path: &Path) -> (Option<FileStamp>, Result<String, KeyringError>) {
     // The stamp is taken first, so a write during the read shows at the next poll. An unreadable file has a stamp too,
     // so that it is reported only once.
     let stamp = std::fs::metadata(path).ok().map(|metadata| FileStamp::of(&metadata));
-    let text = secret::read(path).map_err(|error| match error {
+    let text = secret::read_owner_only(path).map_err(|error| match error {
         SecretError::Unreadable { error, .. } => KeyringError::Io { path: path.display().to_string(), source: error },
         SecretError::Exposed { mode, .. } => KeyringError::Mode { path: path.display().to_string(), mode },
     });

@@ -47,11 +47,11 @@ impl ScenarioRunner<'_> {
                     self.poll_rollout(&mut last, &names).await;
                 }
             }
-            anyhow::ensure!(now_ns() < deadline, "`tidegate config apply` timed out");
+            anyhow::ensure!(now_ns() < deadline, "`config apply` timed out");
         };
         let stderr = String::from_utf8_lossy(&ended.stderr);
         let as_expected = if replace { stderr.contains("TG-2012") } else { ended.status.success() };
-        anyhow::ensure!(as_expected, "`tidegate config apply` exited with {}: {stderr}", ended.status);
+        anyhow::ensure!(as_expected, "`config apply` exited with {}: {stderr}", ended.status);
         // The command returns once the server decides. The proxies follow shortly after.
         while self.poll_rollout(&mut last, &names).await.iter().any(|knows| *knows != Some(!replace)) {
             anyhow::ensure!(now_ns() < deadline, "not every proxy reflects the outcome of the rollout");
