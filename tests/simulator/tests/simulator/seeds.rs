@@ -1,5 +1,4 @@
-//! Runs many seeds over all built-in scenarios, distributed as in `cargo xtask simulate`, and one seed of each scenario
-//! marked `alone`.
+//! Runs one seed of every built-in scenario, and the seeds that once found a bug. `cargo xtask simulate` runs long sweeps.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,11 +45,10 @@ fn check_outcomes(scenario: &Scenario, outcomes: &[Outcome]) {
 }
 
 #[test]
-fn every_scenario_holds_over_its_seeds() {
+fn every_scenario_holds_for_one_seed() {
     let mut scenarios: Vec<Scenario> = files().iter().map(|f| Scenario::read(f).unwrap()).collect();
     scenarios.retain(|s| !s.spec.alone);
-    // Most scenarios run one seed, so parallelise over scenarios.
-    let next = AtomicUsize::new(0);
+        let next = AtomicUsize::new(0);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..cores {
