@@ -12,10 +12,8 @@ pub(crate) fn folder(target: &str) -> PathBuf {
     root.join("fuzz/corpus").join(target)
 }
 
-/// Passes every corpus file to `door`, which returns whether the bytes were accepted.
-///
-/// # Panics
-/// If no file is accepted, or a result does not match its file's name.
+/// Passes every corpus file to `entry_point`, and asserts that the results match the file names and that at least one
+/// is accepted.
 pub(crate) fn replay(target: &str, entry_point: fn(&[u8]) -> bool) {
     let (mut accepted, mut wrong) = (0, Vec::new());
     for entry in std::fs::read_dir(folder(target)).expect("a corpus") {

@@ -53,19 +53,19 @@ pub(crate) fn reference(study: &Study, gates: &mut Gates) {
     }
 }
 
-/// Checks a study against the gates. `aside` selects the held-out gates, which apply to full-length traces. The table
-/// also covers short runs.
+/// Checks a study against the gates. `held_out` selects the held-out gates, which apply to full-length traces. The
+/// table also covers short runs.
 pub(crate) fn check_gates(study: &Study, held_out: bool, gates: &mut Gates) -> Table {
     let full = |cell: &Cell| {
         study.cells.iter().find(|c| c.origin.trace == cell.origin.trace).is_some_and(|first| first.days == cell.days)
     };
-    let spread = |player: &str, such: &dyn Fn(&Cell) -> bool| {
-        Spread::of(study.cells.iter().filter(|c| such(c)).map(|c| c.ratio(player)))
+    let spread = |player: &str, filter: &dyn Fn(&Cell) -> bool| {
+        Spread::of(study.cells.iter().filter(|c| filter(c)).map(|c| c.ratio(player)))
     };
     let mut gate = |what: &str, measured: Option<f64>, most: f64| {
         measured.into_iter().for_each(|measured| gates.at_most(&format!("{}: {what}", study.title), measured, most));
     };
-    let (own, worst) = (study.rows.first(), |such: &dyn Fn(&Cell) -> bool| spread(PRODUCT, such).map(|s| s.worst));
+    let (own, worst) = (study.rows.first(), |filter: &dyn Fn(&Cell) -> bool| spread(PRODUCT, filter).map(|s| s.worst));
     if held_out {
         let whole = spread(PRODUCT, &full);
         gate("mean, full length", whole.map(|s| s.mean), 1.07);
@@ -81,8 +81,15 @@ pub(crate) fn check_gates(study: &Study, held_out: bool, gates: &mut Gates) -> T
     gate("return flaps above the optimum's", own.map(|row| row.flaps_above_optimum.into()), 0.0);
     gate("economic moves within 30 min", own.map(|row| row.total.dwell_violations.into()), 0.0);
     let rows = study.rows.iter().map(|row| {
-        let life = |days: f64| spread(&row.player, &|c| !full(c) && c.days.round() == days);
-        let spreads = [Some(row.ratio), spread(&row.player, &full), life(2.0), life(4.0), life(8.0), life(16.0)];
+        let of_length = |days: f64| spread(&row.player, &|c| !full(c) && c.days.round() == days);
+        let spreads = [
+            Some(row.ratio),
+            spread(&row.player, &full),
+            of_length(2.0),
+            of_length(4.0),
+            of_length(8.0),
+            of_length(16.0),
+        ];
         let spreads = spreads.map(|s| s.map(|s| s.columns().join(" / ")).unwrap_or_default());
         [row.player.clone()].into_iter().chain(spreads).chain([gates.source.to_owned()]).collect()
     });

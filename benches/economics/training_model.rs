@@ -53,7 +53,7 @@ impl<'a> Model<'a> {
     /// Plays one tick and returns the resulting site.
     pub(crate) fn play(&mut self, prices: &[InstancePrice], row: &[i128], advice: Option<&Vec<i128>>) -> usize {
         let (at, shadow_was, unit) = (self.walker.at, self.shadow.tracker.at, self.unit);
-        self.walker.see(row);
+        self.walker.begin_tick(row);
         self.shadow.play(row);
         self.work.iter_mut().zip(row).for_each(|(work, cost)| *work += cost);
         let cap = self.work.iter().min().unwrap_or(&0) + unit;
@@ -61,12 +61,13 @@ impl<'a> Model<'a> {
         self.work.iter_mut().for_each(|work| *work = cap.min(*work));
         let score =
             |k: usize| self.work[k] + advice.map_or(0, |a| a[k] / 2) + if prices[k].available { 0 } else { unit / 5 };
-        let open = (0..row.len()).filter(|k| 100 * (self.work[at] - self.work[*k]) >= 45 * unit && self.walker.may(*k));
+        let open =
+            (0..row.len()).filter(|k| 100 * (self.work[at] - self.work[*k]) >= 45 * unit && self.walker.can_move(*k));
         let best = open.filter(|k| !self.tracking || *k == self.shadow.tracker.at).min_by_key(|k| score(*k));
         if let Some(to) =
             best.filter(|k| self.tracking || self.overflow >= unit || 100 * (score(at) - score(*k)) >= 115 * unit)
         {
-            self.walker.go(to);
+            self.walker.move_to(to);
             self.overflow = 0;
         }
         let floor = row.iter().min().unwrap_or(&0);

@@ -12,7 +12,7 @@ const VERSION: u64 = 1;
 
 /// SHA-256 of the canonical encoding, excluding the revision itself.
 pub(crate) fn revision(fleet: &Fleet) -> Revision {
-    let mut out = Out(Vec::with_capacity(4096));
+    let mut out = CanonicalEncoder(Vec::with_capacity(4096));
     out.number(VERSION);
     fleet_into(fleet, &mut out);
     kubernetes_into(fleet, &mut out);
@@ -22,8 +22,8 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     Revision(bytes)
 }
 
-struct Out(Vec<u8>);
-impl Out {
+struct CanonicalEncoder(Vec<u8>);
+impl CanonicalEncoder {
     fn number(&mut self, n: impl Into<u64>) {
         self.0.extend_from_slice(&n.into().to_be_bytes());
     }
@@ -48,7 +48,7 @@ impl Out {
     }
 }
 
-fn fleet_into(fleet: &Fleet, out: &mut Out) {
+fn fleet_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
     let Fleet {
         revision: _,
         providers,
@@ -120,9 +120,9 @@ fn fleet_into(fleet: &Fleet, out: &mut Out) {
 }
 
 /// Adds nothing for a fleet without clusters, so its revision is unchanged.
-fn kubernetes_into(fleet: &Fleet, out: &mut Out) {
-    for (thing, keys) in crate::facts::kubernetes::facts(fleet) {
-        out.text(&thing);
+fn kubernetes_into(fleet: &Fleet, out: &mut CanonicalEncoder) {
+    for (object, keys) in crate::facts::kubernetes::facts(fleet) {
+        out.text(&object);
         out.list(&Vec::from_iter(keys), |o, (key, value)| {
             o.text(key);
             o.text(value);
@@ -130,7 +130,7 @@ fn kubernetes_into(fleet: &Fleet, out: &mut Out) {
     }
 }
 
-fn economics_into(economics: &Economics, out: &mut Out) {
+fn economics_into(economics: &Economics, out: &mut CanonicalEncoder) {
     let Economics { tick, hour, carbon_price, carbon_method, pools, tariffs, workloads, budgets } = economics;
     out.number(tick.0);
     out.number(hour.0);
@@ -154,7 +154,7 @@ fn economics_into(economics: &Economics, out: &mut Out) {
     });
 }
 
-fn tariff(out: &mut Out, tariff: &Tariff) {
+fn tariff(out: &mut CanonicalEncoder, tariff: &Tariff) {
     let Tariff {
         provider,
         internet,
@@ -178,7 +178,7 @@ fn tariff(out: &mut Out, tariff: &Tariff) {
     }
 }
 
-fn workload(out: &mut Out, workload: &Workload) {
+fn workload(out: &mut CanonicalEncoder, workload: &Workload) {
     let Workload {
         class,
         per_instance,
@@ -213,7 +213,7 @@ fn workload(out: &mut Out, workload: &Workload) {
     }
 }
 
-fn user_path_into(user_path: &UserPath, out: &mut Out) {
+fn user_path_into(user_path: &UserPath, out: &mut CanonicalEncoder) {
     let UserPath { path, tls, host, header, interval, timeout } = user_path;
     out.text(path);
     out.number(u64::from(*tls));
@@ -226,7 +226,7 @@ fn user_path_into(user_path: &UserPath, out: &mut Out) {
     out.number(timeout.0);
 }
 
-fn region(out: &mut Out, region: &Region) {
+fn region(out: &mut CanonicalEncoder, region: &Region) {
     let Region { name, provider, jurisdiction, area, zone, capacity, safe_utilisation, cost_per_million, vantage_only } =
         region;
     out.text(&name.to_string());
@@ -240,7 +240,7 @@ fn region(out: &mut Out, region: &Region) {
     out.number(u64::from(*vantage_only));
 }
 
-fn service(out: &mut Out, service: &Service) {
+fn service(out: &mut CanonicalEncoder, service: &Service) {
     let Service { name, listener, domains, routes, classes, unmatched, check } = service;
     let Listener { name: listener, address, port } = listener;
     out.text(name.as_str());
@@ -259,7 +259,7 @@ fn service(out: &mut Out, service: &Service) {
     check_into(check, out);
 }
 
-fn check_into(check: &HealthCheck, out: &mut Out) {
+fn check_into(check: &HealthCheck, out: &mut CanonicalEncoder) {
     // `user_path` is encoded separately: services have one, provider APIs do not.
     let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
     match kind {
@@ -283,7 +283,7 @@ fn check_into(check: &HealthCheck, out: &mut Out) {
     out.number(*healthy_after);
 }
 
-fn class(out: &mut Out, class: &Class) {
+fn class(out: &mut CanonicalEncoder, class: &Class) {
     let Class {
         name,
         service,
@@ -326,7 +326,7 @@ fn class(out: &mut Out, class: &Class) {
     out.big(migration_cost.0);
 }
 
-fn rules_into(rules: &SafetyRules, out: &mut Out) {
+fn rules_into(rules: &SafetyRules, out: &mut CanonicalEncoder) {
     let SafetyRules {
         min_serving_regions,
         share_cap,

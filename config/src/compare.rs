@@ -59,7 +59,7 @@ impl fmt::Display for Change {
         if self.same {
             return writeln!(f, "no change");
         }
-        for (word, lines) in [
+        for (prefix, lines) in [
             ("WIDENS  ", &self.widenings),
             ("narrows ", &self.narrowings),
             ("drops   ", &self.dropped_classes),
@@ -71,7 +71,7 @@ impl fmt::Display for Change {
             ("changes ", &self.changes),
         ] {
             for line in lines {
-                writeln!(f, "{word}{line}")?;
+                writeln!(f, "{prefix}{line}")?;
             }
         }
         Ok(())
@@ -96,7 +96,7 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     change.added_endpoints = is.iter().filter(|(k, _)| !was.contains_key(*k)).map(|(_, v)| v.clone()).collect();
     for service in &new.services {
         if let Some(known) = old.service(&service.name) {
-            requests((old, &old.services[known.at()]), (new, service), &mut change);
+            compare_requests((old, &old.services[known.at()]), (new, service), &mut change);
         }
     }
     change.abandoned_workers = abandoned_workers(old, new);
@@ -112,11 +112,11 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
 }
 
 /// Compares where each kind of request may be served, because it may now match another class.
-fn requests(was: (&Fleet, &Service), is: (&Fleet, &Service), change: &mut Change) {
-    let told = |service: &Service, fleet: &Fleet| -> BTreeMap<ClassMatch, ClassIx> {
+fn compare_requests(was: (&Fleet, &Service), is: (&Fleet, &Service), change: &mut Change) {
+    let matched = |service: &Service, fleet: &Fleet| -> BTreeMap<ClassMatch, ClassIx> {
         service.classes.iter().map(|c| (fleet.classes[c.at()].matched_by.clone(), *c)).collect()
     };
-    let (before, after) = (told(was.1, was.0), told(is.1, is.0));
+    let (before, after) = (matched(was.1, was.0), matched(is.1, is.0));
     let selectors: BTreeSet<&ClassMatch> = before.keys().chain(after.keys()).collect();
     for selector in selectors {
         let what = format!("{}: requests with {}", is.1.name, facts::matched(selector));
@@ -143,10 +143,10 @@ fn compare_request_class(
     if then_name.is_some() && then_name == now_name {
         return;
     }
-    let (could, can) = (reach(was, then), reach(is, now));
-    let served = |name: Option<String>, places: &Permitted| match name {
-        Some(name) => format!("served as {name} ({})", facts::permitted(places)),
-        None => match places {
+    let (could, can) = (permitted_for_request(was, then), permitted_for_request(is, now));
+    let served = |name: Option<String>, permitted: &Permitted| match name {
+        Some(name) => format!("served as {name} ({})", facts::permitted(permitted)),
+        None => match permitted {
             Permitted::Only(set) if set.is_empty() => "refused".to_owned(),
             all => format!("served where every class may be ({})", facts::permitted(all)),
         },
@@ -160,7 +160,7 @@ fn compare_request_class(
 }
 
 /// Where a request of `class` may be served; without a class, the intersection over all classes of the service.
-fn reach((fleet, service): (&Fleet, &Service), class: Option<ClassIx>) -> Permitted {
+fn permitted_for_request((fleet, service): (&Fleet, &Service), class: Option<ClassIx>) -> Permitted {
     let of = |c: &ClassIx| fleet.classes[c.at()].permitted.clone();
     match class {
         Some(class) => of(&class),
@@ -222,17 +222,17 @@ fn compare_jurisdictions(old: &Fleet, new: &Fleet, change: &mut Change) {
 fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     let (before, after) = (facts(old), facts(new));
     // Classes and endpoints have lists of their own.
-    let other = |thing: &&String| !thing.starts_with("class ") && !thing.starts_with("endpoint ");
+    let other = |object: &&String| !object.starts_with("class ") && !object.starts_with("endpoint ");
     change.removed = before.keys().filter(|k| !after.contains_key(*k)).filter(other).cloned().collect();
     change.added = after.keys().filter(|k| !before.contains_key(*k)).filter(other).cloned().collect();
-    for (thing, keys) in &after {
-        let Some(was) = before.get(thing) else { continue };
+    for (object, keys) in &after {
+        let Some(was) = before.get(object) else { continue };
         for (key, value) in keys {
             // Changes to a permitted set are reported as widenings or narrowings.
-            let told = key == "permitted";
+            let matched = key == "permitted";
             match was.get(key) {
-                Some(before) if before != value && !told => {
-                    change.changes.push(format!("{thing} {key}: {before} -> {value}"));
+                Some(before) if before != value && !matched => {
+                    change.changes.push(format!("{object} {key}: {before} -> {value}"));
                 }
                 _ => {}
             }
@@ -241,10 +241,7 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
 }
 
 /// Rejects a reload that removes a class, a worker's cluster, or more than 25 % of the endpoints, unless `yes_remove`
-/// is set.
-///
-/// # Errors
-/// Returns every violation.
+/// is set. Returns every violation.
 pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     let mut violations = Vec::new();
     let mut refuse = |key: &str, what: String| {
@@ -259,27 +256,28 @@ pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     }
     let most = Bps::clamped(REMOVE_MAX_BPS);
     if change.removed_share() > most {
-        let (gone, all) = (change.removed_endpoints.len(), change.endpoints_before);
-        refuse("endpoints", format!("the reload removes {gone} of {all} endpoints, more than {most}"));
+        let (removed, all) = (change.removed_endpoints.len(), change.endpoints_before);
+        refuse("endpoints", format!("the reload removes {removed} of {all} endpoints, more than {most}"));
     }
     if violations.is_empty() || yes_remove { Ok(()) } else { Err(violations) }
 }
 
 fn abandoned_workers(old: &Fleet, new: &Fleet) -> Vec<String> {
-    let kept: BTreeSet<_> = new.pools().map(|(pool, _)| new.pool_key(pool)).collect();
-    let gone = old.pools().map(|(pool, _)| pool).filter(|pool| {
+    let remaining: BTreeSet<_> = new.pools().map(|(pool, _)| new.pool_key(pool)).collect();
+    let removed = old.pools().map(|(pool, _)| pool).filter(|pool| {
         let worker = old.placement_of(*pool);
         let ran = worker.per_pod().is_none() && old.permits(worker.classes[0], old.cluster_of(*pool).region);
-        ran && !kept.contains(&old.pool_key(*pool)) && new.kubernetes.placements.iter().any(|p| p.name == worker.name)
+        ran && !remaining.contains(&old.pool_key(*pool))
+            && new.kubernetes.placements.iter().any(|p| p.name == worker.name)
     });
-    gone.map(|pool| old.pool_name(pool)).collect()
+    removed.map(|pool| old.pool_name(pool)).collect()
 }
 
 fn classes(fleet: &Fleet) -> BTreeMap<String, Permitted> {
     (0..fleet.classes.len()).map(|i| (fleet.class_name(i.into()), fleet.classes[i].permitted.clone())).collect()
 }
 
-/// Endpoints by what a connection sees; names may be derived from positions and say less.
+/// Endpoints keyed by address, since names may be derived from list positions.
 fn addresses(fleet: &Fleet) -> BTreeMap<String, String> {
     let shown = |e: &tidegate_domain::Endpoint| match e.is_discovered() {
         true => format!("{} (discovered pods)", e.name),

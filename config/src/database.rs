@@ -73,12 +73,10 @@ pub struct DatabaseMember {
 }
 
 impl Database {
-    /// Finds a member by name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&DatabaseMember> {
         self.members.iter().find(|m| m.name.as_str() == name)
     }
-    /// Finds a member by number.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&DatabaseMember> {
         self.members.iter().find(|m| m.id == id)
@@ -117,10 +115,7 @@ struct Member {
     capacity: Option<At<String>>,
 }
 
-/// Loads the database file at `path`.
-///
-/// # Errors
-/// Returns all errors in the file.
+/// Loads the database file at `path`, reporting all errors in it.
 pub fn load_database(path: &Path) -> Result<Database, Diagnostics> {
     let mut sink = Sink::default();
     let database = file(path, &mut sink);
@@ -129,9 +124,6 @@ pub fn load_database(path: &Path) -> Result<Database, Diagnostics> {
 }
 
 /// Loads every `.yaml` file in a directory for a server, which also requires `class` and each member's `region`.
-///
-/// # Errors
-/// Returns all errors in the files.
 pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
     let (mut sink, mut all) = (Sink::default(), Vec::<Database>::new());
     let entries = std::fs::read_dir(dir).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
@@ -180,7 +172,7 @@ pub fn load_databases(dir: &Path) -> Result<Vec<Database>, Diagnostics> {
 
 fn file(path: &Path, sink: &mut Sink) -> Option<Database> {
     let shown = path.display().to_string();
-    let size = std::fs::metadata(path).map_or(0, |about| about.len());
+    let size = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
     let text = match std::fs::read_to_string(path) {
         _ if size > FILE_MAX_BYTES as u64 => {
             sink.file(&shown, format!("the file is too large ({size} bytes)"), "check that this is a database file");
@@ -289,15 +281,15 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
     let (mut numbers, mut known, mut members) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (member, name) in spec.members.into_iter().zip(names) {
         let (region, capacity) = region_and_capacity(&member, spec.load.is_some(), &src, sink);
-        let Member { name: called, number, agent, writer, replication, reader, region: _, capacity: _ } = member;
+        let Member { name: raw_name, number, agent, writer, replication, reader, region: _, capacity: _ } = member;
         if number.value > NUMBER_MAX || !numbers.insert(number.value) {
             let hint = format!("use a number from 0 to {NUMBER_MAX} that no other member has or has had");
             let what = format!("the number {} is a duplicate or out of range", number.value);
             sink.error(&src, number.line, "spec.members.number", what, &hint);
         }
-        if !known.insert(called.value.clone()) {
-            let what = format!("`{}` is declared twice", called.value);
-            sink.error(&src, called.line, "spec.members.name", what, "remove or rename one of them");
+        if !known.insert(raw_name.value.clone()) {
+            let what = format!("`{}` is declared twice", raw_name.value);
+            sink.error(&src, raw_name.line, "spec.members.name", what, "remove or rename one of them");
         }
         if !agent.value.starts_with("https://") && !agent.value.starts_with("http://") {
             let what = format!("`{}` has no http or https scheme", agent.value);

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// Severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
     /// The configuration is rejected.
@@ -63,11 +62,11 @@ impl Diagnostics {
 impl fmt::Display for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for diagnostic in &self.diagnostics {
-            let word = match diagnostic.severity {
+            let label = match diagnostic.severity {
                 Severity::Error => "error",
                 Severity::Warning => "warning",
             };
-            writeln!(f, "{word}: {diagnostic}")?;
+            writeln!(f, "{label}: {diagnostic}")?;
         }
         Ok(())
     }

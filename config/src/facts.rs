@@ -198,7 +198,7 @@ fn class(class: &Class, fleet: &Fleet) -> Keys {
     let Class {
         name: _,
         service: _, // part of the full name
-        permitted: places,
+        permitted: permitted_set,
         matched_by,
         client_can_set,
         priority,
@@ -208,7 +208,7 @@ fn class(class: &Class, fleet: &Fleet) -> Keys {
     } = class;
     let demand = demand.iter().map(|d| format!("{} {}", fleet.groups[d.group.at()].name, d.load));
     keys([
-        ("permitted", permitted(places)),
+        ("permitted", permitted(permitted_set)),
         ("match", matched(matched_by)),
         ("clientCanSet", client_can_set.to_string()),
         ("priority", priority.to_string()),

@@ -59,10 +59,8 @@ pub struct Loaded {
     pub sources: Vec<(String, Vec<u8>)>,
 }
 
-/// Validates documents given as (path, text). `.rego` files are policy; all others are YAML.
-///
-/// # Errors
-/// Returns the first structural error of each document and all semantic errors.
+/// Validates documents given as (path, text). `.rego` files are policy; all others are YAML. Reports the first
+/// structural error of each document and all semantic errors.
 pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Diagnostics> {
     documents.sort();
     let (mut raw, mut sink) = (Raw::default(), Sink::default());

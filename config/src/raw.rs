@@ -123,7 +123,7 @@ pub(crate) struct Raw {
 
 impl Raw {
     /// Whether a document of `kind` may have failed to parse, which makes counts of that kind unreliable.
-    pub(crate) fn misses(&self, kind: &str) -> bool {
+    pub(crate) fn may_be_missing(&self, kind: &str) -> bool {
         self.broken.iter().any(|(k, _)| k == kind || k.is_empty())
     }
 }

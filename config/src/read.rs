@@ -9,11 +9,8 @@ const FILES_MAX: usize = 10_000;
 /// Maximum directory depth.
 const DEPTH_MAX: usize = 8;
 
-/// Reads and validates the `*.yaml`, `*.yml` and `*.rego` files under `path`. Names starting with `.` are skipped,
-/// because mounted Secrets and ConfigMaps keep their versions there.
-///
-/// # Errors
-/// Returns all diagnostics, including unreadable files.
+/// Reads and validates the `*.yaml`, `*.yml` and `*.rego` files under `path`, reporting all diagnostics. Names starting
+/// with `.` are skipped, because mounted Secrets and ConfigMaps keep their versions there.
 pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     let mut sink = Sink::default();
     let mut documents = Vec::new();

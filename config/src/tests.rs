@@ -29,7 +29,7 @@ fn diagnostics(edits: &[(&str, &str, &str)]) -> Vec<String> {
 }
 
 #[track_caller]
-fn one(edits: &[(&str, &str, &str)], expected: &str) {
+fn assert_one_diagnostic(edits: &[(&str, &str, &str)], expected: &str) {
     let got = diagnostics(edits);
     assert!(got.len() == 1 && got[0].contains(expected), "expected one diagnostic with `{expected}`, got {got:#?}");
 }
@@ -166,43 +166,52 @@ fn broken_yaml_gives_one_error() {
 #[test]
 fn each_semantic_error_is_detected() {
     let s = "service.yaml";
-    one(&[(s, "clientCanSet: false\n      priority: 2", "priority: 2")], "clientCanSet: required");
-    one(&[(s, "domains: [payroll.example]", "domains: [Payroll.example]")], "is not a valid domain");
-    one(&[(s, "prefix: /stream", "prefix: /")], "unreachable: the earlier prefix `/` matches all such requests");
-    one(&[(s, "perTryTimeout: 250ms", "perTryTimeout: 6s")], "exceeds the request timeout");
+    assert_one_diagnostic(&[(s, "clientCanSet: false\n      priority: 2", "priority: 2")], "clientCanSet: required");
+    assert_one_diagnostic(&[(s, "domains: [payroll.example]", "domains: [Payroll.example]")], "is not a valid domain");
+    assert_one_diagnostic(
+        &[(s, "prefix: /stream", "prefix: /")],
+        "unreachable: the earlier prefix `/` matches all such requests",
+    );
+    assert_one_diagnostic(&[(s, "perTryTimeout: 250ms", "perTryTimeout: 6s")], "exceeds the request timeout");
     let elsewhere = diagnostics(&[(s, "permitted: [US]", "permitted: [FR]")]);
     assert!(elsewhere.iter().any(|f| f.contains("no region with endpoints")), "{elsewhere:#?}");
-    one(&[(s, "port: 10000", "port: 0")], "0 is not a valid port");
-    one(
+    assert_one_diagnostic(&[(s, "port: 10000", "port: 0")], "0 is not a valid port");
+    assert_one_diagnostic(
         &[(s, "host: 127.0.34.12", "host: 127.0.34.11")],
         "is already used by endpoint `payroll-gcp-asia-southeast1-0`",
     );
-    one(&[(s, "region: azure/eastus", "region: outside/frankfurt")], "is a vantage-only region");
-    one(&[(s, "interval: 500ms", "interval: 5ms")], "would flood the endpoint");
-    one(&[(s, "interval: 500ms", "interval: 11m")], "an interval of 11 min is too long");
-    one(&[(s, "timeout: 400ms", "timeout: 5ms")], "too short for any network");
-    one(
+    assert_one_diagnostic(&[(s, "region: azure/eastus", "region: outside/frankfurt")], "is a vantage-only region");
+    assert_one_diagnostic(&[(s, "interval: 500ms", "interval: 5ms")], "would flood the endpoint");
+    assert_one_diagnostic(&[(s, "interval: 500ms", "interval: 11m")], "an interval of 11 min is too long");
+    assert_one_diagnostic(&[(s, "timeout: 400ms", "timeout: 5ms")], "too short for any network");
+    assert_one_diagnostic(
         &[(s, "interval: 500ms", "interval: 60s"), (s, "timeout: 400ms", "timeout: 61s")],
         "is too long to detect an outage",
     );
-    one(&[(s, "path: /healthz", "path: /health z")], "not allowed in an HTTP request line");
+    assert_one_diagnostic(&[(s, "path: /healthz", "path: /health z")], "not allowed in an HTTP request line");
     let more = |i| format!("    - {{ region: aws/us-east-1, host: h{i}.example, port: 10000 }}\n");
     let many: String = (0..4_000).map(more).collect();
-    one(&[(s, "  endpoints:\n", &format!("  endpoints:\n{many}"))], "supports at most 4000 targets");
-    one(&[(s, "  routes:", "  unmatched: eux\n  routes:")], "the service has no class `eux`; did you mean `eu`?");
-    one(
+    assert_one_diagnostic(&[(s, "  endpoints:\n", &format!("  endpoints:\n{many}"))], "supports at most 4000 targets");
+    assert_one_diagnostic(
+        &[(s, "  routes:", "  unmatched: eux\n  routes:")],
+        "the service has no class `eux`; did you mean `eu`?",
+    );
+    assert_one_diagnostic(
         &[(s, "header: { name: x-residency-class, value: open }", "host: payroll.example")],
         "can match the same request",
     );
-    one(&[("senses.yaml", "127.0.41.102:7946", "127.0.41.101:7946")], "has the same gossip address");
-    one(&[("senses.yaml", "name: outside-2", "name: outside-1")], "is declared twice, first at senses.yaml:35");
-    one(&[("policy.yaml", "settle: 10s", "settle: 0s")], "a duration of 0 would disable the rule");
-    one(
+    assert_one_diagnostic(&[("senses.yaml", "127.0.41.102:7946", "127.0.41.101:7946")], "has the same gossip address");
+    assert_one_diagnostic(
+        &[("senses.yaml", "name: outside-2", "name: outside-1")],
+        "is declared twice, first at senses.yaml:35",
+    );
+    assert_one_diagnostic(&[("policy.yaml", "settle: 10s", "settle: 0s")], "a duration of 0 would disable the rule");
+    assert_one_diagnostic(
         &[("places.yaml", "area: asia, capacity: 160 rps, costPerMillion: $0.34", "area: asia, capacity: 160 rps")],
         "spec.costPerMillion: missing",
     );
     let freeze = "freeze: [{ from: 2026-12-27T00:00:00Z, until: 2026-12-24T00:00:00Z, reason: x }]\n  settle: 10s";
-    one(&[("policy.yaml", "settle: 10s", freeze)], "the window ends before it begins");
+    assert_one_diagnostic(&[("policy.yaml", "settle: 10s", freeze)], "the window ends before it begins");
 }
 
 /// Loads the example with the given class and endpoint in block style, and returns the diagnostics.
@@ -247,30 +256,30 @@ fn fleet_wide_errors_point_at_last_document_of_the_kind() {
         .expect("outside-2")
         + 1;
     let moved = [("senses.yaml", "region: outside/frankfurt", "region: aws/eu-central-1"); 2];
-    one(&moved, &format!("warning senses.yaml:{last}: Vantage: no vantage is outside"));
+    assert_one_diagnostic(&moved, &format!("warning senses.yaml:{last}: Vantage: no vantage is outside"));
 }
 
 #[test]
 fn countries_are_those_of_iso_3166() {
     let s = "service.yaml";
-    one(
+    assert_one_diagnostic(
         &[(s, "permitted: [DE, NL]", "permitted: [DE, NL, UK]")],
         "spec.classes[0].permitted[2]: `UK` is not a country code; did you mean `GB`?",
     );
-    one(
+    assert_one_diagnostic(
         &[(s, "permitted: [DE, NL]", "permitted: [DE, NL, XX]")],
         "`XX` is not a country code; write a two-letter upper-case ISO 3166-1 code",
     );
-    one(
+    assert_one_diagnostic(
         &[("clients.yaml", "jurisdiction: DE", "jurisdiction: de")],
         "`de` is not a country code; write it in upper case: `DE`",
     );
-    one(&[("places.yaml", "jurisdiction: BE", "jurisdiction: EU")], "list each country");
+    assert_one_diagnostic(&[("places.yaml", "jurisdiction: BE", "jurisdiction: EU")], "list each country");
 }
 
 #[test]
 fn single_reference_in_second_network_warns() {
-    one(
+    assert_one_diagnostic(
         &[("senses.yaml", "network: west", "network: south")],
         "spec.network: without reference `reference-1`, all others are in one network",
     );
@@ -279,15 +288,15 @@ fn single_reference_in_second_network_warns() {
 #[test]
 fn number_and_flow_mapping_errors_are_readable() {
     let s = "service.yaml";
-    one(
+    assert_one_diagnostic(
         &[(s, "host: 127.0.11.12, port: 8080", "host: 127.0.11.12, port: 100000")],
         "spec.endpoints[1].port: invalid value; write a number from 1 to 65535",
     );
-    one(
+    assert_one_diagnostic(
         &[(s, "retries: 7", "retries: 400")],
         "spec.routes[1].retries: invalid value; write a whole number from 0 to 255",
     );
-    one(
+    assert_one_diagnostic(
         &[(s, "clientCanSet: false\n      priority: 2", "clientCanSet: maybe\n      priority: 2")],
         "spec.classes[4].clientCanSet: ",
     );
@@ -306,9 +315,9 @@ fn number_and_flow_mapping_errors_are_readable() {
 #[test]
 fn warnings_do_not_stop_the_fleet() {
     let s = "service.yaml";
-    one(&[(s, "permitted: [anywhere]", "permitted: [US, DE, NL, SG]")], "warning service.yaml:");
-    one(&[(s, "demand: { edge-de: 90 rps }", "demand: { edge-us: 90 rps }")], "get HTTP 451");
-    one(
+    assert_one_diagnostic(&[(s, "permitted: [anywhere]", "permitted: [US, DE, NL, SG]")], "warning service.yaml:");
+    assert_one_diagnostic(&[(s, "demand: { edge-de: 90 rps }", "demand: { edge-us: 90 rps }")], "get HTTP 451");
+    assert_one_diagnostic(
         &[(s, "providerShareMax: 60 %", "providerShareMax: 30 %")],
         "30 % at each of 3 providers adds up to less than 100 %",
     );
@@ -317,8 +326,8 @@ fn warnings_do_not_stop_the_fleet() {
 #[test]
 fn too_few_vantages_and_references_are_rejected() {
     let mut files = example_payroll();
-    let senses = files.iter_mut().find(|f| f.0 == "senses.yaml").expect("senses");
-    senses.1 = senses
+    let file = files.iter_mut().find(|f| f.0 == "senses.yaml").expect("senses");
+    file.1 = file
         .1
         .split("---\n")
         .filter(|d| d.contains("aws-") || d.contains("reference-1"))
@@ -390,7 +399,7 @@ fn revision_depends_only_on_content() {
 }
 
 #[test]
-fn a_reload_that_removes_much_is_refused() {
+fn reload_with_large_removals_is_rejected() {
     let load = |files| load_documents(files).unwrap_or_else(|f: Diagnostics| panic!("{f}")).fleet;
     let old = load(example_payroll());
     assert!(compare(&old, &old).same);
@@ -569,7 +578,7 @@ fn a_grpc_check_is_read() {
     assert_eq!(revisions.len(), each.len(), "each has a different revision");
     let lines = diff_lines(&[(file, http, "grpc: { service: a.B, tls: true, host: c }")]);
     assert_eq!(lines, ["changes Service payroll healthCheck: http:///healthz -> grpc a.B over TLS for host c"]);
-    let expect_error = |stated, expected| one(&[(file, http, stated)], expected);
+    let expect_error = |stated, expected| assert_one_diagnostic(&[(file, http, stated)], expected);
     expect_error(
         "grpc: { service: two words }",
         "spec.healthCheck.grpc.service: `two words` is not a valid gRPC service name",
@@ -615,7 +624,7 @@ fn a_providers_api_is_read() {
     ] {
         let edit = api_status_edit(stated);
         let edits: Vec<_> = edit.iter().map(|(f, from, to)| (*f, *from, to.as_str())).collect();
-        one(&edits, expect_error);
+        assert_one_diagnostic(&edits, expect_error);
     }
     let edit = api_status_edit("url: \"https://api.aws.example/ping\"");
     let edits: Vec<_> = edit.iter().map(|(f, from, to)| (*f, *from, to.as_str())).collect();
@@ -655,15 +664,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
     /// Any corruption gives a fleet or at least one error, and never a panic.
     #[test]
-    fn a_damaged_file_is_never_a_panic(file in 0_usize..7, at in 0_usize..4000, cut in 0_usize..40, with in "[ -~\n]{0,6}") {
+    fn damaged_file_never_panics(file in 0_usize..7, at in 0_usize..4000, cut in 0_usize..40, with in "[ -~\n]{0,6}") {
         let mut files = example_payroll();
         let text = &mut files[file].1;
         let chars: Vec<char> = text.chars().collect();
         let at = at % chars.len();
         let tail = chars.iter().skip(at + cut);
         *text = chars[..at].iter().copied().chain(with.chars()).chain(tail.copied()).collect();
-        if let Err(faults) = load_documents(files) {
-            prop_assert!(faults.errors() > 0);
+        if let Err(diagnostics) = load_documents(files) {
+            prop_assert!(diagnostics.errors() > 0);
         }
     }
 }

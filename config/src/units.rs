@@ -17,7 +17,6 @@ const POWER: Expected = "whole watts such as `120 W`, up to `100000 W`";
 const CARBON: Expected = "an intensity such as `350 g/kWh`, up to `2500 g/kWh`";
 const DAY: Expected = "a date such as `2026-09-20`";
 
-/// Maximum duration.
 const DURATION_MAX_MS: u64 = 3660 * 24 * 3_600_000;
 /// Maximum load: 10⁹ requests per second.
 const LOAD_MAX_MILLI: u128 = 1_000_000_000_000;
@@ -146,32 +145,32 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_time_written_is_the_time_read(ms in 0_u64..300_000_000_000) {
+        fn duration_round_trips(ms in 0_u64..300_000_000_000) {
             prop_assert_eq!(duration(&format!("{ms}ms")), Ok(Millis(ms)));
             prop_assert_eq!(duration(&format!("{}.{:03} s", ms / 1000, ms % 1000)), Ok(Millis(ms)));
             prop_assert_eq!(duration(&format!("{}h", ms / 3_600_000)), Ok(Millis(ms / 3_600_000 * 3_600_000)));
         }
         #[test]
-        fn a_share_written_is_the_share_read(bps in 0_u16..=10_000) {
+        fn share_round_trips(bps in 0_u16..=10_000) {
             let share_of = Bps::clamped(u64::from(bps));
             prop_assert_eq!(share(&share_of.to_string()), Ok(share_of));
             prop_assert_eq!(share(&format!("{}.{:02}%", bps / 100, bps % 100)), Ok(share_of));
         }
         #[test]
-        fn a_share_above_all_is_refused(bps in 10_001_u32..2_000_000) {
+        fn share_above_100_percent_is_rejected(bps in 10_001_u32..2_000_000) {
             prop_assert_eq!(share(&format!("{}.{:02} %", bps / 100, bps % 100)), Err(SHARE));
         }
         #[test]
-        fn a_load_written_is_the_load_read(milli in 0_u64..1_000_000_000_000) {
+        fn load_round_trips(milli in 0_u64..1_000_000_000_000) {
             prop_assert_eq!(load(&format!("{}.{:03} rps", milli / 1000, milli % 1000)), Ok(MilliRps(milli)));
         }
         #[test]
-        fn an_amount_written_is_the_amount_read(pico in 0_i128..1_000_000_000_000_000_000) {
+        fn amount_round_trips(pico in 0_i128..1_000_000_000_000_000_000) {
             let text = format!("${}.{:012}", pico / 1_000_000_000_000, pico % 1_000_000_000_000);
             prop_assert_eq!(money(&text), Ok(PicoDollars(pico)));
         }
         #[test]
-        fn moments_follow_the_calendar(day in 0_i64..2_900_000, second in 0_i64..86_400) {
+        fn timestamps_follow_the_calendar(day in 0_i64..2_900_000, second in 0_i64..86_400) {
             // Compute the date independently by stepping through years and months.
             let (mut year, mut left) = (1970_i64, day);
             let leap = |y: i64| (y % 4 == 0 && y % 100 != 0) || y % 400 == 0;

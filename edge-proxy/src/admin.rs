@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 use tidegate_identity::Identity;
 
-/// What the admin pages read.
 #[derive(Clone)]
 pub(crate) struct Admin {
     pub(crate) shared: Arc<Shared>,
@@ -42,7 +41,7 @@ async fn metrics(State(admin): State<Admin>) -> impl IntoResponse {
 async fn ready(State(admin): State<Admin>) -> (StatusCode, &'static str) {
     if admin.shared.draining.load(Ordering::Relaxed) {
         (StatusCode::SERVICE_UNAVAILABLE, "draining\n")
-    } else if admin.shared.source().ready {
+    } else if admin.shared.origin().ready {
         (StatusCode::OK, "ready\n")
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, "no state yet: neither a server nor the disk has given one\n")
@@ -54,7 +53,7 @@ fn age_seconds(at: SystemTime) -> f64 {
 }
 
 async fn config_dump(State(admin): State<Admin>) -> Json<Value> {
-    let source = admin.shared.source();
+    let source = admin.shared.origin();
     let table = admin.shared.table.load_full();
     let clusters: BTreeMap<&String, Value> =
         table.clusters.iter().map(|(n, slot)| (n, cluster(&slot.load()))).collect();
@@ -85,27 +84,27 @@ fn cluster(of: &Cluster) -> Value {
         of.localities.iter().zip(&of.baseline).map(|(p, b)| p.meters.picked().saturating_sub(*b)).collect();
     let all: u64 = picked.iter().sum();
     let wanted = of.wanted_bps();
-    let places: Vec<Value> = of
+    let localities: Vec<Value> = of
         .localities
         .iter()
         .zip(&picked)
-        .map(|(place, picked)| {
-            let endpoints: Vec<Value> = place
+        .map(|(locality, picked)| {
+            let endpoints: Vec<Value> = locality
                 .hosts
                 .iter()
                 .map(|h| json!({ "address": h.address.to_string(), "in_flight": h.in_flight(), "ejected": h.is_ejected() }))
                 .collect();
             json!({
-                "region": &*place.region,
-                "provider": &*place.provider,
-                "jurisdiction": place.jurisdiction,
-                "priority": place.priority,
-                "weight": place.weight,
-                "wanted_bps": if place.priority == 0 { wanted.get(&*place.region).copied() } else { None },
+                "region": &*locality.region,
+                "provider": &*locality.provider,
+                "jurisdiction": locality.jurisdiction,
+                "priority": locality.priority,
+                "weight": locality.weight,
+                "wanted_bps": if locality.priority == 0 { wanted.get(&*locality.region).copied() } else { None },
                 "picked": picked,
                 "got_bps": picked * 10_000 / all.max(1),
                 "endpoints": endpoints,
-                "draining": place.draining,
+                "draining": locality.draining,
             })
         })
         .collect();
@@ -118,6 +117,6 @@ fn cluster(of: &Cluster) -> Value {
         "shed_ppm": of.shed_ppm,
         "forbidden_endpoints": of.forbidden,
         "requests": of.runtime.requests.load(Ordering::Relaxed),
-        "places": places,
+        "places": localities,
     })
 }

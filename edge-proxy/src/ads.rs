@@ -61,7 +61,7 @@ pub(crate) fn client_config(servers: Vec<String>, node: &str, group: &str, state
 impl Subscriber {
     pub(crate) async fn run(mut self, client: AdsClient, mut events: Receiver<ClientEvent>) {
         let mut retries = ticks(Duration::from_millis(200));
-        let mut touches = ticks(REWRITE_INTERVAL);
+        let mut rewrites = ticks(REWRITE_INTERVAL);
         loop {
             let event = tokio::select! {
                 event = events.recv() => event,
@@ -69,7 +69,7 @@ impl Subscriber {
                     self.listen();
                     continue;
                 }
-                _ = touches.tick() => {
+                _ = rewrites.tick() => {
                     self.persist_if_confirmed();
                     continue;
                 }
@@ -103,7 +103,7 @@ impl Subscriber {
 
     fn disconnected(&mut self, server: &str, reason: &str) {
         let reason = explain_tls_error(reason);
-        tracing::warn!(server, reason, "no control plane; going on with the last good state");
+        tracing::warn!(server, reason, "control plane unreachable; serving the last good state");
         // The state was valid until now, however long ago it last changed.
         self.persist_if_confirmed();
         self.answered.clear();
@@ -127,7 +127,7 @@ impl Subscriber {
     /// Persists the state only if it is complete, so the edge never starts from one captured between two responses.
     fn persist(&self) {
         if self.state.is_complete() {
-            self.writer.write(self.state.save(&self.group, &self.server, self.shared.source().generation));
+            self.writer.write(self.state.save(&self.group, &self.server, self.shared.origin().generation));
         }
     }
 
@@ -136,7 +136,7 @@ impl Subscriber {
     /// wait for it.
     fn listen(&mut self) {
         let (bound, unbound) = self.listeners.bind(&self.state.listeners, &self.waiting);
-        self.follow(bound);
+        self.serve_ready_listeners(bound);
         if self.bind_errors == unbound {
             return;
         }
@@ -148,7 +148,7 @@ impl Subscriber {
         self.bind_errors = unbound;
     }
 
-    fn follow(&mut self, bound: Vec<BoundSocket>) {
+    fn serve_ready_listeners(&mut self, bound: Vec<BoundSocket>) {
         let (state, waiting) = (&self.state, std::mem::take(&mut self.waiting));
         // A later binding of the same listener replaces the one that waits.
         let stays =
@@ -156,7 +156,7 @@ impl Subscriber {
         let mut all: Vec<BoundSocket> = waiting.into_iter().filter(stays).collect();
         all.extend(bound);
         let (warm, cold) = all.into_iter().partition(|b| state.is_warm(b.name()));
-        self.listeners.follow(&state.listeners, warm);
+        self.listeners.reconcile(&state.listeners, warm);
         self.waiting = cold;
     }
 
@@ -192,12 +192,12 @@ impl Subscriber {
         for (type_url, before) in before {
             let after = self.state.wanted(type_url);
             let difference = |a: &BTreeSet<String>, b: &BTreeSet<String>| a.difference(b).cloned().collect::<Vec<_>>();
-            let (new, gone) = (difference(&after, &before), difference(&before, &after));
+            let (new, removed) = (difference(&after, &before), difference(&before, &after));
             if !new.is_empty() {
                 client.subscribe(type_url, new).await?;
             }
-            if !gone.is_empty() {
-                client.unsubscribe(type_url, gone).await?;
+            if !removed.is_empty() {
+                client.unsubscribe(type_url, removed).await?;
             }
         }
         Ok(())
@@ -206,12 +206,12 @@ impl Subscriber {
     /// Returns the reason to reject a response from an older generation. A server whose store lags or was restored
     /// would undo later decisions, including drains.
     fn is_older(&mut self, update: &Update) -> Option<String> {
-        let let_through = std::mem::replace(&mut self.accept_older, false);
-        let (offered, held) = (update.tag?, self.shared.source().generation?);
+        let accept_older = std::mem::replace(&mut self.accept_older, false);
+        let (offered, held) = (update.tag?, self.shared.origin().generation?);
         if offered >= held {
             return None;
         }
-        if let_through {
+        if accept_older {
             tracing::warn!(
                 offered,
                 held,
@@ -249,11 +249,11 @@ impl Subscriber {
         if let Some(generation) = update.tag {
             metrics.ads_generation.set(i64::try_from(generation).unwrap_or(i64::MAX));
         }
-        let (whole, confirmed) = (self.state.is_complete(), self.is_confirmed());
+        let (complete, confirmed) = (self.state.is_complete(), self.is_confirmed());
         self.shared.update_origin(|s| {
             s.accepted_at = Some(now);
             s.generation = update.tag.or(s.generation);
-            s.ready |= whole;
+            s.ready |= complete;
             if confirmed {
                 s.disk_good_at = None;
             }

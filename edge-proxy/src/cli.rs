@@ -59,9 +59,6 @@ pub struct Args {
 
 impl Args {
     /// Validates the arguments together and returns the listener overrides.
-    ///
-    /// # Errors
-    /// A message for the operator.
     pub fn check(&self) -> anyhow::Result<BTreeMap<String, SocketAddr>> {
         if self.node.is_empty() || self.group.is_empty() {
             bail!("--node and --group must not be empty");
@@ -85,7 +82,6 @@ impl Args {
         Ok(overrides)
     }
 
-    /// Threads for the runtime.
     #[must_use]
     pub fn threads(&self) -> usize {
         self.worker_threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))

@@ -21,7 +21,7 @@ fn address(last: u8) -> SocketAddr {
 
 /// By type: name and content.
 fn resources() -> Vec<(TypeUrl, &'static str, Vec<u8>)> {
-    let places = [
+    let localities = [
         of::at("aws/eu-central-1", "DE", 7_000, &[address(1), address(2)]),
         of::at("gcp/europe-west3", "DE", 3_000, &[address(3)]),
         of::TestLocality { priority: 1, ..of::at("azure/germany", "DE", 1, &[address(4)]) },
@@ -29,7 +29,7 @@ fn resources() -> Vec<(TypeUrl, &'static str, Vec<u8>)> {
     ];
     vec![
         (TypeUrl::Cds, CLASS, of::cluster(CLASS, &["DE", "NL"]).encode_to_vec()),
-        (TypeUrl::Eds, CLASS, of::assignment(CLASS, &places, 250).encode_to_vec()),
+        (TypeUrl::Eds, CLASS, of::assignment(CLASS, &localities, 250).encode_to_vec()),
         (TypeUrl::Lds, "public", of::listener("public", address(9)).encode_to_vec()),
         (TypeUrl::Rds, "public", of::routes("public", &[CLASS], &["payroll/us"], of::TIMES).encode_to_vec()),
     ]
@@ -92,7 +92,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
 fn corpus_inputs_are_accepted_or_rejected_as_named() {
     let folder = replay::folder("edge_model");
     for (name, content) in seeds() {
-        assert_eq!(fuzzing::model(&content), !name.starts_with("refused-"), "{name} as it is made today");
+        assert_eq!(fuzzing::model(&content), !name.starts_with("refused-"), "{name}, as currently encoded");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
             std::fs::create_dir_all(&folder).unwrap();
             std::fs::write(folder.join(&name), &content).unwrap();

@@ -2,7 +2,7 @@
 //!
 //! Each accepts arbitrary bytes, returns whether they were valid, and signals a bug only by panicking.
 
-use crate::balance::{Cluster, SharedHealth, Tried};
+use crate::balance::{Cluster, SharedHealth, TriedUpstreams};
 use crate::lkg::{self, SavedState};
 use crate::metrics::Metrics;
 use crate::model::{self, Assignment, ClusterSpec, RequestHeaders, RetryBudget};
@@ -23,8 +23,8 @@ use tidegate_xds::client::{AdsClientState, NodeIdentity};
 
 const GROUP: &str = "edge-de";
 
-/// By the first byte: 0 a cluster, 1 an assignment, 2 a listener, 3 routes, 4 a server's response, 5 the file of the last
-/// known good state, 6 the content of such a file.
+/// The first byte selects the input type: 0 cluster, 1 assignment, 2 listener, 3 routes, 4 server response, 5 last
+/// known good file, 6 that file's body.
 pub fn model(data: &[u8]) -> bool {
     let Some((kind, data)) = data.split_first() else { return false };
     match kind {
@@ -73,16 +73,16 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
     let spec = Arc::new(spec);
     let cluster =
         Cluster::build(Arc::clone(&spec), assignment, None, &SharedHealth::default(), &metrics, Default::default());
-    let _ = (cluster.sheds(), cluster.wanted_bps());
-    let mut tried = Tried::default();
+    let _ = (cluster.should_shed(), cluster.wanted_bps());
+    let mut tried = TriedUpstreams::default();
     for _ in 0..8 {
-        let Ok((place, host)) = cluster.pick(&tried, 0) else { continue };
-        let place = &cluster.localities[place];
-        assert!(spec.permits(&place.jurisdiction), "{} in {}", host.address, place.jurisdiction);
-        let sent = |l: &&model::Locality| *l.region == *place.region && l.priority == place.priority;
+        let Ok((locality, host)) = cluster.pick(&tried, 0) else { continue };
+        let locality = &cluster.localities[locality];
+        assert!(spec.permits(&locality.jurisdiction), "{} in {}", host.address, locality.jurisdiction);
+        let sent = |l: &&model::Locality| *l.region == *locality.region && l.priority == locality.priority;
         assert!(assignment.localities.iter().filter(sent).any(|l| l.endpoints.contains(&host.address)));
         tried.hosts.push(host.address);
-        tried.providers.push(Arc::clone(&place.provider));
+        tried.providers.push(Arc::clone(&locality.provider));
     }
 }
 
@@ -139,7 +139,7 @@ fn response(data: &[u8]) -> bool {
 fn saved(data: &[u8]) -> bool {
     let Ok(saved) = SavedState::decode(data) else { return false };
     let again = lkg::decode(&lkg::encode(&saved), &saved.group);
-    assert_eq!(again.ok().as_ref(), Some(&saved), "what is stored is loaded");
+    assert_eq!(again.ok().as_ref(), Some(&saved), "the saved state round-trips");
     restored(&saved)
 }
 
@@ -153,8 +153,8 @@ fn restored(saved: &SavedState) -> bool {
     let table = shared.table.load();
     for slot in table.clusters.values() {
         let cluster = slot.load();
-        if let Ok((place, _)) = cluster.pick(&Tried::default(), 0) {
-            assert!(cluster.spec.permits(&cluster.localities[place].jurisdiction));
+        if let Ok((locality, _)) = cluster.pick(&TriedUpstreams::default(), 0) {
+            assert!(cluster.spec.permits(&cluster.localities[locality].jurisdiction));
         }
     }
     let resaved = state.save(&saved.group, &saved.server, saved.generation);

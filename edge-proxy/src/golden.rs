@@ -14,20 +14,20 @@ use std::time::Duration;
 use tidegate_xds::client::{LoadReportState, LoadSource, NodeIdentity};
 
 /// Asserts that `made` equals the golden `file`, and returns its bytes.
-fn golden(file: &str, made: &[u8]) -> Vec<u8> {
+fn golden(file: &str, actual: &[u8]) -> Vec<u8> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, made).unwrap();
+        std::fs::write(&path, actual).unwrap();
     }
     let expected = std::fs::read(&path).unwrap();
-    assert_eq!(Bytes::copy_from_slice(made), Bytes::copy_from_slice(&expected), "{file}");
+    assert_eq!(Bytes::copy_from_slice(actual), Bytes::copy_from_slice(&expected), "{file}");
     expected
 }
 
 /// An upgraded edge must start from an older state file while all servers are down.
 #[test]
-fn the_state_on_disk_keeps_its_bytes() {
+fn saved_state_matches_golden_bytes() {
     let resource = |type_url: &str, name: &str, version: &str, value: &'static [u8]| SavedResource {
         type_url: type_url.to_owned(),
         name: name.to_owned(),
@@ -58,17 +58,17 @@ fn the_state_on_disk_keeps_its_bytes() {
 /// The server tests in `tidegate-xds` read the same files. A server that does not request endpoints gets the format
 /// from before per-endpoint reports.
 #[test]
-fn a_load_report_keeps_its_bytes() {
+fn load_report_matches_golden_bytes() {
     let shared = Shared::new(Arc::new(Metrics::new().unwrap()));
-    let place = shared.metrics.loads.place("payroll/eu", "aws/eu-central-1", "a");
-    let host = place.host("192.0.2.7:8080".parse().unwrap());
+    let locality = shared.metrics.loads.locality("payroll/eu", "aws/eu-central-1", "a");
+    let host = locality.host("192.0.2.7:8080".parse().unwrap());
     for end in [Some(true), Some(true), Some(false), None] {
-        place.begin(&host);
-        place.end(&host, end);
+        locality.begin(&host);
+        locality.end(&host, end);
     }
-    place.begin(&host);
-    place.answered(&host, 20);
-    place.answered(&host, 410);
+    locality.begin(&host);
+    locality.answered(&host, 20);
+    locality.answered(&host, 410);
     for (file, report_endpoint_granularity) in [("load-report", false), ("load-report-endpoints", true)] {
         let mut machine = LoadReportState::new(NodeIdentity::default());
         let settings = LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity, ..Default::default() };

@@ -49,7 +49,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// A running edge.
 pub struct Edge {
     shared: Arc<Shared>,
     listeners: Arc<Listeners>,
@@ -57,7 +56,7 @@ pub struct Edge {
     subscription: JoinHandle<()>,
     client: JoinHandle<()>,
     reporter: JoinHandle<()>,
-    helpers: Vec<JoinHandle<()>>,
+    background_tasks: Vec<JoinHandle<()>>,
 }
 
 impl std::fmt::Debug for Edge {
@@ -68,9 +67,6 @@ impl std::fmt::Debug for Edge {
 
 impl Edge {
     /// Starts the edge on the current runtime. It loads the state on disk first, then subscribes to the servers.
-    ///
-    /// # Errors
-    /// A message for the operator.
     pub async fn start(args: &Args) -> anyhow::Result<Self> {
         let overrides = args.check()?;
         // Another library may have installed it already; this program has only one provider.
@@ -84,14 +80,14 @@ impl Edge {
         std::fs::create_dir_all(&args.state_dir)
             .with_context(|| format!("--state-dir {}", args.state_dir.display()))?;
         let state = boot(&args.state_dir, &args.group, &shared);
-        let writer = StateWriter::start(args.state_dir.clone(), metrics).context("the writer of the state")?;
+        let writer = StateWriter::start(args.state_dir.clone(), metrics).context("cannot start the state writer")?;
         let admin_socket = admin_socket(args.admin).await.with_context(|| format!("--admin {}", args.admin))?;
         let admin = admin_socket.as_ref().map_or(Ok(args.admin), TcpListener::local_addr).context("--admin")?;
 
-        let mut helpers =
+        let mut background_tasks =
             vec![tokio::spawn(tick(Arc::clone(&shared))), tokio::spawn(Identity::watch(identity.clone()))];
         // The subscriber logs and retries any address that cannot be bound yet.
-        listeners.follow(&state.listeners, listeners.bind(&state.listeners, &[]).0);
+        listeners.reconcile(&state.listeners, listeners.bind(&state.listeners, &[]).0);
         let pages = admin::Admin {
             shared: Arc::clone(&shared),
             listeners: Arc::clone(&listeners),
@@ -99,7 +95,7 @@ impl Edge {
             group: args.group.clone(),
             identity: identity.clone(),
         };
-        helpers.push(tokio::spawn(async move {
+        background_tasks.push(tokio::spawn(async move {
             let socket = match admin_socket {
                 Some(socket) => socket,
                 None => bind_when_free(admin).await,
@@ -129,16 +125,15 @@ impl Edge {
         };
         let subscription = tokio::spawn(subscriber.run(client, events));
         tracing::info!(node = args.node, group = args.group, %admin, "edge started");
-        Ok(Self { shared, listeners, admin, subscription, client: task, reporter, helpers })
+        Ok(Self { shared, listeners, admin, subscription, client: task, reporter, background_tasks })
     }
 
-    /// Address of the admin pages.
     #[must_use]
     pub fn admin_addr(&self) -> SocketAddr {
         self.admin
     }
 
-    /// Where each listener listens now.
+    /// Bound address of each listener.
     #[must_use]
     pub fn listeners(&self) -> BTreeMap<String, SocketAddr> {
         self.listeners.addresses()
@@ -158,9 +153,9 @@ impl Edge {
         self.listeners.stop_all();
         let finished = tokio::time::timeout(grace, self.listeners.tasks.wait()).await.is_ok();
         // Close database sessions: this edge no longer follows route changes, so it could not cut them later.
-        self.shared.relays.follow(std::iter::empty());
+        self.shared.relays.apply_routes(std::iter::empty());
         self.reporter.abort();
-        self.helpers.iter().for_each(JoinHandle::abort);
+        self.background_tasks.iter().for_each(JoinHandle::abort);
         finished
     }
 }
@@ -205,14 +200,14 @@ fn boot(directory: &Path, group: &str, shared: &Shared) -> State {
         }
         Ok(Some(saved)) => saved,
         Err(error) => {
-            refuse_saved(directory, &error.to_string());
+            reject_saved_state(directory, &error.to_string());
             return state;
         }
     };
     match State::restore(&saved) {
         Ok(change) => state.commit_all(change, shared),
         Err(error) => {
-            refuse_saved(directory, &error.to_string());
+            reject_saved_state(directory, &error.to_string());
             return state;
         }
     }
@@ -230,7 +225,7 @@ fn boot(directory: &Path, group: &str, shared: &Shared) -> State {
     state
 }
 
-fn refuse_saved(directory: &Path, why: &str) {
+fn reject_saved_state(directory: &Path, why: &str) {
     match lkg::set_aside(directory) {
         Ok(aside) => {
             tracing::error!(why, moved_to = %aside.display(), "the state on disk is refused; waiting for a server")
@@ -255,8 +250,8 @@ async fn tick(shared: Arc<Shared>) {
         for slot in table.clusters.values() {
             let cluster = slot.load_full();
             cluster.refresh_if_stale();
-            for place in &cluster.localities {
-                place.meters.set_ejected(place.hosts.iter().filter(|h| h.is_ejected()).count());
+            for locality in &cluster.localities {
+                locality.meters.set_ejected(locality.hosts.iter().filter(|h| h.is_ejected()).count());
             }
         }
         shared.health.sweep();

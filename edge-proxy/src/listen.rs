@@ -24,7 +24,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
-/// Connections of clients at one time, over all listeners.
+/// Maximum concurrent client connections across all listeners.
 const CONNECTIONS_MAX: usize = 20_000;
 const BACKLOG: u32 = 4_096;
 /// Delay between the last accept and closing idle connections. A newly opened connection has this long to send its
@@ -38,7 +38,6 @@ struct RunningListener {
     routes: Arc<ArcSwap<String>>,
 }
 
-/// All listeners.
 pub(crate) struct Listeners {
     shared: Arc<Shared>,
     conf: Arc<ServerConf>,
@@ -84,7 +83,7 @@ impl Listeners {
     }
 
     /// Binds the listeners that are not bound yet, and returns an error message for each failure. Nothing is served
-    /// until [`Listeners::follow`].
+    /// until [`Listeners::reconcile`].
     pub(crate) fn bind(
         &self,
         wanted: &BTreeMap<String, ListenerSpec>,
@@ -109,7 +108,7 @@ impl Listeners {
     }
 
     /// Starts and stops listeners to match `wanted`.
-    pub(crate) fn follow(&self, wanted: &BTreeMap<String, ListenerSpec>, bound: Vec<BoundSocket>) {
+    pub(crate) fn reconcile(&self, wanted: &BTreeMap<String, ListenerSpec>, bound: Vec<BoundSocket>) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         for BoundSocket(spec, address, listener) in bound {
             match self.start(&spec, address, listener) {
@@ -122,8 +121,8 @@ impl Listeners {
                 Err(error) => tracing::error!(listener = spec.name, %error, "could not listen"),
             }
         }
-        let gone: Vec<String> = running.keys().filter(|n| !wanted.contains_key(*n)).cloned().collect();
-        for name in gone {
+        let removed: Vec<String> = running.keys().filter(|n| !wanted.contains_key(*n)).cloned().collect();
+        for name in removed {
             if let Some(old) = running.remove(&name) {
                 tracing::info!(listener = name, "no longer listening");
                 retire(&old);
@@ -136,7 +135,7 @@ impl Listeners {
         }
     }
 
-    /// Where each listener really listens.
+    /// Bound address of each listener.
     pub(crate) fn addresses(&self) -> BTreeMap<String, SocketAddr> {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         running.iter().map(|(name, r)| (name.clone(), r.bound)).collect()
@@ -158,7 +157,7 @@ impl Listeners {
         let bound = listener.local_addr()?;
         let routes = Arc::new(ArcSwap::from_pointee(spec.routes().cloned().unwrap_or_default()));
         let edge = ListenerProxy { shared: Arc::clone(&self.shared), routes: Arc::clone(&routes) };
-        let proxy = match spec.serves {
+        let proxy = match spec.kind {
             ListenerKind::Http(_) => Proxy::Http(Arc::new(http_proxy(&self.conf, edge))),
             ListenerKind::Tcp { .. } => Proxy::Tcp(spec.name.as_str().into()),
         };

@@ -32,7 +32,6 @@ pub(crate) struct SavedResource {
     pub(crate) value: Bytes,
 }
 
-/// A whole state.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct SavedState {
     /// The client group it was sent to. Another group's state would have different residency rules.
@@ -59,9 +58,9 @@ impl SavedState {
 pub(crate) enum LoadError {
     #[error("cannot be read: {0}")]
     Io(#[from] std::io::Error),
-    #[error("does not begin like a state of this version")]
+    #[error("has an unknown format or version")]
     Format,
-    #[error("is damaged: its content does not have the hash that it states")]
+    #[error("is damaged: its checksum does not match")]
     Hash,
     #[error("cannot be decoded: {0}")]
     Decode(#[from] prost::DecodeError),
@@ -144,9 +143,9 @@ impl StateWriter {
     pub(crate) fn start(directory: PathBuf, metrics: Arc<Metrics>) -> std::io::Result<Self> {
         fs::create_dir_all(&directory)?;
         let pending: Arc<(Mutex<PendingWrite>, Condvar)> = Arc::default();
-        let theirs = Arc::clone(&pending);
+        let for_thread = Arc::clone(&pending);
         let work = move || {
-            while let Some(state) = next(&theirs) {
+            while let Some(state) = next(&for_thread) {
                 match store(&directory, &state) {
                     Ok(()) => metrics.lkg_written.set(i64::try_from(state.wall_ms / 1000).unwrap_or(i64::MAX)),
                     Err(error) => {
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_loaded() {
+    fn saved_state_round_trips() {
         let directory = tempfile::tempdir().unwrap();
         assert!(load(directory.path(), "edge-de").unwrap().is_none());
         store(directory.path(), &state()).unwrap();

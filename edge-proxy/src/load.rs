@@ -42,13 +42,13 @@ impl Counts {
     }
 
     /// Reads the count first, so every counted request has its time in the sum.
-    fn took(&self) -> MetricTotals {
+    fn latency(&self) -> MetricTotals {
         let finished = self.timed.load(Ordering::Acquire);
         MetricTotals { name: RESPONSE_MS, finished, total: self.took_ms.load(Ordering::Relaxed) }
     }
 }
 
-/// One endpoint of a cluster at one place.
+/// Counters for one endpoint of a cluster in one locality.
 #[derive(Debug, Default)]
 pub(crate) struct HostLoad(Counts);
 
@@ -60,12 +60,12 @@ impl HostLoad {
             issued: issued.load(Ordering::Relaxed),
             successful: successful.load(Ordering::Relaxed),
             errors: errors.load(Ordering::Relaxed),
-            metrics: vec![self.0.took()],
+            metrics: vec![self.0.latency()],
         }
     }
 }
 
-/// One cluster at one place.
+/// Counters for one cluster in one locality.
 #[derive(Debug, Default)]
 pub(crate) struct LocalityCounters {
     all: Counts,
@@ -103,7 +103,7 @@ impl LocalityCounters {
         let ended = self.ended.load(Ordering::Acquire);
         let issued = self.all.issued.load(Ordering::Relaxed);
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
-        hosts.retain(|_, entry| !entry.last);
+        hosts.retain(|_, entry| !entry.is_final);
         LocalityTotals {
             region: region.to_owned(),
             zone: zone.to_owned(),
@@ -111,7 +111,7 @@ impl LocalityCounters {
             successful: self.all.successful.load(Ordering::Relaxed),
             errors: self.all.errors.load(Ordering::Relaxed),
             in_progress: issued.saturating_sub(ended),
-            metrics: vec![self.all.took()],
+            metrics: vec![self.all.latency()],
             endpoints: hosts.iter_mut().map(|(address, entry)| entry.read().totals(*address)).collect(),
         }
     }
@@ -122,18 +122,18 @@ impl LocalityCounters {
 struct Entry<T> {
     load: Arc<T>,
     /// Unreferenced when the totals were last read, so those totals were final.
-    last: bool,
+    is_final: bool,
 }
 
 impl<T> Entry<T> {
     fn used(&mut self) -> Arc<T> {
-        self.last = false;
+        self.is_final = false;
         Arc::clone(&self.load)
     }
 
     /// New references come only from [`Self::used`], under the same lock.
     fn read(&mut self) -> &T {
-        self.last = Arc::strong_count(&self.load) == 1;
+        self.is_final = Arc::strong_count(&self.load) == 1;
         &self.load
     }
 }
@@ -144,7 +144,7 @@ pub(crate) struct Loads(Mutex<BTreeMap<Key, Entry<LocalityCounters>>>);
 
 impl Loads {
     /// A locality's counters. The same instance is returned while it is referenced.
-    pub(crate) fn place(&self, cluster: &str, region: &str, zone: &str) -> Arc<LocalityCounters> {
+    pub(crate) fn locality(&self, cluster: &str, region: &str, zone: &str) -> Arc<LocalityCounters> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (cluster.to_owned(), region.to_owned(), zone.to_owned());
         if let Some(entry) = all.get_mut(&key) {
@@ -152,14 +152,14 @@ impl Loads {
         }
         let load = Arc::new(LocalityCounters::default());
         if all.len() < LOCALITIES_MAX {
-            all.insert(key, Entry { load: Arc::clone(&load), last: false });
+            all.insert(key, Entry { load: Arc::clone(&load), is_final: false });
         }
         load
     }
 
     fn totals(&self) -> BTreeMap<String, Vec<LocalityTotals>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, entry| !entry.last);
+        all.retain(|_, entry| !entry.is_final);
         let mut by_cluster: BTreeMap<String, Vec<LocalityTotals>> = BTreeMap::new();
         for ((cluster, region, zone), entry) in all.iter_mut() {
             // The routing table and requests in flight hold the references.
@@ -191,8 +191,8 @@ mod tests {
     #[test]
     fn unused_locality_is_reported_once_more_then_dropped() {
         let loads = Loads::default();
-        let table = loads.place("c", "aws/a", "1");
-        let request = loads.place("c", "aws/a", "1");
+        let table = loads.locality("c", "aws/a", "1");
+        let request = loads.locality("c", "aws/a", "1");
         let host = request.host("10.0.0.1:80".parse().unwrap());
         request.begin(&host);
         request.begin(&host);
@@ -200,7 +200,7 @@ mod tests {
         drop(table);
         let read = || loads.totals().get("c").map(|p| (p[0].issued, p[0].successful, p[0].errors, p[0].in_progress));
         assert_eq!(read(), Some((2, 1, 0, 1)));
-        assert_eq!(read(), Some((2, 1, 0, 1)), "a request is still there");
+        assert_eq!(read(), Some((2, 1, 0, 1)), "a request is still in flight");
         request.end(&host, Some(false));
         drop(request);
         assert_eq!(read(), Some((2, 1, 1, 0)), "the final counts");
@@ -210,14 +210,14 @@ mod tests {
     #[test]
     fn unused_endpoint_is_reported_once_more_then_dropped() {
         let loads = Loads::default();
-        let place = loads.place("c", "aws/a", "");
+        let locality = loads.locality("c", "aws/a", "");
         let address = |n: u8| SocketAddr::from(([10, 0, 0, n], 80));
-        let (good, bad) = (place.host(address(1)), place.host(address(2)));
+        let (good, bad) = (locality.host(address(1)), locality.host(address(2)));
         for (host, outcome) in [(&good, Some(true)), (&bad, Some(false)), (&bad, Some(false)), (&bad, None)] {
-            place.begin(host);
-            place.end(host, outcome);
+            locality.begin(host);
+            locality.end(host, outcome);
         }
-        place.answered(&good, 30);
+        locality.answered(&good, 30);
         let read = || {
             let of = |e: &EndpointTotals| (e.address, e.issued, e.successful, e.errors, e.metrics[0].total);
             loads.totals()["c"][0].endpoints.iter().map(of).collect::<Vec<_>>()
@@ -227,7 +227,7 @@ mod tests {
         assert_eq!(loads.totals()["c"][0].issued, 4);
         drop(bad);
         assert_eq!((read(), read()), (all.to_vec(), all[..1].to_vec()), "the final counts, once");
-        drop(place.host(address(1)));
+        drop(locality.host(address(1)));
         assert_eq!(read(), all[..1], "the table holds it");
     }
 
@@ -235,12 +235,12 @@ mod tests {
     fn reused_locality_keeps_counts_and_localities_are_bounded() {
         let loads = Loads::default();
         let host = HostLoad::default();
-        loads.place("c", "aws/a", "").begin(&host);
+        loads.locality("c", "aws/a", "").begin(&host);
         assert_eq!(loads.totals()["c"].len(), 1);
-        let again = loads.place("c", "aws/a", "");
+        let again = loads.locality("c", "aws/a", "");
         again.end(&host, None);
         assert_eq!((loads.totals()["c"][0].issued, loads.totals()["c"][0].in_progress), (1, 0));
-        let held: Vec<_> = (0..LOCALITIES_MAX + 5).map(|i| loads.place("d", &i.to_string(), "")).collect();
+        let held: Vec<_> = (0..LOCALITIES_MAX + 5).map(|i| loads.locality("d", &i.to_string(), "")).collect();
         assert_eq!(loads.totals()["d"].len(), LOCALITIES_MAX - 1);
         held[LOCALITIES_MAX + 4].begin(&host);
     }

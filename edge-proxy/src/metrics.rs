@@ -5,8 +5,8 @@ use prometheus::{Encoder, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Pairs of class and region that get labels of their own; more share `other`.
-const PLACES_MAX: usize = 4_000;
+/// Maximum class and region pairs with their own labels. The rest share `other`.
+const LABEL_PAIRS_MAX: usize = 4_000;
 const CODES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// Metrics for one class in one region. Looked up when a cluster is built, never per request.
@@ -59,7 +59,6 @@ impl RegionMeters {
     }
 }
 
-/// All metrics of the edge.
 pub(crate) struct Metrics {
     registry: Registry,
     upstream: IntCounterVec,
@@ -107,24 +106,24 @@ struct MetricFactory<'a>(&'a Registry);
 
 impl MetricFactory<'_> {
     fn counters(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntCounterVec> {
-        let made = IntCounterVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?;
-        self.0.register(Box::new(made.clone()))?;
-        Ok(made)
+        let metric = IntCounterVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?;
+        self.0.register(Box::new(metric.clone()))?;
+        Ok(metric)
     }
     fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntGaugeVec> {
-        let made = IntGaugeVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?;
-        self.0.register(Box::new(made.clone()))?;
-        Ok(made)
+        let metric = IntGaugeVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?;
+        self.0.register(Box::new(metric.clone()))?;
+        Ok(metric)
     }
     fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-        let made = IntCounter::new(format!("tidegate_edge_{name}"), help)?;
-        self.0.register(Box::new(made.clone()))?;
-        Ok(made)
+        let metric = IntCounter::new(format!("tidegate_edge_{name}"), help)?;
+        self.0.register(Box::new(metric.clone()))?;
+        Ok(metric)
     }
     fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-        let made = IntGauge::new(format!("tidegate_edge_{name}"), help)?;
-        self.0.register(Box::new(made.clone()))?;
-        Ok(made)
+        let metric = IntGauge::new(format!("tidegate_edge_{name}"), help)?;
+        self.0.register(Box::new(metric.clone()))?;
+        Ok(metric)
     }
 }
 
@@ -132,32 +131,32 @@ impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
         let make = MetricFactory(&registry);
-        let place = ["class", "region"];
+        let labels = ["class", "region"];
         Ok(Self {
             upstream: make.counters(
                 "upstream_responses_total",
                 "Responses from backends.",
                 &["class", "region", "code"],
             )?,
-            upstream_failed: make.counters("upstream_failures_total", "Attempts that got no response.", &place)?,
+            upstream_failed: make.counters("upstream_failures_total", "Attempts that got no response.", &labels)?,
             picked: make.counters(
                 "split_picked_total",
                 "First attempts, by the region that the split chose.",
-                &place,
+                &labels,
             )?,
-            tries: make.counters("upstream_tries_total", "Attempts started, including retries.", &place)?,
-            active: make.gauges("upstream_active_requests", "Attempts in flight.", &place)?,
+            tries: make.counters("upstream_tries_total", "Attempts started, including retries.", &labels)?,
+            active: make.gauges("upstream_active_requests", "Attempts in flight.", &labels)?,
             streams: make.gauges(
                 "upstream_active_streams",
                 "Attempts in flight on routes without a timeout.",
-                &place,
+                &labels,
             )?,
-            ejections: make.counters("ejections_total", "Endpoint ejections.", &place)?,
-            ejected_endpoints: make.gauges("ejected_endpoints", "Endpoints currently ejected.", &place)?,
+            ejections: make.counters("ejections_total", "Endpoint ejections.", &labels)?,
+            ejected_endpoints: make.gauges("ejected_endpoints", "Endpoints currently ejected.", &labels)?,
             wanted: make.gauges(
                 "split_wanted_bps",
                 "Target traffic share from the control plane, in basis points.",
-                &place,
+                &labels,
             )?,
             regions: Mutex::default(),
             loads: Loads::default(),
@@ -192,11 +191,11 @@ impl Metrics {
         })
     }
 
-    /// The meters of one class at one region.
     pub(crate) fn region_meters(&self, class: &str, region: &str) -> Arc<RegionMeters> {
-        let mut places = self.regions.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = places.contains_key(&(class.to_owned(), region.to_owned()));
-        let (class, region) = if known || places.len() < PLACES_MAX { (class, region) } else { ("other", "other") };
+        let mut regions = self.regions.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = regions.contains_key(&(class.to_owned(), region.to_owned()));
+        let (class, region) =
+            if known || regions.len() < LABEL_PAIRS_MAX { (class, region) } else { ("other", "other") };
         let key = (class.to_owned(), region.to_owned());
         let make = || {
             let labels = [class, region];
@@ -212,7 +211,7 @@ impl Metrics {
                 wanted: self.wanted.with_label_values(&labels),
             })
         };
-        Arc::clone(places.entry(key).or_insert_with(make))
+        Arc::clone(regions.entry(key).or_insert_with(make))
     }
 
     pub(crate) fn answered(&self, class: &str, status: u16) {

@@ -51,14 +51,14 @@ impl Relays {
     }
 
     /// Applies the routes (listener, epoch, cluster) and cancels every session that they do not cover.
-    pub(crate) fn follow<'a>(&self, wanted: impl Iterator<Item = (&'a str, Option<u64>, &'a TcpCluster)>) {
+    pub(crate) fn apply_routes<'a>(&self, wanted: impl Iterator<Item = (&'a str, Option<u64>, &'a TcpCluster)>) {
         let mut table = self.table();
         let mut before = std::mem::take(&mut table.routes);
         for (listener, epoch, cluster) in wanted {
             let mut same = before.get_mut(listener).filter(|route| route.epoch == epoch);
             let link = |to: &HostPort| {
-                let kept = same.as_mut().and_then(|route| route.links.extract_if(.., |link| link.to == *to).next());
-                kept.unwrap_or_else(|| Link { to: to.clone(), ..Link::default() })
+                let existing = same.as_mut().and_then(|route| route.links.extract_if(.., |link| link.to == *to).next());
+                existing.unwrap_or_else(|| Link { to: to.clone(), ..Link::default() })
             };
             let links = cluster.members.iter().map(link).collect();
             table.routes.insert(listener.to_owned(), Route { epoch, connect_timeout: cluster.connect_timeout, links });
@@ -109,7 +109,7 @@ impl Relays {
         Some(route.clone())
     }
 
-    /// For `/config_dump`: of each route its epoch, and the open sessions by member.
+    /// Each route's epoch and open sessions per member, for `/config_dump`.
     pub(crate) fn dump(&self) -> Value {
         let sessions = |link: &Link| (format!("{}:{}", link.to.0, link.to.1), link.sessions.len());
         let one = |route: &Route| json!({ "epoch": route.epoch, "sessions": route.links.iter().map(sessions).collect::<Value>() });
@@ -155,14 +155,14 @@ mod tests {
         let (socket_listener, relays) = (TcpListener::bind("127.0.0.1:0").await?, Arc::new(Relays::default()));
         let members = vec![("localhost".to_owned(), socket_listener.local_addr()?.port())];
         let cluster = TcpCluster { members, connect_timeout: Duration::from_secs(30) };
-        relays.follow([("writer", Some(1), &cluster)].into_iter());
+        relays.apply_routes([("writer", Some(1), &cluster)].into_iter());
         let mut client = TcpStream::connect(socket_listener.local_addr()?).await?;
         let (accepted, serving) = (socket_listener.accept().await?.0, Arc::clone(&relays));
         let session = tokio::spawn(async move { serving.serve("writer", accepted).await });
         let mut member = timeout(cluster.connect_timeout, socket_listener.accept()).await??.0;
         client.write_u8(7).await?;
         assert_eq!(member.read_u8().await?, 7);
-        relays.follow([("writer", Some(2), &cluster)].into_iter());
+        relays.apply_routes([("writer", Some(2), &cluster)].into_iter());
         relays.cuts_done().await;
         assert!(session.is_finished());
         let mut member = member.into_std()?;

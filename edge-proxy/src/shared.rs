@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     pub(crate) relays: Relays,
     pub(crate) stall: StallDetector,
     pub(crate) draining: AtomicBool,
-    source: Mutex<StateOrigin>,
+    origin: Mutex<StateOrigin>,
     janitor: Janitor,
     started: Instant,
 }
@@ -63,7 +63,7 @@ impl Shared {
             relays: Relays::default(),
             stall: StallDetector::default(),
             draining: AtomicBool::new(false),
-            source: Mutex::default(),
+            origin: Mutex::default(),
             janitor: Janitor::start(),
             started: Instant::now(),
         }
@@ -94,16 +94,16 @@ impl Shared {
         }
     }
 
-    pub(crate) fn source(&self) -> StateOrigin {
-        self.source.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn origin(&self) -> StateOrigin {
+        self.origin.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn update_origin(&self, change: impl FnOnce(&mut StateOrigin)) {
-        change(&mut self.source.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.origin.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
-/// Drops what was swapped out on a thread of its own: freeing a large table must not delay a request.
+/// Drops replaced values on a dedicated thread, so freeing a large table does not delay a request.
 #[derive(Debug)]
 struct Janitor(SyncSender<Arc<dyn Any + Send + Sync>>);
 

@@ -31,7 +31,6 @@ struct AcceptedResource {
     value: Bytes,
 }
 
-/// All accepted resources.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     held: BTreeMap<TypeUrl, BTreeMap<String, AcceptedResource>>,
@@ -68,13 +67,13 @@ impl State {
         }
         for name in removed {
             // Ignore the removal of an assignment or route configuration that a cluster or listener still references.
-            let gone = match type_url {
+            let was_removed = match type_url {
                 TypeUrl::Cds => next.clusters.remove(name).is_some() || next.tcp_clusters.remove(name).is_some(),
                 TypeUrl::Lds => next.listeners.remove(name).is_some(),
                 TypeUrl::Eds => !next.wanted(TypeUrl::Eds).contains(name) && next.assignments.remove(name).is_some(),
                 TypeUrl::Rds => !next.wanted(TypeUrl::Rds).contains(name) && next.routes.remove(name).is_some(),
             };
-            if gone {
+            if was_removed {
                 next.held.entry(type_url).or_default().remove(name);
                 names.insert(name.clone());
             }
@@ -129,7 +128,7 @@ impl State {
     /// Listener, epoch and cluster of every TCP route.
     fn tcp_routes(&self) -> impl Iterator<Item = (&str, Option<u64>, &TcpCluster)> {
         self.listeners.iter().filter_map(|(name, listener)| {
-            let ListenerKind::Tcp { cluster, epoch } = &listener.serves else { return None };
+            let ListenerKind::Tcp { cluster, epoch } = &listener.kind else { return None };
             Some((name.as_str(), *epoch, &**self.tcp_clusters.get(cluster)?))
         })
     }
@@ -137,11 +136,14 @@ impl State {
     /// Checks that every endpoint of an assignment is in a country permitted by each class that uses it.
     fn check_residency(&self, name: &str, assignment: &Assignment) -> Result<(), InvalidResourceError> {
         for spec in self.clusters.values().filter(|c| c.assignment == name) {
-            let Some(place) = assignment.localities.iter().find(|l| !spec.permits(&l.jurisdiction)) else { continue };
+            let Some(locality) = assignment.localities.iter().find(|l| !spec.permits(&l.jurisdiction)) else {
+                continue;
+            };
             let permitted = spec.permitted.iter().flatten().cloned().collect::<Vec<_>>().join(", ");
-            let country = if place.jurisdiction.is_empty() { "an unknown place" } else { &place.jurisdiction };
-            let first = place.endpoints.first().map_or_else(String::new, ToString::to_string);
-            let (region, class) = (&place.region, &spec.class);
+            let country =
+                if locality.jurisdiction.is_empty() { "an unknown jurisdiction" } else { &locality.jurisdiction };
+            let first = locality.endpoints.first().map_or_else(String::new, ToString::to_string);
+            let (region, class) = (&locality.region, &spec.class);
             return Err(InvalidResourceError(format!(
                 "assignment `{name}`: endpoint {first} of {region} is in {country}; class `{class}` is permitted in \
                  {permitted} only"
@@ -150,7 +152,7 @@ impl State {
         Ok(())
     }
 
-    /// Names of assignments that clusters want, or of routes that listeners want.
+    /// Names to subscribe to: the assignments that clusters reference, or the routes that listeners reference.
     pub(crate) fn wanted(&self, type_url: TypeUrl) -> BTreeSet<String> {
         match type_url {
             TypeUrl::Eds => self.clusters.values().map(|c| c.assignment.clone()).collect(),
@@ -171,7 +173,7 @@ impl State {
     /// The listener has its routes, and every cluster that they lead to has its endpoints.
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
         let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
-        self.listeners.get(listener).is_some_and(|listener| match &listener.serves {
+        self.listeners.get(listener).is_some_and(|listener| match &listener.kind {
             ListenerKind::Http(routes) => self.routes.get(routes).is_some_and(|r| r.clusters().all(routed)),
             // Without its cluster it closes incoming connections. A database never delays readiness or saving the
             // state.
@@ -230,17 +232,16 @@ impl State {
             }
         }
         if !change.next.is_complete() {
-            return Err(InvalidResourceError("the saved state is not whole".to_owned()));
+            return Err(InvalidResourceError("the saved state is incomplete".to_owned()));
         }
         Ok(change)
     }
 
-    /// Applies a change.
     pub(crate) fn commit(&mut self, change: Change, shared: &Shared) {
         let table = shared.table.load_full();
         *self = change.next;
         if matches!(change.type_url, TypeUrl::Cds | TypeUrl::Lds) {
-            shared.relays.follow(self.tcp_routes());
+            shared.relays.apply_routes(self.tcp_routes());
         }
         let touched = |spec: &ClusterSpec| match change.type_url {
             TypeUrl::Cds => change.names.contains(&spec.name),
@@ -259,8 +260,8 @@ impl State {
                     clusters.insert(name.clone(), Arc::clone(slot));
                 }
                 None => {
-                    let made = self.build(spec, assignment, None, shared);
-                    clusters.insert(name.clone(), Arc::new(ArcSwap::from_pointee(made)));
+                    let cluster = self.build(spec, assignment, None, shared);
+                    clusters.insert(name.clone(), Arc::new(ArcSwap::from_pointee(cluster)));
                 }
             }
         }
@@ -288,23 +289,23 @@ impl State {
             self.held.get(&type_url).and_then(|h| h.get(name)).map(|h| h.version.clone()).unwrap_or_default()
         };
         let versions = (version(TypeUrl::Cds, &spec.name), version(TypeUrl::Eds, &spec.assignment));
-        let made = Cluster::build(Arc::clone(spec), assignment, old, &shared.health, &shared.metrics, versions);
-        for place in old.iter().flat_map(|c| &c.localities) {
-            place.meters.wanted.set(0);
+        let cluster = Cluster::build(Arc::clone(spec), assignment, old, &shared.health, &shared.metrics, versions);
+        for locality in old.iter().flat_map(|c| &c.localities) {
+            locality.meters.wanted.set(0);
         }
-        let wanted = made.wanted_bps();
-        for place in made.localities.iter().filter(|p| p.priority == 0) {
-            place.meters.wanted.set(wanted.get(&*place.region).copied().unwrap_or(0).into());
+        let wanted = cluster.wanted_bps();
+        for locality in cluster.localities.iter().filter(|p| p.priority == 0) {
+            locality.meters.wanted.set(wanted.get(&*locality.region).copied().unwrap_or(0).into());
         }
-        let forbidden = i64::try_from(made.forbidden).unwrap_or(i64::MAX);
+        let forbidden = i64::try_from(cluster.forbidden).unwrap_or(i64::MAX);
         shared.metrics.forbidden_endpoints.with_label_values(&[spec.class.as_str()]).set(forbidden);
-        if made.forbidden > 0 {
+        if cluster.forbidden > 0 {
             tracing::error!(
                 class = spec.class,
-                endpoints = made.forbidden,
+                endpoints = cluster.forbidden,
                 "endpoints outside the permitted countries are not used"
             );
         }
-        made
+        cluster
     }
 }

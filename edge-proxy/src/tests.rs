@@ -4,7 +4,7 @@
 #[path = "../tests/loopback/resources.rs"]
 pub(crate) mod resources;
 
-use crate::balance::{Cluster, Outcome, PickError, SharedHealth, Tried};
+use crate::balance::{Cluster, Outcome, PickError, SharedHealth, TriedUpstreams};
 use crate::metrics::Metrics;
 use crate::model::{self, Action, RequestHeaders, RouteTable};
 use crate::shared::Shared;
@@ -44,8 +44,8 @@ fn build(permitted: &[&str], places: &[of::TestLocality]) -> Cluster {
 fn count(cluster: &Cluster, n: usize) -> BTreeMap<String, usize> {
     let mut got = BTreeMap::new();
     for _ in 0..n {
-        let (place, _) = cluster.pick(&Tried::default(), 0).unwrap();
-        *got.entry(cluster.localities[place].region.to_string()).or_default() += 1;
+        let (locality, _) = cluster.pick(&TriedUpstreams::default(), 0).unwrap();
+        *got.entry(cluster.localities[locality].region.to_string()).or_default() += 1;
     }
     got
 }
@@ -107,7 +107,7 @@ fn an_inverted_match_needs_the_header_unless_missing_counts_as_empty() {
 type Row = (&'static str, &'static str, &'static [(&'static str, &'static str)], &'static str);
 
 #[test]
-fn requests_go_where_the_routes_say_in_their_order() {
+fn requests_match_routes_in_order() {
     const GET: (&str, &str) = (":method", "GET");
     const fn class(c: &'static str) -> (&'static str, &'static str) {
         ("x-residency-class", c)
@@ -141,18 +141,15 @@ fn unsupported_resources_are_rejected_with_a_reason() {
     let mut routes = of::routes("public", &[EU], &[], of::TIMES);
     routes.virtual_hosts[0].domains = vec!["payroll.*".into()];
     let refused = model::route_table("public", &routes.encode_to_vec()).map(drop);
-    assert_eq!(message(refused), "routes `public`: domain `payroll.*` has a wildcard that is not understood");
+    assert_eq!(message(refused), "routes `public`: domain `payroll.*` has an unsupported wildcard");
     let mut cluster = of::cluster(EU, &["DE"]);
     cluster.cluster_discovery_type = None;
     let refused = model::cluster(EU, &cluster.encode_to_vec()).map(drop);
-    assert_eq!(message(refused), "cluster `payroll/eu`: only endpoint discovery (EDS) is understood");
+    assert_eq!(message(refused), "cluster `payroll/eu`: only endpoint discovery (EDS) is supported");
     let refused = model::cluster(EU, &of::cluster(EU, &[]).encode_to_vec()).map(drop);
-    assert_eq!(
-        message(refused),
-        "cluster `payroll/eu`: it does not say where its class is permitted (`*` for anywhere)"
-    );
+    assert_eq!(message(refused), "cluster `payroll/eu`: the permitted countries are missing (use `*` for anywhere)");
     let refused = model::cluster(EU, &of::cluster(EU, &["*", "DE"]).encode_to_vec()).map(drop);
-    assert!(message(refused).contains("anywhere and in single countries"));
+    assert!(message(refused).contains("cannot be combined with individual countries"));
     assert_eq!(model::cluster(EU, &of::cluster(EU, &["*"]).encode_to_vec()).unwrap().permitted, None);
     let mut gap = of::at("aws/eu-central-1", "DE", 1, &[address(1)]);
     gap.priority = 2;
@@ -204,11 +201,11 @@ fn ejected_share_moves_within_the_priority_before_spilling() {
 #[test]
 fn pick_fails_when_no_endpoint_is_permitted() {
     let cluster = build(&["DE"], &[of::at("gcp/europe-west1", "BE", 10_000, &[address(1)])]);
-    assert_eq!(cluster.pick(&Tried::default(), 0).unwrap_err(), PickError::Empty);
+    assert_eq!(cluster.pick(&TriedUpstreams::default(), 0).unwrap_err(), PickError::Empty);
     assert_eq!(cluster.forbidden, 1);
     let nowhere = build(&["DE"], &[of::at("gcp/europe-west1", "", 10_000, &[address(1)])]);
     assert_eq!(
-        nowhere.pick(&Tried::default(), 0).unwrap_err(),
+        nowhere.pick(&TriedUpstreams::default(), 0).unwrap_err(),
         PickError::Empty,
         "an endpoint without a jurisdiction is not permitted"
     );
@@ -231,8 +228,8 @@ fn draining_endpoints_are_counted_but_never_picked() {
     );
     assert_eq!(cluster.localities.iter().map(|p| (p.hosts.len(), p.draining)).collect::<Vec<_>>(), [(1, 0), (0, 2)]);
     eject(&cluster, |port| port == 1);
-    let tried = Tried { hosts: vec![address(1)], ..Tried::default() };
-    for tried in [Tried::default(), tried] {
+    let tried = TriedUpstreams { hosts: vec![address(1)], ..TriedUpstreams::default() };
+    for tried in [TriedUpstreams::default(), tried] {
         assert_eq!(
             cluster.pick(&tried, 0).map(|(_, host)| host.address.port()),
             Ok(1),
@@ -240,7 +237,7 @@ fn draining_endpoints_are_counted_but_never_picked() {
         );
     }
     let alone = build(&["NL"], &all[1..]);
-    assert_eq!(alone.pick(&Tried::default(), 0).map(drop), Err(PickError::Empty));
+    assert_eq!(alone.pick(&TriedUpstreams::default(), 0).map(drop), Err(PickError::Empty));
     // Other health statuses are still rejected, since partial support would mislead.
     mixed.endpoints[0].lb_endpoints[0].health_status = 2;
     assert!(model::assignment(EU, &mixed.encode_to_vec()).unwrap_err().to_string().contains("has a health status"));
@@ -254,7 +251,8 @@ fn hosts_are_picked_by_their_weights() {
     let read = model::assignment(EU, &weighted.encode_to_vec()).unwrap();
     let cluster =
         Cluster::build(spec, &read, None, &SharedHealth::default(), &Metrics::new().unwrap(), Default::default());
-    let light = || (0..10_000).filter(|_| cluster.pick(&Tried::default(), 0).unwrap().1.address.port() == 1).count();
+    let light =
+        || (0..10_000).filter(|_| cluster.pick(&TriedUpstreams::default(), 0).unwrap().1.address.port() == 1).count();
     assert!((700..1_300).contains(&light()), "ten standard deviations");
     eject(&cluster, |port| port == 2);
     assert_eq!(light(), 10_000);
@@ -263,13 +261,13 @@ fn hosts_are_picked_by_their_weights() {
 const COUNTRIES: [&str; 5] = ["DE", "NL", "BE", "US", ""];
 const REGIONS: [&str; 6] = ["aws/a", "aws/b", "azure/a", "azure/b", "gcp/a", "gcp/b"];
 
-fn places() -> impl Strategy<Value = Vec<of::TestLocality>> {
+fn any_localities() -> impl Strategy<Value = Vec<of::TestLocality>> {
     // Without a weight it is draining.
     let weight = prop_oneof![1 => Just(0), 4 => 1_u32..10_000];
-    let place = (0..COUNTRIES.len(), weight, 0_u32..3, 1_usize..4);
-    prop::collection::vec(place, 1..=REGIONS.len()).prop_map(|all| {
+    let locality = (0..COUNTRIES.len(), weight, 0_u32..3, 1_usize..4);
+    prop::collection::vec(locality, 1..=REGIONS.len()).prop_map(|all| {
         let mut next = 1;
-        let mut made: Vec<of::TestLocality> = all
+        let mut localities: Vec<of::TestLocality> = all
             .into_iter()
             .zip(REGIONS)
             .map(|((country, weight, priority, hosts), region)| {
@@ -283,26 +281,28 @@ fn places() -> impl Strategy<Value = Vec<of::TestLocality>> {
             })
             .collect();
         // Priorities without a gap.
-        let used: BTreeSet<u32> = made.iter().map(|p| p.priority).collect();
-        for place in &mut made {
-            place.priority = used.range(..place.priority).count() as u32;
+        let used: BTreeSet<u32> = localities.iter().map(|p| p.priority).collect();
+        for locality in &mut localities {
+            locality.priority = used.range(..locality.priority).count() as u32;
         }
-        made
+        localities
     })
 }
 
 /// Runs a cluster through ejections and retries, and returns every endpoint that was picked.
-fn ever_picked(cluster: &Cluster, outs: &[bool]) -> BTreeSet<u16> {
+fn ever_picked(cluster: &Cluster, ejections: &[bool]) -> BTreeSet<u16> {
     let mut picked = BTreeSet::new();
     for round in 0..4 {
-        eject(cluster, |port| outs.get(usize::from(port) * round % outs.len().max(1)).copied().unwrap_or(false));
+        eject(cluster, |port| {
+            ejections.get(usize::from(port) * round % ejections.len().max(1)).copied().unwrap_or(false)
+        });
         for _ in 0..20 {
-            let mut tried = Tried::default();
+            let mut tried = TriedUpstreams::default();
             for _ in 0..6 {
-                let Ok((place, host)) = cluster.pick(&tried, 0) else { break };
+                let Ok((locality, host)) = cluster.pick(&tried, 0) else { break };
                 picked.insert(host.address.port());
                 tried.hosts.push(host.address);
-                tried.providers.push(Arc::clone(&cluster.localities[place].provider));
+                tried.providers.push(Arc::clone(&cluster.localities[locality].provider));
             }
         }
     }
@@ -314,7 +314,7 @@ proptest! {
     /// endpoint that is draining.
     #[test]
     fn nothing_ever_leaves_the_permitted_countries(
-        places in places(),
+        places in any_localities(),
         permitted in prop::collection::btree_set(0..4_usize, 1..4),
         outs in prop::collection::vec(any::<bool>(), 1..24),
     ) {
@@ -345,7 +345,7 @@ fn retry_prefers_another_provider_then_another_endpoint_then_any() {
         [of::at("aws/a", "DE", 9_000, &[address(1), address(2)]), of::at("aws/b", "DE", 1_000, &[address(3)]), ring];
     let cluster = build(&["DE", "NL"], &places);
     for _ in 0..50 {
-        let mut tried = Tried { hosts: vec![address(1)], providers: vec!["aws".into()] };
+        let mut tried = TriedUpstreams { hosts: vec![address(1)], providers: vec!["aws".into()] };
         assert_eq!(
             cluster.pick(&tried, 0).unwrap().1.address,
             address(5),
@@ -378,14 +378,14 @@ fn the_number_of_labels_is_bounded() {
     }
     let lines = metrics.text().lines().filter(|l| l.starts_with("tidegate_edge_split_picked_total")).count();
     assert_eq!(lines, 4_001);
-    assert_eq!(metrics.region_meters("class-99999", "aws/a").picked(), 6_000, "the rest shares one");
+    assert_eq!(metrics.region_meters("class-99999", "aws/a").picked(), 6_000, "the remaining classes share one label");
 }
 
 fn shared() -> Shared {
     Shared::new(Arc::new(Metrics::new().unwrap()))
 }
 
-fn take(
+fn apply(
     state: &mut State,
     shared: &Shared,
     type_url: TypeUrl,
@@ -399,7 +399,7 @@ fn take(
 
 fn eu_state(shared: &Shared) -> State {
     let mut state = State::default();
-    take(
+    apply(
         &mut state,
         shared,
         TypeUrl::Cds,
@@ -408,9 +408,9 @@ fn eu_state(shared: &Shared) -> State {
     .unwrap();
     let eu = of::assignment(EU, &[of::at("aws/a", "DE", 1, &[address(1)])], 0);
     let us = of::assignment(US, &[of::at("aws/c", "US", 1, &[address(9)])], 0);
-    take(&mut state, shared, TypeUrl::Eds, &[incoming(EU, &eu), incoming(US, &us)]).unwrap();
-    take(&mut state, shared, TypeUrl::Lds, &[incoming("public", &of::listener("public", address(80)))]).unwrap();
-    take(&mut state, shared, TypeUrl::Rds, &[incoming("public", &of::routes("public", &[EU, US], &[], of::TIMES))])
+    apply(&mut state, shared, TypeUrl::Eds, &[incoming(EU, &eu), incoming(US, &us)]).unwrap();
+    apply(&mut state, shared, TypeUrl::Lds, &[incoming("public", &of::listener("public", address(80)))]).unwrap();
+    apply(&mut state, shared, TypeUrl::Rds, &[incoming("public", &of::routes("public", &[EU, US], &[], of::TIMES))])
         .unwrap();
     state
 }
@@ -424,14 +424,14 @@ fn reweight_swaps_one_cluster_and_keeps_host_state() {
     eu.localities[0].hosts[0].enter();
     eject(&eu, |port| port == 1);
     let new = of::assignment(EU, &[of::at("aws/a", "DE", 5, &[address(1), address(2)])], 0);
-    take(&mut state, &shared, TypeUrl::Eds, &[incoming(EU, &new)]).unwrap();
+    apply(&mut state, &shared, TypeUrl::Eds, &[incoming(EU, &new)]).unwrap();
     assert!(Arc::ptr_eq(&table, &shared.table.load_full()), "the table itself stays");
     assert!(Arc::ptr_eq(&us, &table.clusters[US].load_full()));
     let now = table.clusters[EU].load_full();
     assert!(!Arc::ptr_eq(&eu, &now));
     let known = &now.localities[0].hosts[0];
     assert!(known.is_ejected() && known.in_flight() == 1, "an ejected host stays ejected");
-    assert_eq!(now.pick(&Tried::default(), 0).unwrap().1.address, address(2));
+    assert_eq!(now.pick(&TriedUpstreams::default(), 0).unwrap().1.address, address(2));
 }
 
 #[test]
@@ -443,10 +443,10 @@ fn bad_resource_keeps_last_good_version_and_others_apply() {
     let good = of::assignment(EU, &[of::at("aws/a", "NL", 1, &[address(3)])], 0);
     let bad = of::assignment(US, &[of::at("aws/d", "DE", 1, &[address(4)])], 0);
     let newer = |name, message| IncomingResource { version: "2".into(), ..incoming(name, message) };
-    let error = take(&mut state, &shared, TypeUrl::Eds, &[newer(US, &bad), newer(EU, &good)]).unwrap_err();
+    let error = apply(&mut state, &shared, TypeUrl::Eds, &[newer(US, &bad), newer(EU, &good)]).unwrap_err();
     assert!(error.to_string().contains("is in DE; class `payroll/us` is permitted in US only"), "{error}");
     assert!(Arc::ptr_eq(&us, &table.clusters[US].load_full()));
-    assert_eq!(table.clusters[EU].load().pick(&Tried::default(), 0).unwrap().1.address, address(3));
+    assert_eq!(table.clusters[EU].load().pick(&TriedUpstreams::default(), 0).unwrap().1.address, address(3));
     let versions = |of: &BTreeMap<TypeUrl, BTreeMap<String, String>>| {
         (of[&TypeUrl::Eds][EU].clone(), of[&TypeUrl::Eds][US].clone())
     };
@@ -462,7 +462,7 @@ fn a_removed_assignment_or_route_that_is_still_wanted_is_kept() {
         state.commit(change, &shared);
     }
     assert!(state.is_complete());
-    assert!(shared.table.load().clusters[EU].load().pick(&Tried::default(), 0).is_ok());
+    assert!(shared.table.load().clusters[EU].load().pick(&TriedUpstreams::default(), 0).is_ok());
     let change = state.validate(TypeUrl::Cds, &[], &[US.to_owned()]);
     state.commit(change, &shared);
     assert!(!shared.table.load().clusters.contains_key(US));
@@ -478,7 +478,7 @@ fn a_saved_state_restores_to_the_same_table_and_the_same_versions() {
     assert_eq!(restored.known(), state.known());
     let mut partial = saved.clone();
     partial.resources.retain(|r| r.type_url != TypeUrl::Rds.as_str());
-    assert_eq!(State::restore(&partial).unwrap_err().to_string(), "the saved state is not whole");
+    assert_eq!(State::restore(&partial).unwrap_err().to_string(), "the saved state is incomplete");
     // A tampered file with a recomputed hash cannot bypass residency.
     let mut tampered = saved;
     let bad = of::assignment(EU, &[of::at("gcp/x", "BE", 1, &[address(4)])], 0).encode_to_vec();

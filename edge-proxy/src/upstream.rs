@@ -28,7 +28,7 @@ pub(crate) struct Dialer {
     pub(crate) timeout: Duration,
 }
 
-/// The second handle of a connection's socket.
+/// A duplicate handle to a connection's socket.
 struct SecondHandle(StdTcpStream);
 
 #[async_trait]
@@ -51,7 +51,7 @@ impl L4Connect for Dialer {
             Err(late) => return Err(Error::because(ErrorType::ConnectTimedout, "connecting", late)),
         };
         let second = socket.as_fd().try_clone_to_owned();
-        let second = second.map_err(|e| Error::because(ErrorType::SocketError, "no second handle", e))?;
+        let second = second.map_err(|e| Error::because(ErrorType::SocketError, "cannot duplicate the socket", e))?;
         let head = pingora::http::ResponseHeader::build(200, None)?;
         let mut stream = Stream::from(socket);
         stream.set_proxy_digest(ProxyDigest::new(Box::new(head), Some(Box::new(SecondHandle(second.into())))));

@@ -1,4 +1,4 @@
-//! A keyring file.
+//! Fuzzes keyring files.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

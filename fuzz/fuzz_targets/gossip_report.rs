@@ -1,4 +1,4 @@
-//! A vantage report.
+//! Fuzzes vantage reports.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

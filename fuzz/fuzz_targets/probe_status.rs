@@ -1,4 +1,4 @@
-//! A backend's answer to a probe.
+//! Fuzzes a backend's response to a probe.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

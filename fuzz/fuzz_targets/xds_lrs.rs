@@ -1,4 +1,4 @@
-//! A load report.
+//! Fuzzes load reports.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -201,7 +201,7 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     let (list_out, servers) = lists(&run, identity.as_ref())?;
     if let Some(token) = &run.join_token {
         tokio::select! {
-            let_in = join::keyring(&run.keyring, token, &run.name, &servers) => let_in?,
+            joined = join::keyring(&run.keyring, token, &run.name, &servers) => joined?,
             () = &mut shutdown => return Ok(()),
         }
     }
@@ -308,10 +308,10 @@ mod tests {
     /// The shipped systemd unit names a keyring in /etc, where a joining prober cannot write.
     #[test]
     fn last_keyring_flag_wins() {
-        let kept = "/var/lib/tidegate-prober/gossip.key";
-        let words =
+        let path = "/var/lib/tidegate-prober/gossip.key";
+        let args =
             ["health-prober", "--name", "aws-1", "--gossip", "10.0.0.1:7946", "--keyring", "/etc/tidegate/gossip.key"];
-        let run = Cli::try_parse_from(words.iter().chain(&["--keyring", kept])).unwrap().run.unwrap();
-        assert_eq!(run.keyring, PathBuf::from(kept));
+        let run = Cli::try_parse_from(args.iter().chain(&["--keyring", path])).unwrap().run.unwrap();
+        assert_eq!(run.keyring, PathBuf::from(path));
     }
 }

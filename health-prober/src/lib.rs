@@ -1,7 +1,7 @@
 //! The prober program: probes the fleet's endpoints from one location and reports the results over gossip.
 //!
 //! This crate holds the protocols, sockets, files and metrics. Scheduling, streaks and the self-check are in
-//! `tidegate-prober`. Verdicts and plans are made by the servers from many vantages' reports.
+//! `tidegate-detector`. The servers make verdicts and plans from many vantages' reports.
 
 pub mod cli;
 #[cfg(test)]

@@ -167,12 +167,12 @@ async fn answer(
             Ok(stream) => exchange(stream, &request).await,
             Err(_) => (ProbeResult::Tls, None),
         },
-        ProbeRequest::Grpc { request: question, tls: name } => {
+        ProbeRequest::Grpc { request: health_check, tls: name } => {
             // HTTP/2 opens with several small writes, which Nagle's algorithm would delay.
             let _ = stream.set_nodelay(true);
-            let Some(name) = name else { return grpc::check(stream, &question, limit).await };
+            let Some(name) = name else { return grpc::check(stream, &health_check, limit).await };
             match tls.grpc.connect(name, stream).await {
-                Ok(stream) => grpc::check(stream, &question, limit).await,
+                Ok(stream) => grpc::check(stream, &health_check, limit).await,
                 Err(_) => (ProbeResult::Tls, None),
             }
         }
@@ -327,11 +327,11 @@ mod tests {
         let at = listener.local_addr().expect("an address");
         let limit = Duration::from_secs(5);
         let probing = probe(probe_request, at, connectors().expect("connectors"), limit, Clock::start());
-        tokio::join!(probing, serve(listener)).0.expect("asked").ended
+        tokio::join!(probing, serve(listener)).0.expect("sent").ended
     }
 
     #[tokio::test]
-    async fn an_https_endpoint_is_judged_by_its_status_and_not_by_its_certificate() {
+    async fn https_probe_checks_status_but_not_certificate() {
         for (status, ended) in [("200 OK", ProbeResult::Ok), ("503 Service Unavailable", ProbeResult::Status(503))] {
             let name = Arc::new(Mutex::new(None));
             let sni = Arc::clone(&name);
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_written_as_http_wants_them() {
+    fn authority_and_server_name_formats() {
         let of = |named, host, port, tls| authority(named, host, port, tls);
         assert_eq!(of(None, "a.example", 8080, false), "a.example:8080");
         assert_eq!(of(None, "a.example", 443, true), "a.example");

@@ -200,9 +200,9 @@ fn plain_text_is_for_loopback() {
     assert!(server("http://127.0.0.1:1", false).is_ok() && server("http://[::1]:1", false).is_ok());
     assert!(server("http://10.0.0.1:1", false).unwrap_err().to_string().contains("--insecure-plaintext"));
     assert!(server("http://10.0.0.1:1", true).is_ok());
-    for (address, word) in [("https://127.0.0.1:1", "--tls-cert"), ("10.0.0.1:1", "https://HOST:PORT")] {
-        let words = server(address, true).unwrap_err().to_string();
-        assert!(words.contains(word), "{words}");
+    for (address, fragment) in [("https://127.0.0.1:1", "--tls-cert"), ("10.0.0.1:1", "https://HOST:PORT")] {
+        let message = server(address, true).unwrap_err().to_string();
+        assert!(message.contains(fragment), "{message}");
     }
 }
 
@@ -365,9 +365,9 @@ async fn user_path_detects_service_with_only_a_working_health_path() {
     let (engine, mut reports) = engine();
     let metrics = engine.metrics();
     let running = tokio::spawn(engine.run(lists_in));
-    until(&mut reports, "well", |r| r.states == [TargetState::Ok]).await;
+    until(&mut reports, "healthy", |r| r.states == [TargetState::Ok]).await;
     let errors = |counter: &prometheus::IntCounterVec| counter.with_label_values(&["status"]).get();
-    // Both requests were well-formed before the failure is injected.
+    // Both requests are valid before the failure is injected.
     let healthy = async {
         while metrics.user_path_probes.with_label_values(&["ok"]).get() < 3 {
             reports.recv().await;
@@ -398,13 +398,13 @@ impl ProberFeed for FakeFeed {
         request: tonic::Request<v1::WatchTargets>,
     ) -> Result<tonic::Response<Self::WatchStream>, tonic::Status> {
         let v1::WatchTargets { have_revision, only, .. } = request.into_inner();
-        let sent_on = move |behind: bool| (behind && !only).then(|| tonic::Status::unavailable("ask another one"));
-        if let Some(refusal) = sent_on(*self.2.borrow()) {
+        let redirect = move |behind: bool| (behind && !only).then(|| tonic::Status::unavailable("ask another one"));
+        if let Some(refusal) = redirect(*self.2.borrow()) {
             return Err(refusal);
         }
         let list = self.0.borrow().clone();
         let first = (have_revision != list.revision).then_some(Ok(list));
-        let end = WatchStream::new(self.2.clone()).filter_map(move |behind| sent_on(behind).map(Err));
+        let end = WatchStream::new(self.2.clone()).filter_map(move |behind| redirect(behind).map(Err));
         Ok(tonic::Response::new(Box::pin(tokio_stream::iter(first).chain(end))))
     }
     async fn join(
@@ -439,7 +439,7 @@ async fn serve() -> (SocketAddr, String) {
 }
 
 #[tokio::test]
-async fn a_prober_without_a_keyring_is_let_in_once_by_its_token() {
+async fn join_token_fetches_keyring_once() {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str| folder.path().join(name);
     let (address, token) = serve().await;
@@ -470,7 +470,7 @@ async fn a_prober_without_a_keyring_is_let_in_once_by_its_token() {
 }
 
 #[tokio::test]
-async fn the_feed_takes_the_server_that_answers_and_keeps_its_list() {
+async fn feed_skips_dead_server_and_caches_list() {
     let folder = tempfile::tempdir().unwrap();
     let (_behind, is_behind) = watch::channel(false);
     let (_lists, lists_in) = watch::channel(wire(7, &[80]));
@@ -519,7 +519,7 @@ async fn feed_switches_server_when_turned_away_and_keeps_its_list() {
 
 /// As in `--keyring keyring`.
 #[test]
-fn a_bare_name_has_a_folder_too() {
+fn bare_file_name_is_in_current_directory() {
     let folder = |path: &'static str| crate::targets::folder_of(std::path::Path::new(path)).display().to_string();
     assert_eq!([folder("keyring"), folder("/a/keyring")], [".", "/a"]);
 }

@@ -13,7 +13,8 @@ pub mod v1 {
     tonic::include_proto!("tidegate.v1");
 }
 
-/// Generated from `tidegate/v1/record.proto`: everything that is persisted or replayed. Only `tidegate-record` reads it.
+/// Generated from `tidegate/v1/record.proto`: everything that is persisted or replayed. Only `tidegate_store::record`
+/// reads it.
 #[allow(
     missing_docs,
     clippy::all,

@@ -1,7 +1,7 @@
 //! Creates a database's initial record. An operator runs this once; afterwards the record changes only by
 //! compare-and-set.
 
-use crate::cli::{FoundArgs, PostgresPaths};
+use crate::cli::{BootstrapArgs, PostgresPaths};
 use crate::serve::{load_identity, store};
 use anyhow::{Context, ensure};
 use tidegate_domain::{
@@ -11,9 +11,9 @@ use tidegate_domain::{
 use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
 
 /// Reads the data directory's timeline.
-fn timeline(owned: &PostgresPaths) -> anyhow::Result<u64> {
-    let program = owned.bin.join("pg_controldata");
-    let output = std::process::Command::new(&program).env("LC_ALL", "C").arg("-D").arg(&owned.data).output();
+fn timeline(paths: &PostgresPaths) -> anyhow::Result<u64> {
+    let program = paths.bin.join("pg_controldata");
+    let output = std::process::Command::new(&program).env("LC_ALL", "C").arg("-D").arg(&paths.data).output();
     let output = output.with_context(|| program.display().to_string())?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
@@ -45,7 +45,7 @@ fn initial_record(
     }
 }
 
-pub(crate) async fn bootstrap(args: FoundArgs) -> anyhow::Result<()> {
+pub(crate) async fn bootstrap(args: BootstrapArgs) -> anyhow::Result<()> {
     let me = load_identity(&args.which)?;
     let timeline = timeline(&args.owned)?;
     ensure!(
@@ -56,8 +56,8 @@ pub(crate) async fn bootstrap(args: FoundArgs) -> anyhow::Result<()> {
     );
     let members: MemberSet = me.database.members.iter().map(|m| m.id).collect();
     let record = initial_record(me.id, members, me.database.quorum, timeline);
-    let ledger = DatabaseRecordStore::new(store(&args.which).await?, me.database.name.as_str());
-    match ledger.with(move |ledger| ledger.create(record)).await {
+    let records = DatabaseRecordStore::new(store(&args.which).await?, me.database.name.as_str());
+    match records.with(move |records| records.create(record)).await {
         Ok(_) => {
             eprintln!("{} starts in epoch {timeline} with {} as its primary", me.database.name, args.which.member);
             Ok(())

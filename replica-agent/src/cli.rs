@@ -32,7 +32,7 @@ enum Subcommands {
     /// Run the agent: the client gate, lease renewal, and the RPC service.
     Run(Box<RunArgs>),
     /// Create a database's initial record, with this member as primary. Run it on that member's host.
-    Found(FoundArgs),
+    Found(BootstrapArgs),
     /// Install a trigger that rejects writes from sessions that declare an old epoch. Run it on the primary; standbys
     /// get it through replication.
     EpochTrigger(epoch_trigger::EpochTriggerArgs),
@@ -142,7 +142,7 @@ pub(crate) struct RunArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct FoundArgs {
+pub(crate) struct BootstrapArgs {
     #[command(flatten)]
     pub(crate) which: MemberArgs,
     #[command(flatten)]
@@ -158,7 +158,7 @@ pub fn main() -> ExitCode {
     // threads.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match verb {
-        Subcommands::Guard(owned) => runtime.block_on(run_watchdog(owned)),
+        Subcommands::Guard(paths) => runtime.block_on(run_watchdog(paths)),
         Subcommands::Run(run) => runtime.block_on(async { serve::serve(*run, shutdown_signal()?).await }),
         Subcommands::Found(found) => runtime.block_on(bootstrap::bootstrap(found)),
         Subcommands::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
@@ -184,12 +184,12 @@ fn bind(socket: &Path) -> anyhow::Result<UnixListener> {
     UnixListener::bind(socket).with_context(|| format!("cannot listen on {}", socket.display()))
 }
 
-async fn run_watchdog(owned: PostgresPaths) -> anyhow::Result<()> {
+async fn run_watchdog(paths: PostgresPaths) -> anyhow::Result<()> {
     let until = shutdown_signal()?;
-    let agents = bind(&owned.watchdog_socket())?;
-    let own = PathBuf::from("/proc/self/exe");
-    let PostgresPaths { data, bin, run } = owned;
-    let watchdog = WatchdogProcess::new(PostgresInstance { bin, data, run, own }).await;
+    let agents = bind(&paths.watchdog_socket())?;
+    let self_exe = PathBuf::from("/proc/self/exe");
+    let PostgresPaths { data, bin, run } = paths;
+    let watchdog = WatchdogProcess::new(PostgresInstance { bin, data, run, self_exe }).await;
     tracing::info!("watchdog started; waiting for the agent");
     Ok(watchdog.run(agents, until).await?)
 }

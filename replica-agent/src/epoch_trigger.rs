@@ -49,7 +49,7 @@ pub(crate) async fn install(flags: EpochTriggerArgs) -> anyhow::Result<()> {
             )
         };
     }
-    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0, spare: CachedConnection::default() };
+    let sql = Sql { run, role, names: BTreeMap::new(), quorum: 0, cached: CachedConnection::default() };
     sql.run_in(&dbname, &statements).await.map_err(|why| {
         anyhow!(
             "nothing was changed in {dbname} at {}: {why}; run this on the primary's host as the PostgreSQL user",

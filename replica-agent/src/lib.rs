@@ -1,7 +1,7 @@
 //! Runs alongside each PostgreSQL of a replicated database: the gate that proxies its clients, the watchdog that
 //! supervises it, and the agent.
 //!
-//! This crate does the I/O. The state machine in `tidegate-promotion` decides when PostgreSQL may run as primary and
+//! This crate does the I/O. The state machine in `tidegate-failover` decides when PostgreSQL may run as primary and
 //! serve clients. The choice of primary is not made here.
 
 pub mod agent;

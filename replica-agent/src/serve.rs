@@ -22,23 +22,23 @@ use tonic::transport::Server;
 
 /// Connects to the store, waiting until it responds.
 #[cfg(feature = "etcd")]
-pub(crate) async fn store(which: &MemberArgs) -> anyhow::Result<Arc<dyn Store>> {
-    let mut place: tidegate_store_etcd::EtcdLocation = which.store.parse()?;
-    place.access = which.store_access.clone();
-    place.access.insecure_plaintext = which.insecure_plaintext;
-    Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(place).await?))
+pub(crate) async fn store(args: &MemberArgs) -> anyhow::Result<Arc<dyn Store>> {
+    let mut location: tidegate_store_etcd::EtcdLocation = args.store.parse()?;
+    location.access = args.store_access.clone();
+    location.access.insecure_plaintext = args.insecure_plaintext;
+    Ok(Arc::new(tidegate_store_etcd::Etcd::wait_for(location).await?))
 }
 #[cfg(not(feature = "etcd"))]
-pub(crate) async fn store(_: &Which) -> anyhow::Result<Arc<dyn Store>> {
+pub(crate) async fn store(_: &MemberArgs) -> anyhow::Result<Arc<dyn Store>> {
     bail!("this replica-agent was built without etcd: build it with `--features etcd`")
 }
 
 /// Loads the database's configuration and identifies this member.
-pub(crate) fn load_identity(which: &MemberArgs) -> anyhow::Result<MemberIdentity> {
-    let database: Database = load_database(&which.config)?;
-    let Some(id) = database.named(&which.member).map(|member| member.id) else {
+pub(crate) fn load_identity(args: &MemberArgs) -> anyhow::Result<MemberIdentity> {
+    let database: Database = load_database(&args.config)?;
+    let Some(id) = database.named(&args.member).map(|member| member.id) else {
         let names: Vec<&str> = database.members.iter().map(|m| m.name.as_str()).collect();
-        bail!("--member {}: {} has {}", which.member, which.config.display(), names.join(", "));
+        bail!("--member {}: not in {}, whose members are {}", args.member, args.config.display(), names.join(", "));
     };
     Ok(MemberIdentity { database, id, times: LeaseTimes::DEFAULT })
 }
@@ -58,13 +58,14 @@ fn bind_ports(run: &RunArgs) -> anyhow::Result<BTreeMap<GateAccess, StdListener>
 
 /// Refuses plaintext beyond loopback unless it is explicitly allowed.
 fn check_plain_text(run: &RunArgs) -> anyhow::Result<()> {
-    let (mut exposed, far) = (Vec::new(), |at: &SocketAddr| !at.ip().is_loopback());
+    let (mut exposed, is_remote) = (Vec::new(), |at: &SocketAddr| !at.ip().is_loopback());
     if run.door_cert.is_none() {
         let ports = [Some(run.writer), Some(run.replication), run.reader];
-        exposed
-            .extend(ports.into_iter().flatten().filter(far).map(|at| format!("the gate port at {at} (--gate-cert)")));
+        exposed.extend(
+            ports.into_iter().flatten().filter(is_remote).map(|at| format!("the gate port at {at} (--gate-cert)")),
+        );
     }
-    if !run.tls.is_given() && far(&run.listen) {
+    if !run.tls.is_given() && is_remote(&run.listen) {
         exposed.push(format!("--listen {}", run.listen));
     }
     Ok(refuse_plain_text(&exposed, run.which.insecure_plaintext)?)
@@ -137,7 +138,7 @@ async fn start_agent(
     let members: Vec<AgentAddress> =
         me.database.members.iter().map(|m| AgentAddress { id: m.id, agent: m.agent.clone() }).collect();
     let agents = Arc::new(Agents::new(name, &members, identity, run.which.insecure_plaintext)?);
-    let ledger = DatabaseRecordStore::new(store(&run.which).await?, name);
+    let records = DatabaseRecordStore::new(store(&run.which).await?, name);
     // PostgreSQL resolves relative paths from its data directory.
     let absolute_path = |file: Option<&std::path::PathBuf>| file.map(std::path::absolute).transpose();
     // With a CA file, libpq verifies the certificate even under `require`.
@@ -151,18 +152,18 @@ async fn start_agent(
     let (data, bin) = (run.owned.data.clone(), run.owned.bin.clone());
     let names = me.database.members.iter().map(|m| (m.name.to_string(), m.id)).collect();
     let deps = AgentDeps {
-        folder: DataDir { data, bin, state: run.state_dir.clone(), name: run.which.member.clone(), login },
+        data_dir: DataDir { data, bin, state: run.state_dir.clone(), name: run.which.member.clone(), login },
         sql: Sql {
             run: run.owned.run.clone(),
             role: run.role.clone(),
             names,
             quorum: me.database.quorum,
-            spare: CachedConnection::default(),
+            cached: CachedConnection::default(),
         },
-        seals: StampFile::new(&run.state_dir),
+        stamp_file: StampFile::new(&run.state_dir),
         watchdog: run.owned.watchdog_socket(),
         me: Arc::new(me),
-        ledger,
+        records,
         agents,
     };
     start(deps).await.context("--state-dir")

@@ -23,7 +23,7 @@ async fn prober_with_clock_skew_is_reported() -> Result<()> {
     })
     .await?;
     let (grade, found) = clocks(&testbed).await?;
-    ensure!(grade == "ok", "one machine, one clock: {found}");
+    ensure!(grade == "ok", "processes on one host must agree on the time: {found}");
     if !testbed.restart_prober_ahead(1, 900)? {
         return Ok(());
     }
@@ -31,7 +31,7 @@ async fn prober_with_clock_skew_is_reported() -> Result<()> {
     until("the skewed clock is reported", 3 * TIMEOUT, || async {
         let (grade, found) = clocks(&testbed).await?;
         // The message may name any of the other members, since they share one clock.
-        let ms = found.strip_prefix("two-1 is ").and_then(|rest| rest.split_once(" ms ahead of "));
+        let ms = found.strip_prefix("two-1 is at least ").and_then(|rest| rest.split_once(" ms ahead of "));
         ensure!(grade == "warning" && matches!(ms.map(|(ms, _)| ms.parse()), Some(Ok(600..=901))), "{grade}: {found}");
         Ok(())
     })

@@ -40,7 +40,7 @@ async fn restart(testbed: &mut Testbed) -> Result<()> {
     testbed.await_healthy().await
 }
 
-fn price(testbed: &Testbed, prices: [(&str, &str, &str); 5]) -> Result<()> {
+fn write_prices(testbed: &Testbed, prices: [(&str, &str, &str); 5]) -> Result<()> {
     let document =
         |(kind, name, spec)| format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n");
     fs::write(testbed.file("fleet/prices.yaml"), prices.map(document).concat())?;
@@ -71,7 +71,7 @@ async fn price_moves_traffic_once_it_pays_off_and_notice_moves_it_immediately() 
     fs::write(testbed.file("token-machine"), token)?;
     restart(&mut testbed).await?;
     await_output(&testbed, &["cost", "feeds"], "the spot price of one/a: the fleet has no such pool").await?;
-    price(&testbed, PRICES)?;
+    write_prices(&testbed, PRICES)?;
     await_output(&testbed, &["cost", "explain", "shop"], "100 rps, $34.00 an hour").await?;
 
     let forecast: WhatIf = serde_json::from_str(&testbed.tidegate(&["plan", "--price", "one=4x", "-o", "json"])?)?;
@@ -94,8 +94,8 @@ async fn price_moves_traffic_once_it_pays_off_and_notice_moves_it_immediately() 
     let after = account(&testbed)?;
     ensure!(after.moves == 1 && after.paid_micros >= before.paid_micros, "{before:?} became {after:?}");
     ensure!(after.best_micros < after.paid_micros && after.paid_micros <= after.bound_micros, "{after:?}");
-    exported(&testbed)?;
-    evicted(&testbed, &fake).await?;
+    check_export(&testbed)?;
+    check_eviction(&testbed, &fake).await?;
     testbed.tidegate(&["replay", "all"]).map(drop)
 }
 
@@ -105,7 +105,7 @@ async fn new_leader_inherits_cost_state_and_makes_the_pending_move() -> Result<(
     let (mut testbed, mut prices) = (Testbed::with_three_servers(&remote).await?, PRICES);
     (prices[1].2, prices[2].2) = ("listPrice: $1.20", "listPrice: $0.40");
     testbed.tidegate(&["automation", "pause", "--only", "economic", "--reason", "not yet"])?;
-    price(&testbed, prices)?;
+    write_prices(&testbed, prices)?;
     let follower = format!("--server=http://{}", testbed.others[0].api);
     await_output(&testbed, &["cost", "explain", "shop", &follower], "paused").await?;
     until("a notice that reached one server is not reported as reaching all", TIMEOUT, || async {
@@ -131,23 +131,23 @@ async fn new_leader_inherits_cost_state_and_makes_the_pending_move() -> Result<(
 }
 
 /// Checks that the exported history matches the cost state and contains the move once.
-fn exported(testbed: &Testbed) -> Result<()> {
-    let booked = || account(testbed).map(|account| account.paid_micros as f64 / 1e6);
-    let paid = booked()?;
+fn check_export(testbed: &Testbed) -> Result<()> {
+    let total_paid = || account(testbed).map(|account| account.paid_micros as f64 / 1e6);
+    let paid = total_paid()?;
     testbed.tidegate(&["cost", "export", &testbed.file("out").display().to_string(), "--last", "2d"])?;
     let costs = fs::read_to_string(testbed.file("out/costs.csv"))?;
-    let sum = |such: &str| -> Result<f64> {
-        let rows = costs.lines().skip(1).filter(|row| row.contains(such));
+    let sum = |filter: &str| -> Result<f64> {
+        let rows = costs.lines().skip(1).filter(|row| row.contains(filter));
         rows.map(|row| Ok(row.rsplit(',').next().unwrap_or_default().parse::<f64>()?)).sum()
     };
     ensure!(sum(",migration,")? == 2.0 && sum(",two,b,b,Migration")? == 2.0, "{costs}");
     // Ticks without a price, just after startup, appear only in the history.
-    ensure!((paid * 0.8..booked()? * 1.5).contains(&sum("")?), "{paid} were paid: {costs}");
+    ensure!((paid * 0.8..total_paid()? * 1.5).contains(&sum("")?), "{paid} were paid: {costs}");
     ensure!(fs::read_to_string(testbed.file("out/readings.csv"))?.contains(",one/a,spot,1.2"));
     Ok(())
 }
 
-async fn evicted(testbed: &Testbed, fake: &FakeFeeds) -> Result<()> {
+async fn check_eviction(testbed: &Testbed, fake: &FakeFeeds) -> Result<()> {
     for args in [
         &["status"][..],
         &["notice", "watch", "shop-b-1", "--cloud", "aws", "--metadata", &fake.url(FeedKind::AwsNotices)],

@@ -17,7 +17,7 @@ async fn run_scenario(args: &[&str]) -> Result<Value> {
     let dir = tempfile::tempdir()?;
     let (summary, _) = scenarios::demo(args, dir.path(), LIMIT).await?;
     let recomputed = scenarios::verify(dir.path()).await?;
-    ensure!(summary == recomputed, "the raw files give another summary:\n{summary:#}\n{recomputed:#}");
+    ensure!(summary == recomputed, "the raw files give a different summary:\n{summary:#}\n{recomputed:#}");
     ensure!(summary["ok"] == true && summary["faults"] == serde_json::json!([]), "{summary:#}");
     summary["stories"].get(0).cloned().context("no scenario ran")
 }
@@ -44,7 +44,7 @@ async fn drain_moves_real_pods_without_a_failed_request() -> Result<()> {
         return skip(NO_ENVOY);
     }
     let row = run_scenario(&["--story", "pods-move"]).await?;
-    // No installation can give a machine the cgroups that a kubelet needs, so a skip is not a failure.
+    // No setup step can provide the cgroups that a kubelet needs, so skipping is allowed.
     if let Some(reason) = row["skipped"].as_str() {
         eprintln!("skipped: {reason}");
         return Ok(());

@@ -56,7 +56,10 @@ async fn await_false_votes(testbed: &Testbed, region: &str, liars: &[usize]) -> 
             ensure!(votes.iter().any(|v| v.vantage == name && v.vote == "down"), "{name} does not vote: {votes:?}");
         }
         let status = testbed.status().await?;
-        ensure!(status.vantages_eligible == status.vantages_configured, "a liar must be eligible: {status:?}");
+        ensure!(
+            status.vantages_eligible == status.vantages_configured,
+            "the faulty prober must be eligible: {status:?}"
+        );
         Ok(())
     })
     .await
@@ -69,8 +72,8 @@ async fn nothing_moves(testbed: &Testbed, before: &Splits) -> Result<()> {
     while began.elapsed() < Duration::from_secs(2) {
         let status = testbed.status().await?;
         let for_all = status.unhealthy.iter().filter(|u| !u.what.starts_with("path from"));
-        ensure!(for_all.clone().all(|u| u.health != "down"), "a lie became a verdict: {:?}", status.unhealthy);
-        ensure!(testbed.splits().await? == *before, "a lie moved traffic");
+        ensure!(for_all.clone().all(|u| u.health != "down"), "a false report became a verdict: {:?}", status.unhealthy);
+        ensure!(testbed.splits().await? == *before, "a false report moved traffic");
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
     Ok(())
@@ -98,7 +101,7 @@ async fn one_lying_vantage_moves_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vantage_that_alone_sees_everything_dead_loses_its_vote() -> Result<()> {
+async fn isolated_vantage_loses_its_vote() -> Result<()> {
     let mut testbed = Testbed::start().await?;
     let before = testbed.splits().await?;
     testbed.make_prober_lie(3, &testbed.backend_addresses()).await?;
@@ -106,8 +109,8 @@ async fn a_vantage_that_alone_sees_everything_dead_loses_its_vote() -> Result<()
     until("its vote is discarded", TIMEOUT, || async {
         let verdicts = testbed.verdicts().await?.verdicts;
         let votes: Vec<_> = verdicts.iter().filter(|v| v.kind == "region").flat_map(|v| &v.votes).collect();
-        let struck = |v: &&&tidegate_api::VoteLine| v.vantage == liar && v.vote == "cut-off";
-        ensure!(votes.iter().any(|v| struck(&v)), "{votes:?}");
+        let discarded = |v: &&&tidegate_api::VoteLine| v.vantage == liar && v.vote == "cut-off";
+        ensure!(votes.iter().any(|v| discarded(&v)), "{votes:?}");
         Ok(())
     })
     .await?;
@@ -115,7 +118,7 @@ async fn a_vantage_that_alone_sees_everything_dead_loses_its_vote() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_alone_sees_the_biggest_cloud_dead_moves_nothing() -> Result<()> {
+async fn votes_from_one_provider_alone_move_nothing() -> Result<()> {
     let mut testbed = Testbed::wide().await?;
     let before = testbed.splits().await?;
     let biggest = testbed.at.one.clone();
@@ -171,13 +174,13 @@ async fn paused_automation_reports_outage_and_acts_when_resumed() -> Result<()> 
     ensure!(shown.lines().any(|l| l.starts_with("down") && l.contains("one")), "{shown}");
     testbed.tidegate(&["automation", "resume", "--only", "safety", "--reason", "go on"])?;
     let resumed = Instant::now();
-    until("it acts", TIMEOUT, || async {
+    until("traffic leaves the failed region", TIMEOUT, || async {
         ensure!(testbed.share("one/a").await? == 0);
         Ok(())
     })
     .await?;
     let took = resumed.elapsed();
-    ensure!(took < Duration::from_millis(1_500), "it acted only after {took:?}");
+    ensure!(took < Duration::from_millis(1_500), "traffic moved only after {took:?}");
     testbed.verify_records()
 }
 
@@ -198,9 +201,9 @@ async fn join_token_admits_a_new_prober_once() -> Result<()> {
     testbed.probers[0] = testbed.new_prober(0, "new-machine", &token)?;
     testbed.await_healthy().await?;
     // A copy of the token cannot be used again.
-    let thief = testbed.new_prober(0, "thief", &token)?;
+    let duplicate = testbed.new_prober(0, "thief", &token)?;
     until("the copy is refused", TIMEOUT, || async {
-        ensure!(thief.printed().contains("used already"), "{}", thief.printed());
+        ensure!(duplicate.printed().contains("used already"), "{}", duplicate.printed());
         Ok(())
     })
     .await?;

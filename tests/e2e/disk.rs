@@ -24,7 +24,7 @@ async fn until_refused(testbed: &Testbed) -> Result<()> {
         fs::write(&path, good.replace("edge-de: 100 rps", &demand) + &comment)?;
         let out = testbed.cli(&["config", "reload", "--reason", "growing"])?;
         let stderr = String::from_utf8_lossy(&out.stderr);
-        ensure!(!out.status.success(), "it still fits");
+        ensure!(!out.status.success(), "the write still succeeded");
         ensure!(stderr.contains("TG-3001"), "refused for another reason: {stderr}");
         Ok(())
     })

@@ -74,7 +74,7 @@ async fn agrees_with_envoy(testbed: &Testbed, admin: std::net::SocketAddr) -> Re
 
 /// Checks that Envoy's `/config_dump` matches `splits` to the basis point across `places` regions, and that every class
 /// has a cluster and a route.
-async fn weights_agree(testbed: &Testbed, admin: std::net::SocketAddr, places: usize) -> Result<()> {
+async fn weights_agree(testbed: &Testbed, admin: std::net::SocketAddr, regions: usize) -> Result<()> {
     let dump = client()?.get(format!("http://{admin}/config_dump?include_eds")).send().await?.text().await?;
     let dump: serde_json::Value = serde_json::from_str(&dump)?;
     let of = |kind: &str| {
@@ -100,12 +100,12 @@ async fn weights_agree(testbed: &Testbed, admin: std::net::SocketAddr, places: u
             .as_array()
             .into_iter()
             .flatten()
-            .filter(|place| place["priority"].as_u64().unwrap_or(0) == 0)
+            .filter(|locality| locality["priority"].as_u64().unwrap_or(0) == 0)
             .filter_map(|p| Some((p["locality"]["region"].as_str()?.to_owned(), p["load_balancing_weight"].as_u64()?)))
             .collect();
         let wanted: std::collections::BTreeMap<String, u64> =
             split.weights.iter().map(|w| (w.region.clone(), u64::from(w.share_bps))).filter(|w| w.1 > 0).collect();
-        ensure!(held == wanted && held.len() == places, "{}: Envoy {held:?}, splits {wanted:?}", split.class);
+        ensure!(held == wanted && held.len() == regions, "{}: Envoy {held:?}, splits {wanted:?}", split.class);
         ensure!(active.iter().any(|c| c["cluster"]["name"] == split.class.as_str()), "{} is not active", split.class);
         ensure!(routes.contains(&format!("\"cluster\":\"{}\"", split.class)), "no route leads to {}", split.class);
     }
@@ -149,10 +149,10 @@ async fn envoy_nack_is_reported_and_last_good_config_stays() -> Result<()> {
     ensure!(bad != text);
     std::fs::write(&good, bad)?;
     testbed.tidegate(&["config", "reload", "--reason", "a listener elsewhere"])?;
-    let message = until("the refusal shows", TIMEOUT, || async {
+    let message = until("the NACK is reported", TIMEOUT, || async {
         let edges = testbed.edges().await?;
         let lds = edges.edges.iter().flat_map(|e| &e.types).find(|t| t.kind == "LDS" && t.state == "nacked");
-        lds.and_then(|t| t.error.clone()).context("no refusal yet")
+        lds.and_then(|t| t.error.clone()).context("no NACK yet")
     })
     .await?;
     ensure!(message.contains("192.0.2.1"), "{message}");
@@ -162,7 +162,7 @@ async fn envoy_nack_is_reported_and_last_good_config_stays() -> Result<()> {
     ensure!(status == 200, "the last good listener must stay");
     std::fs::write(&good, text)?;
     testbed.tidegate(&["config", "reload", "--reason", "back"])?;
-    until("the refusal is gone", TIMEOUT, || async {
+    until("the NACK is cleared", TIMEOUT, || async {
         let edges = testbed.edges().await?;
         ensure!(edges.edges.iter().all(|e| e.state == "synced"), "{edges:?}");
         Ok(())

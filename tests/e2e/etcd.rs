@@ -43,12 +43,12 @@ impl ConformanceEnv for RealEnvironment {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_conforms() -> Result<()> {
     let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
-    let around = RealEnvironment { runtime: Handle::current(), client: remote.client(0).await? };
+    let env = RealEnvironment { runtime: Handle::current(), client: remote.client(0).await? };
     let checks = move || {
         for (i, (name, check)) in CHECKS.iter().enumerate() {
             let started = Instant::now();
             let store = remote.open(&format!("/check-{i}"))?;
-            check(&*store, &around);
+            check(&*store, &env);
             println!("{name}: {:?}", started.elapsed());
         }
         anyhow::Ok(())
@@ -164,12 +164,12 @@ async fn a_server_starts_and_serves_while_etcd_is_at_its_quota() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_part_of_the_quota_is_for_safety_moves() -> Result<()> {
+async fn quota_reserve_accepts_only_safety_writes() -> Result<()> {
     let Some(remote) = TestEtcd::start().await? else { return Ok(()) };
-    let mut place: EtcdLocation = remote.etcd.store_url("/nearly-full").parse()?;
+    let mut location: EtcdLocation = remote.etcd.store_url("/nearly-full").parse()?;
     // A freshly started cluster already exceeds this.
-    place.access.quota = Some(1_000);
-    let store = Etcd::open(place)?;
+    location.access.quota = Some(1_000);
+    let store = Etcd::open(location)?;
     until("the store reports that it is full", TIMEOUT, || async {
         let health = store.health();
         ensure!(health.mode == HealthMode::Full && health.reserve_wanted == 150, "{health:?}");
@@ -218,10 +218,10 @@ async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let tls = certificates(dir.path())?;
     let Some(remote) = TestEtcd::start_unlocked(Some(&tls)).await? else { return Ok(()) };
-    let mut place: EtcdLocation = remote.etcd.store_url("/prod/tidegate").parse()?;
+    let mut location: EtcdLocation = remote.etcd.store_url("/prod/tidegate").parse()?;
     let etcdctl = |args: &[&str]| -> Result<()> {
         let mut command = Command::new("etcdctl");
-        let members: Vec<String> = place.members.iter().map(|m| format!("https://{m}")).collect();
+        let members: Vec<String> = location.members.iter().map(|m| format!("https://{m}")).collect();
         command.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", members.join(",")));
         command.arg(format!("--cacert={}", tls.ca.display()));
         command.arg(format!("--cert={}", tls.certificate.display()));
@@ -239,30 +239,30 @@ async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
     etcdctl(&["user", "grant-role", "tidegate", "tidegate"])?;
     etcdctl(&["auth", "enable"])?;
 
-    let reason = |place: &EtcdLocation| match Etcd::open(place.clone()) {
+    let reason = |location: &EtcdLocation| match Etcd::open(location.clone()) {
         Err(StoreError::Unavailable { reason, why, .. }) => Ok((reason, why)),
         other => anyhow::bail!("{other:?}"),
     };
-    let (plain, _) = reason(&place)?;
+    let (plain, _) = reason(&location)?;
     ensure!(plain == UnavailableReason::Unreachable, "plaintext was accepted: {plain:?}");
-    place.access = EtcdAccess { ca: Some(tls.ca.clone()), ..EtcdAccess::default() };
-    let (unknown, _) = reason(&place)?;
+    location.access = EtcdAccess { ca: Some(tls.ca.clone()), ..EtcdAccess::default() };
+    let (unknown, _) = reason(&location)?;
     ensure!(unknown == UnavailableReason::Unreachable, "no client certificate was required: {unknown:?}");
-    place.access.certificate = Some(tls.certificate.clone());
-    place.access.key = Some(tls.key.clone());
-    place.access.user = Some(private(&dir.path().join("wrong"), "tidegate:of-none")?);
-    let (denied, why) = reason(&place)?;
+    location.access.certificate = Some(tls.certificate.clone());
+    location.access.key = Some(tls.key.clone());
+    location.access.user = Some(private(&dir.path().join("wrong"), "tidegate:of-none")?);
+    let (denied, why) = reason(&location)?;
     ensure!(denied == UnavailableReason::Denied && why.contains("authentication failed"), "{denied:?} {why}");
     let user = private(&dir.path().join("user"), "tidegate:of-one\n")?;
-    place.access.user = Some(user.clone());
-    let store = Etcd::open(place.clone())?;
+    location.access.user = Some(user.clone());
+    let store = Etcd::open(location.clone())?;
     store.txn(Txn::of(vec![Op::put("a", "1")]))?;
     let mut watch = store.watch("", 1)?;
     ensure!(watch.next().await?.changes.len() == 1);
 
     // This user has no access to another prefix.
-    place.prefix = "/prod/other".to_owned();
-    let (denied, why) = reason(&place)?;
+    location.prefix = "/prod/other".to_owned();
+    let (denied, why) = reason(&location)?;
     ensure!(denied == UnavailableReason::Denied && why.contains("permission denied"), "{denied:?} {why}");
     Ok(())
 }

@@ -15,17 +15,17 @@ use tidegate_store::{
 
 /// Results of a writer.
 #[derive(Debug, Default)]
-struct Written {
+struct WriterResults {
     /// Numbers that were acknowledged, or found after an unknown outcome.
-    kept: BTreeSet<u64>,
+    committed: BTreeSet<u64>,
     unknown_outcomes: u64,
     longest: Duration,
 }
 
 /// Writes consecutive numbers until stopped. After an unknown outcome it reads, and rewrites only if the key is absent,
 /// which the trait guarantees is safe.
-fn write_until_stopped(store: &dyn Store, stop: &AtomicBool) -> Result<Written> {
-    let mut done = Written::default();
+fn write_until_stopped(store: &dyn Store, stop: &AtomicBool) -> Result<WriterResults> {
+    let mut done = WriterResults::default();
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
         let key = format!("n/{number}");
@@ -51,16 +51,16 @@ fn write_until_stopped(store: &dyn Store, stop: &AtomicBool) -> Result<Written> 
             }
             Err(error) => return Err(error.into()),
         }
-        done.kept.insert(number);
+        done.committed.insert(number);
         number += 1;
     }
     Ok(done)
 }
 
-fn nothing_lost_nothing_twice(store: &dyn Store, written: &Written) -> Result<()> {
+fn nothing_lost_nothing_twice(store: &dyn Store, written: &WriterResults) -> Result<()> {
     let there: BTreeSet<u64> =
         store.range("n/")?.1.iter().filter_map(|(key, _)| key.strip_prefix("n/")?.parse().ok()).collect();
-    ensure!(there == written.kept, "kept {} and found {}", written.kept.len(), there.len());
+    ensure!(there == written.committed, "committed {} but found {}", written.committed.len(), there.len());
     let count = store.get("count")?.context("the count")?.version;
     ensure!(count == there.len() as u64, "{} numbers by {count} writes", there.len());
     println!(
@@ -87,7 +87,7 @@ async fn killed_leaders_lose_nothing_and_no_write_happens_twice() -> Result<()> 
         let before = store.revision()?;
         until("writes go on", TIMEOUT, || async { has_progressed(&*store, before) }).await?;
         remote.etcd.kill(leader).await;
-        let after = until("another leads", TIMEOUT, || async { Ok(store.revision()?) }).await?;
+        let after = until("a new leader is elected", TIMEOUT, || async { Ok(store.revision()?) }).await?;
         until("writes go on", TIMEOUT, || async { has_progressed(&*store, after) }).await?;
         remote.etcd.start(leader)?;
     }
@@ -117,13 +117,13 @@ async fn paused_member_is_abandoned_and_its_queued_writes_never_apply() -> Resul
         };
     }
     // If it was the leader, the others must elect a new one first.
-    let kept = until("the others answer", TIMEOUT, || async { Ok(store.range("late/")?.1) }).await?;
-    ensure!(kept.is_empty(), "timed-out writes were visible on the first read");
+    let found = until("the others answer", TIMEOUT, || async { Ok(store.range("late/")?.1) }).await?;
+    ensure!(found.is_empty(), "timed-out writes were visible on the first read");
     ensure!(started.elapsed() < Duration::from_secs(12), "another member answered after {:?}", started.elapsed());
     remote.etcd.thaw(0);
     // The member processes the requests queued in its sockets before this one.
     let itself = remote.client(0).await?;
-    until("the member is there again", TIMEOUT, || {
+    until("the member responds again", TIMEOUT, || {
         let mut itself = itself.clone();
         async move { Ok(itself.put("/other/key", "", None).await?) }
     })
@@ -161,8 +161,8 @@ async fn watch_survives_member_loss_and_reports_compaction() -> Result<()> {
     let mut passed = reader.watch("", seen)?;
     ensure!(passed.next().await?.revision == seen);
     remote.etcd.freeze(follower);
-    let away = write(&*writer, 5)?;
-    let last = away[4];
+    let missed = write(&*writer, 5)?;
+    let last = missed[4];
     remote.client(leader).await?.compact(i64::try_from(last)?, None).await?;
     let end = tokio::time::timeout(TIMEOUT, passed.next()).await?;
     ensure!(end == Err(WatchEnd::Compacted { oldest: last + 1 }), "{end:?}");
@@ -173,7 +173,7 @@ async fn watch_survives_member_loss_and_reports_compaction() -> Result<()> {
     let next = write(&*writer, 1)?[0];
     ensure!(resumed.next().await?.revision == next);
     // The first watch moved to another member and saw every revision, so the compaction does not affect it.
-    for revision in [seen].into_iter().chain(away).chain([next]) {
+    for revision in [seen].into_iter().chain(missed).chain([next]) {
         let observed = tokio::time::timeout(TIMEOUT, watch.next()).await??;
         ensure!(observed.revision == revision, "{} for {revision}", observed.revision);
     }
@@ -217,7 +217,7 @@ async fn store_recovers_after_all_members_restart() -> Result<()> {
     // Earlier writes with an unknown outcome may have been applied, and arrive first.
     let mut observed = 0;
     while observed < after[0] {
-        observed = tokio::time::timeout(TIMEOUT, watch.next()).await.context("the watch goes on by itself")??.revision;
+        observed = tokio::time::timeout(TIMEOUT, watch.next()).await.context("the watch did not resume")??.revision;
     }
     ensure!(observed == after[0], "{observed} for {}", after[0]);
     store.keep_alive(lease)?;
@@ -263,8 +263,8 @@ pub(crate) fn take_lock(store: &Arc<tidegate_store_etcd::Etcd>) -> Result<Option
 /// Body of the holder subprocess. It takes the lock and then leaves renewal to the background until it is killed.
 #[test]
 fn holder() -> Result<()> {
-    let Ok(place) = std::env::var(HOLDER) else { return Ok(()) };
-    let store = Arc::new(tidegate_store_etcd::Etcd::open(place.parse::<tidegate_store_etcd::EtcdLocation>()?)?);
+    let Ok(url) = std::env::var(HOLDER) else { return Ok(()) };
+    let store = Arc::new(tidegate_store_etcd::Etcd::open(url.parse::<tidegate_store_etcd::EtcdLocation>()?)?);
     let held = take_lock(&store)?.context("the lock is already held")?;
     while held.is_held() {
         std::thread::park_timeout(Duration::from_millis(100));
@@ -304,7 +304,7 @@ async fn a_busy_holder_keeps_its_lease_and_a_stopped_process_loses_it() -> Resul
     Ok(())
 }
 
-/// Pauses the etcd leader, the only member the holder knows, for `still` ms. It briefly acts as leader after resuming.
+/// Pauses the etcd leader, the only member the holder knows, for `pause_ms`. It briefly acts as leader after resuming.
 /// Returns whether the lock became free.
 async fn freed(remote: &TestEtcd, pause_ms: u64) -> Result<bool> {
     let leader = remote.etcd.leader().await?;

@@ -22,7 +22,7 @@ struct Victims {
 }
 
 impl Victims {
-    async fn kill_and_bring_back(&mut self, victim: Victim) -> Result<()> {
+    async fn kill_and_restart(&mut self, victim: Victim) -> Result<()> {
         match victim {
             Victim::Server => {
                 self.testbed.server.sigkill()?;
@@ -73,7 +73,7 @@ async fn any_program_may_be_killed_under_load() -> Result<()> {
         tokio::time::sleep(Duration::from_millis(rng.below(200))).await;
         let failed = |load: &Option<Load>| load.as_ref().map_or(0, |l| l.counts().1);
         let (edge_before, envoy_before) = (at_edge.counts().1, failed(&at_envoy));
-        processes.kill_and_bring_back(victim).await?;
+        processes.kill_and_restart(victim).await?;
         let (edge_lost, envoy_lost) = (at_edge.counts().1 - edge_before, failed(&at_envoy) - envoy_before);
         eprintln!("{victim:?}: {edge_lost} failed at the edge, {envoy_lost} at the Envoy");
         ensure!(edge_lost == 0 || victim == Victim::Edge, "{victim:?} cost the edge {edge_lost} requests");
@@ -92,7 +92,7 @@ async fn any_program_may_be_killed_under_load() -> Result<()> {
 async fn server_killed_during_write_has_old_or_new_state() -> Result<()> {
     let mut rng = SeededRng::new();
     let mut testbed = Testbed::start().await?;
-    let (mut drained, mut unsure) = (false, 0);
+    let (mut drained, mut unanswered) = (false, 0);
     for round in 0..8_u32 {
         let command: &[&str] =
             if drained { &["restore", "two", "--reason", "r"] } else { &["drain", "two", "--reason", "d"] };
@@ -113,12 +113,12 @@ async fn server_killed_during_write_has_old_or_new_state() -> Result<()> {
         eprintln!("round {round}: killed after {delay:?}, acknowledged: {acknowledged}, drained: {now}");
         ensure!(!acknowledged || now != drained, "round {round}: an acknowledged intent was lost: {status:?}");
         ensure!(status.drains.len() <= 1 && status.generation >= generation, "round {round}: {status:?}");
-        unsure += u32::from(!acknowledged);
+        unanswered += u32::from(!acknowledged);
         drained = now;
         testbed.await_healthy().await?;
         testbed.verify_records()?;
     }
-    eprintln!("{unsure} of 8 requests got no response");
+    eprintln!("{unanswered} of 8 requests got no response");
     Ok(())
 }
 
@@ -156,7 +156,7 @@ async fn server_killed_during_outage_completes_failover_after_restart() -> Resul
     .await?;
     let (sent, failed) = load.end().await?;
     ensure!(failed == 0, "{failed} of {sent} failed after the move");
-    ensure!(carried(&testbed) >= served + sent, "they went elsewhere");
+    ensure!(carried(&testbed) >= served + sent, "the requests did not reach the healthy region");
     testbed.verify_records()
 }
 

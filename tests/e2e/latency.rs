@@ -12,7 +12,7 @@ const MATRIX: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/simulator
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// The longest round trip of the matrix, in milliseconds.
-fn farthest(path: &Path) -> Result<i64> {
+fn max_round_trip_ms(path: &Path) -> Result<i64> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let cells = text.lines().filter(|l| !l.starts_with('#')).flat_map(|l| l.split(',').skip(1));
     cells.filter_map(|cell| cell.parse().ok()).max().context("no round trip in the matrix")
@@ -35,17 +35,17 @@ fn missing_prerequisite(envoy: bool, root: bool, tun: &Path) -> Option<&'static 
 fn missing_prerequisites_are_reported() {
     let (there, gone) = (Path::new("/dev/null"), Path::new("/dev/net/no-such-device"));
     assert_eq!(missing_prerequisite(true, true, there), None);
-    for (envoy, root, tun, word) in
+    for (envoy, root, tun, fragment) in
         [(false, true, there, "Envoy"), (true, false, there, "root"), (true, true, gone, "tun")]
     {
-        assert!(missing_prerequisite(envoy, root, tun).is_some_and(|text| text.contains(word)), "{word}");
+        assert!(missing_prerequisite(envoy, root, tun).is_some_and(|text| text.contains(fragment)), "{fragment}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn latency_causes_no_false_positives_and_outage_is_detected() -> Result<()> {
-    if let Some(want) = missing_prerequisite(envoy().is_some(), nix::unistd::geteuid().is_root(), Path::new(TUN)) {
-        return skip(want);
+    if let Some(missing) = missing_prerequisite(envoy().is_some(), nix::unistd::geteuid().is_root(), Path::new(TUN)) {
+        return skip(missing);
     }
     let _machine = exclusive_host().await;
     let dir = tempfile::tempdir()?;
@@ -64,14 +64,14 @@ async fn latency_causes_no_false_positives_and_outage_is_detected() -> Result<()
     {
         ensure!(marks.contains(claim), "the scenario did not assert that {claim}");
     }
-    let far = farthest(Path::new(MATRIX))?;
+    let far = max_round_trip_ms(Path::new(MATRIX))?;
     ensure!(far >= 200, "the matrix has no long round trip");
     // Two probes at most 500 ms apart, each refused after a round trip; one probe period of mass-failure hold; and
     // three gossip hops. The rest is slack for a busy host.
     let verdict_within = 3 * 500 + far + 3 * far / 2 + 500;
     // Add the plan's trip to an edge and the acknowledgement's trip back.
     let acked_within = verdict_within + 2 * far + 500;
-    let ms = |name: &str| scenario[name].as_i64().with_context(|| format!("{name} is not there: {scenario:#}"));
+    let ms = |name: &str| scenario[name].as_i64().with_context(|| format!("no {name} in {scenario:#}"));
     let (verdict, acked) = (ms("fault_to_verdict_ms")?, ms("fault_to_all_acked_ms")?);
     eprintln!("verdict {verdict} ms of {verdict_within}, all acked {acked} ms of {acked_within}");
     ensure!(verdict <= verdict_within, "verdict after {verdict} ms, expected at most {verdict_within}");

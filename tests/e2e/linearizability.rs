@@ -75,30 +75,30 @@ impl HistoryRecorder {
 }
 
 /// Whether there is an order in which each call takes effect at one instant between its invocation and its response.
-pub(crate) fn is_linearizable(seen: &KeyHistory) -> bool {
-    seen.is_empty() || WGLChecker::<Key>::is_linearizable(History::from_actions(seen.clone()))
+pub(crate) fn is_linearizable(history: &KeyHistory) -> bool {
+    history.is_empty() || WGLChecker::<Key>::is_linearizable(History::from_actions(history.clone()))
 }
 
 /// Mutates the history to drop an acknowledged write that was later read, as if the store had lost it. Returns `None`
 /// if there is no such write.
-pub(crate) fn with_a_lost_write(seen: &KeyHistory) -> Option<KeyHistory> {
-    let was_read = |value: u64| seen.iter().any(|(_, a)| *a == Action::Response(CallResult::Read(Some(value))));
+pub(crate) fn with_a_lost_write(history: &KeyHistory) -> Option<KeyHistory> {
+    let was_read = |value: u64| history.iter().any(|(_, a)| *a == Action::Response(CallResult::Read(Some(value))));
     let lost = |(_, a): &(usize, Action<CallResult>)| matches!(a, Action::Response(CallResult::Swap(_, to, true)) if was_read(*to));
-    let at = seen.iter().position(lost)?;
-    let mut broken = seen.clone();
+    let at = history.iter().position(lost)?;
+    let mut broken = history.clone();
     broken[at].1 = Action::Response(CallResult::NoEffect);
     Some(broken)
 }
 
 /// Mutates the history so that one read returns a stale value, as a deposed leader might.
-pub(crate) fn with_a_stale_read(seen: &KeyHistory) -> Option<KeyHistory> {
-    let reads = seen.iter().enumerate().filter_map(|(at, (_, a))| match a {
+pub(crate) fn with_a_stale_read(history: &KeyHistory) -> Option<KeyHistory> {
+    let reads = history.iter().enumerate().filter_map(|(at, (_, a))| match a {
         Action::Response(CallResult::Read(value)) => Some((at, *value)),
         Action::Response(_) | Action::Call(_) => None,
     });
     let reads: Vec<(usize, Value)> = reads.collect();
     let (last, old) = (reads.last()?, reads.first()?);
-    let mut broken = seen.clone();
+    let mut broken = history.clone();
     broken[last.0].1 = Action::Response(CallResult::Read(old.1));
     (last.1 != old.1).then_some(broken)
 }
@@ -126,11 +126,11 @@ fn checker_rejects_non_linearizable_histories() {
     }
     // Two concurrent calls may take effect in either order, but not in both.
     let both = |reads: [u64; 2]| -> KeyHistory {
-        let mut seen = one(0, first).to_vec();
-        seen.extend([(1, Call(Pending)), (2, Call(Pending))]);
-        seen.extend([(1, Response(Swap(Some(1), 2, true))), (2, Response(Swap(Some(2), 3, true)))]);
-        seen.extend(reads.iter().flat_map(|value| one(0, Read(Some(*value)))));
-        seen
+        let mut history = one(0, first).to_vec();
+        history.extend([(1, Call(Pending)), (2, Call(Pending))]);
+        history.extend([(1, Response(Swap(Some(1), 2, true))), (2, Response(Swap(Some(2), 3, true)))]);
+        history.extend(reads.iter().flat_map(|value| one(0, Read(Some(*value)))));
+        history
     };
     assert!(is_linearizable(&both([3, 3])) && !is_linearizable(&both([3, 2])) && !is_linearizable(&both([2, 2])));
     let valid = both([3, 3]);

@@ -30,7 +30,7 @@ async fn page(address: SocketAddr) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<()> {
+async fn alert_rule_metrics_are_exported_during_an_outage() -> Result<()> {
     // Use TLS, because certificates have their own metrics.
     let mut testbed = Testbed::with_tls().await?;
     let edge = testbed.edge().await?;
@@ -43,7 +43,7 @@ async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<(
         let page = testbed.get("/metrics").await?;
         for region in ["one/a", "two/b"] {
             let line = format!("tidegate_region_down{{region=\"{region}\"}} 1");
-            ensure!(page.contains(&line), "{line} is not there: {page}");
+            ensure!(page.contains(&line), "{line} is missing: {page}");
         }
         ensure!(page.lines().any(|l| l.starts_with("tidegate_alarms{kind=\"all_down\"}")), "no alarm: {page}");
         Ok(page)
@@ -53,7 +53,7 @@ async fn every_metric_of_the_alert_rules_is_there_during_an_outage() -> Result<(
     let pages = shown + &page(testbed.prober_metrics[3]).await? + &page(edge.admin).await?;
     let names: BTreeSet<&str> =
         pages.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split(['{', ' ']).next()).collect();
-    // This fleet has no cluster. tests/kubernetes/fleet/residency.rs checks these two.
+    // This fleet has no cluster. tests/e2e/kubernetes/fleet/residency.rs checks these two.
     let of_clusters = ["tidegate_cluster_api_age_milliseconds", "tidegate_workload_problems"];
     let is_shown = |name: &str| names.contains(name) || of_clusters.contains(&name);
     let missing: Vec<String> = metrics_in_rules()?.into_iter().filter(|name| !is_shown(name)).collect();

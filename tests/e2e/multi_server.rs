@@ -105,7 +105,7 @@ async fn edges(testbed: &Testbed, api: SocketAddr) -> Result<Vec<(String, String
     Ok(found)
 }
 
-/// Checks that the server at `api` serves the journal's events without gaps, including one that contains `words`.
+/// Checks that the server at `api` serves the journal's events without gaps, including one that contains `expected`.
 async fn check_events(testbed: &Testbed, api: SocketAddr, expected: &str) -> Result<()> {
     until("the events match the journal", TIMEOUT, || async {
         let text = testbed.get_at(api, "/v1/events?last=200").await?;
@@ -125,7 +125,7 @@ async fn all_know_each_other(testbed: &Testbed) -> Result<()> {
         let members: Members = serde_json::from_str(&testbed.get_at(api, "/v1/members").await?)?;
         ensure!(members.servers.len() == 3 && members.servers.iter().all(|s| s.state == "alive"), "{members:?}");
         ensure!(members.servers.iter().filter(|s| s.is_leader).map(|s| &s.name).eq(["server-1"]), "{members:?}");
-        // One machine, one clock.
+        // All servers share one host and so one clock.
         ensure!(members.servers.iter().all(|s| s.ahead_ms.is_some_and(|ms| ms.abs() < 500)), "{members:?}");
         check_events(testbed, api, "asked to drain two").await?;
     }

@@ -32,7 +32,7 @@ async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()>
     let took = began.elapsed();
     let count = testbed.one[0].count();
     let sibling = testbed.one[1].count();
-    until("its sibling carries on", TIMEOUT, || async {
+    until("the other endpoint keeps serving", TIMEOUT, || async {
         ensure!(testbed.one[1].count() >= sibling + 200);
         Ok(())
     })

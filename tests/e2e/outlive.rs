@@ -11,7 +11,7 @@ use tidegate_e2e::{NO_ENVOY, scenarios, skip};
 const LIMIT: Duration = Duration::from_secs(180);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_control_plane_outlives_its_cloud_and_its_upgrade() -> Result<()> {
+async fn control_plane_survives_provider_outage_and_upgrade() -> Result<()> {
     if envoy().is_none() {
         return skip(NO_ENVOY);
     }
@@ -21,7 +21,7 @@ async fn a_control_plane_outlives_its_cloud_and_its_upgrade() -> Result<()> {
     let args = ["--story", "server-in-dead-cloud", "--way", "refused", "--story", "rolling-upgrade"];
     let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
     let again = scenarios::verify(dir.path()).await?;
-    ensure!(summary == again, "the raw files give another summary:\n{summary:#}\n{again:#}");
+    ensure!(summary == again, "the raw files give a different summary:\n{summary:#}\n{again:#}");
     let scenario = |name: &str| -> Result<&Value> {
         let found = summary["stories"].as_array().and_then(|all| all.iter().find(|s| s["name"] == name));
         let scenario = found.with_context(|| format!("{name} did not run: {summary:#}"))?;

@@ -16,10 +16,10 @@ async fn check(testbed: &Testbed) -> Result<(String, String)> {
     line.map(|l| (l.grade, l.found)).context("there is no such check")
 }
 
-async fn checked(testbed: &Testbed, grade: &str, word: &str) -> Result<()> {
-    until(&format!("`tidegate check` says {grade}: {word}"), TIMEOUT, || async {
+async fn await_check(testbed: &Testbed, grade: &str, fragment: &str) -> Result<()> {
+    until(&format!("`tidegate check` says {grade}: {fragment}"), TIMEOUT, || async {
         let (is, found) = check(testbed).await?;
-        ensure!(is == grade && found.contains(word), "{is}: {found}");
+        ensure!(is == grade && found.contains(fragment), "{is}: {found}");
         Ok(())
     })
     .await
@@ -51,7 +51,7 @@ async fn on_call(testbed: &mut Testbed) -> Result<Option<OnCall>> {
     testbed.server_flags = vec!["--alertmanager".to_owned(), format!("http://{}", on_call.address)];
     testbed.restart_server()?;
     testbed.await_healthy().await?;
-    checked(testbed, "ok", "1 of 1").await?;
+    await_check(testbed, "ok", "1 of 1").await?;
     Ok(Some(on_call))
 }
 
@@ -85,19 +85,19 @@ async fn recovered_alertmanager_receives_firing_and_resolved_alerts() -> Result<
     let mut testbed = Testbed::start().await?;
     let Some(mut on_call) = on_call(&mut testbed).await? else { return Ok(()) };
     on_call.alertmanager.sigkill()?;
-    let places = testbed.at.one.clone();
+    let addresses = testbed.at.one.clone();
     testbed.one.clear();
-    checked(&testbed, "failed", "refused").await?;
+    await_check(&testbed, "failed", "refused").await?;
     on_call.restart().await?;
     await_page(&on_call, "server").await?;
-    checked(&testbed, "ok", "1 of 1").await?;
+    await_check(&testbed, "ok", "1 of 1").await?;
     // Alertmanager hangs while the outage ends.
     on_call.alertmanager.signal(Signal::SIGSTOP)?;
-    for address in places {
+    for address in addresses {
         testbed.one.push(Backend::start("one/a", address).await?);
     }
     testbed.await_healthy().await?;
-    checked(&testbed, "failed", "timed out").await?;
+    await_check(&testbed, "failed", "timed out").await?;
     on_call.alertmanager.signal(Signal::SIGCONT)?;
     until("the alert is resolved", TIMEOUT, || async {
         let alerts = on_call.alerts().await?;
@@ -106,5 +106,5 @@ async fn recovered_alertmanager_receives_firing_and_resolved_alerts() -> Result<
         Ok(())
     })
     .await?;
-    checked(&testbed, "ok", "1 of 1").await
+    await_check(&testbed, "ok", "1 of 1").await
 }

@@ -38,7 +38,7 @@ struct Run {
 
 impl Run {
     /// Whether the faults had an effect: a write's response was lost, and the lock changed hands.
-    fn reached(&self) -> bool {
+    fn faults_had_effect(&self) -> bool {
         self.unknown_outcomes.load(Ordering::Relaxed) > 0
             && self.lock_holder.lock().unwrap_or_else(PoisonError::into_inner).1 > 3
     }
@@ -50,8 +50,8 @@ impl Run {
 
     fn read(&self, store: &dyn Store, key: &str, process: usize) -> Result<Option<Value>> {
         self.record.invoke(key, process);
-        let answer = store.get(key);
-        let value = match &answer {
+        let response = store.get(key);
+        let value = match &response {
             Ok(None) => None,
             Ok(Some(row)) => Some(u64::from_be_bytes(row.value.as_slice().try_into()?)),
             Err(error) if error.retry() => {
@@ -128,10 +128,10 @@ impl Run {
 }
 
 fn open(etcd: &NamespacedEtcd, first: usize) -> Result<Arc<Etcd>> {
-    let mut place: EtcdLocation = etcd.store_url("/order").parse()?;
-    place.access.insecure_plaintext = true;
-    place.members.rotate_left(first % 3);
-    Ok(Arc::new(Etcd::open(place)?))
+    let mut location: EtcdLocation = etcd.store_url("/order").parse()?;
+    location.access.insecure_plaintext = true;
+    location.members.rotate_left(first % 3);
+    Ok(Arc::new(Etcd::open(location)?))
 }
 
 /// Waits until `calls` more calls have been answered.
@@ -149,7 +149,7 @@ async fn await_calls(run: &Run, calls: u64) -> Result<()> {
 async fn many_faults(etcd: &mut NamespacedEtcd, run: &Run) -> Result<()> {
     for _ in 0..6 {
         faults(etcd, run).await?;
-        if run.reached() {
+        if run.faults_had_effect() {
             return Ok(());
         }
     }
@@ -179,15 +179,15 @@ async fn faults(etcd: &mut NamespacedEtcd, run: &Run) -> Result<()> {
 
 fn check_histories(all: &BTreeMap<String, KeyHistory>) -> Result<usize> {
     let (mut calls, mut mutations) = (0, 0);
-    for (key, seen) in all {
-        ensure!(is_linearizable(seen), "the history of {key} is not linearizable: {seen:?}");
-        calls += seen.len() / 2;
-        for broken in [with_a_lost_write(seen), with_a_stale_read(seen)].into_iter().flatten() {
-            ensure!(!is_linearizable(&broken), "a history that was broken on purpose passes");
+    for (key, history) in all {
+        ensure!(is_linearizable(history), "the history of {key} is not linearizable: {history:?}");
+        calls += history.len() / 2;
+        for broken in [with_a_lost_write(history), with_a_stale_read(history)].into_iter().flatten() {
+            ensure!(!is_linearizable(&broken), "a mutated history passed the check");
             mutations += 1;
         }
     }
-    ensure!(mutations >= all.len(), "only {mutations} of the histories could be broken on purpose");
+    ensure!(mutations >= all.len(), "only {mutations} histories could be mutated");
     Ok(calls)
 }
 
@@ -216,7 +216,7 @@ async fn history_is_linearizable_under_member_faults() -> Result<()> {
     });
     ended.await??;
     injected.with_context(|| etcd.log_tail())?;
-    let run = Arc::into_inner(run).context("a client lives on")?;
+    let run = Arc::into_inner(run).context("a client is still running")?;
     let (unknown_outcomes, taken) =
         (run.unknown_outcomes.into_inner(), run.lock_holder.into_inner().unwrap_or_else(PoisonError::into_inner).1);
     let calls = check_histories(&run.record.end())?;

@@ -21,8 +21,8 @@ const BROKEN: &[(&str, &str, &str)] = &[
          decision := {\"allow\": false, \"reason\": \"no\"} if true\n",
         "shop/eu",
     ),
-    ("answers nonsense", "package tidegate.residency\n\ndecision := \"certainly\"\n", "shop/eu"),
-    ("does not answer", "package tidegate.residency\n\nother := 1\n", ""),
+    ("returns the wrong type", "package tidegate.residency\n\ndecision := \"certainly\"\n", "shop/eu"),
+    ("returns no decision", "package tidegate.residency\n\nother := 1\n", ""),
 ];
 
 fn reload(testbed: &Testbed, more: &[&str]) -> Result<Output> {

@@ -6,7 +6,7 @@ use tidegate_e2e::testbed::{TIMEOUT, client};
 use tidegate_e2e::{Testbed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_server_comes_back_with_what_it_had_published() -> Result<()> {
+async fn killed_server_restarts_with_its_published_plan() -> Result<()> {
     let mut testbed = Testbed::start().await?;
     let envoy = testbed.envoy().await?;
     testbed.tidegate(&["automation", "pause", "--only", "economic", "--reason", "practice"])?;
@@ -15,8 +15,8 @@ async fn a_killed_server_comes_back_with_what_it_had_published() -> Result<()> {
     testbed.server.sigkill()?;
     if envoy.is_some() {
         for _ in 0..20 {
-            let (status, place) = testbed.request("eu").await?;
-            ensure!(status == 200 && place == "two/b", "without a server: {status} {place}");
+            let (status, region) = testbed.request("eu").await?;
+            ensure!(status == 200 && region == "two/b", "without a server: {status} {region}");
         }
     }
     testbed.restart_server()?;
@@ -87,22 +87,22 @@ async fn an_edge_restarted_without_any_server_serves_from_its_disk() -> Result<(
     edge.restart()?;
     await_serving(edge.listener).await?;
     let http = client()?;
-    let place = async || -> Result<String> {
+    let region = async || -> Result<String> {
         let request =
             http.get(format!("http://{}/x", edge.listener)).header("host", "shop.test").header("x-class", "eu");
         Ok(request.send().await?.error_for_status()?.text().await?)
     };
     for _ in 0..50 {
-        ensure!(place().await? == "two/b", "the drained place got a request from an edge that started from its disk");
+        ensure!(region().await? == "two/b", "an edge that started from disk sent a request to the drained region");
     }
     // One of the two hosts dies while no server can report it. The edge fails over by itself.
     testbed.two.pop();
     for _ in 0..50 {
-        ensure!(place().await? == "two/b");
+        ensure!(region().await? == "two/b");
     }
     testbed.restart_server()?;
     until("the edge has the server's plan, and it is not older", TIMEOUT, || async {
-        ensure!(place().await? == "two/b", "an older snapshot was sent");
+        ensure!(region().await? == "two/b", "an older snapshot was sent");
         let status = testbed.status().await?;
         ensure!(status.edges == 1 && status.edges_acked == 1 && status.generation >= before.generation, "{status:?}");
         Ok(())
@@ -130,7 +130,7 @@ async fn prober_restarted_without_server_uses_cached_targets() -> Result<()> {
     // An outage that began while no server was running is known as soon as one starts.
     testbed.one.clear();
     testbed.restart_server()?;
-    until("the outage is known and the traffic gone", TIMEOUT, || async {
+    until("the outage is detected and traffic has moved", TIMEOUT, || async {
         ensure!(testbed.share("one/a").await? == 0);
         ensure!(testbed.verdict("region", "one/a").await? == "down");
         Ok(())

@@ -196,7 +196,7 @@ async fn server_crash_during_rollout_keeps_old_configuration() -> Result<()> {
     })
     .await?;
     fixture.testbed.server.sigkill()?;
-    ensure!(applying.try_wait()?.is_none(), "it did not wait for the end");
+    ensure!(applying.try_wait()?.is_none(), "the command exited before the rollout ended");
     fixture.testbed.restart_server()?;
     // The command keeps polling and gets the result from the restarted server.
     let out = tokio::task::spawn_blocking(move || applying.wait_with_output()).await??;

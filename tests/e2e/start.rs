@@ -87,7 +87,7 @@ async fn prober_reports_the_port_it_cannot_bind() -> Result<()> {
     testbed.await_healthy().await
 }
 
-const NO_REGO: &str =
+const BROKEN_POLICY: &str =
     "---\napiVersion: tidegate/v1\nkind: Policy\nname: broken\nspec:\n  files: [policy/broken.rego]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,9 +98,11 @@ async fn broken_configuration_at_restart_keeps_previous_fleet() -> Result<()> {
     let good = fs::read_to_string(&path)?;
     fs::create_dir_all(testbed.file("fleet/policy"))?;
     let dir = testbed.file("fleet").display().to_string();
-    let faults =
-        [(good.replace("permitted: [DE, NL]", "permited: [DE, NL]"), "permited"), (format!("{good}{NO_REGO}"), &*dir)];
-    for (broken, fragment) in faults {
+    let cases = [
+        (good.replace("permitted: [DE, NL]", "permited: [DE, NL]"), "permited"),
+        (format!("{good}{BROKEN_POLICY}"), &*dir),
+    ];
+    for (broken, fragment) in cases {
         stop(&mut testbed).await?;
         fs::write(&path, broken)?;
         if fragment == dir {

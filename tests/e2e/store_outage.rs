@@ -77,11 +77,11 @@ async fn store_paused_for_two_seconds_moves_no_weight() -> Result<()> {
     moves_no_weight(StoreFault::AllPaused).await
 }
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_whose_leader_hangs_on_its_disk_moves_no_weight() -> Result<()> {
+async fn paused_etcd_leader_moves_no_weight() -> Result<()> {
     moves_no_weight(StoreFault::LeaderPaused).await
 }
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_whose_leader_is_killed_moves_no_weight() -> Result<()> {
+async fn killed_etcd_leader_moves_no_weight() -> Result<()> {
     moves_no_weight(StoreFault::LeaderDead).await
 }
 
@@ -121,7 +121,7 @@ async fn region_lost_during_store_outage_is_evacuated_on_recovery() -> Result<()
     let edge = testbed.edge().await?;
     let loads = [Load::start(testbed.at.listener)?, Load::start(edge.listener)?];
     await_requests(&loads, 100).await?;
-    let (before, went) = (testbed.splits().await?, Instant::now());
+    let (before, outage_began) = (testbed.splits().await?, Instant::now());
     for i in 0..3 {
         remote.etcd.kill(i).await;
     }
@@ -142,7 +142,7 @@ async fn region_lost_during_store_outage_is_evacuated_on_recovery() -> Result<()
         Ok(())
     })
     .await?;
-    tokio::time::sleep(OUTAGE.saturating_sub(went.elapsed())).await;
+    tokio::time::sleep(OUTAGE.saturating_sub(outage_began.elapsed())).await;
     ensure!(testbed.splits().await? == before, "a plan was served without being persisted");
     (0..3).try_for_each(|i| remote.etcd.start(i))?;
     remote.etcd.leader().await?;

@@ -20,11 +20,11 @@ async fn await_reconnected(testbed: &Testbed, edges: u32) -> Result<()> {
     })
     .await
     .with_context(|| testbed.server.printed())?;
-    for part in [&testbed.server].into_iter().chain(&testbed.probers) {
-        let printed = part.printed();
+    for process in [&testbed.server].into_iter().chain(&testbed.probers) {
+        let printed = process.printed();
         let refused: Vec<&str> =
             printed.lines().filter(|l| l.contains("the certificate of") || l.contains("alert")).collect();
-        ensure!(refused.is_empty(), "{}: {refused:?}", part.log.display());
+        ensure!(refused.is_empty(), "{}: {refused:?}", process.log.display());
     }
     Ok(())
 }
@@ -157,7 +157,7 @@ async fn operator_certificate_authenticates_when_listed_in_tokens() -> Result<()
     .await
 }
 
-/// Waits until each server at `apis` sees both servers alive, or until none does if `heard` is false.
+/// Waits until each server at `apis` sees both servers alive, or until none does if `reachable` is false.
 async fn await_reachability(testbed: &Testbed, apis: &[SocketAddr], reachable: bool) -> Result<()> {
     until("the servers' reachability is as expected", TIMEOUT, || async {
         for api in apis {

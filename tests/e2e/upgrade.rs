@@ -42,13 +42,13 @@ struct RejectionCounts(BTreeMap<(String, u32, String), u64>);
 
 impl RejectionCounts {
     /// Reads every component's counters. `start` numbers the phase, within which nothing is restarted.
-    async fn read(&mut self, start: u32, parts: &[(String, SocketAddr)]) -> Result<()> {
-        for (part, at) in parts {
+    async fn read(&mut self, start: u32, components: &[(String, SocketAddr)]) -> Result<()> {
+        for (component, at) in components {
             let page = client()?.get(format!("http://{at}/metrics")).send().await?.error_for_status()?.text().await?;
-            ensure!(page.contains("tidegate_"), "{part} shows no metrics");
+            ensure!(page.contains("tidegate_"), "{component} shows no metrics");
             for line in page.lines().filter(|l| REFUSED.iter().any(|name| l.starts_with(name))) {
                 let (series, count) = line.rsplit_once(' ').context("a series without a value")?;
-                self.0.insert((part.clone(), start, series.to_owned()), count.parse()?);
+                self.0.insert((component.clone(), start, series.to_owned()), count.parse()?);
             }
         }
         Ok(())
@@ -56,7 +56,8 @@ impl RejectionCounts {
 
     fn nonzero(&self) -> Vec<String> {
         let some = self.0.iter().filter(|(_, count)| **count > 0);
-        some.map(|((part, start, series), count)| format!("{part}, phase {start}: {series} {count}")).collect()
+        some.map(|((component, start, series), count)| format!("{component}, phase {start}: {series} {count}"))
+            .collect()
     }
 }
 
@@ -67,12 +68,12 @@ struct UpgradeFixture {
 }
 
 impl UpgradeFixture {
-    fn parts(&self) -> Vec<(String, SocketAddr)> {
-        let part = |name: String, at: &SocketAddr| (name, *at);
+    fn components(&self) -> Vec<(String, SocketAddr)> {
+        let component = |name: String, at: &SocketAddr| (name, *at);
         let servers = [self.testbed.api].into_iter().chain(self.testbed.others.iter().map(|o| o.api));
         let mut all: Vec<_> = servers.enumerate().map(|(i, at)| (format!("server-{}", i + 1), at)).collect();
-        all.extend(self.testbed.prober_metrics.iter().enumerate().map(|(i, at)| part(format!("prober {i}"), at)));
-        all.extend(self.edges.iter().enumerate().map(|(i, edge)| part(format!("edge {i}"), &edge.admin)));
+        all.extend(self.testbed.prober_metrics.iter().enumerate().map(|(i, at)| component(format!("prober {i}"), at)));
+        all.extend(self.edges.iter().enumerate().map(|(i, edge)| component(format!("edge {i}"), &edge.admin)));
         all
     }
 
@@ -114,18 +115,18 @@ impl UpgradeFixture {
         self.share("two/b", |share| share == 0).await?;
         self.testbed.tidegate(&["restore", "two", "--reason", "an upgrade"])?;
         self.share("two/b", |share| share >= 3_000).await?;
-        let (places, began) = (self.testbed.at.two.clone(), Instant::now());
+        let (addresses, began) = (self.testbed.at.two.clone(), Instant::now());
         self.testbed.two.clear();
         self.share("two/b", |share| share == 0).await?;
         println!(
             "phase {phase}, leader {leader}: a failed region was evacuated after {} ms",
             began.elapsed().as_millis()
         );
-        for address in places {
+        for address in addresses {
             self.testbed.two.push(Backend::start("two/b", address).await?);
         }
-        let parts = self.parts();
-        self.refused.read(phase, &parts).await
+        let components = self.components();
+        self.refused.read(phase, &components).await
     }
 
     fn upgrade_probers(&mut self, which: [usize; 2]) -> Result<()> {
@@ -139,8 +140,8 @@ impl UpgradeFixture {
 
 /// Starts the older version as leader, alongside a newer server, two newer probers and a newer edge.
 async fn begin(remote: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFixture> {
-    let place = remote.etcd.store_url("/upgrade");
-    let mut testbed = Testbed::on_store_with_programs(Path::new(&place), before.clone()).await?;
+    let store_url = remote.etcd.store_url("/upgrade");
+    let mut testbed = Testbed::on_store_with_programs(Path::new(&store_url), before.clone()).await?;
     testbed.programs = None;
     testbed.add_server(2)?;
     let mut fixture = UpgradeFixture { testbed, edges: Vec::new(), refused: RejectionCounts::default() };

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
 use crate::show;
 use crate::ui::out;
-use crate::ui::{age, go_on_without_stdout, percent, state, table, when};
+use crate::ui::{age, ignore_stdout_errors, percent, state, table, when};
 use serde::Serialize;
 use std::time::Duration;
 use tidegate_api::{
@@ -28,7 +28,7 @@ pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<
         return Ok(if args.dry_run && !answer.splits.is_empty() { PENDING } else { 0 });
     }
     // The drain is now active, so keep waiting even if stdout closes.
-    go_on_without_stdout();
+    ignore_stdout_errors();
     if out == Output::Table {
         print_answer(&answer);
     }
@@ -194,12 +194,12 @@ pub(crate) async fn drains(client: &Client, out: Output) -> Result<u8, Failure> 
 }
 
 pub(crate) async fn ramp(client: &Client, out: Output, action: RampAction, reason: &str) -> Result<u8, Failure> {
-    let word = match action {
+    let value = match action {
         RampAction::Pause => "pause",
         RampAction::Resume => "resume",
         RampAction::Abort => "abort",
     };
-    let request = RampRequest { action: word.to_owned(), reason: reason.to_owned() };
+    let request = RampRequest { action: value.to_owned(), reason: reason.to_owned() };
     let done: Done = client.post("/v1/ramp", &request).await?;
     show(out, &done, print_done)?;
     Ok(0)
@@ -231,13 +231,13 @@ pub(crate) async fn provider_api(client: &Client, out: Output, args: &ProviderAp
     if let Some((provider, _)) = args.provider.split_once('/') {
         return Err(Failure::usage("an API override applies to a provider, not a region", format!("use `{provider}`")));
     }
-    let word = match (args.trouble, args.well) {
+    let value = match (args.trouble, args.well) {
         (true, _) => "trouble",
         (false, true) => "well",
         (false, false) => "forget",
     };
     let (for_ms, reason) = (Some(args.lasting_ms), args.reason.clone());
-    let request = ProviderApiRequest { state: word.to_owned(), for_ms, reason };
+    let request = ProviderApiRequest { state: value.to_owned(), for_ms, reason };
     let done: Done = client.post(&format!("/v1/providers/{}/api", args.provider), &request).await?;
     show(out, &done, print_done)?;
     Ok(0)
@@ -247,7 +247,7 @@ pub(crate) async fn automation(
     client: &Client,
     out: Output,
     action: SwitchAction,
-    half: AutomationKind,
+    only: AutomationKind,
     for_ms: Option<u64>,
     reason: &str,
 ) -> Result<u8, Failure> {
@@ -255,7 +255,7 @@ pub(crate) async fn automation(
         SwitchAction::Pause => "pause",
         SwitchAction::Resume => "resume",
     };
-    let kind = match half {
+    let kind = match only {
         AutomationKind::Safety => "safety",
         AutomationKind::Economic => "economic",
         AutomationKind::All => "all",

@@ -377,7 +377,7 @@ pub(crate) enum ConfigVerb {
         /// Allow dropping a class or more than a quarter of the endpoints.
         #[arg(long)]
         yes_remove: bool,
-        /// Allow a revision under which a loss has no authorised plan.
+        /// Allow a revision under which a failure scenario has no authorised plan.
         #[arg(long)]
         accept_gap: bool,
         /// Preview the result without changing anything.
@@ -433,7 +433,7 @@ pub(crate) struct RolloutArgs {
     /// Allow dropping a class or more than a quarter of the endpoints.
     #[arg(long)]
     pub(crate) yes_remove: bool,
-    /// Allow a revision under which a loss has no authorised plan.
+    /// Allow a revision under which a failure scenario has no authorised plan.
     #[arg(long)]
     pub(crate) accept_gap: bool,
     /// Preview the result without changing anything. Exits with 3 if there are changes.
@@ -539,7 +539,7 @@ pub(crate) enum CaRotationStep {
 pub(crate) struct PkiIssue {
     /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies, or
     /// `operator` for a user or program that runs this command.
-    #[arg(value_name = "ROLE", value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::word)).try_map(|word| word.parse::<ComponentRole>()))]
+    #[arg(value_name = "ROLE", value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::as_str)).try_map(|word| word.parse::<ComponentRole>()))]
     pub(crate) part: ComponentRole,
     /// Certificate name. For a prober, its vantage; for an edge, its client group.
     pub(crate) name: String,

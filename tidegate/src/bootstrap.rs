@@ -23,10 +23,10 @@ pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, 
     // An explicit request for plaintext overrides the command's own certificate.
     let access = if global.insecure_plaintext { &TlsArgs::default() } else { &global.tls };
     let identity = Identity::open(access, ComponentRole::Edge, Some(&args.group))?;
-    let far = args.xds.iter().find(|s| !is_local_address(s));
-    if let Some(far) = far.filter(|_| identity.is_none() && !global.insecure_plaintext) {
+    let remote = args.xds.iter().find(|s| !is_local_address(s));
+    if let Some(remote) = remote.filter(|_| identity.is_none() && !global.insecure_plaintext) {
         return Err(Failure::usage(
-            format!("--xds {far}: Envoy would use plaintext to another host"),
+            format!("--xds {remote}: Envoy would use plaintext to another host"),
             "pass the edge's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
         ));
     }
@@ -111,7 +111,7 @@ async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
         Box::pin(async move { connect(endpoint, identity.as_deref()).await })
     });
     let (client, mut events, task) = AdsClient::spawn(config).map_err(|e| failed(&e))?;
-    let mut held: BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>> = BTreeMap::new();
+    let mut received: BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>> = BTreeMap::new();
     let mut last = "no server has answered yet".to_owned();
     let pulled = tokio::time::timeout(FETCH_TIMEOUT, async {
         while let Some(event) = events.recv().await {
@@ -125,14 +125,14 @@ async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
             };
             let kind = update.token.type_url;
             let names: Vec<String> = update.added.iter().map(|a| a.name.clone()).collect();
-            held.entry(kind).or_default().extend(update.added.into_iter().map(|a| (a.name, a.value.to_vec())));
+            received.entry(kind).or_default().extend(update.added.into_iter().map(|a| (a.name, a.value.to_vec())));
             client.ack(&update.token).await.map_err(|e| failed(&e))?;
             match kind {
                 TypeUrl::Cds => client.subscribe(TypeUrl::Eds, names).await.map_err(|e| failed(&e))?,
                 TypeUrl::Lds => client.subscribe(TypeUrl::Rds, names).await.map_err(|e| failed(&e))?,
                 TypeUrl::Eds | TypeUrl::Rds => {}
             }
-            if is_complete(&held) {
+            if is_complete(&received) {
                 return Ok(());
             }
         }
@@ -142,23 +142,26 @@ async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
     drop(client);
     task.abort();
     outcome.map_err(|_| failed(&last).with_code(TIMED_OUT))??;
-    decode(&held).map_err(|e| failed(&e))
+    decode(&received).map_err(|e| failed(&e))
 }
 
 /// Whether every cluster has its endpoints and every listener its routes.
-fn is_complete(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> bool {
+fn is_complete(received: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> bool {
     let covered = |of: TypeUrl, by: TypeUrl| {
-        held.get(&of).is_some_and(|of| held.get(&by).is_some_and(|by| of.keys().all(|name| by.contains_key(name))))
+        received
+            .get(&of)
+            .is_some_and(|of| received.get(&by).is_some_and(|by| of.keys().all(|name| by.contains_key(name))))
     };
     covered(TypeUrl::Cds, TypeUrl::Eds) && covered(TypeUrl::Lds, TypeUrl::Rds)
 }
 
-fn decode(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> Result<GroupResources, prost::DecodeError> {
+fn decode(received: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> Result<GroupResources, prost::DecodeError> {
     fn of<M: Message + Default>(
-        held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>,
+        received: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>,
         kind: TypeUrl,
     ) -> Result<Vec<(String, M)>, prost::DecodeError> {
-        held.get(&kind)
+        received
+            .get(&kind)
             .into_iter()
             .flatten()
             .map(|(name, bytes)| Ok((name.clone(), M::decode(bytes.as_slice())?)))
@@ -167,10 +170,10 @@ fn decode(held: &BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>>) -> Result<GroupRe
     Ok(GroupResources {
         // The files use names. The index has no meaning outside the server.
         group: GroupIx(0),
-        clusters: of(held, TypeUrl::Cds)?,
-        endpoints: of(held, TypeUrl::Eds)?,
-        listeners: of(held, TypeUrl::Lds)?,
-        routes: of(held, TypeUrl::Rds)?,
+        clusters: of(received, TypeUrl::Cds)?,
+        endpoints: of(received, TypeUrl::Eds)?,
+        listeners: of(received, TypeUrl::Lds)?,
+        routes: of(received, TypeUrl::Rds)?,
     })
 }
 

@@ -49,7 +49,7 @@ impl Client {
         // Following a redirect would forward the token.
         let http = reqwest::Client::builder().redirect(Policy::none());
         let mut http = http.connect_timeout(Duration::from_secs(3)).no_proxy();
-        if let Some(identity) = Identity::of_anybody(&global.tls)? {
+        if let Some(identity) = Identity::open_any_role(&global.tls)? {
             http = http.tls_backend_preconfigured(identity.http_client()?);
         }
         let http = http.build().map_err(|e| Failure::new(format!("cannot create the HTTP client: {e}"), ""))?;
@@ -60,14 +60,14 @@ impl Client {
     /// Tries each server until one is reachable, then follows its redirect to the leader. If `reads` is set, a timeout
     /// also moves on to the next server.
     async fn send(&self, reads: bool, make: impl Fn(&str) -> RequestBuilder) -> Result<Response, Failure> {
-        let (mut away, mut idle) = (None, None);
+        let (mut unreachable, mut not_ready) = (None, None);
         let last = self.servers.len().saturating_sub(1);
         for (i, server) in self.servers.iter().enumerate() {
             let read_timeout = reads.then_some(if i < last { FAILOVER_TIMEOUT } else { LAST_SERVER_TIMEOUT });
             match self.request(server, read_timeout, &make).await? {
                 ServerOutcome::Answered(response) => return Ok(response),
-                ServerOutcome::Unreachable(failure) => away = Some(failure),
-                ServerOutcome::NotReady(failure) => idle = Some(failure),
+                ServerOutcome::Unreachable(failure) => unreachable = Some(failure),
+                ServerOutcome::NotReady(failure) => not_ready = Some(failure),
                 ServerOutcome::Redirect(leader) => {
                     let leader = leader_url(&self.servers, server, leader.trim_end_matches('/'))?;
                     eprintln!("{server} is a follower; using {leader}");
@@ -83,21 +83,21 @@ impl Client {
         }
         let unnamed = || Failure::usage("no server specified", "set --server or TIDEGATE_SERVER");
         // Prefer the error from a server that responded, which is more informative.
-        Err(idle.or(away).unwrap_or_else(unnamed))
+        Err(not_ready.or(unreachable).unwrap_or_else(unnamed))
     }
 
     /// Fails if the token would reach `server` in plaintext over the network, unless that is allowed.
     fn check_token_transport(&self, server: &str) -> Result<(), Failure> {
         // An invalid URL fails when the request is made. Check the parsed URL, because one supplied by a server may
         // only look local.
-        let far = Url::parse(server).is_ok_and(|url| url.scheme() != "https" && !is_local_address(url.as_str()));
-        if self.token.is_some() && far {
+        let remote = Url::parse(server).is_ok_and(|url| url.scheme() != "https" && !is_local_address(url.as_str()));
+        if self.token.is_some() && remote {
             refuse_plain_text(&[format!("the token to {server}")], self.insecure_plaintext)?;
         }
         Ok(())
     }
 
-    /// `patience` is the time allowed for a read's response to start; `None` for a write.
+    /// `read_timeout` is the time allowed for a read's response to start; `None` for a write.
     async fn request(
         &self,
         server: &str,

@@ -52,8 +52,8 @@ pub(crate) async fn config(
             let done: Done = client()?.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
             // A dry run has no pending change if the revision is already active.
-            let ahead = *dry_run && !done.messages.iter().any(|s| s.contains("and its policy are already active"));
-            Ok(if ahead { PENDING } else { 0 })
+            let pending = *dry_run && !done.messages.iter().any(|s| s.contains("and its policy are already active"));
+            Ok(if pending { PENDING } else { 0 })
         }
         ConfigVerb::Diff { old, new: Some(new) } => diff::offline(out, old, new),
         ConfigVerb::Diff { old: dir, new: None } => rollout::diff(&client()?, out, dir).await,
@@ -159,7 +159,7 @@ fn check(out: Output, dir: &Path) -> Result<u8, Failure> {
     let fleet = &loaded.fleet;
     let outcome = bundle(&loaded)?.mask(fleet, None);
     let diagnostic = |f: &tidegate_controller::policy::PolicyEvaluationError| {
-        format!("policy for {} to {}: {}", f.class, f.place, f.message)
+        format!("policy for {} to {}: {}", f.class, f.country, f.message)
     };
     let checked = CheckOutput {
         api_version: tidegate_api::VERSION,
@@ -192,11 +192,12 @@ fn pod_starts(fleet: &Fleet, mask: &PolicyMask) -> Vec<LossStart> {
 }
 
 fn losses(fleet: &Fleet) -> Vec<LossLine> {
-    let told = detectability(fleet);
+    let detection = detectability(fleet);
     let line = |lost: String, can: bool, why: String| LossLine { lost, detectable: can, why };
     let providers =
-        told.providers.into_iter().map(|(p, can, why)| line(fleet.providers[p.at()].name.to_string(), can, why));
-    let regions = told.regions.into_iter().map(|(r, can, why)| line(fleet.regions[r.at()].name.to_string(), can, why));
+        detection.providers.into_iter().map(|(p, can, why)| line(fleet.providers[p.at()].name.to_string(), can, why));
+    let regions =
+        detection.regions.into_iter().map(|(r, can, why)| line(fleet.regions[r.at()].name.to_string(), can, why));
     providers.chain(regions).collect()
 }
 
@@ -229,7 +230,7 @@ fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
     );
 }
 
-/// Every file that was loaded, as the server is to read it.
+/// The loaded files, in the form sent to the server.
 pub(crate) fn documents(loaded: &tidegate_config::Loaded) -> Result<Vec<Document>, Failure> {
     let text = |(name, bytes): &(String, Vec<u8>)| {
         let text = String::from_utf8(bytes.clone())

@@ -107,10 +107,10 @@ fn report(all: &CostReport) {
     };
     let who = |a: &AccountLine| [a.class.clone(), a.group.as_deref().unwrap_or("all").to_owned()];
     let mut rows: Vec<Vec<String>> = all.accounts.chunks(1).map(|a| row(who(&a[0]), a)).collect();
-    rows.extend((rows.len() > 1).then(|| row(["together".to_owned(), String::new()], &all.accounts)));
+    rows.extend((rows.len() > 1).then(|| row(["total".to_owned(), String::new()], &all.accounts)));
     out!(
         "{}",
-        table(&["CLASS", "CLIENTS", "BOOKED", "PAID", "BEST", "PAID/BEST", "BOUND", "MOVES", "FORGONE", "CO2e"], rows)
+        table(&["CLASS", "CLIENTS", "PERIOD", "PAID", "BEST", "PAID/BEST", "BOUND", "MOVES", "FORGONE", "CO2e"], rows)
     );
     out!("BEST: the best permitted choice in hindsight · FORGONE: savings missed because rules blocked a move");
     let over: Vec<&str> =
@@ -118,7 +118,7 @@ fn report(all: &CostReport) {
     let allowance = dollars(all.accounts.iter().map(|a| a.allowance_micros).fold(0, i64::saturating_add));
     if over.is_empty() {
         out!(
-            "{} certificate: every class paid at most its BOUND, of which {allowance} was forced by rules and safety moves",
+            "{} certificate: every class paid at most its BOUND, including {allowance} forced by rules and safety moves",
             state("ok")
         );
     } else {
@@ -164,7 +164,7 @@ fn feeds(all: &CostFeeds) {
             dollars(p.on_demand_micros),
             if p.spot_available { or_dash(p.spot_micros, dollars) } else { "unavailable".to_owned() },
             or_dash(p.carbon_mg_per_kwh, mass),
-            p.age_ms.map_or_else(|| "as declared".to_owned(), age),
+            p.age_ms.map_or_else(|| "configured value".to_owned(), age),
             state(if p.stale { "stale" } else { "ok" }),
         ]
     });

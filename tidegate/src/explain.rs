@@ -119,7 +119,7 @@ fn print_explanation(e: &Explanation, votes: bool) {
         out!("  {message}");
     }
     for message in &e.would_change {
-        out!("  would change it: {message}");
+        out!("  what would change it: {message}");
     }
     print_locations(&e.locations);
     let shown: Vec<_> = e.verdicts.iter().filter(|v| v.kind != "endpoint" || v.health != "healthy").collect();
@@ -130,7 +130,7 @@ fn print_explanation(e: &Explanation, votes: bool) {
         print_votes(verdict);
     }
     for (i, event) in e.recent_events.iter().enumerate() {
-        out!("{}{}", if i == 0 { "\nlately\n" } else { "" }, crate::history::line(event));
+        out!("{}{}", if i == 0 { "\nhistory\n" } else { "" }, crate::history::line(event));
     }
 }
 
@@ -164,7 +164,7 @@ fn print_locations(locations: &[LocationLine]) {
             p.reasons.join("; "),
         ]
     });
-    out!("\n{}", table(&["CLASS", "CLIENTS", "PLACE", "", "SHARE", "WHY"], rows.collect()));
+    out!("\n{}", table(&["CLASS", "CLIENTS", "REGION", "", "SHARE", "WHY"], rows.collect()));
 }
 
 fn print_decision(d: &DecisionDetail) {

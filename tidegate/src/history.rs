@@ -196,7 +196,7 @@ pub(crate) async fn replay(client: &Client, out: Output, id: &str) -> Result<u8,
         for r in &replayed.replays {
             // A different planner version may legitimately decide differently, so this does not indicate tampering.
             let (word, what) = match (r.same, &r.other_planner) {
-                (true, _) => (state("ok"), "replays to the same".to_owned()),
+                (true, _) => (state("ok"), "replays identically:".to_owned()),
                 (false, Some(of)) => (
                     state("warning"),
                     format!("was made by another planner version ({of}); this one produces different output of"),

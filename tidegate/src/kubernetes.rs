@@ -20,7 +20,11 @@ pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure
                 "" => "check that its cluster-agent is running and can reach this server",
                 error => error,
             };
-            out!("{}: no answer for {}, counts are the last known; {cause}", cluster.name, age(cluster.api_age_ms));
+            out!(
+                "{}: no response for {}, showing the last known counts; {cause}",
+                cluster.name,
+                age(cluster.api_age_ms)
+            );
         }
     })?;
     Ok(0)
@@ -81,7 +85,7 @@ fn print_problems(workload: &WorkloadLine, pool: &PodPoolLine) {
     }
 }
 
-/// `name` is that of a Placement, of a class that one serves, or `NAMESPACE/DEPLOYMENT`.
+/// `name` is a Placement, a class that one serves, or `NAMESPACE/DEPLOYMENT`.
 pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<u8, Failure> {
     let mut found: Workloads = client.get("/v1/workloads").await?;
     let known: Vec<String> = found.workloads.iter().map(|workload| workload.name.clone()).collect();
@@ -105,7 +109,7 @@ pub(crate) async fn explain(client: &Client, out: Output, name: &str) -> Result<
 fn print_explanation(workload: &WorkloadLine) {
     let WorkloadLine { name, namespace, deployment, scaled_by, sizing, .. } = workload;
     out!("workload {name}: Deployment {namespace}/{deployment}, scaled by {scaled_by}");
-    out!("  {sizing}; residency of {}", workload.classes.join(", "));
+    out!("  {sizing}; follows the residency rules of {}", workload.classes.join(", "));
     for wait in &workload.waits {
         out!("  waiting: {wait}");
     }

@@ -51,7 +51,7 @@ pub fn main() -> ExitCode {
         }
     };
     match runtime.block_on(run(&cli)) {
-        Ok(code) => ExitCode::from(if code == 0 { ui::ended() } else { code }),
+        Ok(code) => ExitCode::from(if code == 0 { ui::stdout_exit_code() } else { code }),
         Err(failure) => {
             eprintln!("tidegate: {failure}");
             ExitCode::from(failure.code)

@@ -27,9 +27,9 @@ struct Line {
     ends_ms: i64,
 }
 
-fn line(file: &Path, seen: &Certificate) -> Line {
-    let (id, hosts) = (seen.display_name().to_owned(), seen.hosts.clone());
-    Line { file: file.display().to_string(), id, hosts, ends_ms: seen.not_after * 1_000 }
+fn line(file: &Path, certificate: &Certificate) -> Line {
+    let (id, hosts) = (certificate.display_name().to_owned(), certificate.hosts.clone());
+    Line { file: file.display().to_string(), id, hosts, ends_ms: certificate.not_after * 1_000 }
 }
 
 fn print(out: Output, certificates: Vec<Line>) -> Result<(), Failure> {
@@ -46,10 +46,10 @@ fn now() -> i64 {
 }
 
 /// Warns when the CA's expiry shortens a certificate, because renewing it will not help.
-fn warn_if_capped_by_ca(authority: &CertificateAuthority, made: &Certificate) {
-    if authority.is_cut_short(made) {
+fn warn_if_capped_by_ca(issuer: &CertificateAuthority, new_certificate: &Certificate) {
+    if issuer.is_capped_by_ca(new_certificate) {
         let next = "start a CA rotation with `tidegate pki rotate --ca add`";
-        eprintln!("no certificate can outlast its CA, which expires on {}: {next}", day(made.not_after));
+        eprintln!("no certificate can outlast its CA, which expires on {}: {next}", day(new_certificate.not_after));
     }
 }
 
@@ -66,8 +66,8 @@ pub(crate) fn pki(out: Output, verb: &PkiVerb) -> Result<u8, Failure> {
 }
 
 fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure> {
-    let authority = CertificateAuthority::init(dir, domain, now(), days)?;
-    print(out, vec![line(&dir.join(CA), authority.signing_certificate())])?;
+    let issuer = CertificateAuthority::init(dir, domain, now(), days)?;
+    print(out, vec![line(&dir.join(CA), issuer.signing_certificate())])?;
     let (ca, key) = (dir.join(CA), dir.join(CA_KEY));
     eprintln!(
         "Copy {} to every component.\n{} stays here. Anyone with it can impersonate any component, so keep {} off the servers, \
@@ -90,16 +90,16 @@ fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
             "omit --san",
         ));
     }
-    let authority = CertificateAuthority::open(&args.dir)?;
+    let issuer = CertificateAuthority::open(&args.dir)?;
     let mut hosts = args.san.clone();
     if who.role.accepts_connections() {
         hosts
             .extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned).into_iter().filter(|h| !args.san.contains(h)));
     }
     let file = args.out.clone().unwrap_or_else(|| args.dir.join(format!("{}.pem", who.name)));
-    let made = authority.issue(&who, &hosts, now(), args.days, &file)?;
-    print(out, vec![line(&file, &made)])?;
-    warn_if_capped_by_ca(&authority, &made);
+    let new_certificate = issuer.issue(&who, &hosts, now(), args.days, &file)?;
+    print(out, vec![line(&file, &new_certificate)])?;
+    warn_if_capped_by_ca(&issuer, &new_certificate);
     if who.role.accepts_connections() && args.san.is_empty() {
         eprintln!("valid only for localhost: to reach it from other hosts, pass `--san` with the address they use");
     }
@@ -131,37 +131,42 @@ fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
 }
 
 /// Whether less than a third of its lifetime is left.
-fn is_due(seen: &Certificate, now: i64) -> bool {
-    (seen.not_after - now) * 3 < seen.not_after - seen.not_before
+fn is_due(certificate: &Certificate, now: i64) -> bool {
+    (certificate.not_after - now) * 3 < certificate.not_after - certificate.not_before
 }
 
 fn rotate(
     out: Output,
-    authority: &CertificateAuthority,
+    issuer: &CertificateAuthority,
     files: &[PathBuf],
     (all, days): (bool, Option<u32>),
 ) -> Result<(), Failure> {
     let now = now();
     let found = if files.is_empty() {
-        authority.issued()
+        issuer.issued()
     } else {
         files.iter().map(|file| Ok((file.clone(), issued(file)?))).collect::<Result<Vec<_>, Failure>>()?
     };
     let (due, rest): (Vec<_>, Vec<_>) =
-        found.into_iter().partition(|(_, seen)| all || !files.is_empty() || is_due(seen, now));
+        found.into_iter().partition(|(_, certificate)| all || !files.is_empty() || is_due(certificate, now));
     let mut renewed = Vec::new();
     let mut last = None;
     for (file, _) in &due {
-        let made = authority.renew(file, now, days)?;
-        renewed.push(line(file, &made));
-        last = Some(made);
+        let new_certificate = issuer.renew(file, now, days)?;
+        renewed.push(line(file, &new_certificate));
+        last = Some(new_certificate);
     }
     print(out, renewed)?;
-    if let Some(made) = &last {
-        warn_if_capped_by_ca(authority, made);
+    if let Some(new_certificate) = &last {
+        warn_if_capped_by_ca(issuer, new_certificate);
     }
-    if let Some((file, seen)) = rest.iter().min_by_key(|(_, seen)| seen.not_after) {
-        eprintln!("not due: {}; the first to expire is {}, on {}", rest.len(), file.display(), day(seen.not_after));
+    if let Some((file, certificate)) = rest.iter().min_by_key(|(_, certificate)| certificate.not_after) {
+        eprintln!(
+            "not due: {}; the first to expire is {}, on {}",
+            rest.len(),
+            file.display(),
+            day(certificate.not_after)
+        );
     }
     if last.is_some() {
         eprintln!(
@@ -189,9 +194,9 @@ fn rotate_ca(out: Output, step: StepArg, dir: &Path) -> Result<(), Failure> {
             (CaRotationStep::Drop, "now contains only the new CA. Install it on every host to finish the rotation.")
         }
     };
-    let authority = CertificateAuthority::open(dir)?.rotate(step, now())?;
+    let issuer = CertificateAuthority::open(dir)?.rotate(step, now())?;
     let ca = dir.join(CA);
-    print(out, vec![line(&ca, authority.signing_certificate())])?;
+    print(out, vec![line(&ca, issuer.signing_certificate())])?;
     eprintln!("{}: {next}", ca.display());
     Ok(())
 }

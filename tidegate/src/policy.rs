@@ -45,19 +45,19 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     let outcome = bundle.mask(&loaded.fleet, None);
     let denials =
         outcome.decisions.iter().filter(|d| !d.answer.allow).map(|d| {
-            format!("{} may not go to {} for {}: {}", d.class, d.place, kind(d.kind.as_str()), d.answer.reason)
+            format!("{} may not go to {} for {}: {}", d.class, d.country, kind(d.kind.as_str()), d.answer.reason)
         });
     let widenings = outcome
         .decisions
         .iter()
         .filter(|d| d.widening_refused)
-        .map(|d| format!("{} to {} for {}", d.class, d.place, kind(d.kind.as_str())));
+        .map(|d| format!("{} to {} for {}", d.class, d.country, kind(d.kind.as_str())));
     let errors =
-        outcome.errors.iter().map(|f| format!("{} to {} ({}): {}", f.class, f.place, f.kind.as_str(), f.message));
+        outcome.errors.iter().map(|f| format!("{} to {} ({}): {}", f.class, f.country, f.kind.as_str(), f.message));
     let checked = PolicyCheckOutput {
         api_version: tidegate_api::VERSION,
         bundle: hex(&bundle.hash()),
-        tests: tests.into_iter().map(|t| (t.name, t.passed, t.what)).collect(),
+        tests: tests.into_iter().map(|t| (t.name, t.passed, t.failure)).collect(),
         denials: denials.collect(),
         widenings_refused: widenings.collect(),
         errors: errors.collect(),

@@ -123,7 +123,7 @@ fn names_a_verb(words: &[String]) -> bool {
 fn every_documented_command_parses() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut paths = Vec::new();
-    SCANNED_PATHS.iter().for_each(|place| files(&root.join(place), &mut paths));
+    SCANNED_PATHS.iter().for_each(|relative| files(&root.join(relative), &mut paths));
     let (mut count, mut bad) = (0, Vec::new());
     for path in paths {
         let text = std::fs::read_to_string(&path).expect("UTF-8");

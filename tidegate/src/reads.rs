@@ -44,12 +44,12 @@ fn print_status(s: &Status) {
         None => out!("decided      nothing yet"),
     }
     out!("automation   safety {} · economic {}", switch(&s.automation_safety), switch(&s.automation_economic));
-    out!("waits for    {}", listed(&s.waits, "nothing"));
-    out!("unprotected  {}", listed(&s.unprotected, "nothing: every single loss has a plan"));
+    out!("waiting for  {}", listed(&s.waits, "nothing"));
+    out!("unprotected  {}", listed(&s.unprotected, "nothing: every single failure has a plan"));
     out!("alarms       {}", listed(&s.alarms, "none"));
-    out!("edges        {} of {} hold generation {}", s.edges_acked, s.edges, s.generation);
+    out!("edges        {} of {} acknowledged generation {}", s.edges_acked, s.edges, s.generation);
     out!(
-        "probers      {} of {} vote · last cycle {} ago",
+        "probers      {} of {} eligible · last cycle {} ago",
         s.vantages_eligible,
         s.vantages_configured,
         age(s.last_cycle_age_ms)
@@ -161,7 +161,7 @@ pub(crate) async fn members(client: &Client, out: Output) -> Result<u8, Failure>
                 clock(m.ahead_ms, m.ahead_error_ms),
             ]
         });
-        let heads = ["MEMBER", "PLACE", "GOSSIP", "VOTES", "REPORT", "REFERENCES", "FAILING", "CLOCK"];
+        let heads = ["MEMBER", "REGION", "GOSSIP", "VOTES", "REPORT", "REFERENCES", "FAILING", "CLOCK"];
         out!("{}", table(&heads, rows.collect()));
         if !m.servers.is_empty() {
             out!("\n{}", server_table(&m.servers));
@@ -180,7 +180,7 @@ fn server_table(servers: &[ServerLine]) -> comfy_table::Table {
     let rows = servers.iter().map(|s| {
         vec![
             s.name.clone(),
-            if s.is_leader { "drives" } else { "follows" }.to_owned(),
+            if s.is_leader { "leader" } else { "follower" }.to_owned(),
             if s.why_not.is_empty() { state(&s.state) } else { format!("{}: {}", state(&s.state), s.why_not) },
             s.version.clone(),
             clock(s.ahead_ms, s.ahead_error_ms),
@@ -188,7 +188,7 @@ fn server_table(servers: &[ServerLine]) -> comfy_table::Table {
             format!("@{}", s.generation),
         ]
     });
-    table(&["SERVER", "PART", "STATE", "VERSION", "CLOCK", "EDGES", "SERVES"], rows.collect())
+    table(&["SERVER", "ROLE", "STATE", "VERSION", "CLOCK", "EDGES", "GENERATION"], rows.collect())
 }
 
 /// JSON output of `version`.
@@ -223,16 +223,17 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
     let probers: BTreeMap<String, String> = reporting.map(|m| (m.name.clone(), m.version.clone())).collect();
     let own = |e: &EdgeLine| Some((e.node.clone(), e.agent.strip_prefix(OWN_EDGE)?.to_owned()));
     let edges: BTreeMap<String, String> = edges.edges.iter().filter_map(own).collect();
-    let present = |all: &BTreeMap<String, String>| -> Vec<ComponentInfo> {
+    let components = |all: &BTreeMap<String, String>| -> Vec<ComponentInfo> {
         all.iter().map(|(name, v)| ComponentInfo { name: name.clone(), version: v.clone(), ahead: None }).collect()
     };
-    let all = [&servers, &probers, &edges].map(present);
+    let all = [&servers, &probers, &edges].map(components);
     let mixed = versions(&all.concat()).len() > 1;
     let found = Versions { api_version: tidegate_api::VERSION, command, servers, probers, edges, mixed };
     show(out, &found, |v| {
-        for (kind, present) in ["servers", "probers", "edges"].into_iter().zip(&all).filter(|(_, all)| !all.is_empty())
+        for (kind, components) in
+            ["servers", "probers", "edges"].into_iter().zip(&all).filter(|(_, all)| !all.is_empty())
         {
-            out!("{kind:<8} {}", versions_summary(present));
+            out!("{kind:<8} {}", versions_summary(components));
         }
         if v.mixed {
             out!("{} mixed versions are running: see `tidegate explain runbook mixed-versions`", state("warning"));
@@ -268,7 +269,7 @@ pub(crate) async fn edges(client: &Client, out: Output) -> Result<u8, Failure> {
         out!("{}", table(&["NODE", "GROUP", "AGENT", "SERVER", "CDS", "EDS", "LDS", "RDS"], rows.collect()));
         for (edge, t) in e.edges.iter().flat_map(|edge| edge.types.iter().map(move |t| (edge, t))) {
             if let (Some(generation), Some(message)) = (t.nacked, &t.error) {
-                out!("{} refused {} of generation {generation}: {message}", edge.node, t.kind);
+                out!("{} rejected {} of generation {generation}: {message}", edge.node, t.kind);
             }
         }
         eprintln!("committed generation {}", e.generation);
@@ -336,7 +337,7 @@ fn print_checks(checks: &Checks) {
         let help = if c.grade == "ok" { "" } else { help(&c.name) };
         vec![state(&c.grade), c.name.clone(), c.found.clone(), c.hint.clone(), help.to_owned()]
     });
-    out!("{}", table(&["", "CHECK", "FOUND", "MEND", "HELP"], rows.collect()));
+    out!("{}", table(&["", "CHECK", "FOUND", "HINT", "HELP"], rows.collect()));
 }
 
 /// The page to read for a check. Unknown checks from a newer server get the runbook index.
@@ -344,7 +345,7 @@ fn help(check: &str) -> &'static str {
     match check {
         "a plan is committed" => "docs/runbooks/plan-refused.md",
         "vantages vote" => "docs/runbooks/prober-not-eligible.md",
-        "edges are connected" => "docs/envoy.md",
+        "edges are connected" => "docs/reference/envoy.md",
         "edges hold the committed plan" | "no edge refuses a resource" => "docs/runbooks/nack.md",
         "nothing is down" => "docs/runbooks/provider-down.md",
         "no place is gray" => "docs/runbooks/gray.md",
@@ -360,7 +361,9 @@ fn help(check: &str) -> &'static str {
         "the servers hear each other" => "docs/runbooks/server-unheard.md",
         "the clocks agree" => "docs/runbooks/clock-skew.md",
         "servers and probers are of one version" => "docs/runbooks/mixed-versions.md",
-        "every single loss has a plan" | "the configuration directory is what runs" => "docs/configuration.md",
+        "every single loss has a plan" | "the configuration directory is what runs" => {
+            "docs/reference/configuration.md"
+        }
         _ => "docs/runbooks/README.md",
     }
 }

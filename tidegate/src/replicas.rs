@@ -101,7 +101,7 @@ pub(crate) fn print(database: &DatabaseLine) {
             member.last_seen_ms.map_or_else(|| "never".to_owned(), age),
         ]
     });
-    let heads = ["MEMBER", "REGION", "VERDICT", "RUNS", "LEASE", "POSITION", "LAG", "COUNTED", "HEARD"];
+    let heads = ["MEMBER", "REGION", "VERDICT", "ROLE", "LEASE", "POSITION", "LAG", "COUNTED", "SEEN"];
     out!("{}", table(&heads, rows.collect()));
     for route in &database.routes {
         out!("route {route}");

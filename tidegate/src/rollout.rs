@@ -6,7 +6,7 @@ use crate::config::{documents, load};
 use crate::diff::{self, Diff, between};
 use crate::failure::{Failure, PENDING, RetryAdvice};
 use crate::show;
-use crate::ui::{go_on_without_stdout, out, state, table, when};
+use crate::ui::{ignore_stdout_errors, out, state, table, when};
 use serde::Serialize;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -87,8 +87,8 @@ async fn send(
         reason: how.reason.clone(),
     };
     // Do a dry run first, so that errors appear before the prompt.
-    let ahead: RolloutBegun = client.post("/v1/config/rollouts", &request(true)).await?;
-    ahead.messages.iter().for_each(|message| eprintln!("{message}"));
+    let preview: RolloutBegun = client.post("/v1/config/rollouts", &request(true)).await?;
+    preview.messages.iter().for_each(|message| eprintln!("{message}"));
     if how.dry_run {
         return ended(None).map(|()| PENDING);
     }
@@ -104,12 +104,12 @@ async fn send(
     }
     let begun: RolloutBegun = client.post("/v1/config/rollouts", &request(false)).await?;
     // The rollout has started, so keep waiting even if stdout closes.
-    go_on_without_stdout();
+    ignore_stdout_errors();
     let rollout = wait_for_rollout(client, begun.id).await?;
-    let back = rollout.stage == "rolled back";
+    let rolled_back = rollout.stage == "rolled back";
     let (edge, to, why) = (rollout.edge.clone(), rollout.to.clone(), rollout.why.clone());
     ended(Some(rollout))?;
-    if back {
+    if rolled_back {
         let code = Code::RolledBack;
         let what = format!("{} {}: canary {edge} failed on {to}: {why}", code.text(), code.title());
         let next = "no other edge received it; fix it and apply it again, or see `tidegate explain TG-2012`";

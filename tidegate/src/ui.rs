@@ -19,31 +19,31 @@ pub(crate) use {out, out_raw};
 /// 0 while stdout works; otherwise the resulting exit code plus one.
 static LOST: AtomicU8 = AtomicU8::new(0);
 /// Whether the command continues after stdout fails.
-static GOES_ON: AtomicBool = AtomicBool::new(false);
+static IGNORE_STDOUT_ERRORS: AtomicBool = AtomicBool::new(false);
 
 /// From now on, a stdout failure affects only the exit code and does not stop the command.
-pub(crate) fn go_on_without_stdout() {
-    GOES_ON.store(true, Ordering::Relaxed);
+pub(crate) fn ignore_stdout_errors() {
+    IGNORE_STDOUT_ERRORS.store(true, Ordering::Relaxed);
 }
 
 /// The exit code caused by a stdout failure, or 0.
-pub(crate) fn ended() -> u8 {
+pub(crate) fn stdout_exit_code() -> u8 {
     LOST.load(Ordering::Relaxed).saturating_sub(1)
 }
 
 /// Writes to stdout. A closed pipe (`tidegate … | head`) is not an error. Other failures, such as a full disk, are,
 /// because truncated output could be mistaken for complete output.
-pub(crate) fn put(words: fmt::Arguments<'_>) {
+pub(crate) fn put(args: fmt::Arguments<'_>) {
     if LOST.load(Ordering::Relaxed) != 0 {
         return;
     }
     let mut stdout = std::io::stdout().lock();
-    let Err(error) = stdout.write_fmt(words).and_then(|()| stdout.flush()) else { return };
+    let Err(error) = stdout.write_fmt(args).and_then(|()| stdout.flush()) else { return };
     let code = u8::from(error.kind() != ErrorKind::BrokenPipe);
     if code != 0 {
         eprintln!("tidegate: cannot write the output: {error}");
     }
-    if !GOES_ON.load(Ordering::Relaxed) {
+    if !IGNORE_STDOUT_ERRORS.load(Ordering::Relaxed) {
         std::process::exit(i32::from(code));
     }
     LOST.store(code + 1, Ordering::Relaxed);
@@ -103,7 +103,7 @@ fn cell(text: &str) -> Cell {
     Cell::new(text.replace(mark, "").replace(RESET, "")).fg(*colour)
 }
 
-/// Basis points as per cent.
+/// Formats basis points as a percentage.
 pub(crate) fn percent(bps: u16) -> String {
     if bps.is_multiple_of(100) { format!("{} %", bps / 100) } else { format!("{}.{:02} %", bps / 100, bps % 100) }
 }

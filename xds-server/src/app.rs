@@ -57,7 +57,7 @@ pub(crate) struct App {
     /// Another server has taken the store.
     pub(crate) stopped: AtomicBool,
     /// Unredeemed join tokens issued by this server.
-    pub(crate) invitations: Arc<Mutex<JoinTokens>>,
+    pub(crate) join_tokens: Arc<Mutex<JoinTokens>>,
     tickets: Mutex<BTreeMap<Ticket, Waiter>>,
     next: AtomicU64,
 }
@@ -95,7 +95,7 @@ impl App {
             databases: Arc::default(),
             discovery: Arc::default(),
             stopped: AtomicBool::new(false),
-            invitations: Arc::default(),
+            join_tokens: Arc::default(),
             tickets: Mutex::default(),
             next: AtomicU64::new(1),
         }
@@ -128,8 +128,8 @@ impl App {
         command: OperatorCommand,
     ) -> Result<CommandReply, Box<ApiError>> {
         let ticket = Ticket(self.next.fetch_add(1, Ordering::Relaxed));
-        let (answer, wait) = oneshot::channel();
-        self.tickets.lock().unwrap_or_else(PoisonError::into_inner).insert(ticket, answer);
+        let (reply, wait) = oneshot::channel();
+        self.tickets.lock().unwrap_or_else(PoisonError::into_inner).insert(ticket, reply);
         let input = Input::Command { ticket, by: by.to_owned(), reason: reason.to_owned(), command };
         let gone = || Box::new(ApiError::new(Code::Internal, "the server is shutting down", "try another server"));
         self.inputs.send(input).await.map_err(|_| gone())?;
@@ -137,10 +137,10 @@ impl App {
     }
 
     /// Delivers a result to the waiting request.
-    pub(crate) fn answer(&self, ticket: Ticket, answer: Result<CommandReply, Denial>) {
+    pub(crate) fn reply(&self, ticket: Ticket, reply: Result<CommandReply, Denial>) {
         if let Some(waiter) = self.tickets.lock().unwrap_or_else(PoisonError::into_inner).remove(&ticket) {
             // The client may have gone. The decision still applies and is in the journal.
-            let _ = waiter.send(answer);
+            let _ = waiter.send(reply);
         }
     }
 }

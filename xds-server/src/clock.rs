@@ -4,7 +4,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_controller::Now;
 use tidegate_domain::{Mono, Wall};
 
-/// Wall clock.
 pub(crate) fn wall() -> Wall {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Wall(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))

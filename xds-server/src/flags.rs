@@ -97,7 +97,7 @@ pub(crate) struct Serve {
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
     #[command(flatten)]
-    pub(crate) paging: crate::alerting::Access,
+    pub(crate) paging: crate::alerting::AlertmanagerFlags,
     /// Accept plaintext as well as TLS while a fleet migrates to certificates. Non-loopback addresses also need
     /// --insecure-plaintext.
     #[arg(long)]

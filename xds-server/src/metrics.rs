@@ -202,15 +202,15 @@ fn gossip(make: &MetricBuilder<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
 }
 
 /// Exports metrics about other servers. A single server exports them too, so that alert rules always find the series.
-fn peer_metrics(make: &MetricBuilder<'_>, servers: &[ServerLine], present: &[ComponentInfo]) -> anyhow::Result<()> {
+fn peer_metrics(make: &MetricBuilder<'_>, servers: &[ServerLine], components: &[ComponentInfo]) -> anyhow::Result<()> {
     let unreachable = servers.iter().filter(|s| s.state == "unheard").count();
     let diverged = servers.iter().map(|s| s.diverged_ms).max().unwrap_or(0);
     make.gauge("servers_unheard", "Running servers that this server cannot reach.", int(unreachable))?;
-    make.gauge("versions", "Distinct versions among live servers and probers.", int(versions(present).len()))?;
+    make.gauge("versions", "Distinct versions among live servers and probers.", int(versions(components).len()))?;
     make.gauge(
         "clocks_apart_milliseconds",
         "Lower bound on the largest clock skew between any two servers or probers.",
-        int(max_clock_skew(present).ms),
+        int(max_clock_skew(components).ms),
     )?;
     make.gauge(
         "server_generations_apart_milliseconds",
@@ -266,7 +266,7 @@ fn counts(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
         rollouts.with_label_values(&[outcome]).inc_by(count);
     }
     let unused = make.counters("reports_unused_total", "Vantage reports discarded, by reason.", &["reason"])?;
-    for (reason, count) in &model.unused {
+    for (reason, count) in &model.discarded_reports {
         unused.with_label_values(&[format!("{reason:?}").as_str()]).inc_by(*count);
     }
     Ok(())

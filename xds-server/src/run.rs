@@ -55,9 +55,9 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let keys = KeyFile::open(
         flags.keyring.as_deref().context("--keyring FILE is required; generate its lines with `xds-server key`")?,
     )?;
-    let (front, ending) = (http::ApiListener::default(), CancellationToken::new());
+    let (api_listener, ending) = (http::ApiListener::default(), CancellationToken::new());
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
-    tasks.spawn(front.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
+    tasks.spawn(api_listener.clone().serve((flags.api, flags.tls_optional), identity.clone(), ending.clone()));
     let store = start::store(&flags).await?;
     start::migrate_store(&flags, &store).await?;
     let metrics = Metrics::new()?;
@@ -76,12 +76,12 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     });
     let app = Arc::new(App::new(flags, identity, engine, Arc::clone(&store), inputs, tokens, metrics));
     peers::emit_journal(&*app)?;
-    app.peers.ready(persist::root_of(&candidate.sources), candidate.clone());
+    app.peers.cache_candidate(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
     let (number, RunningGossip { handle: gossip, outputs, task: gossip_task, .. }) =
         observations::join(&app, keys, seeds).await?;
     let (fleet_out, fleet_in) = watch::channel(None);
-    front.open(&app);
+    api_listener.open(&app);
     let port = observations::LoadForwarder(load_out.clone(), Arc::clone(&app.addresses), Arc::clone(&app.peers));
     tasks.spawn(grpc(Arc::clone(&app), (Arc::clone(&groups), port), fleet_in, ending.clone()));
     tasks.spawn(observations::listen(Arc::clone(&app), outputs, gossip.snapshot()).map(Ok));
@@ -98,10 +98,10 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let pools = discovery::restore(&app.discovery, &*store)?;
-    let mut the_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
-    the_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect()).await;
+    let mut main_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
+    main_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect()).await;
     let ended = tokio::select! {
-        ended = the_loop.run(input_in, load_in) => ended,
+        ended = main_loop.run(input_in, load_in) => ended,
         Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a server task exited unexpectedly")),
         () = tidegate_process::shutdown_signal()? => Ok(()),
     };
@@ -131,7 +131,7 @@ fn spawn_observers(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<Op
         DatabaseDependencies { store, identity, insecure_plaintext: flags.insecure_plaintext, inputs, engine, peers };
     let (dir, model) = (flags.databases.as_deref(), move || for_databases.model.load_full());
     tasks.spawn(crate::databases::run_coordinators(dir, dependencies, Arc::clone(databases), model)?.map(Ok));
-    tasks.spawn(discovery::keep_saved(Arc::clone(app)));
+    tasks.spawn(discovery::sync_saved(Arc::clone(app)));
     let beside = flags.store.as_deref().filter(|_| !app.store.is_shared());
     let (cost_state, readings) = app.market.open(&flags.market, &flags.name, beside)?;
     tasks.spawn(Arc::clone(&app.market).run(readings, move || for_market.model.load_full()).map(Ok));
@@ -163,7 +163,7 @@ async fn grpc(
     let listener = Listener::bind(at, PortProtocol::Grpc, app.identity.as_ref(), plain_too).await;
     let incoming = listener
         .map_err(|error| anyhow::anyhow!("xDS {error}"))?
-        .incoming(|peer| PeerInfo { address: Some(peer.address), identity: peer.who.map(|who| who.to_string()) });
+        .incoming(|peer| PeerInfo { address: Some(peer.address), identity: peer.component.map(|who| who.to_string()) });
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
@@ -296,7 +296,7 @@ impl Loop {
         }
         effects.extend(self.controller.step(clock::now()));
         // Send responses only after the snapshot is updated, so that clients can read their own writes.
-        let (answers, effects): (Vec<_>, Vec<_>) = effects.into_iter().partition(|e| matches!(e, Effect::Reply { .. }));
+        let (replies, effects): (Vec<_>, Vec<_>) = effects.into_iter().partition(|e| matches!(e, Effect::Reply { .. }));
         // Do this before the effects, so that the first publication includes database routes.
         let model = self.controller.model();
         let rerouted = model.as_ref().is_some_and(|m| self.publisher.route(self.app.databases.routes.offer(m)));
@@ -321,7 +321,7 @@ impl Loop {
             self.app.model.store(Some(Arc::clone(&model)));
             self.app.discovery.announce(&model);
         }
-        for answer in answers {
+        for answer in replies {
             self.run_effect(answer).await;
         }
         self.app.metrics.step_seconds.observe(started.elapsed().as_secs_f64());
@@ -384,9 +384,9 @@ impl Loop {
                 self.app.metrics.decision_to_ack.observe(after.0 as f64 / 1000.0);
                 tracing::info!(decision, %after, "acknowledged by all edges");
             }
-            Effect::Campaign { seen, me } => {
+            Effect::Campaign { claim, me } => {
                 let app = Arc::clone(&self.app);
-                self.writes.spawn_blocking(move || Input::CampaignResult(peers::lead(&*app, seen, &me)));
+                self.writes.spawn_blocking(move || Input::CampaignResult(peers::lead(&*app, claim, &me)));
             }
             Effect::Heartbeat { number, row } => {
                 let store = Arc::clone(&self.app.store);
@@ -400,7 +400,7 @@ impl Loop {
                 self.app.peers.request_reload();
             }
             Effect::Notify(event) => self.app.events.emit(event, self.controller.is_leader()),
-            Effect::Reply { ticket, answer } => self.app.answer(ticket, answer),
+            Effect::Reply { ticket, answer } => self.app.reply(ticket, answer),
             Effect::Stop { why } => {
                 tracing::error!("{why}");
                 self.app.stopped.store(true, Ordering::Relaxed);
@@ -450,7 +450,7 @@ impl Loop {
         let (canary, again) = self.canary.as_mut().filter(|(_, again)| *again <= Instant::now())?;
         *again = Instant::now() + ACK_POLL_INTERVAL;
         let canary_error = self.canary_error.take().map(|message| CanaryEdgeState::Untranslatable { message });
-        Some(Input::Canary { id: canary.id, seen: canary_error.or_else(|| self.app.peers.canary_status(canary))? })
+        Some(Input::Canary { id: canary.id, state: canary_error.or_else(|| self.app.peers.canary_status(canary))? })
     }
 
     /// Resolves all host names in the background, so that decisions never wait for a resolver.

@@ -48,12 +48,11 @@ async fn on_etcd(location: &str, flags: &Serve) -> Result<Arc<dyn Store>> {
 #[cfg(not(feature = "etcd"))]
 async fn on_etcd(_: &str, _: &Serve) -> Result<Arc<dyn Store>> {
     bail!(
-        "this xds-server was built without etcd: build it by `cargo build --release --package xds-server --features etcd`, which needs \
-         protoc (on Debian `protobuf-compiler` and `libprotobuf-dev`)"
+        "this xds-server was built without etcd: rebuild it with `cargo build --release --package xds-server --features etcd`, which needs \
+        protoc (on Debian `protobuf-compiler` and `libprotobuf-dev`)"
     )
 }
 
-/// Opens the store in `dir`.
 pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
     std::fs::create_dir_all(dir).with_context(|| format!("store directory {}", dir.display()))?;
     let store = Embedded::open(dir, Options::default(), Arc::new(clock::mono))
@@ -115,7 +114,8 @@ pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Resul
     for entry in &outcome.decisions {
         let (allow, reason, question) =
             (entry.answer.allow, &entry.answer.reason, tidegate_api::tokens::hex(&entry.input_hash));
-        let (location, kind, widening_refused) = (entry.place.to_string(), entry.kind.as_str(), entry.widening_refused);
+        let (location, kind, widening_refused) =
+            (entry.country.to_string(), entry.kind.as_str(), entry.widening_refused);
         widenings_refused.inc_by(u64::from(widening_refused));
         let class = &entry.class;
         tracing::info!(target: "tidegate::policy", bundle = hash, question, class, location, kind, allow, widening_refused, reason);
@@ -130,7 +130,7 @@ fn evaluate_policy(bundle: &Bundle, fleet: &Fleet) -> Result<MaskOutcome, Vec<St
         return Ok(outcome);
     }
     let errors = outcome.errors.iter();
-    Err(errors.map(|f| format!("{} to {} ({} move): {}", f.class, f.place, f.kind.as_str(), f.message)).collect())
+    Err(errors.map(|f| format!("{} to {} ({} move): {}", f.class, f.country, f.kind.as_str(), f.message)).collect())
 }
 
 /// Selects the startup configuration: the last committed one, or the directory's if the store is empty. Changes must go
@@ -173,35 +173,39 @@ pub(crate) fn initial_candidate(
 /// skips the reload safety checks, and an old directory may permit more than the committed configuration did.
 fn fallback_candidate(
     dir: &Path,
-    held: Result<Candidate>,
+    from_dir: Result<Candidate>,
     named: Option<&str>,
     why: &anyhow::Error,
 ) -> Result<Candidate> {
     let why = format!("this version cannot use the committed configuration: {why:#}");
     let hint = "start the previous version and apply a configuration that both versions accept";
     let dir = dir.display();
-    let held = held.with_context(|| format!("{why}\n{hint}; the one in {dir} cannot be used either"))?;
-    let revision = held.fleet.revision;
+    let from_dir = from_dir.with_context(|| format!("{why}\n{hint}; the one in {dir} cannot be used either"))?;
+    let revision = from_dir.fleet.revision;
     if named != Some(revision.to_string().as_str()) {
         bail!(
             "{why}\n{hint}; or review the one in {dir} and pass --take-revision {revision} to use it without the reload safety checks"
         );
     }
     tracing::error!("{why}; using the one in {dir} because of --take-revision");
-    Ok(held)
+    Ok(from_dir)
 }
 
 /// Describes how the configuration in `dir` differs from the active revision and policy hash. Returns `None` if they
 /// match, however the active one was applied.
-pub(crate) fn differs(dir: &Path, held: Result<Loaded, impl Display>, runs: (Revision, [u8; 32])) -> Option<String> {
+pub(crate) fn differs(
+    dir: &Path,
+    from_dir: Result<Loaded, impl Display>,
+    runs: (Revision, [u8; 32]),
+) -> Option<String> {
     let dir = dir.display();
-    let other = held.map_err(|errors| errors.to_string().trim_end().replace('\n', ", ")).and_then(|held| {
-        let bundle = Bundle::compile(held.policy).map_err(|error| format!("the policy: {error}"))?;
-        if (held.fleet.revision, bundle.hash()) == runs {
+    let other = from_dir.map_err(|errors| errors.to_string().trim_end().replace('\n', ", ")).and_then(|from_dir| {
+        let bundle = Bundle::compile(from_dir.policy).map_err(|error| format!("the policy: {error}"))?;
+        if (from_dir.fleet.revision, bundle.hash()) == runs {
             return Ok(None);
         }
-        evaluate_policy(&bundle, &held.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;
-        Ok(Some(held.fleet.revision))
+        evaluate_policy(&bundle, &from_dir.fleet).map_err(|errors| format!("the policy: {}", errors.join("; ")))?;
+        Ok(Some(from_dir.fleet.revision))
     });
     match other {
         Ok(other) => other.map(|revision| {
@@ -242,15 +246,15 @@ mod tests {
             let took = initial_candidate(dir.path(), Some(committed), named, &refused);
             took.map(|took| took.fleet.revision.to_string()).map_err(|error| format!("{error:#}"))
         };
-        let held = initial_candidate(dir.path(), None, None, &refused)?.fleet.revision.to_string();
+        let from_dir = initial_candidate(dir.path(), None, None, &refused)?.fleet.revision.to_string();
         let of_another_version = "apiVersion: tidegate/v1\nkind: NotKnownHere";
         for named in [None, Some("000000000000")] {
             let why = start(of_another_version, named).expect_err("the directory is not used automatically");
-            for expected in ["NotKnownHere", "start the previous version", &format!("--take-revision {held}")] {
+            for expected in ["NotKnownHere", "start the previous version", &format!("--take-revision {from_dir}")] {
                 assert!(why.contains(expected), "{expected}: {why}");
             }
         }
-        assert_eq!(start(of_another_version, Some(&held)), Ok(held));
+        assert_eq!(start(of_another_version, Some(&from_dir)), Ok(from_dir));
         Ok(())
     }
 

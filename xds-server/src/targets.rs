@@ -46,15 +46,15 @@ pub(crate) struct TargetFeed {
 /// Join tokens, the keyring they unlock, and the channel that notifies the controller.
 #[derive(Debug, Clone)]
 pub(crate) struct JoinHandler {
-    invitations: Arc<Mutex<JoinTokens>>,
+    join_tokens: Arc<Mutex<JoinTokens>>,
     keyring: Option<PathBuf>,
     inputs: mpsc::Sender<Input>,
 }
 
 impl JoinHandler {
     pub(crate) fn of(app: &App) -> Self {
-        let (invitations, inputs) = (Arc::clone(&app.invitations), app.inputs.clone());
-        Self { invitations, keyring: app.flags.keyring.clone(), inputs }
+        let (join_tokens, inputs) = (Arc::clone(&app.join_tokens), app.inputs.clone());
+        Self { join_tokens, keyring: app.flags.keyring.clone(), inputs }
     }
 }
 
@@ -71,7 +71,7 @@ fn stale_server_error() -> Status {
 }
 
 /// Creates a join token for `vantage`.
-pub(crate) fn invite(open: &Mutex<JoinTokens>, vantage: &str, ttl: Millis) -> anyhow::Result<String> {
+pub(crate) fn issue_join_token(open: &Mutex<JoinTokens>, vantage: &str, ttl: Millis) -> anyhow::Result<String> {
     let mut random = [0; TOKEN_BYTES];
     SystemRandom::new().fill(&mut random).ok().context("cannot read the system's random source")?;
     let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -105,15 +105,15 @@ impl ProberFeed for TargetFeed {
             return Err(stale_server_error());
         }
         let servers = self.servers.clone();
-        let mut held = have_revision;
+        let mut revision_held = have_revision;
         let (fleet, discovered) = (self.fleet.clone(), self.discovered.clone());
         let resampled = WatchStream::from_changes(discovered.clone()).throttle(RESAMPLE).map(drop);
         let lists = WatchStream::new(fleet.clone()).map(drop).merge(resampled).filter_map(move |()| {
             let fleet = fleet.borrow().clone()?;
             // Compare with the prober's current list, not the one it connected with, so that a rollback is sent too.
             // The revision does not cover the addresses of discovered pods.
-            let changed = held != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
-            held = fleet.revision.0.to_vec();
+            let changed = revision_held != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
+            revision_held = fleet.revision.0.to_vec();
             let discovered = Arc::clone(&discovered.borrow());
             changed.then(|| Ok(list(&fleet, &vantage, &servers, &discovered)))
         });
@@ -134,7 +134,7 @@ impl ProberFeed for TargetFeed {
         let keyring = KeyFile::text(self.joins.keyring.as_deref().unwrap_or(Path::new("")));
         let keyring = keyring.map_err(|e| Status::internal(e.to_string()))?;
         let redeemed = {
-            let mut open = self.joins.invitations.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut open = self.joins.join_tokens.lock().unwrap_or_else(PoisonError::into_inner);
             open.redeem(&request_body, &keyring, clock::mono())
         };
         let (vantage, reply) = redeemed.map_err(|refusal| {
@@ -170,8 +170,8 @@ mod tests {
         let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
         let first = loaded.unwrap_or_else(|f| panic!("{f}")).fleet;
         let (fleet_out, fleet) = watch::channel(Some(Arc::new(first.clone())));
-        let (invitations, inputs) = (Arc::default(), mpsc::channel(1).0);
-        let joins = JoinHandler { invitations, keyring: None, inputs };
+        let (join_tokens, inputs) = (Arc::default(), mpsc::channel(1).0);
+        let joins = JoinHandler { join_tokens, keyring: None, inputs };
         (
             TargetFeed {
                 fleet,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     /// A watch request from the first vantage, which holds the list of `revision`.
-    fn opening(fleet: &Fleet, revision: &[u8], only: bool) -> Request<WatchTargets> {
+    fn watch_request(fleet: &Fleet, revision: &[u8], only: bool) -> Request<WatchTargets> {
         let vantage = fleet.vantages[0].name.to_string();
         Request::new(WatchTargets { vantage, have_revision: revision.to_vec(), only })
     }
@@ -196,23 +196,24 @@ mod tests {
     async fn stale_server_redirects_probers_that_know_another_server() {
         let (behind, is_behind) = watch::channel(false);
         let (feed, fleet_out, first) = feed(is_behind);
-        let held = first.revision.0;
-        let mut several = feed.watch(opening(&first, &held, false)).await.expect("admitted").into_inner();
-        let mut only = feed.watch(opening(&first, &held, true)).await.expect("admitted").into_inner();
+        let revision_held = first.revision.0;
+        let mut several =
+            feed.watch(watch_request(&first, &revision_held, false)).await.expect("admitted").into_inner();
+        let mut only = feed.watch(watch_request(&first, &revision_held, true)).await.expect("admitted").into_inner();
         behind.send_replace(true);
-        let end = several.next().await.expect("told").expect_err("no list");
+        let end = several.next().await.expect("message").expect_err("no list");
         assert!(end.code() == tonic::Code::Unavailable && end.message().contains("try another server"), "{end}");
-        let refused = feed.watch(opening(&first, &held, false)).await.err().expect("refused");
+        let refused = feed.watch(watch_request(&first, &revision_held, false)).await.err().expect("refused");
         assert_eq!(refused.code(), tonic::Code::Unavailable);
         // A prober without a list gets the stale one and is then redirected.
-        let mut new = feed.watch(opening(&first, &[], false)).await.expect("admitted").into_inner();
-        assert_eq!(new.next().await.expect("told").expect("a list").revision, held);
-        assert_eq!(new.next().await.expect("told").expect_err("no list").code(), tonic::Code::Unavailable);
+        let mut new = feed.watch(watch_request(&first, &[], false)).await.expect("admitted").into_inner();
+        assert_eq!(new.next().await.expect("message").expect("a list").revision, revision_held);
+        assert_eq!(new.next().await.expect("message").expect_err("no list").code(), tonic::Code::Unavailable);
         // A prober that knows no other server keeps being served.
         fleet_out.send_replace(Some(Arc::new(Fleet { revision: Revision([7; 32]), ..first.clone() })));
-        assert_eq!(only.next().await.expect("told").expect("a list").revision, [7; 32]);
+        assert_eq!(only.next().await.expect("message").expect("a list").revision, [7; 32]);
         behind.send_replace(false);
-        assert!(feed.watch(opening(&first, &held, false)).await.is_ok(), "it has caught up");
+        assert!(feed.watch(watch_request(&first, &revision_held, false)).await.is_ok(), "it has caught up");
     }
 
     #[tokio::test]
@@ -220,7 +221,8 @@ mod tests {
         let (_behind, is_behind) = watch::channel(false);
         let (feed, fleet_out, first) = feed(is_behind);
         let second = Fleet { revision: Revision([7; 32]), ..first.clone() };
-        let mut lists = feed.watch(opening(&first, &first.revision.0, false)).await.expect("admitted").into_inner();
+        let mut lists =
+            feed.watch(watch_request(&first, &first.revision.0, false)).await.expect("admitted").into_inner();
         fleet_out.send_replace(Some(Arc::new(second.clone())));
         let next = lists.next().await.expect("a list").expect("no error");
         assert_eq!(next.revision, second.revision.0.to_vec(), "the list it already had is not resent");

@@ -95,7 +95,7 @@ impl TestServer {
                     Effect::Notify(event) => self.app.events.emit(event, true),
                     Effect::Reply { ticket, answer } => {
                         self.answer = Some(answer.clone());
-                        self.app.answer(ticket, answer);
+                        self.app.reply(ticket, answer);
                     }
                     Effect::Campaign { .. } | Effect::Heartbeat { .. } | Effect::Follow => {
                         anyhow::bail!("a single server holds no elections")
@@ -125,7 +125,7 @@ impl TestServer {
         self.process(Input::Refused {
             by: "anna".to_owned(),
             reason: "a test".to_owned(),
-            asked: requested,
+            request: requested,
             why: "no".to_owned(),
         })
     }
@@ -341,7 +341,7 @@ async fn what_if_uses_current_state_and_rejects_unknown_locations() -> Result<()
             incarnation: 1,
             sequence: 1,
             revision: fleet.revision.short(),
-            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+            local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             targets: vec![TargetState::Ok; fleet.endpoints.len()],
             rtt: vec![RttClass(4); fleet.endpoints.len()],
             causes: Vec::new(),
@@ -349,16 +349,16 @@ async fn what_if_uses_current_state_and_rejects_unknown_locations() -> Result<()
     }
     let found: WhatIf = server.get("/v1/plan?lose=aws,gcp/europe-west4").await?;
     assert!(found.gaps.is_empty(), "{:?}", found.gaps);
-    let sent = |lines: &[SplitLine], place: &str| {
-        lines.iter().flat_map(|l| &l.weights).filter(|w| w.region.starts_with(place)).count()
+    let sent = |lines: &[SplitLine], location: &str| {
+        lines.iter().flat_map(|l| &l.weights).filter(|w| w.region.starts_with(location)).count()
     };
     assert_eq!(found.lost, ["aws", "gcp/europe-west4"]);
     assert!(sent(&found.before, "aws/") > 0 && sent(&found.before, "gcp/europe-west4") > 0, "{found:?}");
     assert_eq!((sent(&found.after, "aws/"), sent(&found.after, "gcp/europe-west4")), (0, 0), "{found:?}");
     assert_eq!(found.after.len(), found.before.len());
-    for (query, status, word) in [("lose=aws,nowhere", 404, "nowhere"), ("lose=", 400, "lost"), ("", 400, "lose")] {
+    for (query, status, expected) in [("lose=aws,nowhere", 404, "nowhere"), ("lose=", 400, "lost"), ("", 400, "lose")] {
         let (got, text) = server.text(&format!("/v1/plan?{query}")).await?;
-        assert!(got.as_u16() == status && text.contains(word), "{query}: {got}: {text}");
+        assert!(got.as_u16() == status && text.contains(expected), "{query}: {got}: {text}");
     }
     // A what-if query changes nothing and is not audited.
     let audit: Audit = server.get("/v1/audit").await?;
@@ -412,7 +412,7 @@ async fn directory_check_uses_current_contents() -> Result<()> {
         std::fs::write(dir.path().join(name), text)?;
     }
     assert_eq!(found(&server).await?, "yes");
-    for (name, from, to, says) in [
+    for (name, from, to, expected) in [
         ("policy.yaml", "settle: 10s", "settle: 10s # a note", "yes"),
         ("policy.yaml", "settle: 10s", "settle: 20s", "the configuration in "),
         ("policy.yaml", "settle: 20s", "settle: 10s", "yes"),
@@ -423,7 +423,7 @@ async fn directory_check_uses_current_contents() -> Result<()> {
         ensure!(text.contains(from), "{name} has no `{from}`");
         std::fs::write(path, text.replace(from, to))?;
         let found = found(&server).await?;
-        assert!(found.starts_with(says), "{name}, {to}: {found}");
+        assert!(found.starts_with(expected), "{name}, {to}: {found}");
     }
     Ok(())
 }

@@ -38,8 +38,8 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
     for row in &rows {
         let p50 = row["p50"].as_f64().map_or("-".to_owned(), |v| format!("{v:.1}"));
         let (id, value, unit) = (row["id"].as_str().unwrap_or_default(), &row["value"], row["unit"].as_str());
-        let word = if row["met"] == true { "met" } else { "MISSED" };
-        println!("{id:<30} {p50:>8} {value:>8}   {} {} {word}", row["target"], unit.unwrap_or_default());
+        let label = if row["met"] == true { "met" } else { "MISSED" };
+        println!("{id:<30} {p50:>8} {value:>8}   {} {} {label}", row["target"], unit.unwrap_or_default());
     }
     if let Some(file) = json_file {
         let machine = json!({"cpus": std::thread::available_parallelism()?.get(), "load": load});
@@ -72,9 +72,9 @@ fn rows(found: &ProberMeasurement, targets: &toml::Table) -> Vec<Value> {
 
 fn read(printed: &str) -> Option<ProberMeasurement> {
     let line = |begin: &str| printed.lines().find(|l| l.starts_with(begin));
-    let after = |line: &str, word: &str| -> Option<f64> {
-        let mut words = line.split_whitespace().skip_while(|w| *w != word).skip(1);
-        words.next()?.parse().ok()
+    let after = |line: &str, label: &str| -> Option<f64> {
+        let mut tokens = line.split_whitespace().skip_while(|w| *w != label).skip(1);
+        tokens.next()?.parse().ok()
     };
     let lateness = line("start lateness")?;
     let probes = line("targets ")?.split(" · ").find_map(|part| part.strip_suffix(" probes started"))?;

@@ -221,6 +221,10 @@ mod tests {
         let scenarios = ["--scenario", "Cargo.toml", "--scenario=src/main.rs", "--scenario", "gray"].map(str::to_owned);
         let (file, joined) = (format!("{here}/Cargo.toml"), format!("--scenario={here}/src/main.rs"));
         let want = ["--scenario", &file, &joined, "--scenario", "gray"];
-        assert_eq!(absolute_paths(&scenarios, SIMULATE_PATHS, Path::is_file).unwrap(), want, "a name stays a name");
+        assert_eq!(
+            absolute_paths(&scenarios, SIMULATE_PATHS, Path::is_file).unwrap(),
+            want,
+            "scenario names are unchanged"
+        );
     }
 }

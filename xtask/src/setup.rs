@@ -102,6 +102,7 @@ const NEEDS: &[Prerequisite] = &[
         package: "openssl",
         why: "tests inspect a listener's certificate with it",
     },
+    Prerequisite { name: "curl", probe: &["curl", "--version"], package: "curl", why: "a test runs the tutorial" },
     Prerequisite {
         name: "strace",
         probe: &["strace", "-V"],

@@ -1,6 +1,6 @@
 //! Turns a provider's API status URL into a probe target.
 
-use super::Built;
+use super::PartialFleet;
 use super::text::{host_port, is_host, unit};
 use crate::diagnostic::{Sink, Src};
 use crate::raw::{ApiStatusSpec, At, DurationText, Raw};
@@ -11,10 +11,16 @@ use tidegate_domain::{CheckKind, HealthCheck, Millis, ProviderApi, ProviderIx};
 /// Provider APIs are probed infrequently: they belong to a third party, and the reaction is not urgent.
 const INTERVAL: Millis = Millis(5_000);
 const TIMEOUT: Millis = Millis(3_000);
-const IN_A_ROW: u8 = 3;
+const DEFAULT_THRESHOLD: u8 = 3;
 const URL: &str = "spec.apiStatus.url";
 
-pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, built: &mut Built, sink: &mut Sink) {
+pub(super) fn lower(
+    provider: ProviderIx,
+    spec: &At<ApiStatusSpec>,
+    src: &Src,
+    built: &mut PartialFleet,
+    sink: &mut Sink,
+) {
     let ApiStatusSpec { url, interval, timeout, unhealthy_after, healthy_after } = &spec.value;
     let bounds = (HealthCheck::INTERVAL_MIN.max(Millis(1_000)), HealthCheck::INTERVAL_MAX);
     let interval = time(interval.as_ref(), "spec.apiStatus.interval", (INTERVAL, bounds), src, sink);
@@ -25,7 +31,7 @@ pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, b
             let key = format!("spec.apiStatus.{key}");
             sink.error(src, zero.line, &key, "the count must not be 0", "write 1 or more");
         }
-        stated.as_ref().map_or(IN_A_ROW, |c| c.value)
+        stated.as_ref().map_or(DEFAULT_THRESHOLD, |c| c.value)
     };
     let (unhealthy_after, healthy_after) =
         (count(unhealthy_after, "unhealthyAfter"), count(healthy_after, "healthyAfter"));
@@ -38,14 +44,14 @@ pub(super) fn lower(provider: ProviderIx, spec: &At<ApiStatusSpec>, src: &Src, b
 pub(super) fn time(
     stated: Option<&At<DurationText>>,
     key: &str,
-    (default, (least, most)): (Millis, (Millis, Millis)),
+    (default, (min, max)): (Millis, (Millis, Millis)),
     src: &Src,
     sink: &mut Sink,
 ) -> Millis {
     let Some(text) = stated else { return default };
     let time = unit(text, units::duration, src, key, sink);
-    if units::duration(&text.value.0).is_ok() && !(least..=most).contains(&time) {
-        sink.error(src, text.line, key, format!("{time} is out of range"), &format!("write {least} to {most}"));
+    if units::duration(&text.value.0).is_ok() && !(min..=max).contains(&time) {
+        sink.error(src, text.line, key, format!("{time} is out of range"), &format!("write {min} to {max}"));
     }
     time
 }
@@ -86,7 +92,7 @@ fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, Ch
 }
 
 /// Warns about APIs with too few vantages to ever be declared impaired.
-pub(super) fn check_detectable(raw: &Raw, built: &Built, sink: &mut Sink) {
+pub(super) fn check_detectable(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for api in &fleet.apis {
         let of = |v: &tidegate_domain::Vantage| fleet.provider_of(v.region);

@@ -1,7 +1,7 @@
 //! Fleet-wide validation: conflicts, unsatisfiable residency, and too few vantages or references.
 
 use super::text::{covers, host_port};
-use super::{Built, SourcePosition, last_of};
+use super::{PartialFleet, SourcePosition, last_of};
 use crate::diagnostic::{Severity, Sink};
 use crate::raw::Raw;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use tidegate_domain::{Backends, Class, ClassIx, ClassMatch, Fleet, ProviderIx, S
 /// Minimum number of references, so that two remain after losing one.
 const REFERENCES_MIN: usize = 3;
 
-pub(super) fn check_fleet(raw: &Raw, built: &Built, sink: &mut Sink) {
+pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     listeners(built, sink);
     let backends = Backends::of(&built.fleet);
     for (i, service) in built.fleet.services.iter().enumerate() {
@@ -29,41 +29,41 @@ pub(super) fn check_fleet(raw: &Raw, built: &Built, sink: &mut Sink) {
     }
 }
 
-fn at(spot: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
-    sink.error(&spot.src, spot.line_of(sub), &format!("{}{sub}", spot.key), what, hint);
+fn at(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
+    sink.error(&position.src, position.line_of(sub), &format!("{}{sub}", position.key), what, hint);
 }
-fn warn(spot: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
-    sink.warn(&spot.src, spot.line_of(sub), &format!("{}{sub}", spot.key), what, hint);
+fn warn(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
+    sink.warn(&position.src, position.line_of(sub), &format!("{}{sub}", position.key), what, hint);
 }
 
-fn listeners(built: &Built, sink: &mut Sink) {
+fn listeners(built: &PartialFleet, sink: &mut Sink) {
     let services = &built.fleet.services;
     for (i, b) in services.iter().enumerate() {
         for a in &services[..i] {
             let (x, y) = (&a.listener, &b.listener);
-            let spot = &built.listener_at[i];
+            let position = &built.listener_at[i];
             let all = |t: &str| matches!(t, "0.0.0.0" | "::");
-            let same_place = x.port == y.port && (x.address == y.address || all(&x.address) || all(&y.address));
+            let same_socket = x.port == y.port && (x.address == y.address || all(&x.address) || all(&y.address));
             if x.name == y.name && x != y {
                 let what = format!("listener `{}` is at {}:{} in service `{}`", x.name, x.address, x.port, a.name);
-                at(spot, ".name", what, "use the same address and port, or another name", sink);
-            } else if x.name != y.name && same_place {
+                at(position, ".name", what, "use the same address and port, or another name", sink);
+            } else if x.name != y.name && same_socket {
                 let what = format!("port {} is already used by listener `{}` of service `{}`", y.port, x.name, a.name);
-                at(spot, ".port", what, "use the same listener name to share it, or another port", sink);
+                at(position, ".port", what, "use the same listener name to share it, or another port", sink);
             } else if let Some(domain) = a.domains.iter().find(|d| x.name == y.name && b.domains.contains(*d)) {
                 let what = format!("service `{}` has domain `{domain}` on the same listener", a.name);
-                at(spot, "", what, "keep the domain in only one of the two services", sink);
+                at(position, "", what, "keep the domain in only one of the two services", sink);
             }
         }
     }
 }
 
 /// Checks that no request can match two classes of one service.
-fn matches(service: &Service, built: &Built, sink: &mut Sink) {
+fn matches(service: &Service, built: &PartialFleet, sink: &mut Sink) {
     for (i, b) in service.classes.iter().enumerate() {
         for a in &service.classes[..i] {
             let (x, y) = (&built.fleet.classes[a.at()], &built.fleet.classes[b.at()]);
-            let spot = &built.class_at[b.at()];
+            let position = &built.class_at[b.at()];
             let how = match (&x.matched_by, &y.matched_by) {
                 (p, q) if p == q => Some("has the same match: this class is unreachable"),
                 (ClassMatch::Header { name: p, .. }, ClassMatch::Header { name: q, .. }) if p == q => None,
@@ -72,7 +72,7 @@ fn matches(service: &Service, built: &Built, sink: &mut Sink) {
             };
             if let Some(how) = how {
                 let hint = "distinguish all classes of a service by different values of one header, or all by host";
-                at(spot, ".match", format!("class `{}` {how}", x.name), hint, sink);
+                at(position, ".match", format!("class `{}` {how}", x.name), hint, sink);
                 // One conflicting class is enough to report.
                 break;
             }
@@ -80,7 +80,7 @@ fn matches(service: &Service, built: &Built, sink: &mut Sink) {
     }
 }
 
-fn residency(at_service: ServiceIx, service: &Service, backends: &Backends, built: &Built, sink: &mut Sink) {
+fn residency(at_service: ServiceIx, service: &Service, backends: &Backends, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     let own: Vec<_> = backends.members(fleet).filter(|(_, e, _)| e.service == at_service).collect();
     let regions: BTreeSet<_> = own.iter().map(|(_, e, _)| e.region).collect();
@@ -89,11 +89,11 @@ fn residency(at_service: ServiceIx, service: &Service, backends: &Backends, buil
             own.iter().filter(|(.., backend)| *backend == backends.of_class(*class)).map(|(_, e, _)| &e.region);
         let permitted: Vec<_> = serving.filter(|r| fleet.permits(*class, **r)).collect();
         let providers: BTreeSet<ProviderIx> = permitted.iter().map(|r| fleet.provider_of(**r)).collect();
-        let (spot, of) = (&built.class_at[class.at()], &fleet.classes[class.at()]);
+        let (position, of) = (&built.class_at[class.at()], &fleet.classes[class.at()]);
         if permitted.is_empty() {
             let what = "no region with endpoints of this service is in the permitted set".to_owned();
             at(
-                spot,
+                position,
                 ".permitted",
                 what,
                 "add an endpoint in a permitted country (or a Cluster with a Placement for this class), or permit a country that has one",
@@ -107,45 +107,51 @@ fn residency(at_service: ServiceIx, service: &Service, backends: &Backends, buil
                 of.provider_share_max,
                 providers.len()
             );
-            warn(spot, ".providerShareMax", what, "raise the share, or serve the class from one more provider", sink);
+            warn(
+                position,
+                ".providerShareMax",
+                what,
+                "raise the share, or serve the class from one more provider",
+                sink,
+            );
         }
     }
     for region in regions {
-        let anyone = service.classes.iter().any(|c| fleet.permits(*c, region));
+        let permitted_by_any = service.classes.iter().any(|c| fleet.permits(*c, region));
         let first = fleet.endpoints.iter().position(|e| e.service == at_service && e.region == region);
-        if let (false, Some(first), false) = (anyone, first, fleet.regions[region.at()].vantage_only) {
+        if let (false, Some(first), false) = (permitted_by_any, first, fleet.regions[region.at()].vantage_only) {
             let what = format!("no class of the service permits `{}`: it stays idle", fleet.regions[region.at()].name);
             warn(&built.endpoint_at[first], ".region", what, "permit its country in a class, or remove it", sink);
         }
     }
 }
 
-fn endpoints(built: &Built, sink: &mut Sink) {
+fn endpoints(built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     let mut names = BTreeMap::new();
     let mut addresses = BTreeMap::new();
-    for (endpoint, spot) in fleet.endpoints.iter().zip(&built.endpoint_at) {
+    for (endpoint, position) in fleet.endpoints.iter().zip(&built.endpoint_at) {
         let region = fleet.regions.get(endpoint.region.at());
         if let Some(region) = region.filter(|r| r.vantage_only) {
             let what = format!("`{}` is a vantage-only region", region.name);
-            at(spot, ".region", what, "move the endpoint, or remove `vantageOnly` from the region", sink);
+            at(position, ".region", what, "move the endpoint, or remove `vantageOnly` from the region", sink);
         }
-        if let Some(other) = names.insert(&endpoint.name, spot) {
+        if let Some(other) = names.insert(&endpoint.name, position) {
             let what = format!("the endpoint name `{}` is already used in {}", endpoint.name, other.src.file);
-            at(spot, ".name", what, "give each endpoint a unique name", sink);
+            at(position, ".name", what, "give each endpoint a unique name", sink);
         }
         let address = (endpoint.service, &endpoint.host, endpoint.port);
         if let Some(other) = addresses.insert(address, endpoint).filter(|_| !endpoint.is_discovered()) {
             let what = format!("{}:{} is already used by endpoint `{}`", endpoint.host, endpoint.port, other.name);
-            at(spot, ".host", what, "remove one of them", sink);
+            at(position, ".host", what, "remove one of them", sink);
         }
     }
 }
 
-fn references(raw: &Raw, built: &Built, sink: &mut Sink) {
+fn references(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     let networks: BTreeSet<_> = fleet.references.iter().map(|r| &r.network).collect();
-    if !raw.misses("Reference") {
+    if !raw.may_be_missing("Reference") {
         if fleet.references.len() < REFERENCES_MIN {
             let what = match fleet.references.len() {
                 0 => "the fleet has no reference".to_owned(),
@@ -160,31 +166,31 @@ fn references(raw: &Raw, built: &Built, sink: &mut Sink) {
             let what = "all references are in one network";
             sink.fleet_wide(Severity::Error, last_of(raw, "Reference"), "Reference", what, hint);
         } else {
-            lone_networks(built, sink);
+            check_network_redundancy(built, sink);
         }
     }
-    let mut places: BTreeMap<&str, String> = BTreeMap::new();
+    let mut fleet_hosts: BTreeMap<&str, String> = BTreeMap::new();
     for endpoint in &fleet.endpoints {
-        places.insert(&endpoint.host, format!("endpoint `{}`", endpoint.name));
+        fleet_hosts.insert(&endpoint.host, format!("endpoint `{}`", endpoint.name));
     }
     for vantage in &fleet.vantages {
         if let Some((host, _)) = host_port(&vantage.gossip) {
-            places.insert(host, format!("vantage `{}`", vantage.name));
+            fleet_hosts.insert(host, format!("vantage `{}`", vantage.name));
         }
     }
-    for (reference, spot) in fleet.references.iter().zip(&built.reference_at) {
-        if let Some(place) = host_port(&reference.address).and_then(|(host, _)| places.get(host)) {
-            let what = format!("the reference is inside the fleet: {place} has the same host");
-            at(spot, ".address", what, "use a host that an outage of the fleet cannot affect", sink);
+    for (reference, position) in fleet.references.iter().zip(&built.reference_at) {
+        if let Some(owner) = host_port(&reference.address).and_then(|(host, _)| fleet_hosts.get(host)) {
+            let what = format!("the reference is inside the fleet: {owner} has the same host");
+            at(position, ".address", what, "use a host that an outage of the fleet cannot affect", sink);
         }
     }
 }
 
 /// A vantage must reach two references in two networks. If all but one share a network, losing that one makes every
 /// vantage ineligible.
-fn lone_networks(built: &Built, sink: &mut Sink) {
+fn check_network_redundancy(built: &PartialFleet, sink: &mut Sink) {
     let references = &built.fleet.references;
-    for (i, (reference, spot)) in references.iter().zip(&built.reference_at).enumerate() {
+    for (i, (reference, position)) in references.iter().zip(&built.reference_at).enumerate() {
         let others: BTreeSet<_> =
             references.iter().enumerate().filter(|(j, _)| *j != i).map(|(_, r)| &r.network).collect();
         if others.len() < 2 {
@@ -192,7 +198,7 @@ fn lone_networks(built: &Built, sink: &mut Sink) {
                 "without reference `{}`, all others are in one network and no vantage could vote",
                 reference.name
             );
-            warn(spot, ".network", what, "declare one more reference in another network", sink);
+            warn(position, ".network", what, "declare one more reference in another network", sink);
         }
     }
 }
@@ -213,34 +219,34 @@ fn vantages(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
     }
 }
 
-fn demand(built: &Built, sink: &mut Sink) {
+fn demand(built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, class) in fleet.classes.iter().enumerate() {
-        let (ix, spot) = (ClassIx::from(i), &built.class_at[i]);
+        let (ix, position) = (ClassIx::from(i), &built.class_at[i]);
         let groups = 0..fleet.groups.len();
         let served = |g: usize| fleet.permits_group(ix, g.into());
         if !groups.clone().any(served) {
             let what = "no client group is in a permitted country: every request gets HTTP 451".to_owned();
-            warn(spot, ".permitted", what, "declare a client group there, or permit the country of one", sink);
+            warn(position, ".permitted", what, "declare a client group there, or permit the country of one", sink);
         }
         for demand in class.demand.iter().filter(|d| d.load.0 > 0 && !served(d.group.at())) {
             let group = &fleet.groups[demand.group.at()];
             let what = format!("clients of `{}` are in {} and get HTTP 451", group.name, group.jurisdiction);
-            warn(spot, &format!(".demand.{}", group.name), what, "remove the demand, or permit the country", sink);
+            warn(position, &format!(".demand.{}", group.name), what, "remove the demand, or permit the country", sink);
         }
-        unreachable_host(class, fleet, spot, sink);
+        unreachable_host(class, fleet, position, sink);
     }
 }
 
 /// A host match is unreachable if another service on the listener has a more specific domain for that host.
-fn unreachable_host(class: &Class, fleet: &Fleet, spot: &SourcePosition, sink: &mut Sink) {
+fn unreachable_host(class: &Class, fleet: &Fleet, position: &SourcePosition, sink: &mut Sink) {
     let ClassMatch::Host(host) = &class.matched_by else { return };
     let own = &fleet.services[class.service.at()];
     let best = |s: &Service| s.domains.iter().filter(|d| covers(d, host)).map(|d| (!d.contains('*'), d.len())).max();
     for other in fleet.services.iter().filter(|o| o.listener.name == own.listener.name && o.name != own.name) {
         if best(other) > best(own) {
             let what = format!("unreachable: service `{}` handles host `{host}` on the same listener", other.name);
-            at(spot, ".match.host", what, "add the host to this service's domains", sink);
+            at(position, ".match.host", what, "add the host to this service's domains", sink);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::tariffs::{self, TariffRow};
 use super::text::unit;
-use super::{Built, Table, Tables, names};
+use super::{PartialFleet, Table, Tables, names};
 use crate::diagnostic::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{At, BudgetSpec, Doc, EconomicsSpec, PoolSpec, Raw, WorkloadSpec};
@@ -17,11 +17,11 @@ const TICK_MIN: Millis = Millis(100);
 const HOUR_MIN: Millis = Millis(60 * TICK_MIN.0);
 
 /// Parses the keys under one document's `spec`.
-pub(super) struct Spec<'a>(pub(super) &'a Src, pub(super) &'a mut Sink);
+pub(super) struct SpecReader<'a>(pub(super) &'a Src, pub(super) &'a mut Sink);
 
 type Parse<T> = fn(&str) -> Result<T, Expected>;
 
-impl Spec<'_> {
+impl SpecReader<'_> {
     pub(super) fn read<T: Default>(&mut self, text: &At<impl AsRef<str>>, parse: Parse<T>, key: &str) -> T {
         unit(text, parse, self.0, &format!("spec.{key}"), self.1)
     }
@@ -46,9 +46,14 @@ impl Spec<'_> {
     }
 }
 
-pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) -> Option<(Economics, Vec<TariffRow>)> {
+pub(super) fn lower(
+    raw: &Raw,
+    tables: &Tables,
+    built: &PartialFleet,
+    sink: &mut Sink,
+) -> Option<(Economics, Vec<TariffRow>)> {
     let doc = single_document(raw, sink)?;
-    let (fleet, mut all) = (&built.fleet, general(&doc.spec, &mut Spec(&doc.src, sink)));
+    let (fleet, mut all) = (&built.fleet, general(&doc.spec, &mut SpecReader(&doc.src, sink)));
     for doc in &raw.pools {
         let Some(at) = tables.regions.at(&doc.name, &doc.src, "name", sink) else { continue };
         if fleet.regions[at].vantage_only {
@@ -60,15 +65,15 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) 
         (0..fleet.classes.len()).map(|c| (fleet.class_name(c.into()), c.into())).collect();
     for doc in &raw.workloads {
         if let Some(class) = classes.get(&doc.name.value) {
-            let mut made = workload(doc, *class, tables, sink);
+            let mut parsed = workload(doc, *class, tables, sink);
             if doc.spec.overlap.is_none() {
-                made.overlap = double_running(fleet, *class);
+                parsed.overlap = double_running(fleet, *class);
             }
             if !built.incomplete {
-                contradictions(doc, &made, fleet, &mut Spec(&doc.src, sink));
+                check_contradictions(doc, &parsed, fleet, &mut SpecReader(&doc.src, sink));
             }
-            all.workloads.push(made);
-        } else if !raw.misses("Service") {
+            all.workloads.push(parsed);
+        } else if !raw.may_be_missing("Service") {
             let hint = suggestion(&doc.name.value, &classes.keys().map(String::as_str).collect::<Vec<_>>());
             sink.error(&doc.src, doc.name.line, "name", format!("there is no class `{}`", doc.name.value), &hint);
         }
@@ -86,7 +91,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &Built, sink: &mut Sink) 
     let (tariffs, rows) = tariffs::lower(doc, raw, tables, sink);
     all.tariffs = tariffs;
     if !built.incomplete {
-        gaps(doc, &all, fleet, sink);
+        warn_missing_prices(doc, &all, fleet, sink);
     }
     Some((all, rows))
 }
@@ -101,14 +106,14 @@ fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<Economic
         sink.error(&doc.src, doc.name.line, "name", what, "merge the two documents");
     }
     let needs = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
-    if let Some((src, line)) = needs.filter(|_| raw.economics.is_empty() && !raw.misses("Economics")) {
+    if let Some((src, line)) = needs.filter(|_| raw.economics.is_empty() && !raw.may_be_missing("Economics")) {
         let hint = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::EDITION);
         sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &hint);
     }
     raw.economics.first()
 }
 
-fn general(raw: &EconomicsSpec, spec: &mut Spec) -> Economics {
+fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
     let hour = spec.maybe(&raw.hour, units::duration, "hour").unwrap_or(Millis::HOUR);
     if let Some(at) = raw.hour.as_ref().filter(|_| hour != Millis::HOUR) {
         if (HOUR_MIN..Millis::HOUR).contains(&hour) {
@@ -138,7 +143,7 @@ fn general(raw: &EconomicsSpec, spec: &mut Spec) -> Economics {
 }
 
 fn pool(doc: &Doc<PoolSpec>, region: RegionIx, carbon_price: PicoDollars, sink: &mut Sink) -> InstancePool {
-    let (raw, mut spec) = (&doc.spec, Spec(&doc.src, sink));
+    let (raw, mut spec) = (&doc.spec, SpecReader(&doc.src, sink));
     let pool = InstancePool {
         region,
         list_price: spec.read(&raw.list_price, units::money, "listPrice"),
@@ -166,7 +171,7 @@ fn workload(doc: &Doc<WorkloadSpec>, class: ClassIx, tables: &Tables, sink: &mut
     let replicas = raw.replicas.iter().filter_map(|name| tables.regions.at(name, &doc.src, "spec.replicas", sink));
     let mut replicas: Vec<RegionIx> = replicas.map(RegionIx::from).collect();
     replicas.sort();
-    let mut spec = Spec(&doc.src, sink);
+    let mut spec = SpecReader(&doc.src, sink);
     if units::load(&raw.per_machine.value.0) == Ok(MilliRps(0)) {
         spec.error(
             &raw.per_machine,
@@ -203,8 +208,8 @@ fn double_running(fleet: &Fleet, class: ClassIx) -> Millis {
     placement.map_or(Millis(0), |p| Millis(p.start_time.0.saturating_add(p.scale_down_after.0)))
 }
 
-fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec: &mut Spec) {
-    let (raw, class) = (&doc.spec, &fleet.classes[made.class.at()]);
+fn check_contradictions(doc: &Doc<WorkloadSpec>, parsed: &Workload, fleet: &Fleet, spec: &mut SpecReader) {
+    let (raw, class) = (&doc.spec, &fleet.classes[parsed.class.at()]);
     if let Some(at) = raw.one_site.as_ref().filter(|at| at.value) {
         if class.provider_share_max < Bps::FULL {
             let what =
@@ -216,7 +221,7 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
             spec.error(at, "oneSite", &what, "remove this key, or write `minRegionsOn: 1`");
         }
     }
-    for region in made.replicas.iter().filter(|r| !fleet.permits(made.class, **r)).map(|r| &fleet.regions[r.at()]) {
+    for region in parsed.replicas.iter().filter(|r| !fleet.permits(parsed.class, **r)).map(|r| &fleet.regions[r.at()]) {
         let what = format!("`{}` is in {}, which the class does not permit", region.name, region.jurisdiction);
         spec.error(&raw.replicas[0], "replicas", &what, "use a region in a permitted country");
     }
@@ -224,7 +229,7 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
         spec.error(at, "replicationPerHour", "there are no replicas to send it to", "list the regions in `replicas`");
     }
     for (at, most, key) in
-        [(&raw.rtt_max, made.rtt_max, "rttMax"), (&raw.rtt_mean_max, made.rtt_mean_max, "rttMeanMax")]
+        [(&raw.rtt_max, parsed.rtt_max, "rttMax"), (&raw.rtt_mean_max, parsed.rtt_mean_max, "rttMeanMax")]
     {
         if let (Some(at), Some(Millis(0))) = (at, most) {
             spec.error(at, key, "no region can meet a limit of 0", "write a time above 0, or remove the key");
@@ -233,7 +238,7 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
     if class.migration_cost == PicoDollars::ZERO
         && raw.volume.is_none()
         && raw.overlap.is_none()
-        && made.overlap == Millis(0)
+        && parsed.overlap == Millis(0)
     {
         let what = "a move costs nothing, so it needs no evidence beyond `economicMargin`";
         spec.warn(&doc.name, "overlap", what, "set `overlap`, `volume` or the class's `migrationCost`");
@@ -241,7 +246,7 @@ fn contradictions(doc: &Doc<WorkloadSpec>, made: &Workload, fleet: &Fleet, spec:
 }
 
 fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget {
-    let (raw, mut spec) = (&doc.spec, Spec(&doc.src, sink));
+    let (raw, mut spec) = (&doc.spec, SpecReader(&doc.src, sink));
     let (moves, total) = (spec.maybe(&raw.moves, units::money, "moves"), spec.maybe(&raw.total, units::money, "total"));
     if raw.moves.is_none() && raw.total.is_none() {
         spec.error(&doc.name, "total", "the budget sets no limit", "set `moves`, `total` or both");
@@ -253,7 +258,7 @@ fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget 
 }
 
 /// Warns about missing prices, which would make a region look cheaper than the others.
-fn gaps(doc: &Doc<EconomicsSpec>, all: &Economics, fleet: &Fleet, sink: &mut Sink) {
+fn warn_missing_prices(doc: &Doc<EconomicsSpec>, all: &Economics, fleet: &Fleet, sink: &mut Sink) {
     let mut warn = |what: String, hint| sink.warn(&doc.src, doc.name.line, "name", what, hint);
     if all.workloads.is_empty() {
         warn("no class has a workload, so no costs are evaluated".to_owned(), "declare a document of kind Workload");

@@ -2,22 +2,22 @@
 
 mod placement;
 
-use super::economics::Spec;
-use super::{Built, SourcePosition, Table, Tables, name, names, placeholder_name};
+use super::economics::SpecReader;
+use super::{PartialFleet, SourcePosition, Table, Tables, name, names, placeholder_name};
 use crate::diagnostic::Sink;
 use crate::raw::{At, ClusterSpec, Doc, PortText, Raw, ReachSpec};
 use crate::units;
-use placement::Declared;
+use placement::DeclaredPlacement;
 use tidegate_domain::{Cluster, Endpoint, Fleet, HealthCheck, Name, PlacementIx, PodPool, Reach, ServicePort};
 
 /// Pods per second that kube-controller-manager creates with its default flags.
 const START_RATE: u32 = 20;
-/// The most pods of one cluster or worker.
+/// Maximum pods per cluster or worker.
 const PODS_MAX: u32 = 1_000_000;
-/// The most pairs of a workload and a cluster.
+/// Maximum workload and cluster pairs.
 const POOLS_MAX: usize = 20_000;
 
-pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
+pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     let clusters: Vec<Option<Cluster>> =
         raw.clusters.iter().map(|doc| cluster(doc, tables, &built.fleet, sink)).collect();
     let Some(clusters) = clusters.into_iter().collect::<Option<Vec<Cluster>>>() else {
@@ -26,7 +26,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
     };
     built.fleet.kubernetes.clusters = clusters;
     let table = Table::new("Cluster", names(&raw.clusters), raw);
-    let declared: Vec<Declared> =
+    let declared: Vec<DeclaredPlacement> =
         raw.placements.iter().filter_map(|doc| placement::read(doc, raw, &table, built, sink)).collect();
     built.incomplete |= declared.len() < raw.placements.len();
     if built.incomplete {
@@ -56,7 +56,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
 fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Sink) -> Option<Cluster> {
     let (raw, name) = (&doc.spec, name(&doc.name, &doc.src, "name", sink));
     let region = tables.regions.at(&raw.region, &doc.src, "spec.region", sink);
-    let mut spec = Spec(&doc.src, sink);
+    let mut spec = SpecReader(&doc.src, sink);
     if region.and_then(|r| fleet.regions.get(r)).is_some_and(|r| r.vantage_only) {
         spec.error(&raw.region, "region", "this region is vantage-only", "remove `vantageOnly` from the Region");
     }
@@ -83,7 +83,7 @@ fn cluster(doc: &Doc<ClusterSpec>, tables: &Tables, fleet: &Fleet, sink: &mut Si
 }
 
 /// The name of a Kubernetes object: a DNS subdomain in lower case (RFC 1123).
-fn object_name(text: &At<String>, key: &str, spec: &mut Spec) -> String {
+fn object_name(text: &At<String>, key: &str, spec: &mut SpecReader) -> String {
     if text.value.len() > 253 || !text.value.split('.').all(is_label) {
         let what = format!("`{}` is not a Kubernetes name", text.value.escape_debug());
         spec.error(text, key, &what, "use lower-case letters, digits and `-`, as `kubectl get` prints it");
@@ -96,7 +96,7 @@ fn is_label(text: &str) -> bool {
     allowed && !text.is_empty() && !text.starts_with('-') && !text.ends_with('-')
 }
 
-fn port(text: Option<&At<PortText>>, key: &str, spec: &mut Spec) -> String {
+fn port(text: Option<&At<PortText>>, key: &str, spec: &mut SpecReader) -> String {
     let Some(text) = text else { return String::new() };
     let port = &text.value.0;
     let numeric = port.bytes().all(|b| b.is_ascii_digit());
@@ -109,10 +109,12 @@ fn port(text: Option<&At<PortText>>, key: &str, spec: &mut Spec) -> String {
 }
 
 /// Adds a pool for each cluster that runs the workload, and for each forbidden one, where it is only watched.
-fn add_pools(index: PlacementIx, workload: &Declared, all: &[Declared], built: &mut Built) {
+fn add_pools(index: PlacementIx, workload: &DeclaredPlacement, all: &[DeclaredPlacement], built: &mut PartialFleet) {
     let (fleet, placement) = (&mut built.fleet, &workload.placement);
     for (i, cluster) in fleet.kubernetes.clusters.clone().iter().enumerate() {
-        let uses = |other: &Declared| other.placement.deployment == placement.deployment && other.clusters.contains(&i);
+        let uses = |other: &DeclaredPlacement| {
+            other.placement.deployment == placement.deployment && other.clusters.contains(&i)
+        };
         let forbidden = placement.classes.iter().any(|class| !fleet.permits(*class, cluster.region));
         let runs = workload.clusters.contains(&i);
         if !runs && (!forbidden || all.iter().any(uses)) {

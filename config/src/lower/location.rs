@@ -1,7 +1,7 @@
 //! Validates providers, areas, regions, client groups, vantages and references.
 
 use super::text::{country, host_port, unit};
-use super::{Built, SourcePosition, Tables, name, placeholder_name};
+use super::{PartialFleet, SourcePosition, Tables, name, placeholder_name};
 use crate::diagnostic::Sink;
 use crate::raw::{AreaSpec, Doc, Raw, RegionSpec, VantageSpec};
 use crate::units;
@@ -14,7 +14,7 @@ use tidegate_domain::{
 /// Default safe utilisation of a region.
 const SAFE_UTILISATION: u64 = 8_000;
 
-pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
+pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     for (i, doc) in raw.providers.iter().enumerate() {
         built.fleet.providers.push(Provider { name: name(&doc.name, &doc.src, "name", sink) });
         if let Some(spec) = &doc.spec.api_status {
@@ -22,7 +22,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
         }
         let prefix = format!("{}/", doc.name.value);
         let used = raw.regions.iter().any(|r| r.name.value.starts_with(&prefix));
-        if !used && !raw.misses("Region") {
+        if !used && !raw.may_be_missing("Region") {
             sink.warn(&doc.src, doc.name.line, "name", "the provider has no region", "declare one or remove it");
         }
     }
@@ -87,7 +87,7 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
     Area { name: name(&doc.name, src, "name", sink), rings }
 }
 
-fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut Built, sink: &mut Sink) -> Region {
+fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) -> Region {
     let (src, spec) = (&doc.src, &doc.spec);
     let full = RegionName::new(&doc.name.value);
     if let Err(error) = &full {
@@ -155,7 +155,7 @@ fn economics(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) 
     (capacity.map_or(MilliRps(0), |c| c.1), cost.unwrap_or_default())
 }
 
-fn vantages(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
+fn vantages(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     let mut gossip: BTreeMap<&str, &Doc<VantageSpec>> = BTreeMap::new();
     for doc in &raw.vantages {
         let (src, spec) = (&doc.src, &doc.spec);
@@ -178,7 +178,7 @@ fn vantages(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
     }
 }
 
-fn references(raw: &Raw, built: &mut Built, sink: &mut Sink) {
+fn references(raw: &Raw, built: &mut PartialFleet, sink: &mut Sink) {
     for doc in &raw.references {
         let (src, spec) = (&doc.src, &doc.spec);
         if host_port(&spec.address.value).is_none() {

@@ -24,9 +24,9 @@ pub(crate) use policy::Policy;
 pub use tariffs::{TariffRow, shipped_tariffs};
 
 /// Maximum documents of one kind, within the range of the domain's indexes.
-const FEW_MAX: usize = 65_000;
+const DOCUMENTS_MAX: usize = 65_000;
 /// Maximum classes or endpoints in a fleet.
-const MANY_MAX: usize = 1_000_000;
+const ENTRIES_MAX: usize = 1_000_000;
 
 /// The names of one kind, in fleet order.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Table {
     by_name: BTreeMap<String, usize>,
     broken: BTreeSet<String>,
     /// A document of unknown name or kind failed to parse, so unresolved references are not reported.
-    blind: bool,
+    has_unnamed_broken: bool,
 }
 
 impl Table {
@@ -45,15 +45,15 @@ impl Table {
             by_name.entry(name).or_insert(i);
         }
         let broken = raw.broken.iter().filter(|(k, _)| k == kind || k.is_empty()).map(|(_, n)| n.clone()).collect();
-        let blind = raw.broken.iter().any(|(k, n)| (k.is_empty() || k == kind) && n.is_empty());
-        Self { kind, by_name, broken, blind }
+        let has_unnamed_broken = raw.broken.iter().any(|(k, n)| (k.is_empty() || k == kind) && n.is_empty());
+        Self { kind, by_name, broken, has_unnamed_broken }
     }
     /// Returns the index of `name`, or reports an error.
     fn find(&self, name: &str, src: &Src, line: usize, key: &str, sink: &mut Sink) -> Option<usize> {
         if let Some(at) = self.by_name.get(name) {
             return Some(*at);
         }
-        if !self.blind && !self.broken.contains(name) {
+        if !self.has_unnamed_broken && !self.broken.contains(name) {
             let known: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
             let hint = suggestion(name, &known);
             let fix = format!("declare a document of kind {} with this name, or {hint}", self.kind);
@@ -78,7 +78,7 @@ pub(crate) struct Tables {
 
 /// The fleet built so far, with source positions for later checks.
 #[derive(Debug, Default)]
-pub(crate) struct Built {
+pub(crate) struct PartialFleet {
     pub(crate) fleet: Fleet,
     /// Position of each class.
     pub(crate) class_at: Vec<SourcePosition>,
@@ -154,7 +154,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink) -> (Fleet, Policy, Vec<Tariff
         regions: Table::new("Region", names(&raw.regions), &raw),
         groups: Table::new("ClientGroup", names(&raw.groups), &raw),
     };
-    let mut built = Built { incomplete: !raw.broken.is_empty(), ..Built::default() };
+    let mut built = PartialFleet { incomplete: !raw.broken.is_empty(), ..PartialFleet::default() };
     location::lower(&raw, &tables, &mut built, sink);
     service::lower(&raw, &tables, &mut built, sink);
     kubernetes::lower(&raw, &tables, &mut built, sink);
@@ -196,16 +196,16 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
     let classes = raw.services.iter().map(|s| s.spec.classes.value.len()).sum();
     let endpoints = raw.services.iter().filter_map(|s| Some(s.spec.endpoints.as_ref()?.value.len())).sum();
     let counts: [(&str, usize, usize); 10] = [
-        ("Provider", raw.providers.len(), FEW_MAX),
-        ("Area", raw.areas.len(), FEW_MAX),
-        ("Region", raw.regions.len(), FEW_MAX),
-        ("Vantage", raw.vantages.len(), FEW_MAX),
-        ("Reference", raw.references.len(), FEW_MAX),
-        ("ClientGroup", raw.groups.len(), FEW_MAX),
-        ("Cluster", raw.clusters.len(), FEW_MAX),
-        ("Service", raw.services.len(), MANY_MAX),
-        ("residency class", classes, MANY_MAX),
-        ("endpoint", endpoints, MANY_MAX),
+        ("Provider", raw.providers.len(), DOCUMENTS_MAX),
+        ("Area", raw.areas.len(), DOCUMENTS_MAX),
+        ("Region", raw.regions.len(), DOCUMENTS_MAX),
+        ("Vantage", raw.vantages.len(), DOCUMENTS_MAX),
+        ("Reference", raw.references.len(), DOCUMENTS_MAX),
+        ("ClientGroup", raw.groups.len(), DOCUMENTS_MAX),
+        ("Cluster", raw.clusters.len(), DOCUMENTS_MAX),
+        ("Service", raw.services.len(), ENTRIES_MAX),
+        ("residency class", classes, ENTRIES_MAX),
+        ("endpoint", endpoints, ENTRIES_MAX),
     ];
     for (kind, count, most) in counts {
         if count > most {
@@ -220,7 +220,7 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
         ("ClientGroup", raw.groups.len()),
     ];
     for (kind, count) in least {
-        if count == 0 && !raw.misses(kind) {
+        if count == 0 && !raw.may_be_missing(kind) {
             let fix = format!("declare at least one document of kind {kind}");
             sink.fleet_wide(Severity::Error, None, "", format!("the fleet has no {kind}"), &fix);
         }

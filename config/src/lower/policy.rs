@@ -24,13 +24,13 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
         take(&doc.spec.tests, "spec.tests", &doc.src, raw, &mut used, &mut policy.tests, sink);
     }
     for path in raw.texts.keys().filter(|p| !used.contains(*p)) {
-        if !raw.misses("Policy") {
+        if !raw.may_be_missing("Policy") {
             let src = Src { file: path.as_str().into(), offset: 0 };
             let hint = "list it under `spec.files` or `spec.tests` of a Policy document, or remove it";
             sink.warn(&src, 0, "", "no Policy lists this file", hint);
         }
     }
-    if raw.policies.is_empty() && !raw.misses("Policy") {
+    if raw.policies.is_empty() && !raw.may_be_missing("Policy") {
         policy.files.push(("builtin/residency.rego".to_owned(), crate::DEFAULT_POLICY.to_owned()));
     }
     policy.files.sort();

@@ -1,7 +1,7 @@
 //! Services: listener, domains, routes, health check, classes, endpoints.
 
 use super::text::{country, covers, is_domain, is_host, unit};
-use super::{Built, SourcePosition, Tables, name, user_path};
+use super::{PartialFleet, SourcePosition, Tables, name, user_path};
 use crate::diagnostic::{Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
@@ -18,7 +18,7 @@ use tidegate_domain::{
 /// Maximum retries per request. The retry budget limits retries overall; this limits one client's wait.
 const RETRIES_MAX: u8 = 8;
 
-pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Sink) {
+pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     for (i, doc) in raw.services.iter().enumerate() {
         let at = ServiceIx::from(i);
         let (src, spec) = (&doc.src, &doc.spec);
@@ -31,7 +31,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
         let placed = |name: &str| name.split_once('/').is_some_and(|(service, _)| service == doc.name.value);
         match spec.endpoints.as_ref().filter(|listed| !listed.value.is_empty()) {
             Some(listed) => endpoints(doc, listed, at, tables, built, sink),
-            None if raw.misses("Placement") || raw.placements.iter().any(|p| placed(&p.name.value)) => {}
+            None if raw.may_be_missing("Placement") || raw.placements.iter().any(|p| placed(&p.name.value)) => {}
             None => {
                 let line = spec.endpoints.as_ref().map_or(doc.name.line, |listed| listed.line);
                 let fix = "add endpoints, or a Placement for each class";
@@ -50,7 +50,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut Built, sink: &mut Si
     }
 }
 
-fn listener(doc: &Doc<ServiceSpec>, built: &mut Built, sink: &mut Sink) -> Listener {
+fn listener(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut Sink) -> Listener {
     let (src, spec) = (&doc.src, &doc.spec.listener);
     if spec.address.value.parse::<std::net::IpAddr>().is_err() {
         let what = format!("`{}` is not an IP address", spec.address.value);
@@ -126,7 +126,7 @@ fn routes(specs: &At<Vec<RouteSpec>>, src: &Src, sink: &mut Sink) -> Vec<Route> 
 }
 
 /// Enforces the probers' limits. One check outside them would make every prober reject its whole target list.
-fn times(spec: &HealthCheckSpec, interval: Millis, timeout: Millis, src: &Src, sink: &mut Sink) {
+fn check_probe_timing(spec: &HealthCheckSpec, interval: Millis, timeout: Millis, src: &Src, sink: &mut Sink) {
     let (every, longest) = (&spec.interval, &spec.timeout);
     let stated = |text: &At<DurationText>| units::duration(&text.value.0);
     if stated(every).is_ok_and(|t| t < HealthCheck::INTERVAL_MIN) {
@@ -202,7 +202,7 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> HealthCheck {
     let key = |k: &str| format!("spec.healthCheck.{k}");
     let interval = unit(&spec.interval, units::duration, src, &key("interval"), sink);
     let timeout = unit(&spec.timeout, units::duration, src, &key("timeout"), sink);
-    times(spec, interval, timeout, src, sink);
+    check_probe_timing(spec, interval, timeout, src, sink);
     for (count, k) in [(&spec.unhealthy_after, "unhealthyAfter"), (&spec.healthy_after, "healthyAfter")] {
         if count.value == 0 {
             sink.error(src, count.line, &key(k), "the count must not be 0", "write 1 or more");
@@ -223,8 +223,8 @@ fn check(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> HealthCheck {
             let http = http.as_ref().map(|http| (http.line, "http"));
             let grpc = grpc.as_ref().map(|grpc| (grpc.line, "grpc"));
             let stated: Vec<(usize, &str)> = [tcp, http, grpc].into_iter().flatten().collect();
-            let words: Vec<String> = stated.iter().map(|(_, word)| format!("`{word}`")).collect();
-            let what = format!("{} are set together", words.join(" and "));
+            let quoted: Vec<String> = stated.iter().map(|(_, word)| format!("`{word}`")).collect();
+            let what = format!("{} are set together", quoted.join(" and "));
             let (line, word) = stated.last().copied().unwrap_or((spec.interval.line, "tcp"));
             sink.error(src, line, &key(word), what, "keep one of them");
             CheckKind::Tcp
@@ -239,7 +239,7 @@ fn classes(
     doc: &Doc<ServiceSpec>,
     service: ServiceIx,
     tables: &Tables,
-    built: &mut Built,
+    built: &mut PartialFleet,
     sink: &mut Sink,
 ) -> Vec<ClassIx> {
     let (src, specs) = (&doc.src, &doc.spec.classes);
@@ -279,7 +279,7 @@ fn class(
     service: ServiceIx,
     key: &str,
     tables: &Tables,
-    built: &mut Built,
+    built: &mut PartialFleet,
     sink: &mut Sink,
 ) -> Class {
     let src = &doc.src;
@@ -326,7 +326,7 @@ fn class(
     }
 }
 
-fn permitted(list: &At<Vec<At<String>>>, src: &Src, key: &str, built: &mut Built, sink: &mut Sink) -> Permitted {
+fn permitted(list: &At<Vec<At<String>>>, src: &Src, key: &str, built: &mut PartialFleet, sink: &mut Sink) -> Permitted {
     if let Some(word) = list.value.iter().find(|w| w.value == "anywhere") {
         if list.value.len() > 1 {
             let what = "`anywhere` cannot be combined with countries";
@@ -392,7 +392,13 @@ fn matched_by(spec: &At<MatchSpec>, doc: &Doc<ServiceSpec>, key: &str, sink: &mu
     }
 }
 
-fn unmatched(spec: &ServiceSpec, classes: &[ClassIx], src: &Src, built: &Built, sink: &mut Sink) -> Option<ClassIx> {
+fn unmatched(
+    spec: &ServiceSpec,
+    classes: &[ClassIx],
+    src: &Src,
+    built: &PartialFleet,
+    sink: &mut Sink,
+) -> Option<ClassIx> {
     let wanted = spec.unmatched.as_ref()?;
     let named = |c: &&ClassIx| built.fleet.classes[c.at()].name.as_str() == wanted.value;
     let found = classes.iter().find(named).copied();
@@ -409,7 +415,7 @@ fn endpoints(
     specs: &At<Vec<EndpointSpec>>,
     service: ServiceIx,
     tables: &Tables,
-    built: &mut Built,
+    built: &mut PartialFleet,
     sink: &mut Sink,
 ) {
     let src = &doc.src;
@@ -459,8 +465,8 @@ fn endpoints(
     }
     // Sort by region and name, so that file order does not affect target indexes.
     own.sort_by(|a, b| (a.0.region, &a.0.name, &a.0.host).cmp(&(b.0.region, &b.0.name, &b.0.host)));
-    for (endpoint, spot) in own {
+    for (endpoint, position) in own {
         built.fleet.endpoints.push(endpoint);
-        built.endpoint_at.push(spot);
+        built.endpoint_at.push(position);
     }
 }

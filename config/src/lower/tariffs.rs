@@ -2,14 +2,14 @@
 //! revision.
 
 use super::Tables;
-use super::economics::Spec;
+use super::economics::SpecReader;
 use crate::diagnostic::Sink;
 use crate::raw::{Doc, EconomicsSpec, Raw, RowSpec, TariffSpec};
 use crate::{parse, units};
 use tidegate_domain::{PicoDollars, PriceTier, Tariff, Wall};
 
 /// INVARIANT: an edition's prices never change, or two server versions would derive different fleets from the same
-/// files (`revisions_stay_what_they_were`).
+/// files (tested by `example_revisions_are_stable`).
 pub(super) const EDITION: &str = "2026-12";
 const TABLE: &str = include_str!("../../defaults/tariffs-2026-12.yaml");
 
@@ -66,7 +66,7 @@ pub(super) fn lower(
     if ![EDITION, "none"].contains(&edition.value.as_str()) {
         let (what, hint) =
             (format!("there is no built-in table `{}`", edition.value), format!("write `{EDITION}` or `none`"));
-        Spec(&doc.src, sink).error(edition, "tariffs", &what, &hint);
+        SpecReader(&doc.src, sink).error(edition, "tariffs", &what, &hint);
     }
     let table = if edition.value == EDITION { shipped(sink) } else { Vec::new() };
     for own in &raw.tariffs {
@@ -78,8 +78,9 @@ pub(super) fn lower(
         if docs.is_empty() {
             continue;
         }
-        let base =
-            docs.iter().find_map(|d| Spec(&d.src, sink).maybe(&d.spec.base_volume, units::gigabytes, "baseVolume"));
+        let base = docs
+            .iter()
+            .find_map(|d| SpecReader(&d.src, sink).maybe(&d.spec.base_volume, units::gigabytes, "baseVolume"));
         let rows = rows(&docs, sink);
         let [per_gb, same_area, other_area, nat_per_gb, nat_hourly, dns_per_million, address_hourly, snapshot_per_gb] =
             rows.each_ref().map(|row| row.as_ref().map_or(PicoDollars::ZERO, |row| row.tiers[0].per_gb));
@@ -109,7 +110,7 @@ fn stated(spec: &TariffSpec) -> [Option<&RowSpec>; 8] {
 fn rows(docs: &[&Doc<TariffSpec>], sink: &mut Sink) -> [Option<TariffRow>; 8] {
     std::array::from_fn(|at| {
         let (doc, raw) = docs.iter().find_map(|doc| Some((doc, stated(&doc.spec)[at]?)))?;
-        let ((item, unit), mut spec) = (ITEMS[at], Spec(&doc.src, sink));
+        let ((item, unit), mut spec) = (ITEMS[at], SpecReader(&doc.src, sink));
         let mut tiers =
             vec![PriceTier { from_gb: 0, per_gb: spec.read(&raw.price, units::money, &format!("{item}.price")) }];
         for (i, tier) in raw.tiers.iter().enumerate() {

@@ -1,6 +1,6 @@
 //! Validates a service's user-path probe, a realistic request sent in addition to the health check.
 
-use super::Built;
+use super::PartialFleet;
 use super::api::time;
 use super::service::{host, path};
 use crate::diagnostic::{Sink, Src};
@@ -61,7 +61,7 @@ fn header(HeaderSpec { name, value }: &HeaderSpec, src: &Src, sink: &mut Sink) -
 
 /// Warns if the probe selects a class that some endpoints may not serve. It goes to every endpoint, and one that
 /// rejects it would stay degraded.
-pub(super) fn check_class_residency(raw: &Raw, built: &Built, sink: &mut Sink) {
+pub(super) fn check_class_residency(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
         let Some(spec) = doc.spec.health_check.user_path.as_ref().and_then(|u| u.value.header.as_ref()) else {

@@ -14,7 +14,7 @@ fn priced(from: &str, to: &str) -> Result<Loaded, Diagnostics> {
 }
 
 #[test]
-fn revisions_stay_what_they_were() {
+fn example_revisions_are_stable() {
     let of = |name: &str| {
         let loaded = load_dir(&std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)).unwrap();
         assert_eq!(loaded.warnings, []);

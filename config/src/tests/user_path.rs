@@ -1,6 +1,6 @@
 //! Tests of the user-path probe.
 
-use super::{diagnostics, diff_lines, edited, one};
+use super::{assert_one_diagnostic, diagnostics, diff_lines, edited};
 use crate::{example_payroll, load_documents};
 use tidegate_domain::{Millis, UserPath};
 
@@ -59,7 +59,7 @@ fn user_path_errors_name_key_and_hint() {
             "warning service.yaml:24: spec.healthCheck.userPath.header.value: it selects class payroll/eu, which is not permitted in",
         ),
     ] {
-        one(&[(FILE, LAST, &with(stated))], expected);
+        assert_one_diagnostic(&[(FILE, LAST, &with(stated))], expected);
     }
     let open = "path: /, header: { name: x-residency-class, value: open }";
     assert_eq!(diagnostics(&[(FILE, LAST, &with(open))]), Vec::<String>::new(), "the class is permitted anywhere");

@@ -37,7 +37,6 @@ pub struct CheckInputs {
     pub cost: Vec<CheckLine>,
 }
 
-/// Runs all checks.
 #[must_use]
 pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
     let mut checks = edges(status, inputs);
@@ -126,15 +125,15 @@ fn servers(all: &[ServerLine]) -> CheckLine {
 /// Checks clock skew and version skew across servers and probers.
 fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
     let skew = max_clock_skew(all);
-    let far = skew.ms > MAX_CLOCK_SKEW_MS;
-    let found = match far {
+    let skewed = skew.ms > MAX_CLOCK_SKEW_MS;
+    let found = match skewed {
         true => format!("{} is at least {} ms ahead of {}", skew.fast, skew.ms, skew.slow),
         false => format!("skew of at least {} ms", skew.ms),
     };
     [
         line(
             "the clocks agree",
-            graded(far, "warning"),
+            graded(skewed, "warning"),
             found,
             "run `tidegate members` to find the outlier, then check time synchronization on that host",
         ),
@@ -196,7 +195,7 @@ fn down(locations: usize, unhealthy: &[UnhealthySubject]) -> CheckLine {
     line(
         "nothing is down",
         graded(down > 0, "warning"),
-        format!("{down} providers, regions and services in a region are down"),
+        format!("{down} down (providers, regions, or services in a region)"),
         "`tidegate verdicts` shows the evidence",
     )
 }
@@ -289,15 +288,15 @@ mod tests {
 
     #[test]
     fn skew_checks_name_the_outliers() {
-        let present = |name: &str, version: &str, ahead| ComponentInfo {
+        let component = |name: &str, version: &str, ahead| ComponentInfo {
             name: name.to_owned(),
             version: version.to_owned(),
             ahead: Some((ahead, if ahead == 0 { 0 } else { 20 })),
         };
         let grades = |all: &[ComponentInfo]| skew_checks(all).map(|c| c.grade);
-        let mut all = vec![present("server-1", "0.1.0", 0), present("aws-1", "0.1.0", 520)];
+        let mut all = vec![component("server-1", "0.1.0", 0), component("aws-1", "0.1.0", 520)];
         assert_eq!(grades(&all), ["ok", "ok"]);
-        all[1] = present("aws-1", "0.2.0", 521);
+        all[1] = component("aws-1", "0.2.0", 521);
         assert_eq!(grades(&all), ["warning", "warning"]);
         let found = skew_checks(&all).map(|c| c.found);
         assert_eq!(found[0], "aws-1 is at least 501 ms ahead of server-1");
@@ -307,13 +306,13 @@ mod tests {
     #[test]
     fn leader_check_fails_without_a_leader() {
         let of = |here: bool, name: &str| LeaderStatus { here, name: name.to_owned(), api: String::new() };
-        for (among, grade, found) in [
+        for (status, grade, found) in [
             (None, "ok", "single server"),
             (Some(of(true, "server-1")), "ok", "server-1"),
             (Some(of(false, "server-2")), "ok", "server-2"),
             (Some(of(false, "")), "failed", "no leader"),
         ] {
-            let line = leader(among.as_ref());
+            let line = leader(status.as_ref());
             assert!(line.grade == grade && line.found.starts_with(found), "{line:?}");
         }
     }

@@ -304,17 +304,14 @@ pub struct LaterMove {
 }
 
 /// Parses `azure/westeurope=3x` into a location and a percentage of its current price.
-///
-/// # Errors
-/// Returns a message that shows the expected format.
 pub fn parse_price_change(text: &str) -> Result<(String, u32), String> {
     let read = || {
         let (location, factor) = text.strip_suffix('x')?.split_once('=')?;
-        let (whole, part) = factor.split_once('.').unwrap_or((factor, "0"));
+        let (whole, fraction) = factor.split_once('.').unwrap_or((factor, "0"));
         let digits = |t: &str, most| (1..=most).contains(&t.len()) && t.bytes().all(|b| b.is_ascii_digit());
         let named = location.splitn(2, '/').all(|name| tidegate_domain::Name::new(name).is_ok());
-        let per_cent = format!("{whole}{part:0<2}").parse().ok()?;
-        (named && digits(whole, 3) && digits(part, 2)).then(|| (location.to_owned(), per_cent))
+        let percent = format!("{whole}{fraction:0<2}").parse().ok()?;
+        (named && digits(whole, 3) && digits(fraction, 2)).then(|| (location.to_owned(), percent))
     };
     read().ok_or_else(|| {
         format!("invalid price `{text}`: expected a provider or region and a factor from 0x to 999.99x, such as azure/westeurope=3x or aws=0.5x")
@@ -327,8 +324,8 @@ mod tests {
 
     #[test]
     fn price_change_parses_location_and_factor() {
-        for (text, per_cent) in [("a/b=3x", 300), ("a=0.5x", 50), ("a=1.05x", 105), ("a=0x", 0)] {
-            assert_eq!(parse_price_change(text).map(|read| read.1), Ok(per_cent));
+        for (text, percent) in [("a/b=3x", 300), ("a=0.5x", 50), ("a=1.05x", 105), ("a=0x", 0)] {
+            assert_eq!(parse_price_change(text).map(|read| read.1), Ok(percent));
         }
         for text in ["a=3", "=3x", "a=x", "a=+3x", "a=1.234x", "a=1000x", "a&b=1x", "a/b/c=1x"] {
             assert!(parse_price_change(text).is_err(), "{text}");

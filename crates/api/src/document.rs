@@ -49,8 +49,9 @@ fn annotate(path: &str, operation: &mut Operation, writes: bool) {
         let codes = Code::ALL.iter().filter(|c| c.status() == status);
         let titles: Vec<String> = codes.map(|c| format!("{}: {}", c.text(), c.title())).collect();
         let content = ContentBuilder::new().schema(Some(Ref::from_schema_name(ApiError::name()))).build();
-        let answer = ResponseBuilder::new().description(titles.join("; ")).content("application/json", content).build();
-        operation.responses.responses.insert(status.to_string(), answer.into());
+        let response =
+            ResponseBuilder::new().description(titles.join("; ")).content("application/json", content).build();
+        operation.responses.responses.insert(status.to_string(), response.into());
     }
 }
 

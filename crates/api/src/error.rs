@@ -63,7 +63,7 @@ catalogue! {
     ConfigFaults = "2003", 422, 1, "the configuration is invalid";
     /// The policy fails to compile or evaluate.
     PolicyFaults = "2004", 422, 4, "the policy is invalid";
-    /// A loss has no authorised plan under the new revision.
+    /// A failure scenario has no authorised plan under the new revision.
     GapRefused = "2005", 409, 6, "a loss would have no authorised plan";
     /// A broader drain covers the location to restore.
     RestoreRefused = "2006", 409, 6, "a broader drain is still active";

@@ -503,9 +503,8 @@ pub struct EventLine {
     pub at_ms: i64,
     /// The server host's monotonic clock in nanoseconds, for same-host measurements; 0 for events read from disk.
     pub mono_ns: u64,
-    /// `verdict`, `finding`, `decision`, `acked`, `nacked`, `drain`, `restore`, `automation`, `ramp`, `config`, `join`, `api`, `alarm`,
-    /// `refused`,
-    /// `edge`, `expiry`, `server`.
+    /// `verdict`, `finding`, `decision`, `acked`, `nacked`, `drain`, `restore`, `automation`, `ramp`, `config`, `join`,
+    /// `api`, `alarm`, `refused`, `edge`, `expiry`, `server`.
     pub kind: String,
     /// The decision that it belongs to, if any.
     pub decision: Option<u64>,

@@ -54,18 +54,15 @@ pub fn verdict(fleet: &Fleet, v: &Verdict, reports: &[Option<VantageReport>], no
 }
 
 /// Maximum number of known names listed in an error.
-const NAMED_MAX: usize = 20;
+const LISTED_NAMES_MAX: usize = 20;
 
-/// Finds a subject by name and by its [`Subject::kind`].
-///
-/// # Errors
-/// Returns known names of that kind.
+/// Finds a subject by name and by its [`Subject::kind`]. On failure, returns the known names of that kind.
 pub fn find_subject(fleet: &Fleet, kind: &str, name: &str) -> Result<Subject, Vec<String>> {
     let providers = (0..fleet.providers.len()).map(|i| Subject::Provider(i.into()));
     let regions = (0..fleet.regions.len()).map(|i| Subject::Region(i.into()));
     let endpoints = (0..fleet.endpoints.len()).map(|i| Subject::Endpoint(i.into()));
     let mut of_kind = providers.chain(regions).chain(endpoints).filter(|a| a.kind() == kind);
-    let known = of_kind.clone().take(NAMED_MAX);
+    let known = of_kind.clone().take(LISTED_NAMES_MAX);
     let found = of_kind.find(|a| fleet.subject_name(*a) == name);
     found.ok_or_else(|| known.map(|a| fleet.subject_name(a)).collect())
 }
@@ -93,9 +90,9 @@ const RECENT_EVENTS_MAX: usize = 10;
 #[must_use]
 pub fn recent_events(fleet: &Fleet, about: Subject, events: &[crate::EventLine]) -> Vec<crate::EventLine> {
     let name = fleet.subject_name(about);
-    let inside = |word: &str| {
-        let of = word.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with('/'));
-        word == name || (of && matches!(about, Subject::Provider(_)))
+    let inside = |label: &str| {
+        let of = label.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with('/'));
+        label == name || (of && matches!(about, Subject::Provider(_)))
     };
     let mut found: Vec<crate::EventLine> =
         events.iter().rev().filter(|e| e.about.split(' ').any(inside)).take(RECENT_EVENTS_MAX).cloned().collect();
@@ -103,7 +100,7 @@ pub fn recent_events(fleet: &Fleet, about: Subject, events: &[crate::EventLine])
     found
 }
 
-/// Lists configured vantages, then other members. `heard` holds each gossip member and whether it is suspect. `state`
+/// Lists configured vantages, then other members. `gossip_members` holds each member and whether it is suspect. `state`
 /// returns, by index, whether a vantage is eligible or why not.
 #[must_use]
 pub fn members(
@@ -113,7 +110,7 @@ pub fn members(
     state: impl Fn(usize) -> Result<(), String>,
     now: Mono,
 ) -> crate::Members {
-    let word = |name: &str, reported: bool| match gossip_members.iter().find(|m| m.0 == name) {
+    let label = |name: &str, reported: bool| match gossip_members.iter().find(|m| m.0 == name) {
         Some((_, true)) => "suspect",
         Some((_, false)) => "alive",
         None if reported => "down",
@@ -127,7 +124,7 @@ pub fn members(
         crate::MemberLine {
             name: vantage.name.to_string(),
             location: fleet.regions[vantage.region.at()].name.to_string(),
-            gossip: word(vantage.name.as_str(), report.is_some()).to_owned(),
+            gossip: label(vantage.name.as_str(), report.is_some()).to_owned(),
             eligible: state.is_ok(),
             why_not: state.err().unwrap_or_default(),
             report_age_ms: report.map(|r| now.since(r.arrived).0),
@@ -142,7 +139,7 @@ pub fn members(
     let others = others.map(|(name, _)| crate::MemberLine {
         name: (*name).to_owned(),
         location: String::new(),
-        gossip: word(name, true).to_owned(),
+        gossip: label(name, true).to_owned(),
         eligible: false,
         why_not: "not a configured vantage".to_owned(),
         report_age_ms: None,
@@ -199,7 +196,6 @@ fn cause(fleet: &Fleet, subject: Subject, report: &VantageReport) -> Option<Prob
     all.into_iter().filter(|(_, times)| *times > 0).max_by_key(|(_, times)| *times).map(|(cause, _)| cause)
 }
 
-/// Weights by region.
 #[must_use]
 pub fn shares(fleet: &Fleet, weights: &[Weight]) -> Vec<crate::RegionShare> {
     let share = |w: &Weight| crate::RegionShare {
@@ -209,7 +205,6 @@ pub fn shares(fleet: &Fleet, weights: &[Weight]) -> Vec<crate::RegionShare> {
     weights.iter().map(share).collect()
 }
 
-/// All splits of a plan.
 #[must_use]
 pub fn splits(fleet: &Fleet, plan: &Plan) -> Vec<crate::SplitLine> {
     let line = |s: &ClassSplit| {
@@ -272,7 +267,7 @@ pub fn what_if(
     }
 }
 
-/// Renders reasons per class, group and region. `keep` selects splits and `sentence` formats each reason.
+/// Renders reasons per class, group and region. `keep` selects splits and `describe` formats each reason.
 pub fn locations(
     fleet: &Fleet,
     report: &CycleReport,
@@ -281,21 +276,21 @@ pub fn locations(
 ) -> Vec<crate::LocationLine> {
     let mut lines = Vec::new();
     for split in report.splits.iter().filter(|s| keep(s, fleet)) {
-        for place in &split.regions {
-            let (word, share) = match place.disposition {
+        for entry in &split.regions {
+            let (label, share) = match entry.disposition {
                 Disposition::Carries(share) => ("carries", share.get()),
                 Disposition::Idle => ("idle", 0),
                 Disposition::Excluded => ("excluded", 0),
             };
-            let region = &fleet.regions[place.region.at()];
+            let region = &fleet.regions[entry.region.at()];
             lines.push(crate::LocationLine {
                 class: fleet.class_name(split.class),
                 group: fleet.groups[split.group.at()].name.to_string(),
                 region: region.name.to_string(),
                 jurisdiction: region.jurisdiction.to_string(),
                 share_bps: share,
-                disposition: word.to_owned(),
-                reasons: place.reasons.iter().map(|r| describe(r, fleet)).collect(),
+                disposition: label.to_owned(),
+                reasons: entry.reasons.iter().map(|r| describe(r, fleet)).collect(),
             });
         }
     }
@@ -346,13 +341,13 @@ pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mo
     all.extend(services(fleet, verdicts, found, now));
     let unknowns: Vec<&Verdict> = shown().filter(|v| v.health == Health::Unknown).collect();
     all.extend(unknown(&unknowns, now));
-    let besides = |f: &Finding| crate::UnhealthySubject {
+    let finding_line = |f: &Finding| crate::UnhealthySubject {
         what: format!("{} {}", f.kind, f.name),
         health: if f.kind == "path" { Health::Down.as_str() } else { f.status }.to_owned(),
         for_ms: now.since(f.since).0,
         evidence: f.evidence.clone(),
     };
-    all.extend(found.iter().filter(|f| matches!(f.kind, "path" | "api" | "gossip" | "service")).map(besides));
+    all.extend(found.iter().filter(|f| matches!(f.kind, "path" | "api" | "gossip" | "service")).map(finding_line));
     all
 }
 
@@ -364,12 +359,12 @@ fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -
         || verdicts.iter().filter_map(|v| if let Subject::Region(r) = v.subject { Some((r, v)) } else { None });
     let endpoints =
         || verdicts.iter().filter_map(|v| if let Subject::Endpoint(e) = v.subject { Some((e, v)) } else { None });
-    let place = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
+    let entry = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
     let gone: BTreeSet<RegionIx> = regions().filter(|(_, v)| is_down(v)).map(|(r, _)| r).collect();
     // Use the endpoint that failed last: the whole service has been down there since then.
     let mut lost: BTreeMap<(RegionIx, ServiceIx), &Verdict> = BTreeMap::new();
-    for (e, v) in endpoints().filter(|(e, v)| is_down(v) && !gone.contains(&place(*e).0)) {
-        let last = lost.entry(place(e)).or_insert(v);
+    for (e, v) in endpoints().filter(|(e, v)| is_down(v) && !gone.contains(&entry(*e).0)) {
+        let last = lost.entry(entry(e)).or_insert(v);
         if v.since > last.since {
             *last = v;
         }
@@ -378,7 +373,7 @@ fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -
         if lost.is_empty() {
             break;
         }
-        lost.remove(&place(e));
+        lost.remove(&entry(e));
     }
     let name =
         |(r, s): &(RegionIx, ServiceIx)| format!("{} in {}", fleet.services[s.at()].name, fleet.regions[r.at()].name);

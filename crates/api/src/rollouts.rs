@@ -33,7 +33,7 @@ pub struct RolloutRequest {
     /// Allows dropping a class or more than a quarter of the endpoints.
     #[serde(default)]
     pub yes_remove: bool,
-    /// Allows a revision under which a loss has no authorised plan.
+    /// Allows a revision under which a failure scenario has no authorised plan.
     #[serde(default)]
     pub accept_gap: bool,
     /// Preview the result without changing anything.

@@ -95,7 +95,6 @@ fn hash(token: &str) -> [u8; 32] {
     out
 }
 
-/// Encodes bytes as lowercase hex.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
@@ -121,27 +120,24 @@ fn holder(line: &str) -> Result<(Credential, Holder), String> {
     let no_end = || format!("invalid expiry `{end}`; use milliseconds since 1970 or `-`");
     let digits = end.bytes().all(|b| b.is_ascii_digit());
     let until = if end == "-" { None } else { Some(end.parse().ok().filter(|_| digits).map(Wall).ok_or_else(no_end)?) };
-    let proof = match digest {
+    let credential = match digest {
         CERTIFICATE => Credential::Certificate(name.to_owned()),
         digest => Credential::Token(unhex(digest).ok_or("the hash must be 64 hex digits or `certificate`")?),
     };
-    Ok((proof, Holder { subject: subject(name)?, role, until }))
+    Ok((credential, Holder { subject: subject(name)?, role, until }))
 }
 
 impl Tokens {
     /// Parses lines of `subject role end hash`, where `end` is Unix milliseconds or `-`. [`CERTIFICATE`] may replace
     /// the hash. `#` starts a comment.
-    ///
-    /// # Errors
-    /// Returns the first invalid line's number and error.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut all = BTreeMap::new();
         for (number, line) in text.lines().enumerate().map(|(i, l)| (i + 1, l.trim())) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let (proof, holder) = holder(line).map_err(|error| format!("line {number}: {error}"))?;
-            if all.insert(proof, holder).is_some() {
+            let (credential, holder) = holder(line).map_err(|error| format!("line {number}: {error}"))?;
+            if all.insert(credential, holder).is_some() {
                 return Err(format!("line {number}: duplicate token or certificate; remove one of the two lines"));
             }
         }
@@ -149,9 +145,6 @@ impl Tokens {
     }
 
     /// Authenticates by token or, if there is none, by the name in an operator certificate.
-    ///
-    /// # Errors
-    /// Returns a message for the client.
     pub fn admit(&self, token: Option<&str>, certificate: Option<&str>, now: Wall) -> Result<&Holder, String> {
         match (token, certificate) {
             (Some(token), _) => self.holder(token, now).ok_or_else(|| "the token is unknown or has expired".to_owned()),
@@ -165,16 +158,16 @@ impl Tokens {
     /// Returns the holder of an unexpired token. Lookup is by hash, so timing reveals nothing about the token.
     #[must_use]
     pub fn holder(&self, token: &str, now: Wall) -> Option<&Holder> {
-        self.of(&Credential::Token(hash(token)), now)
+        self.lookup(&Credential::Token(hash(token)), now)
     }
 
     /// Returns the holder of a certificate name that has an unexpired line.
     fn certified(&self, name: &str, now: Wall) -> Option<&Holder> {
-        self.of(&Credential::Certificate(name.to_owned()), now)
+        self.lookup(&Credential::Certificate(name.to_owned()), now)
     }
 
-    fn of(&self, proof: &Credential, now: Wall) -> Option<&Holder> {
-        self.0.get(proof).filter(|h| h.until.is_none_or(|u| u > now))
+    fn lookup(&self, credential: &Credential, now: Wall) -> Option<&Holder> {
+        self.0.get(credential).filter(|h| h.until.is_none_or(|u| u > now))
     }
 
     /// Number of credentials.
@@ -185,9 +178,6 @@ impl Tokens {
 }
 
 /// Generates a token and its line for the token file.
-///
-/// # Errors
-/// Fails if the subject is invalid or the system's random source fails.
 pub fn new_token(name: &str, role: Role, until: Option<Wall>) -> Result<(String, String), String> {
     let subject = subject(name)?;
     let mut secret = [0_u8; 24];
@@ -195,7 +185,6 @@ pub fn new_token(name: &str, role: Role, until: Option<Wall>) -> Result<(String,
     Ok(format_token(&subject, role, until, secret))
 }
 
-/// Formats a token and its line.
 fn format_token(subject: &str, role: Role, until: Option<Wall>, secret: [u8; 24]) -> (String, String) {
     let token = format!("tg_{}", hex(&secret));
     let end = until.map_or("-".to_owned(), |u| u.0.to_string());

@@ -14,7 +14,7 @@ use crate::reconcile::reload::{self, ReloadOptions};
 use crate::reconcile::rollouts::Rollouts;
 use crate::reconcile::transaction::{self, BlobBatch, CycleOutcome, EncodeFailure, PendingWrite, Transaction, summary};
 use crate::reconcile::{overrides, recovery, requests};
-use crate::state::change::{Asked, ConfigSwitch, QueuedCommand, Requester, StateChange};
+use crate::state::change::{CommandAction, ConfigSwitch, QueuedCommand, Requester, StateChange};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, Current};
 use crate::state::decisions::Decisions;
@@ -48,7 +48,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Creates an empty controller that serves nothing until `Input::LoadedState`.
+    /// Creates an empty controller that serves nothing until `Input::Loaded`.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -57,7 +57,7 @@ impl Controller {
     /// Creates a controller for a shared store. It starts as a follower.
     #[must_use]
     pub fn clustered(me: ServerIdentity) -> Self {
-        let mut follower = Self { election: Election::among(me), ..Self::default() };
+        let mut follower = Self { election: Election::follower(me), ..Self::default() };
         follower.out.journal.abandon();
         follower
     }
@@ -68,13 +68,13 @@ impl Controller {
             Input::Loaded(loaded) => self.load(*loaded, now),
             Input::Report(report) => {
                 if let Some(live) = &self.current.live {
-                    self.schedule.dirty |= self.observed.reports.take(&live.fleet, report, now.mono) == Ok(true);
+                    self.schedule.dirty |= self.observed.reports.record(&live.fleet, report, now.mono) == Ok(true);
                 }
             }
             Input::Cluster(update) => self.observed.clusters.update(update, now.mono),
             Input::Readings(readings) => {
                 if let Some(fleet) = self.current.fleet() {
-                    self.schedule.dirty |= self.observed.read(fleet, &readings, now);
+                    self.schedule.dirty |= self.observed.apply_readings(fleet, &readings, now);
                 }
             }
             Input::CostState(saved) => {
@@ -88,7 +88,7 @@ impl Controller {
                 let requester = Requester { ticket: Some(ticket), by, reason, description: command.description() };
                 self.enqueue(requester, command, now);
             }
-            Input::Refused { by, reason, asked: reply, why } => {
+            Input::Refused { by, reason, request: reply, why } => {
                 self.out.note(now, &by, &reason, EventKind::Refused { request: reply, why });
             }
             Input::Joined { vantage } => {
@@ -105,21 +105,21 @@ impl Controller {
                 self.finish_write(result, now);
             }
             Input::Head { number, head } => {
-                let result = self.committer.head(number, &head, &mut self.out, now);
+                let result = self.committer.on_head_read(number, &head, &mut self.out, now);
                 self.finish_write(result, now);
             }
-            Input::Nacked { node, resource_type, generation, message: api_overrides } => {
-                self.nacked(node, resource_type, generation, api_overrides, now);
+            Input::Nacked { node, resource_type, generation, message } => {
+                self.nacked(node, resource_type, generation, message, now);
             }
             Input::Members(reachable) => {
                 let none = Fleet::default();
                 let fleet = self.current.fleet().unwrap_or(&none);
-                self.schedule.dirty |= self.observed.members.take(fleet, reachable, now.mono);
+                self.schedule.dirty |= self.observed.members.update(fleet, reachable, now.mono);
             }
             Input::Progress { generation, acked, outstanding } => {
-                self.decisions.progress(generation, acked, &outstanding, &mut self.out, now)
+                self.decisions.on_progress(generation, acked, &outstanding, &mut self.out, now)
             }
-            Input::Canary { id, seen } => self.on_canary_edge_state(id, seen, now),
+            Input::Canary { id, state: edge_state } => self.on_canary_edge_state(id, edge_state, now),
             Input::Followed(loaded) => self.on_followed(*loaded, now),
             Input::Leader { revision, leader } => self.election.on_leader_row(revision, leader, now),
             Input::CampaignResult(answer) => self.on_campaign_result(answer, now),
@@ -153,10 +153,10 @@ impl Controller {
     pub fn next_deadline(&self) -> Option<Mono> {
         self.current.live.as_ref().filter(|_| !self.election.stopped)?;
         let next = match &self.committer.pending {
-            Some(pending) => pending.again_at(self.schedule.beat()),
+            Some(pending) => pending.next_deadline(self.schedule.next_cycle()),
             // A command is queued, so the next step is due immediately.
             None if !self.commands.is_empty() => self.schedule.cycled,
-            None => self.schedule.beat(),
+            None => self.schedule.next_cycle(),
         };
         let cost_evaluation_at = self.next_cost_evaluation().map(|at| at.max(self.schedule.cycled));
         [Some(next), self.election.election_deadline(), cost_evaluation_at].into_iter().flatten().min()
@@ -195,7 +195,7 @@ impl Controller {
             held: self.committer.held,
             superseded: self.decisions.superseded,
             lost_members: self.observed.members.lost(&live.fleet),
-            unused: self.observed.reports.unused.clone(),
+            discarded_reports: self.observed.reports.discarded.clone(),
             journal_dropped: self.out.journal.dropped,
             store: self.committer.store.clone(),
         })
@@ -210,13 +210,13 @@ impl Controller {
     /// Whether this server makes decisions. A follower serves edges and evaluates health, but rejects commands.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.election.drives()
+        self.election.is_leader()
     }
 
     /// The leader as of the last cycle. `None` if there is none or this server is standalone.
     #[must_use]
     pub fn leader(&self) -> Option<LeaderRow> {
-        self.election.driver(&self.schedule)
+        self.election.leader(&self.schedule)
     }
 
     fn context(&self) -> Context<'_> {
@@ -231,11 +231,11 @@ impl Controller {
     /// Applies a load report received by `server` at `at`. `None` means this server.
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, at: Mono) {
         let Some(live) = &self.current.live else { return };
-        let new = Arc::make_mut(&mut self.observed.loads).take(server, load, at);
+        let new = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
         if let (true, LoadEvent::Reported { group, classes, .. }) = (new, load) {
-            self.observed.demand.take(&self.observed.names, group, classes, at);
+            self.observed.demand.record(&self.observed.names, group, classes, at);
             if !self.rollouts.take_canary_report(load, at) {
-                self.observed.window.take(&live.fleet, &self.observed.names, load, at);
+                self.observed.window.record(&live.fleet, &self.observed.names, load, at);
             }
         }
     }
@@ -259,7 +259,7 @@ impl Controller {
 
     fn record_eviction_notice(&mut self, by: &str, reason: &str, endpoint: &str, duration: Millis, now: Now) {
         let (about, active) = (format!("endpoint {endpoint}"), duration.0 > 0);
-        let (finding, evidence) = (format!("eviction notice reported by {by}"), format!("for {duration}"));
+        let (finding, evidence) = (format!("under an eviction notice reported by {by}"), format!("for {duration}"));
         self.out.note(now, by, reason, EventKind::FindingChanged { about, finding, active, evidence });
     }
 
@@ -277,7 +277,7 @@ impl Controller {
         let due = self.next_cost_evaluation().filter(|at| *at <= now.mono);
         let (Some(due), Some(economics)) = (due, &live.fleet.economics) else { return };
         let (view, tick) = (self.context().view(&self.current.intents, now), economics.tick);
-        let scene = CostInput {
+        let input = CostInput {
             fleet: &live.fleet,
             mask: &live.mask,
             state: &self.current.state,
@@ -285,7 +285,7 @@ impl Controller {
             quotes: &[],
             now: now.mono,
         };
-        Arc::make_mut(&mut self.observed.economy).tick(scene, due, tick, now);
+        Arc::make_mut(&mut self.observed.economy).tick(input, due, tick, now);
         self.schedule.mark_dirty();
     }
 
@@ -297,10 +297,9 @@ impl Controller {
             }
             return;
         }
-        let first =
-            self.current.live.as_ref().filter(|_| self.current.state.plan.is_none() && self.commands.is_empty());
+        let mode = self.current.live.as_ref().filter(|_| self.current.state.plan.is_none() && self.commands.is_empty());
         if self.committer.pending.is_none()
-            && first.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
+            && mode.is_some_and(|live| self.observed.clusters.are_awaited(&live.fleet, now.mono))
         {
             if self.schedule.due(now) {
                 let view = self.context().view(&self.current.intents, now);
@@ -319,7 +318,7 @@ impl Controller {
             }
             return;
         }
-        self.current.announce(&mut self.out, now);
+        self.current.announce_expiries(&mut self.out, now);
         let waits = self.committer.backoff.ordinary(now) || self.rollouts.canary.is_some();
         let expiry = if waits { None } else { overrides::expiry(&self.current, now) };
         if expiry.is_some() || self.schedule.due(now) {
@@ -395,22 +394,22 @@ impl Controller {
             OperatorCommand::ProviderApi { provider, impaired, duration } => {
                 overrides::request_provider_api(cx, &live, &requester, &provider, impaired, (duration, now.wall))
             }
-            OperatorCommand::Database { database, order } => {
-                Ok(requests::ask_database(cx, &requester, database, order))
+            OperatorCommand::Database { database, command: order } => {
+                Ok(requests::request_database(cx, &requester, database, order))
             }
             OperatorCommand::Ramp(ramp) => Ok(overrides::request_ramp(cx, &requester, ramp, now)),
-            OperatorCommand::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run } => {
-                let options = ReloadOptions { from, removals, yes_remove, accept_gap, changes, first, dry_run };
+            OperatorCommand::Reload { candidate, from, removals, yes_remove, accept_gap, changes, mode, dry_run } => {
+                let options = ReloadOptions { from, removals, yes_remove, accept_gap, changes, mode, dry_run };
                 reload::request_reload(cx, &self.rollouts, &live, &requester, *candidate, options, now)
             }
             OperatorCommand::Withdraw { id } => self.rollouts.request_withdraw(&requester, id, &mut self.out, now),
         };
         match change {
-            Ok(Asked::Reply(answer)) => requester.grant(answer, &mut self.out),
-            Ok(Asked::Persist(change, answer)) => {
+            Ok(CommandAction::Reply(answer)) => requester.grant(answer, &mut self.out),
+            Ok(CommandAction::Persist(change, answer)) => {
                 self.decide(StateChange { reply: Some((requester, answer)), ..*change }, now)
             }
-            Ok(Asked::Canary(canary_decision, answer)) => {
+            Ok(CommandAction::Canary(canary_decision, answer)) => {
                 let (validated, change) = *canary_decision;
                 match transaction::propose_canary(
                     self.context(),
@@ -448,8 +447,8 @@ impl Controller {
         }
     }
 
-    fn on_canary_edge_state(&mut self, id: u64, seen: CanaryEdgeState, now: Now) {
-        if let Some((state, options)) = self.rollouts.tried(id, seen) {
+    fn on_canary_edge_state(&mut self, id: u64, edge_state: CanaryEdgeState, now: Now) {
+        if let Some((state, options)) = self.rollouts.edge_event(id, edge_state) {
             self.on_canary_event(state, &options, now);
         }
     }
@@ -461,7 +460,7 @@ impl Controller {
         if promoting && state != CanaryEvent::Declined {
             return;
         }
-        self.rollouts.said(state, options, &mut self.out, now);
+        self.rollouts.on_event(state, options, &mut self.out, now);
     }
 
     /// Promotes a canary that has passed to all edges. Returns whether a promotion was started.
@@ -510,17 +509,17 @@ impl Controller {
         change: StateChange,
         input: &CycleInput,
         output: CycleOutput,
-        fault: String,
+        violation: String,
         now: Now,
     ) {
         self.decisions.refused += 1;
         if let Some((requester, _)) = change.reply {
             self.schedule.mark_dirty();
             let remedy = "nothing was changed; try a smaller change, and report this as a bug: the planner and its checker disagree";
-            return self.refuse(&requester, Denial::new(DenialKind::Checker, fault, remedy), now);
+            return self.refuse(&requester, Denial::new(DenialKind::Checker, violation, remedy), now);
         }
         let mut held_output = with_previous_weights(input, output);
-        held_output.report.alarms.push(Alarm::PlanRefused { violation: fault });
+        held_output.report.alarms.push(Alarm::PlanRefused { violation });
         held_output.report.alarms.sort();
         self.adopt(held_output, now);
         self.flush(now);
@@ -557,11 +556,13 @@ impl Controller {
         match transaction::prepare(self.context(), self.election.term, change, outcome, now) {
             Ok(transaction) => self.send(transaction, now),
             Err(failure) => {
-                let EncodeFailure { error, asked: reply, outcome: CycleOutcome { input, output, .. } } = *failure;
+                let EncodeFailure { error, reply, outcome: CycleOutcome { input, output, .. } } = *failure;
                 self.committer.hold_all(now);
-                let (change, fault) =
-                    (StateChange { reply, ..StateChange::default() }, format!("it cannot be recorded: {error}"));
-                self.not_authorised(change, &input, output, fault, now);
+                let (change, violation) = (
+                    StateChange { reply, ..StateChange::default() },
+                    format!("the decision cannot be recorded: {error}"),
+                );
+                self.not_authorised(change, &input, output, violation, now);
             }
         }
     }
@@ -572,7 +573,7 @@ impl Controller {
             return;
         }
         let draft = self.out.journal.draft(now, Vec::new());
-        self.send(Transaction { draft, bodies: BlobBatch::default(), pending: PendingWrite::of_events() }, now);
+        self.send(Transaction { draft, blobs: BlobBatch::default(), pending: PendingWrite::of_events() }, now);
     }
 
     /// Adds the unsaved rollout rows to a transaction and sends it to the store.
@@ -621,9 +622,9 @@ impl Controller {
             let (state, wake) = (&self.current.state, self.schedule.wake);
             self.adopt(if newer { self.findings.with_newer_observations(output, state, wake) } else { output }, now);
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
-                Arc::make_mut(&mut self.observed.loads).set(&live.fleet, &plan);
+                Arc::make_mut(&mut self.observed.loads).set_plan(&live.fleet, &plan);
                 let (fleet, written) = (Arc::clone(&live.fleet), (pending.end.sequence, pending.cycled));
-                self.decisions.committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
+                self.decisions.on_committed(&decision, fleet, Arc::new(plan), written, &mut self.out, now);
             }
         }
         if let Some((requester, answer)) = pending.reply {
@@ -633,7 +634,7 @@ impl Controller {
 
     /// Handles a write by another server: steps down, or stops permanently if this server was standalone.
     fn on_write_conflict(&mut self, pending: PendingWrite, now: Now) {
-        if !self.election.is_alone() {
+        if !self.election.is_standalone() {
             return self.step_down(Some(pending), now);
         }
         let why = "another server has written to this store: this one has lost its term and stops deciding";
@@ -650,10 +651,10 @@ impl Controller {
             return;
         }
         let (term, version) = (loaded.term, loaded.version.clone());
-        let gone = self.apply_loaded(loaded, now);
+        let orphaned_drains = self.apply_loaded(loaded, now);
         self.out.note(now, "server", "", EventKind::Started { version });
-        if self.election.is_alone() {
-            self.take_term("server", term + 1, &gone, now);
+        if self.election.is_standalone() {
+            self.take_term("server", term + 1, &orphaned_drains, now);
         }
         self.schedule.mark_dirty();
     }
@@ -678,17 +679,19 @@ impl Controller {
 
     /// Loads the stored state and starts a term after winning an election.
     fn on_campaign_result(&mut self, answer: CampaignResult, now: Now) {
-        let Some(Takeover { who, term, loaded }) = self.election.led(answer, self.decisions.generation, now) else {
+        let Some(Takeover { name, term, loaded }) =
+            self.election.on_campaign_result(answer, self.decisions.generation, now)
+        else {
             return;
         };
         let store_empty = loaded.committed.is_none();
-        let gone = self.apply_loaded(*loaded, now);
+        let orphaned_drains = self.apply_loaded(*loaded, now);
         if store_empty {
             // An empty store has no record of what edges were served, so the next cycle writes the whole plan and the
             // intents.
             self.decisions.published = None;
         }
-        self.take_term(&who, term, &gone, now);
+        self.take_term(&name, term, &orphaned_drains, now);
         self.findings.reannounce = true;
         // Restart all settle times, because nobody watched the last moves meanwhile. Safety moves are not delayed.
         let all = vec![Some(now.mono); self.current.state.moved.len()];
@@ -698,27 +701,27 @@ impl Controller {
     }
 
     /// Starts a term, in which this server writes the journal.
-    fn take_term(&mut self, who: &str, term: u64, gone: &[u64], now: Now) {
+    fn take_term(&mut self, name: &str, term: u64, orphaned_drains: &[u64], now: Now) {
         self.election.term = term;
         self.election.observe_term(term);
         self.out.journal.read_only = false;
-        self.out.note(now, who, "", EventKind::TermTaken { term });
+        self.out.note(now, name, "", EventKind::TermTaken { term });
         self.rollouts.roll_back_orphaned_canary(&mut self.out, now);
-        for id in gone {
-            let alarm = format!("drain #{id} has ended: the fleet no longer has its place");
+        for id in orphaned_drains {
+            let alarm = format!("drain #{id} has ended: its location is no longer in the fleet");
             self.out.note(now, "server", "", EventKind::AlarmRaised { alarm });
         }
     }
 
     /// Handles a heartbeat's result, which is how an idle leader learns the store's health.
     fn on_heartbeat_result(&mut self, number: u64, answer: &WriteResult, now: Now) {
-        if !self.election.beaten(number, answer) {
+        if !self.election.on_heartbeat_result(number, answer) {
             return;
         }
         match answer {
             WriteResult::Conflict => self.step_down(None, now),
             WriteResult::Done { .. } | WriteResult::Full { .. } | WriteResult::Unavailable { .. } => {
-                self.committer.beaten(answer)
+                self.committer.on_heartbeat_result(answer)
             }
         }
     }
@@ -733,7 +736,7 @@ impl Controller {
         let pending = pending.or_else(|| self.committer.pending.take());
         // The new leader rolls the canary back and records that.
         self.rollouts.end_canary(&mut self.out, now);
-        self.rollouts.forget();
+        self.rollouts.drop_unwritten();
         self.out.journal.abandon();
         let why = "another server has taken over before this was recorded";
         self.deny_all(pending, &Denial::new(DenialKind::NotLeader, why, "nothing was changed; try again"));
@@ -762,52 +765,49 @@ impl Controller {
         self.rollouts.newest = rollout;
         let (fleet, mask) = recovery::configuration(&mut self.current, loaded.candidate, loaded.documents);
         let old = self.current.live.as_ref().map(|live| Arc::clone(&live.fleet));
-        let stays = self.current.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
-        if !stays {
+        let unchanged =
+            self.current.live.as_ref().is_some_and(|l| l.fleet.revision == fleet.revision && l.mask == mask);
+        if !unchanged {
             let gaps = Arc::new(tidegate_planner::gaps(&fleet, &mask));
             self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), mask, gaps });
         }
         let (has_plan, generation) = (committed.is_some(), self.decisions.generation);
-        let gone = recovery::restore_intents(&mut self.current, loaded.intents, &fleet, has_plan, generation);
-        let observation_driven = match &old {
+        let orphaned_drains =
+            recovery::restore_intents(&mut self.current, loaded.intents, &fleet, has_plan, generation);
+        let observed_state = match &old {
             Some(old) if old.revision != fleet.revision => {
                 tidegate_planner::remap_state(old, &self.current.state, &fleet)
             }
             Some(_) | None => (*self.current.state).clone(),
         };
         let Some(committed) = committed else {
-            self.current.state = Arc::new(observation_driven);
-            return gone;
+            self.current.state = Arc::new(observed_state);
+            return orphaned_drains;
         };
-        let changes = self.decisions.published.is_none() || committed.generation != self.decisions.generation || !stays;
+        let changes =
+            self.decisions.published.is_none() || committed.generation != self.decisions.generation || !unchanged;
         let decision = committed.decision;
         (self.decisions.generation, self.decisions.decision_id) = (committed.generation, decision.max(canary_decision));
         self.decisions.remember_decision(committed.generation, decision);
-        let plan = recovery::restore_plan(
-            &mut self.current,
-            observation_driven,
-            committed,
-            committed_fleet.as_ref(),
-            &fleet,
-            now,
-        );
+        let plan =
+            recovery::restore_plan(&mut self.current, observed_state, committed, committed_fleet.as_ref(), &fleet, now);
         if let Some(plan) = plan.filter(|_| changes).cloned() {
             // Publish immediately, so that connecting edges get the last good plan without waiting for a change.
             let plan = Arc::new(plan);
             self.decisions.published = Some(Arc::clone(&plan));
-            Arc::make_mut(&mut self.observed.loads).set(&fleet, &plan);
+            Arc::make_mut(&mut self.observed.loads).set_plan(&fleet, &plan);
             self.out.push(Effect::Publish { fleet, plan, generation: self.decisions.generation, decision });
         }
         let canary = canary.filter(|_| !self.is_leader());
         self.rollouts.follow_canary(canary, self.current.fleet(), &mut self.out, now);
-        gone
+        orphaned_drains
     }
 
     /// Switches to another fleet or mask, carrying over what was learned under the previous one.
     fn switch_config(&mut self, new: &ActiveConfig) {
         self.out.push(Effect::Targets(Arc::clone(&new.fleet)));
         let old = self.current.live.replace(new.clone());
-        self.observed.turn(old.as_ref().map(|old| &*old.fleet), &new.fleet);
+        self.observed.reindex(old.as_ref().map(|old| &*old.fleet), &new.fleet);
         if let Some(old) = old {
             self.findings.reindex(&old.fleet, &new.fleet);
         }

@@ -10,8 +10,7 @@ use std::fmt;
 /// One reason to reject a promotion candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CandidateRejection {
-    /// The candidate is in a jurisdiction where this data is not permitted. Only changing the permitted set clears
-    /// this.
+    /// This data is not permitted in the candidate's jurisdiction. Only changing the permitted set clears this.
     Forbidden(Jurisdiction),
     /// It is down, or its health is unknown.
     Unhealthy(Health),
@@ -69,7 +68,7 @@ pub enum CandidateRejection {
     /// It cannot carry the load.
     TooSmall {
         /// Its capacity.
-        has: MilliRps,
+        capacity: MilliRps,
         /// The required capacity.
         needs: MilliRps,
     },
@@ -144,7 +143,7 @@ impl fmt::Display for CandidateRejection {
             Self::Behind { of, bytes: 0 } => write!(f, "is a timeline behind {of}, which may hold acknowledged writes"),
             Self::Behind { of, bytes } => write!(f, "is {bytes} bytes behind {of}, which may hold acknowledged writes"),
             Self::CapacityUnknown => f.write_str("cannot be evaluated: its capacity or the load is unknown"),
-            Self::TooSmall { has: actual, needs } => write!(f, "can carry {actual}, but {needs} are needed"),
+            Self::TooSmall { capacity: actual, needs } => write!(f, "can carry {actual}, but {needs} are needed"),
         }
     }
 }
@@ -156,8 +155,7 @@ pub enum FailoverBlocker {
     MembersUnreachable(MemberSet),
     /// There is no gate, and this many proxies have not confirmed closing the old primary's sessions.
     ProxiesUnconfirmed(u32),
-    /// Replication is synchronous, and too few of the standbys that may have acknowledged writes have reported their
-    /// position.
+    /// Too few of the synchronous standbys that may have acknowledged writes have reported their position.
     TooFewPositions {
         /// Number of standbys that have reported.
         read: u32,

@@ -115,7 +115,7 @@ pub enum MoveBasis {
 /// The figures behind a move, whether or not it is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MoveEvidence {
-    /// The quantity that `has` measures.
+    /// The quantity that `accumulated` measures.
     pub basis: MoveBasis,
     /// The evidence accumulated so far.
     pub accumulated: PicoDollars,
@@ -184,7 +184,6 @@ impl CostEvaluation {
     pub fn decision(&self, class: ClassIx, group: GroupIx) -> Option<&CostDecision> {
         self.decisions.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &self.decisions[at])
     }
-    /// Whether the endpoint has an eviction notice.
     #[must_use]
     #[inline]
     pub fn is_evicted(&self, endpoint: EndpointIx) -> bool {

@@ -1,7 +1,6 @@
-//! Types for one replicated database: its members, WAL positions, and the store record that says which member may
-//! write.
+//! Types for one replicated database: its members, WAL positions, and the store record of which member may write.
 //!
-//! The planner chooses the primary, and the agent enforces that choice (`crates/promotion`).
+//! The planner chooses the primary, and the agent enforces that choice (`crates/failover`).
 
 use crate::blocker::FailoverBlocker;
 use crate::promotion::PromotionDecision;
@@ -16,7 +15,6 @@ pub struct Incarnation(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u64);
 impl Epoch {
-    /// Returns the next epoch.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -54,39 +52,31 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// A set of members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MemberSet(u64);
 impl MemberSet {
-    /// The empty set.
     pub const NONE: Self = Self(0);
 
-    /// A set containing only `member`.
     #[must_use]
     pub fn only(member: MemberId) -> Self {
         Self(1_u64.checked_shl(u32::from(member.0)).unwrap_or(0))
     }
-    /// Whether the set contains `member`.
     #[must_use]
     pub fn contains(self, member: MemberId) -> bool {
         self.0 & Self::only(member).0 != 0
     }
-    /// Set union.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
-    /// Set intersection.
     #[must_use]
     pub fn intersection(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
-    /// Set difference.
     #[must_use]
     pub fn difference(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
-    /// Whether this is a subset of `other`.
     #[must_use]
     pub fn is_subset(self, other: Self) -> bool {
         self.difference(other).is_empty()
@@ -101,12 +91,10 @@ impl MemberSet {
     pub fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
-    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
-    /// The number of members.
     #[must_use]
     pub fn len(self) -> u32 {
         self.0.count_ones()
@@ -175,7 +163,7 @@ pub struct PrimarySample {
     pub taken_at: Wall,
 }
 
-/// The standbys that the primary waits for before acknowledging a write: `ANY quorum (of)`.
+/// The standbys that the primary waits for before acknowledging a write: `ANY quorum (standbys)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SyncMode {
     /// Number of standbys that must have a write before it is acknowledged. 0 means asynchronous replication.
@@ -191,7 +179,6 @@ impl SyncMode {
     }
 }
 
-/// The membership of a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct DatabaseMembership {
     /// All configured members.
@@ -209,8 +196,7 @@ pub enum FencedBy {
     /// Clients connect through the agent's gate, which is open only while it holds a lease.
     #[default]
     Lease,
-    /// There is no gate (`route_fenced`). Clients connect through proxies, and every proxy must have closed their
-    /// sessions.
+    /// There is no gate (`route_fenced`). Clients connect through proxies, which must all have closed their sessions.
     Routes,
 }
 
@@ -248,8 +234,7 @@ pub struct DatabaseRecord {
     pub stamp: EpochStamp,
     /// The progress of the failover, if any.
     pub phase: FailoverPhase,
-    /// The last lease holder. `None` after the store was restored, because the restored record may name the wrong
-    /// member.
+    /// The last lease holder. `None` after a store restore, because the restored record may name the wrong member.
     pub primary: Option<MemberId>,
     /// Members instructed to become primary since then that never held the lease.
     pub tried: MemberSet,

@@ -46,7 +46,6 @@ impl Default for Economics {
 }
 
 impl Economics {
-    /// The instance pool of a region.
     #[must_use]
     pub fn pool(&self, region: RegionIx) -> Option<&InstancePool> {
         self.pools.binary_search_by_key(&region, |p| p.region).ok().map(|at| &self.pools[at])
@@ -65,7 +64,6 @@ impl Economics {
         }
         self.workloads.binary_search_by_key(&class, |w| w.class).ok().map(|at| &self.workloads[at])
     }
-    /// A service's budget.
     #[must_use]
     pub fn budget(&self, service: ServiceIx) -> Option<&Budget> {
         self.budgets.binary_search_by_key(&service, |b| b.service).ok().map(|at| &self.budgets[at])

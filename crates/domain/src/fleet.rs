@@ -21,7 +21,6 @@ pub struct Fleet {
     pub areas: Vec<Area>,
     /// All regions, including vantage-only ones.
     pub regions: Vec<Region>,
-    /// All services.
     pub services: Vec<Service>,
     /// All residency classes, grouped by service in order.
     pub classes: Vec<Class>,
@@ -35,7 +34,6 @@ pub struct Fleet {
     pub references: Vec<ReferenceHost>,
     /// Client groups: edges that get the same splits.
     pub groups: Vec<ClientGroup>,
-    /// Safety rules.
     pub rules: SafetyRules,
     /// Cost and carbon settings. If `None`, every class is routed by rings and `cost_per_million`.
     pub economics: Option<Economics>,
@@ -60,7 +58,6 @@ impl Fleet {
     pub fn is_single_site(&self, class: ClassIx) -> bool {
         self.economics.as_ref().and_then(|e| e.workload(class)).is_some_and(|w| w.single_site)
     }
-    /// The provider of `region`.
     #[must_use]
     #[inline]
     pub fn provider_of(&self, region: RegionIx) -> ProviderIx {
@@ -81,27 +78,22 @@ impl Fleet {
             Subject::Endpoint(e) => self.endpoints[e.at()].name.to_string(),
         }
     }
-    /// Looks up a region by name.
     #[must_use]
     pub fn region(&self, name: &RegionName) -> Option<RegionIx> {
         self.regions.iter().position(|r| &r.name == name).map(RegionIx::from)
     }
-    /// Looks up a provider by name.
     #[must_use]
     pub fn provider(&self, name: &Name) -> Option<ProviderIx> {
         self.providers.iter().position(|p| &p.name == name).map(ProviderIx::from)
     }
-    /// Looks up a service by name.
     #[must_use]
     pub fn service(&self, name: &Name) -> Option<ServiceIx> {
         self.services.iter().position(|s| &s.name == name).map(ServiceIx::from)
     }
-    /// Looks up a client group by name.
     #[must_use]
     pub fn group(&self, name: &Name) -> Option<GroupIx> {
         self.groups.iter().position(|g| &g.name == name).map(GroupIx::from)
     }
-    /// Looks up a vantage by name.
     #[must_use]
     pub fn vantage(&self, name: &Name) -> Option<VantageIx> {
         self.vantages.iter().position(|v| &v.name == name).map(VantageIx::from)
@@ -146,7 +138,6 @@ pub struct ProviderApi {
     pub provider: ProviderIx,
     /// IP address or host name.
     pub host: String,
-    /// TCP port.
     pub port: u16,
     /// How it is probed: always HTTP.
     pub check: HealthCheck,
@@ -166,11 +157,9 @@ pub struct Area {
 pub struct Region {
     /// `aws/us-east-1`.
     pub name: RegionName,
-    /// Its provider.
     pub provider: ProviderIx,
     /// The country whose law applies.
     pub jurisdiction: Jurisdiction,
-    /// Its geographic area.
     pub area: AreaIx,
     /// Envoy's zone within the locality, where declared.
     pub zone: Option<Name>,
@@ -189,7 +178,6 @@ pub struct Region {
 pub struct Service {
     /// `payroll`.
     pub name: Name,
-    /// The address on which edges listen.
     pub listener: Listener,
     /// Host names, lower case; `*` alone or a leading `*.` as in Envoy.
     pub domains: Vec<String>,
@@ -232,12 +220,7 @@ pub struct Route {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClassMatch {
     /// The header has exactly this value. Name in lower case.
-    Header {
-        /// Header name.
-        name: String,
-        /// Exact value.
-        value: String,
-    },
+    Header { name: String, value: String },
     /// The request's host is this domain.
     Host(String),
 }
@@ -251,7 +234,6 @@ pub enum Permitted {
     Only(BTreeSet<Jurisdiction>),
 }
 impl Permitted {
-    /// Whether `place` is in the set.
     #[must_use]
     #[inline]
     pub fn contains(&self, jurisdiction: Jurisdiction) -> bool {
@@ -267,7 +249,6 @@ impl Permitted {
 pub struct Class {
     /// `eu`.
     pub name: Name,
-    /// Its service.
     pub service: ServiceIx,
     /// Countries in which it may be served.
     pub permitted: Permitted,
@@ -297,9 +278,7 @@ pub struct Demand {
 pub struct Endpoint {
     /// Unique name, `payroll-aws-us-east-1-0`.
     pub name: Name,
-    /// Its service.
     pub service: ServiceIx,
-    /// Its region.
     pub region: RegionIx,
     /// IP address or host name. Empty where the addresses are discovered.
     pub host: String,
@@ -310,7 +289,6 @@ pub struct Endpoint {
 /// How an endpoint is probed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthCheck {
-    /// Protocol.
     pub kind: CheckKind,
     /// Interval between the starts of consecutive probes.
     pub interval: Millis,
@@ -442,7 +420,6 @@ pub struct Vantage {
 /// A host outside the fleet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReferenceHost {
-    /// Unique name.
     pub name: Name,
     /// `host:port`; a TCP connection that opens counts as reached.
     pub address: String,

@@ -23,10 +23,6 @@ impl std::error::Error for NameError {}
 pub struct Name(String);
 
 impl Name {
-    /// Validates `text`.
-    ///
-    /// # Errors
-    /// When `text` is empty, is longer than 63 characters or contains an invalid character.
     pub fn new(text: &str) -> Result<Self, NameError> {
         let first = text.as_bytes().first().copied().unwrap_or(b'-');
         let valid = text.len() <= 63
@@ -55,16 +51,12 @@ impl fmt::Display for Name {
 /// `provider/region`, as operators write it: `aws/us-east-1`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RegionName {
-    /// The provider's name.
     pub provider: Name,
     /// The region's own name, unique within the provider.
     pub region: Name,
 }
 impl RegionName {
     /// Parses and validates `provider/region`.
-    ///
-    /// # Errors
-    /// When there is not exactly one `/`, or either part is not a valid [`Name`].
     pub fn new(text: &str) -> Result<Self, NameError> {
         let bad =
             || NameError { text: text.to_owned(), expected: "a region (`provider/region`, as in `aws/us-east-1`)" };
@@ -82,10 +74,6 @@ impl fmt::Display for RegionName {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Jurisdiction([u8; 2]);
 impl Jurisdiction {
-    /// Validates a two-letter country code.
-    ///
-    /// # Errors
-    /// When `text` is not exactly two letters `A`-`Z`.
     pub fn new(text: &str) -> Result<Self, NameError> {
         match text.as_bytes() {
             [a, b] if a.is_ascii_uppercase() && b.is_ascii_uppercase() => Ok(Self([*a, *b])),
@@ -95,7 +83,6 @@ impl Jurisdiction {
             }),
         }
     }
-    /// The two letters.
     #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or("??")

@@ -46,9 +46,7 @@ pub enum Reach {
 /// A port of a Kubernetes Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServicePort {
-    /// Namespace of the Service.
     pub namespace: String,
-    /// Name of the Service.
     pub name: String,
     /// Name or number of the port. Empty: its only port.
     pub port: String,
@@ -73,7 +71,6 @@ pub struct Placement {
     pub name: String,
     /// The classes whose residency rules apply to it, all of one service. Sorted, never empty.
     pub classes: Vec<ClassIx>,
-    /// The Deployment.
     pub deployment: DeploymentName,
     /// Whether it serves traffic.
     pub role: WorkloadRole,
@@ -155,9 +152,7 @@ impl Scaler {
 /// The pods of one workload in one cluster. Forbidden clusters have a pool too, so that stray pods are noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PodPool {
-    /// The workload.
     pub placement: PlacementIx,
-    /// The cluster.
     pub cluster: ClusterIx,
     /// The endpoint that represents these pods in probes and verdicts. It has no host: its addresses are discovered.
     /// None for a worker, and where the configuration forbids the cluster.
@@ -229,7 +224,6 @@ pub struct Backends {
 }
 
 impl Backends {
-    /// The backends of `fleet`.
     #[must_use]
     pub fn of(fleet: &Fleet) -> Self {
         let services = fleet.services.len();
@@ -249,7 +243,6 @@ impl Backends {
         placed.sort_unstable();
         Self { services, service_of, of_class, placed }
     }
-    /// The number of backends.
     #[must_use]
     pub fn count(&self) -> usize {
         self.services + self.service_of.len()

@@ -1,8 +1,7 @@
 //! Plain data types shared by all Tidegate crates: ids, units, time, observations, plans and reports.
 //!
-//! This crate contains no decision logic, I/O or serialisation; the adapters (`config`, `record`, `translate`, `api`)
-//! do their own conversion. All collections are ordered and all numbers are integers, so the same input always encodes
-//! to the same bytes.
+//! This crate contains no decision logic, I/O or serialisation; adapters do their own conversion. All collections are
+//! ordered and all numbers are integers, so the same input always encodes to the same bytes.
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 

@@ -32,7 +32,6 @@ pub enum FeedFact {
     Demand {
         /// `payroll/eu`.
         class: String,
-        /// The client group.
         group: Name,
         load: MilliRps,
     },
@@ -52,10 +51,8 @@ pub struct FeedReading {
 }
 
 impl FeedReading {
-    /// The only constructor of [`AvailableReading`], which prevents decisions from using data that is not available yet.
-    ///
-    /// # Errors
-    /// Returns the reading itself while `now` is before `available_at`.
+    /// The only constructor of [`AvailableReading`], so that no decision uses data that is not available yet. Fails
+    /// with the reading itself while `now` is before `available_at`.
     pub fn arrive(self, now: Wall) -> Result<AvailableReading, Self> {
         if self.available_at <= now { Ok(AvailableReading(self)) } else { Err(self) }
     }
@@ -65,7 +62,6 @@ impl FeedReading {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AvailableReading(FeedReading);
 impl AvailableReading {
-    /// The underlying reading.
     #[must_use]
     pub fn reading(&self) -> &FeedReading {
         &self.0
@@ -77,7 +73,6 @@ impl AvailableReading {
 pub enum ReadingRejection {
     /// The fleet has no such pool, endpoint, class or group.
     Unknown,
-    /// The value is implausible.
     Implausible,
     /// The carbon value uses a different accounting method from the fleet's.
     OtherMethod,
@@ -87,7 +82,6 @@ pub enum ReadingRejection {
     Future,
 }
 impl ReadingRejection {
-    /// All variants.
     pub const ALL: [Self; 5] = [Self::Unknown, Self::Implausible, Self::OtherMethod, Self::Late, Self::Future];
     /// The label used in metrics and tables.
     #[must_use]

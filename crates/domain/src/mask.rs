@@ -30,7 +30,6 @@ impl MoveKind {
 /// One policy answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyAnswer {
-    /// Whether the move is allowed.
     pub allow: bool,
     /// The reason that policy gave; empty on allow.
     pub reason: String,
@@ -45,7 +44,7 @@ pub struct PolicyMask {
     pub answers: BTreeMap<(ClassIx, Jurisdiction, MoveKind), PolicyAnswer>,
 }
 impl PolicyMask {
-    /// Whether policy lets `class` move to `place` for `kind`.
+    /// Whether policy lets `class` move to `jurisdiction` for `kind`.
     #[must_use]
     pub fn allows(&self, class: ClassIx, jurisdiction: Jurisdiction, kind: MoveKind) -> bool {
         self.answers.get(&(class, jurisdiction, kind)).is_some_and(|a| a.allow)

@@ -5,7 +5,7 @@ use crate::time::{Millis, Mono, Wall};
 use crate::units::Bps;
 use std::fmt;
 
-/// One vantage's view of one target, after applying its thresholds (`Check::unhealthy_after`, `healthy_after`).
+/// One vantage's view of one target, after applying `HealthCheck::unhealthy_after` and `healthy_after`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum TargetState {
     /// Not probed, or not probed often enough yet. Does not count as a vote.
@@ -15,7 +15,7 @@ pub enum TargetState {
     Ok,
     /// Responds, but more than three times slower than its baseline, or with intermittent errors.
     Slow,
-    /// The health check passes but the user path fails (`Check::user_path`). All rules treat this as `Slow`.
+    /// The health check passes but the user path fails (`HealthCheck::user_path`). All rules treat this as `Slow`.
     UserPath,
     /// Refuses connections, hangs, is unreachable, or returns errors.
     Failing,
@@ -121,7 +121,6 @@ pub struct VantageReport {
     pub revision: Revision,
     /// Arrival time at this server, by the server's clock. Set only once.
     pub arrived: Mono,
-    /// The vantage's own health.
     pub local_health: VantageHealth,
     /// Indexed by target: the endpoints, then the provider APIs. Targets beyond the end of the list are unseen.
     pub targets: Vec<TargetState>,
@@ -161,7 +160,7 @@ pub struct TrafficStats {
     pub issued: u64,
     /// Requests that failed.
     pub errors: u64,
-    /// Edges with an error rate below [`TrafficStats::DEGRADED_RATE`] whose successful requests were slow by [`TrafficStats::is_slow`].
+    /// Edges with an error rate below [`Self::DEGRADED_RATE`] whose successful requests were [slow](Self::is_slow).
     pub slow: u32,
     /// Successful requests timed by the slow edges.
     pub slow_requests: u64,
@@ -218,7 +217,6 @@ impl TrafficStats {
         under > 0 && under.saturating_mul(under) >= expected.saturating_mul(16_000)
     }
 
-    /// The error rate.
     #[must_use]
     pub fn rate(issued: u64, errors: u64) -> Bps {
         let part = u128::from(errors) * 10_000 / u128::from(issued.max(1));
@@ -237,8 +235,7 @@ impl EndpointTraffic {
     /// Maximum endpoint rows per service and region. Rows also never cover more than half of the endpoints that
     /// received traffic; beyond that, the problem is attributed to the region.
     pub const PER_REGION_MAX: usize = 16;
-    /// Maximum endpoint rows in total, counting each client group separately. Keeps the view small however many
-    /// endpoints exist.
+    /// Maximum endpoint rows in total, counting each client group separately, however many endpoints exist.
     pub const TOTAL_MAX: usize = 256;
 }
 
@@ -253,15 +250,13 @@ pub struct LostMember {
 /// All observations available to one planning cycle, already timestamped.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Observations {
-    /// The latest report of each configured vantage, by vantage index. `None` if it never reported under a known
-    /// revision.
+    /// The latest report of each vantage, by index. `None` if it never reported under a known revision.
     pub reports: Vec<Option<VantageReport>>,
     /// Demand measured at the edges, where it exceeds the declared one.
     pub measured_demand: Vec<(ClassIx, GroupIx, crate::units::MilliRps)>,
     /// Edge request statistics by service, region and group, excluding the endpoints in `endpoints`.
     pub traffic: Vec<TrafficStats>,
-    /// Edge request statistics for endpoints that fail or are slow while their siblings are healthy, by endpoint and
-    /// group.
+    /// Edge request statistics, by endpoint and group, for failing or slow endpoints whose siblings are healthy.
     pub endpoints: Vec<EndpointTraffic>,
     /// Vantages that dropped out of this server's gossip membership, sorted by index.
     pub lost_members: Vec<LostMember>,
@@ -271,7 +266,6 @@ pub struct Observations {
     pub cost: crate::cost::CostEvaluation,
     /// The reports of cluster agents.
     pub pods: crate::pods::PodView,
-    /// Operator intents.
     pub intents: crate::intent::Intents,
     /// Wall-clock time, used for freeze windows and expiry.
     pub wall: Wall,

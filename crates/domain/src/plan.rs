@@ -7,7 +7,6 @@ use crate::units::Bps;
 /// A region's share of a class at a client group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Weight {
-    /// The region.
     pub region: RegionIx,
     /// Its share, above zero.
     pub share: Bps,
@@ -59,8 +58,7 @@ pub struct Plan {
     /// The fleet revision that the indexes refer to.
     pub fleet: Revision,
     pub splits: Vec<ClassSplit>,
-    /// Endpoints excluded from their locality because they are Down while siblings of the same service and region are
-    /// up.
+    /// Endpoints excluded because they are Down while siblings of the same service and region are up.
     pub excluded_endpoints: Vec<EndpointIx>,
     /// Desired replicas, sorted by pool. A pool without an entry is left alone.
     pub replicas: Vec<Replicas>,

@@ -71,7 +71,6 @@ pub struct PoolObservation {
     pub fresh: bool,
     /// The Deployment's `spec.replicas`.
     pub replicas: u32,
-    /// Ready pods.
     pub ready: u32,
     /// Pods on nodes, terminating ones included.
     pub running: u32,
@@ -111,7 +110,6 @@ pub struct PoolProblem {
     pub message: String,
 }
 
-/// The kind of a [`PoolProblem`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProblemKind {
     /// A Kubernetes object does not exist.
@@ -193,7 +191,6 @@ pub struct PoolState {
     pub changed: Option<Mono>,
     /// When it began to have more replicas than it needs.
     pub surplus_since: Option<Mono>,
-    /// While pods are missing: when the ready count last rose, and that count.
     pub progress: Option<(Mono, u32)>,
     /// After an abandoned scale-up: when it may be retried, and the replicas that were desired.
     pub stalled: Option<(Mono, u32)>,
@@ -211,7 +208,6 @@ pub struct PoolReport {
     pub incoming: u32,
     /// Further pods needed as standby.
     pub standby: u32,
-    /// The pool's current activity or wait reason.
     pub status: PoolStatus,
 }
 

@@ -79,10 +79,7 @@ pub enum Reason {
         left: Millis,
     },
     /// Drained by an operator.
-    Drained {
-        /// The drain's id.
-        id: u64,
-    },
+    Drained { id: u64 },
     /// The service has no endpoint there.
     NoEndpoint,
     /// Filled to its safe utilisation.
@@ -141,11 +138,7 @@ pub enum Reason {
         left: Millis,
     },
     /// The region's ready pods can take no more load.
-    ReadyPods {
-        region: RegionIx,
-        /// Its ready pods.
-        ready: u32,
-    },
+    ReadyPods { region: RegionIx, ready: u32 },
     /// The state of the region's pods is unknown, or they are pinned: only safety moves go there.
     PodsHeld,
     /// The move would violate a safety rule.
@@ -159,7 +152,6 @@ pub enum Reason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegionReport {
     pub region: RegionIx,
-    /// Whether it receives traffic.
     pub disposition: Disposition,
     /// The deciding reason comes first.
     pub reasons: Reasons,

@@ -1,6 +1,5 @@
 //! The stages of a configuration rollout: a canary on one edge, then either full rollout or rollback.
 
-/// A stage of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RolloutStage {
     /// The configuration was sent to the canary edge, which has not acknowledged it yet.

@@ -18,7 +18,6 @@ use std::sync::Arc;
 /// The stored verdict of one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EndpointHealth {
-    /// The current verdict.
     pub health: Health,
     /// When the verdict last changed.
     pub since: Mono,
@@ -49,7 +48,6 @@ pub struct PidState {
     pub integral: u32,
 }
 
-/// Phase of a ramp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RampPhase {
     /// Waits for the settle time, then steps.
@@ -118,19 +116,17 @@ pub struct PlannerState {
     pub partition: Option<Partition>,
     /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,
-    /// Regions that took over traffic from a region failing passive health checks, sorted by service, source and
-    /// destination.
+    /// Regions that took over traffic from one failing passive health checks, sorted by service, source, destination.
     pub diversions: Vec<Diversion>,
     /// Services whose failures followed their traffic to another region, sorted by service and source.
     pub followed_failures: Vec<FollowedFailure>,
-    /// In a large fleet: providers for which too few outside vantages are, or recently were, reporting. Sorted by
-    /// provider.
+    /// In a large fleet: providers for which too few outside vantages are, or recently were, reporting. Sorted.
     pub low_visibility: Vec<LowVisibility>,
     /// Indexed by pool.
     pub pools: Vec<PoolState>,
 }
 
-/// Everything that `kernel::cycle` reads. A replay starts from its encoded form.
+/// The input of a planning cycle. A replay starts from its encoded form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CycleInput {
     /// The configuration. Shared, because a cycle runs per report and must not copy it.
@@ -143,7 +139,7 @@ pub struct CycleInput {
     pub now: Mono,
 }
 
-/// Everything that `kernel::cycle` returns.
+/// The output of a planning cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CycleOutput {
     /// State for the next cycle, including the plan.

@@ -7,7 +7,6 @@ use std::ops::{Add, Sub};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Millis(pub u64);
 impl Millis {
-    /// Sixty minutes.
     pub const HOUR: Self = Self(3_600_000);
 }
 impl fmt::Display for Millis {

@@ -19,15 +19,11 @@ impl fmt::Display for BpsError {
 impl std::error::Error for BpsError {}
 
 impl Bps {
-    /// 0%.
     pub const ZERO: Self = Self(0);
     /// 100%, or 10,000 basis points.
     pub const FULL: Self = Self(10_000);
 
     /// Accepts 0 to 10,000.
-    ///
-    /// # Errors
-    /// When `value` is above 10,000.
     pub fn new(value: u16) -> Result<Self, BpsError> {
         if value <= 10_000 { Ok(Self(value)) } else { Err(BpsError(u64::from(value))) }
     }
@@ -103,9 +99,7 @@ impl fmt::Display for MilliRps {
 pub struct PicoDollars(pub i128);
 
 impl PicoDollars {
-    /// Zero dollars.
     pub const ZERO: Self = Self(0);
-    /// One dollar.
     pub const DOLLAR: Self = Self(1_000_000_000_000);
 
     /// Computes `self` × `of` ÷ `whole`, rounded towards zero. Saturates, and returns zero if `whole` is zero.
@@ -157,8 +151,7 @@ impl std::iter::Sum for PicoDollars {
     }
 }
 impl fmt::Display for PicoDollars {
-    /// Rounds to cents, or to hundredths of a cent below one dollar if that adds precision: `$184.32`, `$0.50`,
-    /// `-$0.0421`.
+    /// Rounds to cents or, below one dollar, to hundredths of a cent if needed: `$184.32`, `$0.50`, `-$0.0421`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fine = (self.0.unsigned_abs() + 50_000_000) / 100_000_000;
         let sign = if self.0 < 0 && fine > 0 { "-" } else { "" };

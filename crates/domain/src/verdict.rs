@@ -34,11 +34,8 @@ impl Health {
 /// The subject of a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subject {
-    /// One endpoint.
     Endpoint(EndpointIx),
-    /// One region.
     Region(RegionIx),
-    /// One provider.
     Provider(ProviderIx),
 }
 impl Subject {
@@ -97,10 +94,7 @@ pub struct Vote {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CutOffCause {
     /// It reaches too few references.
-    References {
-        /// Number of references reached.
-        reached: u8,
-    },
+    References { reached: u8 },
     /// It reports nearly all of its targets as failing, across several providers, while other probers see them healthy.
     Contradicted {
         /// Targets that it reports as failing and others see healthy.
@@ -169,8 +163,7 @@ pub struct SuspectedPath {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LowVisibility {
     pub provider: ProviderIx,
-    /// Failure votes count from this time on, by the server's monotonic clock. `None` while too few vantages are
-    /// reporting.
+    /// Failure votes count from this time on. `None` while too few vantages are reporting.
     pub until: Option<Mono>,
 }
 
@@ -290,8 +283,7 @@ pub struct Partition {
     pub lost: Vec<VantageIx>,
 }
 
-/// A provider whose API is impaired, regardless of the health of its traffic. Only safety moves may change anything
-/// there.
+/// A provider whose API is impaired, even if its traffic is healthy. Only safety moves may change anything there.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApiImpairment {
     pub provider: ProviderIx,
@@ -330,13 +322,12 @@ pub struct Finding {
     pub name: String,
     /// `cut off`.
     pub status: &'static str,
-    /// Start time.
     pub since: Mono,
     /// A human-readable description.
     pub evidence: String,
 }
 
-/// Describes a user path failure seen by `against` of `eligible` vantages.
+/// Describes a user path failure seen by `affected` of `eligible` vantages.
 #[must_use]
 pub fn user_path_message(affected: usize, eligible: usize) -> String {
     format!("the health check passes but the user path fails or is slow at {affected} of {eligible} vantages")
@@ -350,8 +341,8 @@ impl Verdict {
         self.agreeing_providers >= 2 && u32::from(self.agreeing) * 3 >= u32::from(self.eligible) * 2
     }
 
-    /// Describes the evidence from probers, edges or both, without a full stop. `found` is the result of
-    /// `kernel::why::findings`.
+    /// Describes the evidence from probers, edges or both, without a full stop. `found` comes from the planner's
+    /// `why::findings`.
     #[must_use]
     pub fn evidence(&self, fleet: &Fleet, found: &[Finding]) -> String {
         let (eligible, agreeing, from) = (self.eligible, self.agreeing, self.agreeing_providers);

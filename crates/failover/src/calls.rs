@@ -50,18 +50,16 @@ pub struct Agents {
 }
 
 impl Agents {
-    /// Creates a client that connects lazily. Plaintext is permitted only to this host, or if `allowed`.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when an address cannot be called.
+    /// Creates a client that connects lazily. Plaintext is permitted only to this host, or if `allow_plaintext`.
     pub fn new(
         database: &str,
         members: &[AgentAddress],
         identity: Option<Arc<Identity>>,
-        allowed: bool,
+        allow_plaintext: bool,
     ) -> Result<Self, IdentityError> {
         let connection = |member: &AgentAddress| -> Result<(MemberId, AgentConnection), IdentityError> {
-            let uri = check_url(&format!("agent: {}", member.agent), &member.agent, identity.is_some(), allowed)?;
+            let uri =
+                check_url(&format!("agent: {}", member.agent), &member.agent, identity.is_some(), allow_plaintext)?;
             let endpoint = Endpoint::from(uri)
                 .connect_timeout(KEEP_ALIVE)
                 .http2_keep_alive_interval(KEEP_ALIVE)
@@ -73,12 +71,9 @@ impl Agents {
         Ok(Self { database: database.to_owned(), identity, connections })
     }
 
-    /// Sends a command to an agent and returns its status.
-    ///
-    /// # Errors
-    /// A message. The command may have arrived anyway.
-    pub async fn command(&self, member: MemberId, order: AgentCommand) -> Result<AgentResponse, String> {
-        let request = encode_command(&self.database, member, order);
+    /// Sends a command to an agent and returns its status. On error, the command may still have arrived.
+    pub async fn command(&self, member: MemberId, command: AgentCommand) -> Result<AgentResponse, String> {
+        let request = encode_command(&self.database, member, command);
         let answer = async {
             let answer = self.client(member).await?.ask(request).await;
             answer.map_err(|status| describe_status(&status))
@@ -86,11 +81,8 @@ impl Agents {
         decode_response(self.with_timeout(member, answer).await?.into_inner())
     }
 
-    /// Asks another member to promise not to be promoted while this primary's lease runs.
-    ///
-    /// # Errors
-    /// A message. The member may have promised anyway.
-    pub async fn call(&self, member: MemberId, call: ConfirmationRequest) -> Result<(), String> {
+    /// Asks a member to promise not to be promoted during this primary's lease. On error, it may still have promised.
+    pub async fn request_confirmation(&self, member: MemberId, call: ConfirmationRequest) -> Result<(), String> {
         let request = encode_hold(&self.database, member, call);
         let answer = async {
             let answer = self.client(member).await?.hold(request).await;
@@ -100,13 +92,13 @@ impl Agents {
     }
 
     fn connection(&self, member: MemberId) -> Result<&AgentConnection, String> {
-        self.connections.get(&member).ok_or_else(|| format!("{member} has no agent by the configuration"))
+        self.connections.get(&member).ok_or_else(|| format!("no agent is configured for {member}"))
     }
 
     async fn client(&self, member: MemberId) -> Result<DatabaseAgentClient<Channel>, String> {
         let connection = self.connection(member)?;
-        let known = connection.cached_client().clone();
-        if let Some(client) = known {
+        let cached = connection.cached_client().clone();
+        if let Some(client) = cached {
             return Ok(client);
         }
         let channel = connect_to(ComponentRole::Agent, connection.endpoint.clone(), self.identity.as_deref()).await?;

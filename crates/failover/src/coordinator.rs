@@ -1,5 +1,4 @@
-//! The failover coordinator's loop: read the record, ask the planner for the next step, persist it, then run its
-//! effects.
+//! The failover coordinator's loop: read the record, compute the next step, persist it, then run its effects.
 //!
 //! Any number of coordinators may run at once. A step counts only for the one whose write succeeds, and every effect is
 //! idempotent.
@@ -31,7 +30,6 @@ const MAX_ATTEMPTS: usize = 5;
 pub struct TransitionEvent {
     /// The record after the step.
     pub record: DatabaseRecord,
-    /// Description of the step.
     pub message: &'static str,
 }
 
@@ -48,7 +46,7 @@ pub struct FailoverRequest {
 /// Why a request failed.
 #[derive(Debug)]
 pub enum FailoverRequestError {
-    /// The planner rejected it. Nothing has changed.
+    /// The state machine rejected it. Nothing has changed.
     Declined(RequestDeclinedError),
     /// The record could not be read or written.
     Store(DatabaseRecordError),
@@ -76,16 +74,13 @@ pub struct DatabaseSnapshot {
 /// The dependencies of one database's failover coordinator.
 #[derive(Debug)]
 pub struct CoordinatorTask {
-    /// Access to the database's record.
-    pub ledger: DatabaseRecordStore,
+    pub records: DatabaseRecordStore,
     pub agents: Arc<Agents>,
     /// Configuration and health from outside. The coordinator stops when the sender is dropped.
-    pub known: watch::Receiver<CoordinatorInput>,
-    /// Operator requests.
+    pub input: watch::Receiver<CoordinatorInput>,
     pub requests: mpsc::Receiver<FailoverRequest>,
     /// Persisted steps, for the journal. If the channel is full, a step is only logged.
     pub transitions: mpsc::Sender<TransitionEvent>,
-    /// The snapshot for readers.
     pub snapshot: watch::Sender<DatabaseSnapshot>,
     /// Timing settings, which must match the agents'.
     pub times: LeaseTimes,
@@ -95,28 +90,28 @@ pub struct CoordinatorTask {
     pub clock: fn() -> Mono,
 }
 
-type Answers = JoinSet<(MemberId, Mono, Result<AgentResponse, String>)>;
+type PendingResponses = JoinSet<(MemberId, Mono, Result<AgentResponse, String>)>;
 
 /// Calls in flight, and the polling schedule.
 #[derive(Default)]
 struct AgentPolls {
-    answers: Answers,
+    responses: PendingResponses,
     schedule: PollSchedule,
 }
 
 impl CoordinatorTask {
-    /// Runs until the sender of [`Self::known`] is dropped.
+    /// Runs until the sender of [`Self::input`] is dropped.
     pub async fn run(mut self) {
         let mut coordinator = Coordinator::new(self.times, self.limits, (self.clock)());
         let (mut polls, mut held) = (AgentPolls::default(), None);
         loop {
-            let wake = match self.ledger.with(DatabaseRecordStore::read).await {
+            let wake = match self.records.with(DatabaseRecordStore::read).await {
                 Ok(stored) => {
                     coordinator.read(&stored.record, stored.store, (self.clock)());
                     self.step(&mut coordinator, stored, &mut polls, &mut held).await
                 }
                 Err(error) => {
-                    tracing::warn!("a failover waits for its record: {error}");
+                    tracing::warn!("cannot read the database record; failover is waiting: {error}");
                     self.snapshot.send_modify(|snapshot| snapshot.read_error = Some(error.to_string()));
                     None
                 }
@@ -127,13 +122,13 @@ impl CoordinatorTask {
             let left = left.min(polls.schedule.next(Instant::now()).unwrap_or(POLL_INTERVAL));
             tokio::select! {
                 Some(request) = self.requests.recv() => self.serve(&mut coordinator, request).await,
-                Some(answer) = polls.answers.join_next() => {
-                    if let Ok((member, asked, told)) = answer {
-                        polls.schedule.ended(member, &told);
-                        self.on_agent_reply(&mut coordinator, member, asked, told);
+                Some(answer) = polls.responses.join_next() => {
+                    if let Ok((member, sent, response)) = answer {
+                        polls.schedule.ended(member, &response);
+                        self.on_agent_reply(&mut coordinator, member, sent, response);
                     }
                 }
-                changed = self.known.changed() => if changed.is_err() { return },
+                changed = self.input.changed() => if changed.is_err() { return },
                 () = sleep(left) => {}
             }
         }
@@ -159,11 +154,11 @@ impl CoordinatorTask {
         coordinator: &mut Coordinator,
         request: &FailoverRequest,
     ) -> Result<DatabaseRecord, FailoverRequestError> {
-        let stored = self.ledger.with(DatabaseRecordStore::read).await.map_err(FailoverRequestError::Store)?;
-        let (known, now) = (self.known.borrow().clone(), (self.clock)());
+        let stored = self.records.with(DatabaseRecordStore::read).await.map_err(FailoverRequestError::Store)?;
+        let (input, now) = (self.input.borrow().clone(), (self.clock)());
         coordinator.read(&stored.record, stored.store, now);
-        let step = coordinator
-            .with_query(&stored.record, stored.store, &known, now, |question| question.grant(request.command));
+        let step =
+            coordinator.with_query(&stored.record, stored.store, &input, now, |query| query.grant(request.command));
         let FailoverStep { transition, record, .. } = step.map_err(FailoverRequestError::Declined)?;
         match record {
             Some(next) if !request.dry_run => Ok(self
@@ -171,7 +166,7 @@ impl CoordinatorTask {
                 .await
                 .map_err(FailoverRequestError::Store)?
                 .record),
-            would => Ok(would.unwrap_or(stored.record)),
+            preview => Ok(preview.unwrap_or(stored.record)),
         }
     }
 
@@ -182,7 +177,7 @@ impl CoordinatorTask {
         next: DatabaseRecord,
         transition: Option<&FailoverTransition>,
     ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
-        let now = self.ledger.with(move |ledger| ledger.update(&from, next)).await?;
+        let now = self.records.with(move |records| records.update(&from, next)).await?;
         let message = transition.map_or("", |transition| transition.message);
         tracing::info!(epoch = %now.record.stamp.epoch, phase = ?now.record.phase, "{message}");
         let _ = self.transitions.try_send(TransitionEvent { record: now.record.clone(), message });
@@ -219,21 +214,21 @@ impl CoordinatorTask {
         held: &mut Option<FailoverBlocker>,
     ) -> Option<Mono> {
         loop {
-            let known = self.known.borrow().clone();
-            let step = coordinator.step(&stored.record, stored.store, &known, (self.clock)());
+            let input = self.input.borrow().clone();
+            let step = coordinator.step(&stored.record, stored.store, &input, (self.clock)());
             let FailoverStep { transition, record, effects, wake, held: why } = step;
             if let Some(why) = why.as_ref().filter(|why| held.as_ref() != Some(*why)) {
                 tracing::error!("the primary is down and is left alone, since no standby could replace it: {why}");
             }
             *held = why;
-            self.publish_snapshot(coordinator, &stored, held.as_ref(), &known);
+            self.publish_snapshot(coordinator, &stored, held.as_ref(), &input);
             let Some(next) = record else {
-                self.act(&stored.record, effects, &known, polls);
+                self.run_effects(&stored.record, effects, &input, polls);
                 return wake;
             };
             match self.persist(coordinator, stored, next, transition).await {
                 Ok(now) => {
-                    self.act(&now.record, effects, &known, polls);
+                    self.run_effects(&now.record, effects, &input, polls);
                     stored = now;
                 }
                 // Another coordinator wrote, or the primary renewed its lease.
@@ -251,32 +246,32 @@ impl CoordinatorTask {
         coordinator: &Coordinator,
         stored: &StoredDatabaseRecord,
         held: Option<&FailoverBlocker>,
-        known: &CoordinatorInput,
+        input: &CoordinatorInput,
     ) {
         let (record, now) = (&stored.record, (self.clock)());
-        let member = |seen: &MemberInfo| {
-            (seen.id, (coordinator.health(record, seen.id, seen.health, now), coordinator.last_status(seen.id)))
+        let member = |info: &MemberInfo| {
+            (info.id, (coordinator.health(record, info.id, info.health, now), coordinator.last_status(info.id)))
         };
         self.snapshot.send_replace(DatabaseSnapshot {
             record: Some(record.clone()),
             read_error: None,
             held: held.cloned(),
             alive: coordinator.alive(),
-            members: known.members.iter().map(member).collect(),
-            outlook: coordinator.with_query(record, stored.store, known, now, |question| question.outlook()),
-            paused: known.paused,
+            members: input.members.iter().map(member).collect(),
+            outlook: coordinator.with_query(record, stored.store, input, now, |query| query.outlook()),
+            paused: input.paused,
         });
     }
 
-    fn act(
+    fn run_effects(
         &self,
         record: &DatabaseRecord,
         effects: Vec<FailoverEffect>,
-        known: &CoordinatorInput,
+        input: &CoordinatorInput,
         polls: &mut AgentPolls,
     ) {
-        let mut orders: BTreeMap<MemberId, AgentCommand> = BTreeMap::new();
-        let mut send = |members: MemberSet, order| orders.extend(members.iter().map(|member| (member, order)));
+        let mut commands: BTreeMap<MemberId, AgentCommand> = BTreeMap::new();
+        let mut send = |members: MemberSet, command| commands.extend(members.iter().map(|member| (member, command)));
         for FailoverEffect { stamp, action } in effects {
             match action {
                 FailoverAction::QueryEpochs(members) => send(members, AgentCommand::Status),
@@ -289,11 +284,11 @@ impl CoordinatorTask {
                 FailoverAction::Rebuild(_) => {}
             }
         }
-        for seen in &known.members {
-            let order = orders.get(&seen.id).copied().unwrap_or(AgentCommand::Status);
-            if polls.schedule.take(seen.id, order, poll_interval(record, seen.id), Instant::now()) {
-                let (agents, member, sent) = (Arc::clone(&self.agents), seen.id, (self.clock)());
-                polls.answers.spawn(async move { (member, sent, agents.command(member, order).await) });
+        for info in &input.members {
+            let command = commands.get(&info.id).copied().unwrap_or(AgentCommand::Status);
+            if polls.schedule.take(info.id, command, poll_interval(record, info.id), Instant::now()) {
+                let (agents, member, sent) = (Arc::clone(&self.agents), info.id, (self.clock)());
+                polls.responses.spawn(async move { (member, sent, agents.command(member, command).await) });
             }
         }
     }

@@ -1,7 +1,5 @@
-//! The I/O side of database failover: the record in the store, calls to agents, and the coordinator's loop.
-//!
-//! Shared by coordinators and agents. The planner decides which member becomes primary, and each agent decides when its
-//! member serves.
+//! Database failover: the state machines ([`core`]), the record in the store, calls to agents, and the coordinator's
+//! loop. Shared by coordinators and agents.
 
 mod calls;
 mod coordinator;

@@ -36,7 +36,7 @@ struct LastCall {
 pub(crate) struct PollSchedule(BTreeMap<MemberId, LastCall>);
 
 impl PollSchedule {
-    /// Returns whether to send `order` to `member` now, and if so marks it as in flight.
+    /// Returns whether to send `command` to `member` now, and if so marks it as in flight.
     pub(crate) fn take(&mut self, member: MemberId, command: AgentCommand, pause: Duration, now: Instant) -> bool {
         let is_due = |last: &LastCall| !last.in_flight && (last.command != command || last.at + last.pause <= now);
         let due = self.0.get(&member).is_none_or(is_due);
@@ -69,14 +69,14 @@ mod tests {
 
     #[test]
     fn new_command_is_sent_without_pause() {
-        let (mut schedule, now, calm) = (PollSchedule::default(), Instant::now(), Duration::from_secs(1));
+        let (mut schedule, now, pause) = (PollSchedule::default(), Instant::now(), Duration::from_secs(1));
         let (member, seal) = (MemberId(1), AgentCommand::Seal(EpochStamp::default()));
-        assert!(schedule.take(member, AgentCommand::Status, calm, now));
-        assert!(!schedule.take(member, seal, calm, now), "one at a time");
+        assert!(schedule.take(member, AgentCommand::Status, pause, now));
+        assert!(!schedule.take(member, seal, pause, now), "one at a time");
         schedule.ended(member, &Ok::<(), ()>(()));
-        assert!(!schedule.take(member, AgentCommand::Status, calm, now));
-        assert_eq!(schedule.next(now), Some(calm));
-        assert!(schedule.take(member, seal, calm, now));
+        assert!(!schedule.take(member, AgentCommand::Status, pause, now));
+        assert_eq!(schedule.next(now), Some(pause));
+        assert!(schedule.take(member, seal, pause, now));
         schedule.ended(member, &Err::<(), ()>(()));
         assert_eq!(schedule.next(now), Some(RETRY_DELAY));
     }

@@ -20,7 +20,7 @@ pub struct StoredDatabaseRecord {
 impl StoredDatabaseRecord {
     /// Returns the part of the record that agents need.
     #[must_use]
-    pub fn standing(&self) -> Option<RecordSummary> {
+    pub fn summary(&self) -> Option<RecordSummary> {
         RecordSummary::of(&self.record, self.store)
     }
 }
@@ -33,16 +33,12 @@ pub enum DatabaseRecordError {
     Store(#[from] StoreError),
     /// The stored record cannot be decoded. Nothing was changed.
     #[error("the record of the database `{database}` cannot be read: {why}")]
-    Record {
-        /// The database's name.
-        database: String,
-        why: RecordError,
-    },
+    Record { database: String, why: RecordError },
     /// There is no such database. Nothing was changed.
     #[error("the store has no database `{0}`: `replica-agent found` makes the first record")]
     Unknown(String),
     /// Another writer changed the record since it was read. Nothing was changed here; read it again.
-    #[error("the record has changed meanwhile")]
+    #[error("the record was changed by another writer")]
     Conflict,
     /// The record grants no lease. Nothing was changed.
     #[error("no lease: {0}")]
@@ -57,30 +53,22 @@ pub struct DatabaseRecordStore {
 }
 
 impl DatabaseRecordStore {
-    /// The record of `database` in `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, database: &str) -> Self {
         Self { store, database: database.to_owned() }
     }
 
-    /// Runs blocking work beside the async runtime.
-    ///
-    /// # Errors
-    /// Those of `work`.
+    /// Runs blocking work off the async runtime.
     pub async fn with<T, F>(&self, work: F) -> Result<T, DatabaseRecordError>
     where
         T: Send + 'static,
         F: FnOnce(&Self) -> Result<T, DatabaseRecordError> + Send + 'static,
     {
-        let ledger = self.clone();
-        let done = off_runtime(Arc::clone(&self.store), move |_| Ok(work(&ledger))).await;
+        let records = self.clone();
+        let done = off_runtime(Arc::clone(&self.store), move |_| Ok(work(&records))).await;
         done.unwrap_or_else(|error| Err(error.into()))
     }
 
-    /// Reads the current record.
-    ///
-    /// # Errors
-    /// When there is none, it cannot be decoded, or the store is unavailable.
     pub fn read(&self) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         // Read the incarnation first, so that a write based on this read fails if the store is restored in between.
         let store = self.incarnation()?;
@@ -97,11 +85,8 @@ impl DatabaseRecordStore {
         Ok(Incarnation(bytes.map_or(0, u64::from_be_bytes)))
     }
 
-    /// Replaces the record that was read as `before` with `next`.
-    ///
-    /// # Errors
-    /// [`DatabaseRecordError::Conflict`] when the record has changed. If the store is unavailable, the write may have succeeded
-    /// anyway.
+    /// Replaces the record that was read as `before` with `next`, or fails with [`DatabaseRecordError::Conflict`] if it
+    /// has changed. If the store is unavailable, the write may still have succeeded.
     pub fn update(
         &self,
         before: &StoredDatabaseRecord,
@@ -117,10 +102,7 @@ impl DatabaseRecordStore {
         Ok(StoredDatabaseRecord { record: next, store: before.store, modified: outcome.revision })
     }
 
-    /// Writes the first record of a database.
-    ///
-    /// # Errors
-    /// [`DatabaseRecordError::Conflict`] when it has one.
+    /// Writes the first record of a database, or fails with [`DatabaseRecordError::Conflict`] if it has one.
     pub fn create(
         &self,
         first: impl FnOnce(Incarnation) -> DatabaseRecord,
@@ -135,11 +117,7 @@ impl DatabaseRecordStore {
         Ok(StoredDatabaseRecord { record, store, modified: outcome.revision })
     }
 
-    /// Renews a primary's lease. `known` is the last record read or written. If it is still current, one store request
-    /// is enough.
-    ///
-    /// # Errors
-    /// [`DatabaseRecordError::LeaseDeniedError`] when the record grants no lease.
+    /// Renews a primary's lease. `known` is the last record read or written; if still current, one request is enough.
     pub fn renew(
         &self,
         known: Option<StoredDatabaseRecord>,

@@ -14,7 +14,7 @@ pub const FORMAT: u32 = 1;
 pub enum AgentCommand {
     /// Report status.
     Status,
-    /// Accept that this stamp is in force.
+    /// Adopt this stamp as current.
     Seal(EpochStamp),
     /// Like `Seal`, during a switchover.
     HandOver(EpochStamp),
@@ -33,28 +33,27 @@ pub struct AgentResponse {
     pub replica: Option<ReplicaStatus>,
 }
 
-fn stamp_out(stamp: EpochStamp) -> WireStamp {
+fn encode_stamp(stamp: EpochStamp) -> WireStamp {
     WireStamp { incarnation: stamp.incarnation.0, epoch: stamp.epoch.0 }
 }
-fn stamp(wire: WireStamp) -> EpochStamp {
+fn decode_stamp(wire: WireStamp) -> EpochStamp {
     EpochStamp { incarnation: Incarnation(wire.incarnation), epoch: Epoch(wire.epoch) }
 }
 
-/// Encodes a command to `member`.
 #[must_use]
 pub fn encode_command(database: &str, member: MemberId, order: AgentCommand) -> AgentAsked {
     let hand_over = matches!(order, AgentCommand::HandOver(_));
     let order = match order {
         AgentCommand::Checkpoint => Some(WireOrder::Checkpoint(true)),
         AgentCommand::Status => None,
-        AgentCommand::Seal(stamp) | AgentCommand::HandOver(stamp) => Some(WireOrder::Seal(stamp_out(stamp))),
-        AgentCommand::Promote(stamp) => Some(WireOrder::Promote(stamp_out(stamp))),
+        AgentCommand::Seal(stamp) | AgentCommand::HandOver(stamp) => Some(WireOrder::Seal(encode_stamp(stamp))),
+        AgentCommand::Promote(stamp) => Some(WireOrder::Promote(encode_stamp(stamp))),
     };
     AgentAsked { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), order, hand_over }
 }
 
 /// Rejects a message for another member or of another version.
-fn addressed(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> Result<(), String> {
+fn check_recipient(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> Result<(), String> {
     if format != FORMAT {
         return Err(format!("protocol version {format} is not supported; this agent uses version {FORMAT}"));
     }
@@ -65,22 +64,18 @@ fn addressed(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> 
 }
 
 /// Decodes a command addressed to `me`.
-///
-/// # Errors
-/// A message for the caller.
 pub fn decode_command(wire: AgentAsked, me: (&str, MemberId)) -> Result<AgentCommand, String> {
     let AgentAsked { format, database, member, order, hand_over } = wire;
-    addressed(format, &database, member, me)?;
+    check_recipient(format, &database, member, me)?;
     Ok(match order {
         None => AgentCommand::Status,
         Some(WireOrder::Checkpoint(_)) => AgentCommand::Checkpoint,
-        Some(WireOrder::Seal(wire)) if hand_over => AgentCommand::HandOver(stamp(wire)),
-        Some(WireOrder::Seal(wire)) => AgentCommand::Seal(stamp(wire)),
-        Some(WireOrder::Promote(wire)) => AgentCommand::Promote(stamp(wire)),
+        Some(WireOrder::Seal(wire)) if hand_over => AgentCommand::HandOver(decode_stamp(wire)),
+        Some(WireOrder::Seal(wire)) => AgentCommand::Seal(decode_stamp(wire)),
+        Some(WireOrder::Promote(wire)) => AgentCommand::Promote(decode_stamp(wire)),
     })
 }
 
-/// Encodes a response.
 #[must_use]
 pub fn encode_response(response: &AgentResponse) -> AgentTold {
     let AgentResponse { status: AgentReport { seen, promised, leased, primary, alive }, replica } = *response;
@@ -91,16 +86,13 @@ pub fn encode_response(response: &AgentResponse) -> AgentTold {
         replayed: replayed.map(|lsn| lsn.0),
         heartbeat_ms: heartbeat.map(|at| at.0),
     });
-    AgentTold { seen: Some(stamp_out(seen)), promised, leased, primary, alive_ms: alive.map(|at| at.0), standby }
+    AgentTold { seen: Some(encode_stamp(seen)), promised, leased, primary, alive_ms: alive.map(|at| at.0), standby }
 }
 
-/// Decodes a response.
-///
-/// # Errors
-/// When it lacks the stamp that the agent has seen.
+/// Decodes a response, which must carry the stamp that the agent has seen.
 pub fn decode_response(wire: AgentTold) -> Result<AgentResponse, String> {
     let AgentTold { seen, promised, leased, primary, alive_ms, standby } = wire;
-    let seen = stamp(seen.ok_or("an agent's answer without a stamp")?);
+    let seen = decode_stamp(seen.ok_or("the agent's response has no stamp")?);
     let status = AgentReport { seen, promised, leased, primary, alive: alive_ms.map(Wall) };
     let replica =
         standby.map(|StandbyTold { system: system_id, timeline, received, replayed, heartbeat_ms }| ReplicaStatus {
@@ -113,7 +105,7 @@ pub fn decode_response(wire: AgentTold) -> Result<AgentResponse, String> {
     Ok(AgentResponse { status, replica })
 }
 
-/// Encodes a primary's hold request to `member`.
+/// Encodes a primary's confirmation request to `member`.
 #[must_use]
 pub fn encode_hold(database: &str, member: MemberId, call: ConfirmationRequest) -> HoldAsked {
     let ConfirmationRequest { from, stamp, sent, alive } = call;
@@ -122,21 +114,18 @@ pub fn encode_hold(database: &str, member: MemberId, call: ConfirmationRequest) 
         database: database.to_owned(),
         member: u32::from(member.0),
         from: u32::from(from.0),
-        stamp: Some(stamp_out(stamp)),
+        stamp: Some(encode_stamp(stamp)),
         sent: sent.0,
         alive_ms: alive.map(|at| at.0),
     }
 }
 
-/// Decodes a primary's hold request addressed to `me`.
-///
-/// # Errors
-/// A message for the caller.
+/// Decodes a primary's confirmation request addressed to `me`.
 pub fn decode_hold(wire: HoldAsked, me: (&str, MemberId)) -> Result<ConfirmationRequest, String> {
     let HoldAsked { format, database, member, from, stamp: wire_stamp, sent, alive_ms } = wire;
-    addressed(format, &database, member, me)?;
-    let from = u8::try_from(from).ok().filter(|from| *from < 64).ok_or("no member has this number")?;
-    let stamp = stamp(wire_stamp.ok_or("a request without a stamp")?);
+    check_recipient(format, &database, member, me)?;
+    let from = u8::try_from(from).ok().filter(|from| *from < 64).ok_or("the sender's member number is out of range")?;
+    let stamp = decode_stamp(wire_stamp.ok_or("the request has no stamp")?);
     Ok(ConfirmationRequest { from: MemberId(from), stamp, sent: Mono(sent), alive: alive_ms.map(Wall) })
 }
 
@@ -153,12 +142,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_sent_is_heard(s in stamps(), bits in any::<[bool; 5]>(), n in any::<u64>(), at in any::<i64>()) {
+        fn messages_round_trip(s in stamps(), bits in any::<[bool; 5]>(), n in any::<u64>(), at in any::<i64>()) {
             for order in [AgentCommand::Status, AgentCommand::Checkpoint, AgentCommand::Seal(s), AgentCommand::HandOver(s), AgentCommand::Promote(s)] {
                 prop_assert_eq!(decode_command(encode_command(ME.0, ME.1, order), ME), Ok(order));
             }
             let [promised, leased, primary, some, whole] = bits;
-            let word = AgentReport { seen: s, promised, leased, primary, alive: some.then_some(Wall(at)) };
+            let report = AgentReport { seen: s, promised, leased, primary, alive: some.then_some(Wall(at)) };
             let replica = ReplicaStatus {
                 system_id: n,
                 timeline: 7,
@@ -166,10 +155,10 @@ mod tests {
                 replayed: Some(Lsn(0)),
                 heartbeat: whole.then_some(Wall(at)),
             };
-            let both = AgentResponse { status: word, replica: whole.then_some(replica) };
+            let both = AgentResponse { status: report, replica: whole.then_some(replica) };
             prop_assert_eq!(decode_response(encode_response(&both)), Ok(both));
-            let question = ConfirmationRequest { from: MemberId(63), stamp: s, sent: Mono(n), alive: some.then_some(Wall(at)) };
-            prop_assert_eq!(decode_hold(encode_hold(ME.0, ME.1, question), ME), Ok(question));
+            let request = ConfirmationRequest { from: MemberId(63), stamp: s, sent: Mono(n), alive: some.then_some(Wall(at)) };
+            prop_assert_eq!(decode_hold(encode_hold(ME.0, ME.1, request), ME), Ok(request));
         }
     }
 

@@ -48,10 +48,10 @@ impl ProviderClock {
         let by_age = Wall(now.0.saturating_sub_unsigned(age.0));
         let Some(date) = date else { return by_age };
         let ahead = date.0 - now.0;
-        let runs =
+        let advancing =
             age.0 == 0 && self.last.is_some_and(|(was, then)| date > was && (ahead - then).abs() <= DATE_TOLERANCE_MS);
         // A cache cannot make a date later, so a larger offset is real skew.
-        if runs || ahead > self.ahead {
+        if advancing || ahead > self.ahead {
             self.ahead = ahead;
         }
         self.last = Some((date, ahead));

@@ -1,28 +1,28 @@
 //! Converts decimal text to and from fixed point with twelve decimal places, so feed values never pass through a float.
 
-/// 1, in twelve places.
+/// 1 in fixed point.
 pub(crate) const ONE: i128 = 1_000_000_000_000;
-/// 0.001, in twelve places.
+/// 0.001 in fixed point.
 pub(crate) const MILLI: i128 = ONE / 1000;
 
 /// `-1.5`, `4e-05`: exact up to twelve places, and rounded half away from zero beyond.
 pub(crate) fn parse(text: &str) -> Option<i128> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-    let digits: Vec<u32> = whole.chars().chain(part.chars()).map(|c| c.to_digit(10)).collect::<Option<_>>()?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: Vec<u32> = whole.chars().chain(fraction.chars()).map(|c| c.to_digit(10)).collect::<Option<_>>()?;
     if whole.is_empty() {
         return None;
     }
-    let Some(kept) = (whole.len() + 12).checked_add_signed(exponent.parse::<i16>().ok()?.into()) else {
+    let Some(digit_count) = (whole.len() + 12).checked_add_signed(exponent.parse::<i16>().ok()?.into()) else {
         return Some(0);
     };
     let digit = |at| i128::from(digits.get(at).copied().unwrap_or(0u32));
-    let value = (0..kept).try_fold(0i128, |sum, at: usize| sum.checked_mul(10)?.checked_add(digit(at)))?;
-    Some(sign * value.checked_add(i128::from(digit(kept) >= 5))?)
+    let value = (0..digit_count).try_fold(0i128, |sum, at: usize| sum.checked_mul(10)?.checked_add(digit(at)))?;
+    Some(sign * value.checked_add(i128::from(digit(digit_count) >= 5))?)
 }
 
-/// The shortest text that [`parse`] reads as the same.
+/// Formats the shortest text that [`parse`] reads back as the same value.
 pub(crate) fn show(value: i128) -> String {
     let sign = if value < 0 { "-" } else { "" };
     let text = format!("{sign}{}.{:012}", (value / ONE).abs(), (value % ONE).abs());
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_read_exactly_or_not_at_all() {
+    fn parses_exactly_or_fails() {
         assert_eq!(parse("0.0416"), Some(41_600_000_000));
         assert_eq!(parse("9007199254.740993000001"), Some(9_007_199_254_740_993_000_001));
         assert_eq!(parse("4E-05"), Some(40_000_000));

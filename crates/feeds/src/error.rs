@@ -32,7 +32,7 @@ pub enum FeedErrorKind {
 impl FeedErrorKind {
     /// For metrics and tables.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Key => "key",
             Self::Unreachable => "unreachable",
@@ -56,7 +56,6 @@ impl FeedErrorKind {
 /// A feed or history error. It never quotes a key, or a response, which might echo one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedError {
-    /// The category.
     pub cause: FeedErrorKind,
     /// What happened.
     pub what: String,

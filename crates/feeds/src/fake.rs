@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 /// A failure to inject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// 429, with a `Retry-After` of so many seconds.
+    /// 429, with this many seconds in `Retry-After`.
     Throttled(u32),
     /// 500, with the request's headers in the body, as a careless gateway does.
     ServerError,
@@ -38,7 +38,7 @@ pub enum Failure {
     Truncated,
     /// 200 with a web page.
     Html,
-    /// Its clock is so many milliseconds ahead; below zero, behind.
+    /// The provider's clock is this many milliseconds ahead (behind, if negative).
     Skew(i64),
     /// Every value is 0.
     Zero,
@@ -59,15 +59,15 @@ pub enum Failure {
 }
 
 /// Values by measure and the provider's name for the subject, in fixed point.
-type Figures = BTreeMap<(Measure, String), i128>;
+type FakeValues = BTreeMap<(Measure, String), i128>;
 
 #[derive(Debug, Default)]
 struct FakeState {
-    figures: Figures,
+    values: FakeValues,
     /// Deadlines, by endpoint.
     notices: BTreeMap<String, Wall>,
     /// Each failure, when it began, and the values at that time.
-    failures: BTreeMap<FeedKind, (Failure, Wall, Figures)>,
+    failures: BTreeMap<FeedKind, (Failure, Wall, FakeValues)>,
     last_good: BTreeMap<FeedKind, Wall>,
     requests: BTreeMap<FeedKind, u64>,
     rotations: u32,
@@ -88,9 +88,6 @@ fn provider_name(region: &str) -> &str {
 
 impl FakeFeeds {
     /// Listens on a free port, with no values set.
-    ///
-    /// # Errors
-    /// No port can be bound.
     pub async fn start() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let origin = format!("http://{}", listener.local_addr()?);
@@ -112,7 +109,7 @@ impl FakeFeeds {
     /// The `url` of a feed of this kind.
     #[must_use]
     pub fn url(&self, kind: FeedKind) -> String {
-        format!("{}/{}", self.origin, kind.word())
+        format!("{}/{}", self.origin, kind.as_str())
     }
 
     /// The `url` of one endpoint's metadata service.
@@ -124,12 +121,12 @@ impl FakeFeeds {
     /// Sets a value for a region such as `azure/westeurope`.
     pub fn set(&self, region: &str, signal: FeedValue) {
         let (measure, value) = Measure::of(signal);
-        lock(&self.state).figures.insert((measure, provider_name(region).into()), value);
+        lock(&self.state).values.insert((measure, provider_name(region).into()), value);
     }
 
     /// Sets the demand of `service/class@group`.
     pub fn set_demand(&self, subject: &str, load: MilliRps) {
-        lock(&self.state).figures.insert((Measure::Demand, subject.into()), i128::from(load.0) * MILLI);
+        lock(&self.state).values.insert((Measure::Demand, subject.into()), i128::from(load.0) * MILLI);
     }
 
     /// Issues an eviction notice for an endpoint's instance, with the deadline `notice` from now. It stays until
@@ -146,10 +143,9 @@ impl FakeFeeds {
     /// Makes every response of a kind fail until [`clear_failure`](Self::clear_failure).
     pub fn fail(&self, kind: FeedKind, failure: Failure) {
         let state = &mut *lock(&self.state);
-        state.failures.insert(kind, (failure, clock::now(), state.figures.clone()));
+        state.failures.insert(kind, (failure, clock::now(), state.values.clone()));
     }
 
-    /// Ends the failure of a kind.
     pub fn clear_failure(&self, kind: FeedKind) {
         lock(&self.state).failures.remove(&kind);
     }
@@ -166,9 +162,6 @@ impl FakeFeeds {
     }
 
     /// Writes `KIND.key` for each kind that needs one. Every key contains the text `fake-secret`.
-    ///
-    /// # Errors
-    /// I/O errors from writing to the directory.
     pub fn write_keys(&self, directory: &Path) -> io::Result<()> {
         let key = lock(&self.state).key();
         for kind in FeedKind::ALL.into_iter().filter(|kind| kind.takes_key()) {
@@ -181,7 +174,7 @@ impl FakeFeeds {
                 FeedKind::WattTime => format!("fake:{key}"),
                 _ => key.clone(),
             };
-            let path = directory.join(format!("{}.key", kind.word()));
+            let path = directory.join(format!("{}.key", kind.as_str()));
             writeln!(
                 std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?,
                 "{text}"
@@ -192,9 +185,6 @@ impl FakeFeeds {
 
     /// Writes the keys and a `signals.yaml` that points here, and returns its path. Subjects are regions, endpoints or
     /// `service/class@group`, depending on the kind. `every` and `fresh_for` must be at least 200 ms.
-    ///
-    /// # Errors
-    /// I/O errors from writing to the directory.
     pub fn write_settings(
         &self,
         directory: &Path,
@@ -205,9 +195,9 @@ impl FakeFeeds {
         self.write_keys(directory)?;
         let mut text = String::from("apiVersion: tidegate/v1\nkind: Signals\nname: fake\nspec:\n  feeds:\n");
         for &(kind, subjects) in feeds {
-            text += &format!("    - kind: {}\n      url: {}\n", kind.word(), self.url(kind));
+            text += &format!("    - kind: {}\n      url: {}\n", kind.as_str(), self.url(kind));
             if kind.takes_key() {
-                text += &format!("      keyFile: {}.key\n", kind.word());
+                text += &format!("      keyFile: {}.key\n", kind.as_str());
             }
             text += &format!("      every: {}ms\n      freshFor: {}ms\n", every.0, fresh_for.0);
             text += "      timeout: 5s\n      requestsPerMinute: 60000\n      subjects:\n";
@@ -247,7 +237,7 @@ fn http_date(at: Wall) -> String {
 /// Snapshot of the fake's state for one request.
 struct RequestSnapshot {
     failure: Option<Failure>,
-    figures: Figures,
+    values: FakeValues,
     /// Deadlines by the clock of `date`.
     notices: BTreeMap<String, Wall>,
     key: String,
@@ -267,18 +257,18 @@ impl FakeState {
     fn snapshot(&mut self, kind: FeedKind) -> RequestSnapshot {
         *self.requests.entry(kind).or_default() += 1;
         let now = clock::now();
-        let (mut figures, mut notices) = (self.figures.clone(), self.notices.clone());
+        let (mut values, mut notices) = (self.values.clone(), self.notices.clone());
         let [mut clock, mut date, mut dated] = [now; 3];
         match self.failures.get(&kind) {
             None => drop(self.last_good.insert(kind, now)),
             Some((Failure::Skew(ahead), ..)) => [clock, date, dated] = [Wall(now.0 + ahead); 3],
-            Some((Failure::Zero, ..)) => figures.values_mut().for_each(|value| *value = 0),
+            Some((Failure::Zero, ..)) => values.values_mut().for_each(|value| *value = 0),
             Some((Failure::Revised, since, _)) => {
-                figures.values_mut().for_each(|value| *value += *value / 10);
+                values.values_mut().for_each(|value| *value += *value / 10);
                 dated = *self.last_good.get(&kind).unwrap_or(since);
             }
             Some((failure @ (Failure::Frozen(age) | Failure::Stuck(age)), since, then)) => {
-                figures.clone_from(then);
+                values.clone_from(then);
                 dated = Wall(since.0.saturating_sub_unsigned(age.0));
                 date = if matches!(failure, Failure::Frozen(_)) { dated } else { now };
             }
@@ -286,7 +276,7 @@ impl FakeState {
         }
         notices.values_mut().for_each(|deadline| deadline.0 += date.0 - now.0);
         let failure = self.failures.get(&kind).map(|(failure, ..)| failure.clone());
-        RequestSnapshot { failure, figures, notices, key: self.key(), clock, date, dated }
+        RequestSnapshot { failure, values, notices, key: self.key(), clock, date, dated }
     }
 }
 

@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 /// Readings from one poll of one subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadingBatch {
-    /// The feed's name.
     pub feed: String,
     /// Never empty. Unchanged values are repeated on every poll.
     pub readings: Vec<FeedReading>,
@@ -26,9 +25,7 @@ pub struct ReadingBatch {
 /// Health and counters of a feed. Counts are since startup, and one poll covers one subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedStatus {
-    /// The feed's name.
     pub name: String,
-    /// The feed's kind.
     pub kind: FeedKind,
     /// Time of the last successful poll.
     pub last_success: Option<Wall>,
@@ -59,8 +56,7 @@ impl Feeds {
     /// Starts polling immediately on the current tokio runtime. The channel holds 256 batches, and pollers wait while
     /// it is full. If there are no feeds, it is closed.
     ///
-    /// # Errors
-    /// TLS cannot be set up. Provider failures are reported by [`status`](Self::status) instead.
+    /// Fails only if TLS cannot be set up; provider failures appear in [`status`](Self::status).
     pub fn start(feeds: &[Feed]) -> Result<(Self, mpsc::Receiver<ReadingBatch>), FeedError> {
         let (out, batches) = mpsc::channel(256);
         let (mut all, mut tasks) = (Vec::new(), JoinSet::new());
@@ -108,12 +104,12 @@ struct Poller {
 }
 
 impl Poller {
-    async fn run(self, mut caller: ProviderClient, subjects: Vec<FeedSubject>) {
+    async fn run(self, mut client: ProviderClient, subjects: Vec<FeedSubject>) {
         let mut validators: Vec<ReadingValidator> = subjects.iter().map(|_| ReadingValidator::default()).collect();
         let mut failures = 0u32;
         while !self.out.is_closed() {
-            let found = caller.poll(&self.feed, &subjects).await;
-            let times = caller.times(clock::now(), Millis(self.feed.fresh_for.as_millis() as u64));
+            let found = client.poll(&self.feed, &subjects).await;
+            let times = client.times(clock::now(), Millis(self.feed.fresh_for.as_millis() as u64));
             failures = failures.saturating_add(1);
             for ((subject, validator), found) in subjects.iter().zip(&mut validators).zip(found) {
                 let readings = self.record_poll(&subject.name, validator, found, &times);
@@ -146,7 +142,7 @@ impl Poller {
         times: &PollTimes,
     ) -> Vec<FeedReading> {
         let mut status = lock(&self.status);
-        let mut error = found.as_ref().err().cloned().or_else(|| times.fresh(times.made).err());
+        let mut error = found.as_ref().err().cloned().or_else(|| times.fresh(times.generated_at).err());
         let mut readings = Vec::new();
         for value in found.unwrap_or_default() {
             match validator.reading(subject, value, times) {

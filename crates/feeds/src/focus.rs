@@ -65,8 +65,8 @@ impl CostRecord {
         let [first, next] = [month, month + 1].map(|m| format!("{:04}-{:02}-01T00:00:00Z", m / 12, m % 12 + 1));
         let (start, end) = (clock::iso(self.start), clock::iso(self.end));
         let hours = decimal::show(i128::from((self.end - self.start).0) * decimal::ONE / 3_600_000);
-        let weighed = decimal::show(self.cost.0);
-        let billed = if self.term.is_billed() { weighed.as_str() } else { "0" };
+        let total = decimal::show(self.cost.0);
+        let billed = if self.term.is_billed() { total.as_str() } else { "0" };
         let category = match self.term {
             CostTerm::Compute | CostTerm::DoubleRunning => "Compute",
             CostTerm::Egress | CostTerm::Nat | CostTerm::Dns => "Networking",
@@ -80,16 +80,13 @@ impl CostRecord {
         format!(
             "tidegate,Tidegate,USD,{first},{next},{start},{end},Usage,,Usage-Based,Modelled {term} of {service}/{class},\
              {billed},{billed},{billed},{billed},{hours},Hours,{provider},{provider},{provider},{region},{region},\
-             {category},{term},{service}/{class},{service}/{class},{service},{class},{term},{weighed}"
+             {category},{term},{service}/{class},{service}/{class},{service},{class},{term},{total}"
         )
     }
 }
 
 /// Writes CSV with the FOCUS 1.0 columns, in exact dollars. Carbon and latency are not billed, so they are 0 in the
 /// cost columns; `x_WeighedCost` includes every term.
-///
-/// # Errors
-/// I/O errors from `out`.
 pub fn write_focus(mut out: impl Write, records: &[CostRecord]) -> io::Result<()> {
     writeln!(out, "{COLUMNS}")?;
     records.iter().try_for_each(|record| writeln!(out, "{}", record.focus()))?;

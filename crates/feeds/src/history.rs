@@ -61,18 +61,15 @@ pub struct History {
 
 impl History {
     /// Opens the history and starts its writer on the current tokio runtime. `directory` is the default for the on-disk
-    /// ring. `server` distinguishes this writer's series from its peers' in Prometheus.
-    ///
-    /// # Errors
-    /// The directory cannot be created or has another writer, or TLS cannot be set up.
+    /// ring, which allows only one writer. `server` distinguishes this writer's series from its peers' in Prometheus.
     pub fn open(settings: &HistorySettings, directory: &Path, server: &str) -> Result<Self, FeedError> {
         let backend = match &settings.0 {
             HistoryLocation::Disk { directory: named, bytes } => {
                 let directory = named.as_deref().unwrap_or(directory);
                 HistoryBackend::Disk(Arc::new(Mutex::new(Ring::open(directory, *bytes)?)), RingReader::new(directory))
             }
-            HistoryLocation::Prometheus(place) => {
-                HistoryBackend::Remote(Arc::new(PrometheusHistory::new(place, server)?))
+            HistoryLocation::Prometheus(prometheus) => {
+                HistoryBackend::Remote(Arc::new(PrometheusHistory::new(prometheus, server)?))
             }
         };
         let (queue, entries) = mpsc::channel(QUEUE);
@@ -108,10 +105,7 @@ impl History {
         });
     }
 
-    /// Waits until the queue is empty.
-    ///
-    /// # Errors
-    /// Returns immediately while writes are failing. They are still retried.
+    /// Waits until the queue is empty. Returns an error at once while writes are failing; they are still retried.
     pub async fn flush(&self) -> Result<(), FeedError> {
         let mut changes = self.status.subscribe();
         let status = changes.wait_for(|status| status.waiting == 0 || status.failing).await;
@@ -125,10 +119,8 @@ impl History {
         self.status.borrow().clone()
     }
 
-    /// The written readings with `from <= available_at < to`, in that order.
-    ///
-    /// # Errors
-    /// The disk or the query API fails, or more than 400 days are requested from Prometheus.
+    /// The written readings with `from <= available_at < to`, in that order. A Prometheus backend allows at most 400
+    /// days.
     pub async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
         match self.backend.clone() {
             HistoryBackend::Disk(_, reader) => run_blocking(move || reader.readings(from, to)).await,
@@ -137,9 +129,6 @@ impl History {
     }
 
     /// The written cost records with `from < end <= to`, sorted. Adjacent ranges count each record once.
-    ///
-    /// # Errors
-    /// As [`readings`](Self::readings).
     pub async fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, FeedError> {
         match self.backend.clone() {
             HistoryBackend::Disk(_, reader) => run_blocking(move || reader.costs(from, to)).await,
@@ -157,9 +146,9 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status: watch::Sender<HistoryStatus>) {
-    let mut taken = Vec::new();
-    while queue.recv_many(&mut taken, BATCH).await > 0 {
-        let entries = Arc::new(std::mem::take(&mut taken));
+    let mut batch = Vec::new();
+    while queue.recv_many(&mut batch, BATCH).await > 0 {
+        let entries = Arc::new(std::mem::take(&mut batch));
         for failures in 1.. {
             let (count, entries) = (entries.len() as u64, entries.clone());
             let result = match backend.clone() {
@@ -168,7 +157,7 @@ async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status
             };
             let again =
                 result.as_ref().is_err_and(|failure| failure.cause != FeedErrorKind::Refused) && !queue.is_closed();
-            status.send_modify(|status| status.note(result, if again { 0 } else { count }));
+            status.send_modify(|status| status.record_write(result, if again { 0 } else { count }));
             if !again {
                 break;
             }
@@ -179,7 +168,7 @@ async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status
 
 impl HistoryStatus {
     /// Records a write result. `settled` is the number of records that left the queue.
-    fn note(&mut self, result: Result<(), FeedError>, settled: u64) {
+    fn record_write(&mut self, result: Result<(), FeedError>, settled: u64) {
         let was_failing = std::mem::replace(&mut self.failing, result.is_err());
         self.waiting -= settled;
         match result {

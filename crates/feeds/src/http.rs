@@ -71,7 +71,7 @@ fn failed(error: reqwest::Error) -> FeedError {
         );
     }
     if error.is_body() || error.is_decode() {
-        return malformed("the answer was cut off");
+        return malformed("the response was truncated");
     }
     let host = error.url().map_or("the provider", Url::authority).to_owned();
     let error = error.without_url();
@@ -160,7 +160,7 @@ impl RateLimitedClient {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             if body.len() + chunk.len() > self.body_max {
-                return Err(malformed(format!("the answer is longer than {} MiB", self.body_max >> 20)));
+                return Err(malformed(format!("the response is larger than {} MiB", self.body_max >> 20)));
             }
             body.extend_from_slice(&chunk);
         }
@@ -178,7 +178,7 @@ impl ProviderResponse {
         if self.status.is_success() {
             let start = format!("{:.14}", self.text()).to_ascii_lowercase();
             let page = start.starts_with("<!doctype html") || start.starts_with("<html");
-            return if page { Err(malformed("the answer is a web page")) } else { Ok(self) };
+            return if page { Err(malformed("the response is an HTML page")) } else { Ok(self) };
         }
         // AWS and Google report in the body what other providers report by status.
         let names = |codes: &[&str]| codes.iter().any(|code| self.text().contains(code));
@@ -191,18 +191,18 @@ impl ProviderResponse {
             code if code == 401 || code == 403 || names(&keys) => {
                 (FeedErrorKind::Key, "check the key in `keyFile` and its permissions")
             }
-            300..400 => (FeedErrorKind::Refused, "no redirect is followed; write the final URL"),
+            300..400 => (FeedErrorKind::Refused, "redirects are not followed; use the final URL"),
             500.. => (FeedErrorKind::Server, "it will be retried; if it persists, see the provider's status"),
             _ => (FeedErrorKind::Refused, "check the URL, and the names or the query that are sent"),
         };
-        Err(cause.error(format!("the answer is {}", self.status), fix))
+        Err(cause.error(format!("the response status is {}", self.status), fix))
     }
 
     pub(crate) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, FeedError> {
         serde_json::from_slice(&self.body).map_err(|error| match error.to_string() {
             // The only serde message that quotes nothing from the response.
-            text if text.starts_with("missing field") => malformed(format!("the answer has a {text}")),
-            _ => malformed(format!("the answer is not the documented JSON at {}:{}", error.line(), error.column())),
+            text if text.starts_with("missing field") => malformed(format!("the response has a {text}")),
+            _ => malformed(format!("the response is not the documented JSON at {}:{}", error.line(), error.column())),
         })
     }
 }

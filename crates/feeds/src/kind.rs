@@ -39,7 +39,6 @@ pub(crate) struct FeedDefaults {
 }
 
 impl FeedKind {
-    /// All kinds.
     pub const ALL: [Self; 11] = [
         Self::AwsSpot,
         Self::AwsOnDemand,
@@ -56,7 +55,7 @@ impl FeedKind {
 
     /// The kind's name in the settings file.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::AwsSpot => "aws-spot",
             Self::AwsOnDemand => "aws-on-demand",
@@ -72,10 +71,10 @@ impl FeedKind {
         }
     }
 
-    /// The one with this [`word`](Self::word).
+    /// Looks up a kind by its name in the settings file.
     #[must_use]
-    pub fn named(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.word() == word)
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
     }
 
     /// Whether the feed reports eviction notices.
@@ -109,7 +108,7 @@ impl FeedKind {
         FeedDefaults { url, every, fresh_for, timeout, per_minute }
     }
 
-    /// The keys that a subject must have, and those that it may.
+    /// The required and the optional keys of a subject.
     pub(crate) fn keys(self) -> (&'static [&'static str], &'static [&'static str]) {
         match self {
             Self::AwsSpot => (&["region", "machine"], &["providerRegion", "zones"]),
@@ -126,8 +125,8 @@ impl FeedKind {
     pub(crate) fn provides(self) -> &'static [&'static str] {
         match self {
             Self::AwsSpot => &["the spot price"],
-            Self::AwsOnDemand => &["the price on demand"],
-            Self::AzurePrices | Self::GcpPrices => &["the spot price", "the price on demand"],
+            Self::AwsOnDemand => &["the on-demand price"],
+            Self::AzurePrices | Self::GcpPrices => &["the spot price", "the on-demand price"],
             Self::ElectricityMaps | Self::WattTime => &["the carbon"],
             Self::AwsNotices | Self::AzureNotices | Self::GcpNotices => &["the eviction"],
             Self::PrometheusDemand => &["the demand"],

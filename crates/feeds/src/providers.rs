@@ -27,7 +27,7 @@ const PAGES_MAX: usize = 50;
 /// Result of polling one subject.
 pub(crate) type PollResult = Result<Vec<ProviderValue>, FeedError>;
 
-/// What the pollers of one account share.
+/// State shared by the pollers of one account.
 pub(crate) struct Provider {
     http: RateLimitedClient,
     /// The login token, and when to stop using it.
@@ -58,20 +58,20 @@ impl Provider {
 pub(crate) struct ProviderClient {
     provider: Arc<Provider>,
     clock: ProviderClock,
-    /// When the oldest answer of this poll was made.
-    made: Wall,
+    /// When the oldest response of this poll was generated.
+    generated_at: Wall,
     /// Clock skew seen in the last 4xx response, in milliseconds. AWS rejects requests signed with a wrong time.
-    refused_ahead: i64,
+    rejection_skew_ms: i64,
 }
 
 impl ProviderClient {
     pub(crate) fn new(provider: Arc<Provider>) -> Self {
-        Self { provider, clock: ProviderClock::default(), made: Wall(i64::MAX), refused_ahead: 0 }
+        Self { provider, clock: ProviderClock::default(), generated_at: Wall(i64::MAX), rejection_skew_ms: 0 }
     }
 
     /// One poll; a result for each subject.
     pub(crate) async fn poll(&mut self, feed: &Feed, subjects: &[FeedSubject]) -> Vec<PollResult> {
-        self.made = Wall(i64::MAX);
+        self.generated_at = Wall(i64::MAX);
         let subject = &subjects[0];
         vec![match feed.kind {
             FeedKind::GcpPrices => {
@@ -91,7 +91,7 @@ impl ProviderClient {
     }
 
     pub(crate) fn times(&self, now: Wall, fresh_for: Millis) -> PollTimes {
-        PollTimes { now, made: self.made.min(now), skew: self.clock.skew(), fresh_for }
+        PollTimes { now, generated_at: self.generated_at.min(now), skew: self.clock.skew(), fresh_for }
     }
 
     fn http(&self) -> &RateLimitedClient {
@@ -103,17 +103,18 @@ impl ProviderClient {
     }
 
     async fn send(&mut self, request: RequestBuilder) -> Result<ProviderResponse, FeedError> {
-        let answer = self.http().send(request).await?;
-        self.made = self.made.min(self.clock.generated_at(answer.date, answer.age, answer.received_at));
-        if answer.status.is_client_error()
-            && let Some(date) = answer.date
+        let response = self.http().send(request).await?;
+        self.generated_at =
+            self.generated_at.min(self.clock.generated_at(response.date, response.age, response.received_at));
+        if response.status.is_client_error()
+            && let Some(date) = response.date
         {
-            self.refused_ahead = date.0 - answer.received_at.0;
+            self.rejection_skew_ms = date.0 - response.received_at.0;
         }
-        if answer.status == 401 {
+        if response.status == 401 {
             *self.provider.session.lock().await = None;
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -122,20 +123,20 @@ fn too_many_pages() -> FeedError {
 }
 
 fn number(text: &str, field: &str) -> Result<i128, FeedError> {
-    decimal::parse(text).ok_or_else(|| malformed(format!("the answer's {field} is no number")))
+    decimal::parse(text).ok_or_else(|| malformed(format!("the response's {field} is not a number")))
 }
 
-fn moment(text: &str, field: &str) -> Result<Wall, FeedError> {
-    clock::from_iso(text).ok_or_else(|| malformed(format!("the answer's {field} is no time")))
+fn timestamp(text: &str, field: &str) -> Result<Wall, FeedError> {
+    clock::from_iso(text).ok_or_else(|| malformed(format!("the response's {field} is not a timestamp")))
 }
 
 /// Units and methods are never guessed.
-fn expect(field: &str, is: &str, wanted: &str) -> Result<(), FeedError> {
-    let fix = "check the URL, and what the key is allowed";
-    if is == wanted {
+fn expect(field: &str, actual: &str, wanted: &str) -> Result<(), FeedError> {
+    let fix = "check the URL and the key's permissions";
+    if actual == wanted {
         Ok(())
     } else {
-        Err(FeedErrorKind::Implausible.error(format!("the answer's {field} is not {wanted}"), fix))
+        Err(FeedErrorKind::Implausible.error(format!("the response's {field} is not {wanted}"), fix))
     }
 }
 

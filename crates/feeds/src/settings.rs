@@ -85,10 +85,8 @@ impl fmt::Display for SettingsError {
 impl std::error::Error for SettingsError {}
 
 impl Settings {
-    /// Reads a settings file. Paths in it are relative to its directory.
-    ///
-    /// # Errors
-    /// The file cannot be read, is invalid, or names a key file that is missing or readable by others.
+    /// Reads and validates a settings file. Paths in it are relative to its directory. Key files must exist and must
+    /// not be readable by others.
     pub fn load(file: &Path) -> Result<Self, SettingsError> {
         let refuse = |what: String| SettingsError(vec![format!("{}:{what}", file.display())]);
         let text =
@@ -102,7 +100,7 @@ impl Settings {
             ))
         })?;
         let mut check =
-            SettingsValidator { file, within: String::new(), errors: Vec::new(), declared: BTreeMap::new() };
+            SettingsValidator { file, key_path: String::new(), errors: Vec::new(), declared: BTreeMap::new() };
         let settings = check.all(&raw);
         if check.errors.is_empty() { Ok(settings) } else { Err(SettingsError(check.errors)) }
     }
@@ -111,17 +109,17 @@ impl Settings {
 impl Feed {
     /// A feed of one instance's eviction notices, for a watcher on that instance; needs no settings file. Without `url`
     /// it uses the link-local metadata service.
-    ///
-    /// # Errors
-    /// `kind` does not report evictions, or `endpoint` or `url` is invalid.
     pub fn notices(kind: FeedKind, endpoint: &str, url: Option<&str>) -> Result<Self, SettingsError> {
         let refuse = |field: &str, what: String| SettingsError(vec![format!("{field}: {what}")]);
         if !kind.is_notices() {
-            return Err(refuse(kind.word(), "no evictions: take aws-notices, azure-notices or gcp-notices".into()));
+            return Err(refuse(
+                kind.as_str(),
+                "this kind reports no evictions: use aws-notices, azure-notices or gcp-notices".into(),
+            ));
         }
         let defaults = kind.defaults();
         let subject = FeedSubject {
-            name: word(endpoint).map_err(|e| refuse("endpoint", e))?,
+            name: plain_token(endpoint).map_err(|e| refuse("endpoint", e))?,
             url: address(url.or(defaults.url).unwrap_or_default(), false).map_err(|e| refuse("url", e))?,
             provider_key: String::new(),
             machine: String::new(),
@@ -129,7 +127,7 @@ impl Feed {
             size: [0; 2],
         };
         Ok(Self {
-            name: kind.word().into(),
+            name: kind.as_str().into(),
             kind,
             access: ProviderAccess {
                 key_file: None,
@@ -248,8 +246,8 @@ struct RawRemote {
 
 struct SettingsValidator<'a> {
     file: &'a Path,
-    /// The path of keys to what is being checked.
-    within: String,
+    /// Key path of the item being checked.
+    key_path: String,
     errors: Vec<String>,
     /// The line that declares each (subject, measure), for detecting duplicates.
     declared: BTreeMap<(String, &'static str), u64>,
@@ -257,7 +255,7 @@ struct SettingsValidator<'a> {
 
 impl SettingsValidator<'_> {
     fn report<T>(&mut self, at: &Spanned<T>, field: &str, what: &str) {
-        self.errors.push(format!("{}:{}: {}{field}: {what}", self.file.display(), at.referenced.line(), self.within));
+        self.errors.push(format!("{}:{}: {}{field}: {what}", self.file.display(), at.referenced.line(), self.key_path));
     }
 
     fn take<'t, T>(
@@ -283,15 +281,15 @@ impl SettingsValidator<'_> {
             }
         }
         self.take(&raw.name, "name", name);
-        let (mut feeds, mut names, mut counted) = (Vec::new(), BTreeSet::new(), None);
+        let (mut feeds, mut names, mut first_method) = (Vec::new(), BTreeSet::new(), None);
         for (at, raw) in raw.spec.feeds.iter().enumerate() {
-            self.within = format!("spec.feeds[{at}].");
+            self.key_path = format!("spec.feeds[{at}].");
             let Some(mut feed) = self.feed(raw) else { continue };
             if !names.insert(feed.name.clone()) {
                 self.report(&raw.kind, "name", &format!("two feeds are called `{}`: give each a name", feed.name));
             }
             if let Some(method) = feed.carbon_method()
-                && let first = *counted.get_or_insert(method)
+                && let first = *first_method.get_or_insert(method)
                 && first != method
             {
                 let what =
@@ -302,35 +300,36 @@ impl SettingsValidator<'_> {
                 address(&text.replace("{region}", "region"), raw.key_file.is_some()).map(|_| text.to_owned())
             });
             for (nth, subject) in raw.subjects.iter().enumerate() {
-                self.within = format!("spec.feeds[{at}].subjects[{nth}].");
-                let Some(made) = self.subject(feed.kind, url.as_deref(), subject) else { continue };
-                if feed.kind.is_notices() && feed.subjects.iter().any(|other| other.url == made.url) {
+                self.key_path = format!("spec.feeds[{at}].subjects[{nth}].");
+                let Some(parsed) = self.subject(feed.kind, url.as_deref(), subject) else { continue };
+                if feed.kind.is_notices() && feed.subjects.iter().any(|other| other.url == parsed.url) {
                     self.report(
                         subject,
                         "url",
-                        "one machine's notice would evict two: give each its own, or name the host",
+                        "one instance's notice would evict two endpoints: give each its own URL, or name the host",
                     );
                 }
-                feed.subjects.push(made);
+                feed.subjects.push(parsed);
             }
             // Each instance has its own rate limit, and Google's catalog is a single list.
             let requests =
                 if feed.kind.is_notices() || feed.kind == FeedKind::GcpPrices { 1 } else { feed.subjects.len() };
             let round = Duration::from_secs(60 * requests as u64) / feed.access.per_minute;
             if round > feed.fresh_for {
-                self.within = format!("spec.feeds[{at}].");
-                let what = format!("a round takes {round:?} at this rate, so figures go stale: raise it, or freshFor");
+                self.key_path = format!("spec.feeds[{at}].");
+                let what =
+                    format!("a round takes {round:?} at this rate, so values go stale: raise the rate or freshFor");
                 self.report(raw.requests_per_minute.as_ref().unwrap_or(&raw.kind), "requestsPerMinute", &what);
             }
             feeds.push(feed);
         }
-        self.within = "spec.history.".into();
-        let place = raw.spec.history.as_ref().and_then(|history| self.history(&raw.name.value, history));
-        Settings { feeds, history: place.map(HistorySettings).unwrap_or_default() }
+        self.key_path = "spec.history.".into();
+        let location = raw.spec.history.as_ref().and_then(|history| self.history(&raw.name.value, history));
+        Settings { feeds, history: location.map(HistorySettings).unwrap_or_default() }
     }
 
     fn feed(&mut self, raw: &RawFeed) -> Option<Feed> {
-        let kinds = FeedKind::ALL.map(FeedKind::word).join(", ");
+        let kinds = FeedKind::ALL.map(FeedKind::as_str).join(", ");
         let kind = self.take(&raw.kind, "kind", |t| {
             FeedKind::named(t).ok_or(format!("`{t}` is not a feed kind: use one of {kinds}"))
         })?;
@@ -342,33 +341,37 @@ impl SettingsValidator<'_> {
             (&raw.method, "method", kind == FeedKind::ElectricityMaps, false),
         ] {
             match text {
-                Some(text) if !may => self.report(text, field, &format!("{} takes none: remove it", kind.word())),
-                None if must => self.report(&raw.kind, field, &format!("{} needs it: add it", kind.word())),
+                Some(text) if !may => {
+                    self.report(text, field, &format!("{} does not use this key: remove it", kind.as_str()))
+                }
+                None if must => self.report(&raw.kind, field, &format!("{} requires this key: add it", kind.as_str())),
                 _ => {}
             }
         }
         if raw.subjects.is_empty() {
             self.report(&raw.kind, "subjects", "the list is empty: add one, or remove the feed");
         }
-        let every = self.take(&raw.every, "every", span).unwrap_or(defaults.every);
-        let fresh_for = self.take(&raw.fresh_for, "freshFor", span).unwrap_or(defaults.fresh_for);
+        let every = self.take(&raw.every, "every", parse_duration).unwrap_or(defaults.every);
+        let fresh_for = self.take(&raw.fresh_for, "freshFor", parse_duration).unwrap_or(defaults.fresh_for);
         if fresh_for < every {
-            let what = format!("a figure would be stale before the next poll: make it more than {every:?}");
+            let what = format!("values would go stale before the next poll: make it more than {every:?}");
             self.report(raw.fresh_for.as_ref().unwrap_or(&raw.kind), "freshFor", &what);
         }
-        let count = |t: &str| t.parse().ok().filter(|n| *n > 0).ok_or(format!("`{t}` is no count: write 1 or more"));
+        let count = |t: &str| {
+            t.parse().ok().filter(|n| *n > 0).ok_or(format!("`{t}` is not a positive integer: write 1 or more"))
+        };
         let access = ProviderAccess {
             key_file: self.key_file(raw.key_file.as_ref()),
-            tenant: self.take(&raw.tenant, "tenant", word),
-            timeout: self.take(&raw.timeout, "timeout", span).unwrap_or(defaults.timeout),
+            tenant: self.take(&raw.tenant, "tenant", plain_token),
+            timeout: self.take(&raw.timeout, "timeout", parse_duration).unwrap_or(defaults.timeout),
             per_minute: self.take(&raw.requests_per_minute, "requestsPerMinute", count).unwrap_or(defaults.per_minute),
         };
         let direct = self.take(&raw.method, "method", |text| match text {
             "average-lifecycle" => Ok(false),
             "average-direct" => Ok(true),
-            _ => Err(format!("`{text}` is not offered there: write average-lifecycle or average-direct")),
+            _ => Err(format!("`{text}` is not a supported method: write average-lifecycle or average-direct")),
         });
-        let name = self.take(&raw.name, "name", name).unwrap_or_else(|| kind.word().into());
+        let name = self.take(&raw.name, "name", name).unwrap_or_else(|| kind.as_str().into());
         Some(Feed { name, kind, access, every, fresh_for, direct: direct == Some(true), subjects: Vec::new() })
     }
 
@@ -377,7 +380,7 @@ impl SettingsValidator<'_> {
         for (key, given) in raw.keys() {
             if given != must.contains(&key) && !may.contains(&key) {
                 let fix = if given { "remove" } else { "add" };
-                self.report(at, key, &format!("a subject of {} has {}: {fix} it", kind.word(), must.join(", ")));
+                self.report(at, key, &format!("a subject of {} has {}: {fix} it", kind.as_str(), must.join(", ")));
             }
         }
         let region = self.take(&raw.region, "region", |text| RegionName::new(text).map_err(|e| e.to_string()));
@@ -387,14 +390,15 @@ impl SettingsValidator<'_> {
         });
         let demand = class.zip(self.take(&raw.group, "group", name)).map(|(class, group)| format!("{class}@{group}"));
         let provider_key = (self.take(&raw.provider_region, "providerRegion", name))
-            .or(self.take(&raw.grid, "grid", word))
+            .or(self.take(&raw.grid, "grid", plain_token))
             .or(raw.query.as_ref().map(|query| query.value.clone()))
             .or(region.as_ref().map(|name| name.region.to_string()))
             .unwrap_or_default();
-        let machine = self.take(&raw.machine, "machine", word).or(raw.sku.as_ref().map(|sku| sku.value.clone()));
+        let machine = self.take(&raw.machine, "machine", plain_token).or(raw.sku.as_ref().map(|sku| sku.value.clone()));
         let size = [(&raw.cores, "cores"), (&raw.gib, "gib")].map(|(t, key)| self.take(t, key, amount).unwrap_or(0));
         let own = self.take(&raw.url, "url", |text| address(text, false));
-        let name = self.take(&raw.endpoint, "endpoint", word).or(demand).or(region.map(|name| name.to_string()))?;
+        let name =
+            self.take(&raw.endpoint, "endpoint", plain_token).or(demand).or(region.map(|name| name.to_string()))?;
         for what in kind.provides() {
             if let Some(line) = self.declared.insert((name.clone(), what), at.referenced.line()) {
                 self.report(at, must[0], &format!("line {line} already provides {what} of {name}: keep one"));
@@ -419,12 +423,12 @@ impl SettingsValidator<'_> {
             });
         };
         if let Some(text) = raw.directory.as_ref().or(raw.max_size.as_ref()) {
-            self.report(text, "prometheus", "history goes to one place: remove this, or directory and maxSize");
+            self.report(text, "prometheus", "history can have only one backend: remove this, or directory and maxSize");
         }
-        self.within.push_str("prometheus.");
+        self.key_path.push_str("prometheus.");
         let access = ProviderAccess {
             key_file: self.key_file(remote.key_file.as_ref()),
-            tenant: self.take(&remote.tenant, "tenant", word),
+            tenant: self.take(&remote.tenant, "tenant", plain_token),
             timeout: Duration::from_secs(30),
             per_minute: 6000,
         };
@@ -444,39 +448,39 @@ fn name(text: &str) -> Result<String, String> {
 }
 
 /// Accepts text that needs no escaping in a filter, a header or a CSV line.
-fn word(text: &str) -> Result<String, String> {
+fn plain_token(text: &str) -> Result<String, String> {
     let plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@[]".contains(c));
     plain.then(|| text.to_owned()).ok_or(format!("`{text}` is not one word: use letters, digits and -_./:@[]"))
 }
 
 fn amount(text: &str) -> Result<u64, String> {
     let amount = decimal::parse(text).and_then(decimal::thousandths).filter(|n| (1..=100_000_000).contains(n));
-    amount.ok_or(format!("`{text}` is no size of a machine: write a number such as 4 or 3.75"))
+    amount.ok_or(format!("`{text}` is not a valid instance size: write a number such as 4 or 3.75"))
 }
 
 fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     units.iter().find_map(|(unit, worth)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(*worth))
 }
 
-fn span(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     tidegate_process::duration::parse_millis(text)
         .ok()
         .filter(|ms| (200..=31 * 86_400_000).contains(ms))
         .map(Duration::from_millis)
-        .ok_or(format!("`{text}` is no time from 200ms to 31d: write it as 30s, 5m or 2h"))
+        .ok_or(format!("`{text}` is not a duration from 200ms to 31d: write it as 30s, 5m or 2h"))
 }
 
 fn size(text: &str) -> Result<u64, String> {
     let bytes = with_unit(text, &[("MiB", 1 << 20), ("GiB", 1 << 30)]).filter(|bytes| *bytes > 0);
-    bytes.ok_or(format!("`{text}` is no size: write it as 512MiB or 4GiB"))
+    bytes.ok_or(format!("`{text}` is not a valid size: write it as 512MiB or 4GiB"))
 }
 
 /// A rejected URL is not quoted in the error, because it may contain a key.
 fn address(text: &str, with_key: bool) -> Result<Url, String> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let url = url.ok_or("this is no URL: write it as https://host/path")?;
+    let url = url.ok_or("this is not a valid URL: write it as https://host/path")?;
     if !url.username().is_empty() || url.password().is_some() || url.query().is_some() {
-        return Err("a URL holds no user, password or query: a key goes into keyFile".into());
+        return Err("a URL must not contain a user, password or query: a key goes into keyFile".into());
     }
     if with_key && url.scheme() == "http" && !is_loopback(&url) {
         return Err("the key would cross the network in plain text: use https".into());

@@ -31,7 +31,7 @@ impl<'a> Credentials<'a> {
 }
 
 /// The parts of a request that are signed.
-pub(crate) struct Signed<'a> {
+pub(crate) struct SignedRequest<'a> {
     pub(crate) method: &'a str,
     pub(crate) path: &'a str,
     /// Sorted and escaped.
@@ -45,7 +45,7 @@ fn hex(bytes: impl AsRef<[u8]>) -> String {
     bytes.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-impl Signed<'_> {
+impl SignedRequest<'_> {
     pub(crate) fn authorization(&self, credentials: &Credentials, region: &str, service: &str) -> String {
         let hash = |bytes: &[u8]| hex(digest::digest(&digest::SHA256, bytes));
         let stamp = self.headers.get("x-amz-date").copied().unwrap_or_default();
@@ -70,12 +70,19 @@ mod tests {
         aws_secret_access_key = wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY\n[other]\naws_access_key_id = OTHER";
 
     #[test]
-    fn the_published_examples_get_their_published_signatures() {
+    fn signatures_match_aws_examples() {
         let credentials = Credentials::parse(FILE).unwrap();
-        let with =
-            |host, sort| BTreeMap::from([("content-type", sort), ("host", host), ("x-amz-date", "20150830T123600Z")]);
+        let with = |host, content_type| {
+            BTreeMap::from([("content-type", content_type), ("host", host), ("x-amz-date", "20150830T123600Z")])
+        };
         let headers = &with("iam.amazonaws.com", "application/x-www-form-urlencoded; charset=utf-8");
-        let get = Signed { method: "GET", path: "/", query: "Action=ListUsers&Version=2010-05-08", headers, body: b"" };
+        let get = SignedRequest {
+            method: "GET",
+            path: "/",
+            query: "Action=ListUsers&Version=2010-05-08",
+            headers,
+            body: b"",
+        };
         assert_eq!(
             get.authorization(&credentials, "us-east-1", "iam"),
             "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/20150830/us-east-1/iam/aws4_request, \
@@ -84,7 +91,7 @@ mod tests {
         );
         // post-x-www-form-urlencoded, of AWS's test suite.
         let headers = &with("example.amazonaws.com", "application/x-www-form-urlencoded");
-        let post = Signed { method: "POST", path: "/", query: "", headers, body: b"Param1=value1" };
+        let post = SignedRequest { method: "POST", path: "/", query: "", headers, body: b"Param1=value1" };
         let signature = "ff11897932ad3f4e8b18135d722051e5ac45fc38421b1da7b9d196a0fe09473a";
         assert!(post.authorization(&credentials, "us-east-1", "service").ends_with(signature));
     }

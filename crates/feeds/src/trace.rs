@@ -16,7 +16,7 @@ pub(crate) enum Measure {
 }
 
 impl Measure {
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::OnDemand => "on_demand",
             Self::Spot => "spot",
@@ -29,10 +29,10 @@ impl Measure {
         }
     }
 
-    pub(crate) fn named(word: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         let carbon = [CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect, CarbonMethod::Marginal];
         let others = [Self::OnDemand, Self::Spot, Self::Available, Self::Eviction, Self::Demand];
-        others.into_iter().chain(carbon.map(Self::Carbon)).find(|measure| measure.word() == word)
+        others.into_iter().chain(carbon.map(Self::Carbon)).find(|measure| measure.as_str() == name)
     }
 
     /// `value` is in the trace's unit, with twelve decimal places.
@@ -80,7 +80,7 @@ pub(crate) fn parts(fact: &FeedFact) -> (String, (Measure, i128)) {
 pub(crate) fn row(reading: &FeedReading) -> String {
     let FeedReading { fact, at, available_at, fresh_until } = reading;
     let (subject, (measure, value)) = parts(fact);
-    format!("{},{},{},{subject},{},{}", at.0, available_at.0, fresh_until.0, measure.word(), decimal::show(value))
+    format!("{},{},{},{subject},{},{}", at.0, available_at.0, fresh_until.0, measure.as_str(), decimal::show(value))
 }
 
 pub(crate) fn from_row(row: &str) -> Option<FeedReading> {
@@ -94,9 +94,6 @@ pub(crate) fn from_row(row: &str) -> Option<FeedReading> {
 
 /// Writes a backtest's `readings.csv` in the given order, with exact values in dollars per hour, g/kWh and requests per
 /// second.
-///
-/// # Errors
-/// I/O errors from `out`.
 pub fn write_trace(mut out: impl Write, readings: &[FeedReading]) -> io::Result<()> {
     writeln!(out, "at_ms,available_at_ms,fresh_until_ms,subject,signal,value")?;
     readings.iter().try_for_each(|reading| writeln!(out, "{}", row(reading)))?;

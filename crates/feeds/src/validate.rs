@@ -34,8 +34,8 @@ pub(crate) enum ValueTime {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PollTimes {
     pub(crate) now: Wall,
-    /// When its oldest page was made, by our clock.
-    pub(crate) made: Wall,
+    /// When its oldest page was generated, by our clock.
+    pub(crate) generated_at: Wall,
     /// Milliseconds by which the provider's clock is ahead.
     pub(crate) skew: i64,
     pub(crate) fresh_for: Millis,
@@ -43,7 +43,8 @@ pub(crate) struct PollTimes {
 
 impl PollTimes {
     pub(crate) fn fresh(&self, at: Wall) -> Result<Wall, FeedError> {
-        let fix = "look for a cache on the way and at the provider's status; if it is always so late, raise `freshFor`";
+        let fix =
+            "check for a cache in between and the provider's status; if values are always this late, raise `freshFor`";
         Some(at + self.fresh_for)
             .filter(|until| *until > self.now)
             .ok_or_else(|| FeedErrorKind::Frozen.error(format!("the newest value is {} old", self.now - at), fix))
@@ -79,15 +80,15 @@ impl ReadingValidator {
     ) -> Result<(FeedReading, bool), FeedError> {
         let (range, unit) = plausible(reported.measure);
         let refuse = |why: &str| {
-            let what = format!("{} of {}{unit} {why}", reported.measure.word(), decimal::show(reported.value));
+            let what = format!("{} of {}{unit} {why}", reported.measure.as_str(), decimal::show(reported.value));
             FeedErrorKind::Implausible
                 .error(what, "the last good value is used while it is fresh; if this persists, contact the provider")
         };
         let fact = reported.measure.fact(subject, reported.value).filter(|_| range.contains(&reported.value));
-        let fact = fact.ok_or_else(|| refuse("cannot be true"))?;
+        let fact = fact.ok_or_else(|| refuse("is implausible"))?;
         let same = self.last.filter(|(last, _)| last.when == reported.when);
         let (at, fresh_until) = match reported.when {
-            ValueTime::UntilChanged => (times.made, times.fresh(times.made)?),
+            ValueTime::UntilChanged => (times.generated_at, times.fresh(times.generated_at)?),
             ValueTime::DueIn(left) => (times.now, times.now + left.min(NOTICE_MAX) + times.fresh_for),
             ValueTime::MeasuredAt(provider_time) => {
                 let ours = Wall(provider_time.0.saturating_sub(times.skew));

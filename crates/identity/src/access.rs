@@ -47,15 +47,15 @@ impl TlsArgs {
     }
 
     /// The certificate's path, for messages.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn cert_path(&self) -> String {
         self.tls_cert.as_ref().map_or_else(String::new, |file| file.display().to_string())
     }
 
-    /// Rejects inconsistent flags. A program with a role (`part`) must have a certificate. Others may omit it.
-    pub(crate) fn check(&self, part: Option<ComponentRole>) -> Result<(), IdentityError> {
-        if self.tls_cert.is_none() && (self.tls_key.is_some() || part.is_some()) {
-            let makes = |part: ComponentRole| format!("{} makes one", part.issued_by());
-            let hint = part.map_or_else(|| "--tls-key belongs to one".to_owned(), makes);
+    /// Rejects inconsistent flags. A program with a `role` must have a certificate. Others may omit it.
+    pub(crate) fn check(&self, role: Option<ComponentRole>) -> Result<(), IdentityError> {
+        if self.tls_cert.is_none() && (self.tls_key.is_some() || role.is_some()) {
+            let makes = |role: ComponentRole| format!("{} makes one", role.issued_by());
+            let hint = role.map_or_else(|| "--tls-key needs a certificate".to_owned(), makes);
             return Err(IdentityError(format!("--tls-cert is missing: {hint}")));
         }
         if self.tls_ca.is_none() {

@@ -57,7 +57,7 @@ pub struct CertificateAuthority {
     trusted: Vec<(String, Certificate)>,
 }
 
-fn fault(what: &str) -> impl Fn(rcgen::Error) -> IdentityError + '_ {
+fn rcgen_error(what: &str) -> impl Fn(rcgen::Error) -> IdentityError + '_ {
     move |error| IdentityError(format!("{what}: {error}"))
 }
 
@@ -84,7 +84,7 @@ fn at(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
 
 /// Generates a new CA's key and certificate.
 fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), IdentityError> {
-    let failed = fault("no authority could be made");
+    let failed = rcgen_error("cannot create the CA");
     let key = KeyPair::generate().map_err(&failed)?;
     let mut params = CertificateParams::default();
     // Two CAs of one domain need different names, because verifiers look up the issuer by name.
@@ -101,7 +101,7 @@ fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), Identi
 
 fn text(text: &str) -> Result<Ia5String, IdentityError> {
     Ia5String::try_from(text)
-        .map_err(|_| IdentityError(format!("`{text}` has a letter that a certificate cannot hold")))
+        .map_err(|_| IdentityError(format!("`{text}` has a character that is not allowed in a certificate")))
 }
 
 /// Splits a PEM text into certificates, each with its own text.
@@ -111,28 +111,25 @@ fn split_pem(text: &str) -> Result<Vec<(String, CertificateDer<'static>)>, rustl
 }
 
 impl CertificateAuthority {
-    /// Creates a CA in `dir` for the trust domain `domain`. `now` is in seconds since 1970.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when one already exists, or the files cannot be written.
+    /// Creates a CA in `dir` for the trust domain `domain`, unless one exists. `now` is in seconds since 1970.
     pub fn init(dir: &Path, domain: &str, now: i64, days: u32) -> Result<Self, IdentityError> {
         if !is_domain(domain) {
             return Err(IdentityError(format!(
-                "`{domain}` is no trust domain: lower-case letters, digits, `-`, `_`, `.`"
+                "`{domain}` is not a trust domain: use lower-case letters, digits, `-`, `_`, `.`"
             )));
         }
         for name in [CA, CA_KEY, NEXT_KEY] {
             let path = dir.join(name);
             if path.exists() {
                 let hint = "`tidegate pki rotate --ca add` begins a new one; or name another directory with --dir";
-                return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", path.display())));
+                return Err(IdentityError(format!("{} already exists and was not changed: {hint}", path.display())));
             }
         }
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(dir)
-            .map_err(|e| IdentityError(format!("{} cannot be made: {e}", dir.display())))?;
+            .map_err(|e| IdentityError(format!("{} cannot be created: {e}", dir.display())))?;
         let (key, certificate) = new_ca(domain, now, days)?;
         write(&dir.join(CA_KEY), &key.serialize_pem(), 0o600)?;
         write(&dir.join(CA), &certificate, 0o644)?;
@@ -140,26 +137,20 @@ impl CertificateAuthority {
     }
 
     /// Opens the CA in `dir`.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when there is none, or its files do not match.
     pub fn open(dir: &Path) -> Result<Self, IdentityError> {
         let (ca, key_file) = (dir.join(CA), dir.join(CA_KEY));
         if !ca.exists() {
-            return Err(IdentityError(format!(
-                "{} is not there: `tidegate pki init` makes an authority",
-                ca.display()
-            )));
+            return Err(IdentityError(format!("{} does not exist: `tidegate pki init` creates a CA", ca.display())));
         }
         let key = KeyPair::from_pem(&secret::read(&key_file)?)
-            .map_err(|e| IdentityError(format!("{} holds no key that can be used: {e}", key_file.display())))?;
-        let broken = |why: &str| IdentityError(format!("{} {why}: put a copy of both files in place", ca.display()));
+            .map_err(|e| IdentityError(format!("{} holds no usable key: {e}", key_file.display())))?;
+        let broken = |why: &str| IdentityError(format!("{} {why}: restore both files from a copy", ca.display()));
         let text = fs::read_to_string(&ca).map_err(|e| broken(&format!("cannot be read ({e})")))?;
         let mut trusted = split_pem(&text).map_err(|e| broken(&format!("cannot be read ({e})")))?;
-        let own = trusted.iter().position(|(_, der)| is_of(der, &key));
+        let own = trusted.iter().position(|(_, der)| matches_key(der, &key));
         let own = own.ok_or_else(|| broken(&format!("has no certificate for the key in {}", key_file.display())))?;
         trusted.swap(0, own);
-        let issuer = Issuer::from_ca_cert_der(&trusted[0].1, key).map_err(fault("the authority cannot be used"))?;
+        let issuer = Issuer::from_ca_cert_der(&trusted[0].1, key).map_err(rcgen_error("the CA cannot be used"))?;
         let trusted: Option<Vec<_>> =
             trusted.into_iter().map(|(lines, der)| Some((lines, Certificate::read(&der)?))).collect();
         let trusted = trusted.ok_or_else(|| broken("cannot be read"))?;
@@ -181,17 +172,14 @@ impl CertificateAuthority {
 
     /// Whether a certificate's validity was capped by its CA's expiry.
     #[must_use]
-    pub fn is_cut_short(&self, seen: &Certificate) -> bool {
-        self.trusted.iter().any(|(_, authority)| authority.not_after == seen.not_after)
+    pub fn is_capped_by_ca(&self, certificate: &Certificate) -> bool {
+        self.trusted.iter().any(|(_, ca)| ca.not_after == certificate.not_after)
     }
 
-    /// Writes a new certificate and its key into the new file `out`, mode 0600.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when the file already exists, a host is invalid, or the CA has expired.
+    /// Writes a new certificate and its key to `out`, mode 0600. Never overwrites a file.
     pub fn issue(
         &self,
-        who: &ComponentId,
+        component: &ComponentId,
         hosts: &[String],
         now: i64,
         days: u32,
@@ -199,25 +187,22 @@ impl CertificateAuthority {
     ) -> Result<Certificate, IdentityError> {
         if out.exists() {
             let hint = format!(
-                "`tidegate pki rotate {}` renews it as it is; one for other names goes into a new file, by --out",
+                "`tidegate pki rotate {}` renews it; for other names, write a new file with --out",
                 out.display()
             );
-            return Err(IdentityError(format!("{} is there already, and stays as it is: {hint}", out.display())));
+            return Err(IdentityError(format!("{} already exists and was not changed: {hint}", out.display())));
         }
-        self.sign(&who.id(&self.domain), hosts, now, i64::from(days) * DAY, out)
+        self.sign(&component.id(&self.domain), hosts, now, i64::from(days) * DAY, out)
     }
 
     /// Replaces the key and certificate in `file`, keeping the id and hosts. The validity stays the same, unless `days`
-    /// is given or it was capped by the CA's expiry.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when `file` holds no certificate of this trust domain, or the CA has expired. Nothing is changed then.
+    /// is given or it was capped by the CA's expiry. An error changes nothing.
     pub fn renew(&self, file: &Path, now: i64, days: Option<u32>) -> Result<Certificate, IdentityError> {
         let old = issued(file)?;
         let id = old.id().filter(|id| domain_of(id) == Some(&self.domain));
         let id = id.ok_or_else(|| {
             IdentityError(format!(
-                "{}: `{}` is not of {}: renew it where it was made",
+                "{}: `{}` is not in the trust domain {}: renew it with the CA that issued it",
                 file.display(),
                 old.display_name(),
                 self.domain
@@ -226,7 +211,7 @@ impl CertificateAuthority {
         let validity = match days {
             Some(days) => i64::from(days) * DAY,
             // A validity capped by the old CA's expiry must not carry over.
-            None if self.is_cut_short(&old) => i64::from(DAYS) * DAY,
+            None if self.is_capped_by_ca(&old) => i64::from(DAYS) * DAY,
             None => old.not_after - old.not_before - SKEW,
         };
         self.sign(id, &old.hosts, now, validity, file)
@@ -243,9 +228,9 @@ impl CertificateAuthority {
         let last = self.signing_certificate().not_after;
         if last <= now {
             let hint = "`tidegate pki rotate --ca add` begins a new one";
-            return Err(IdentityError(format!("the authority ended on {}: {hint}", day(last))));
+            return Err(IdentityError(format!("the CA expired on {}: {hint}", day(last))));
         }
-        let failed = fault("no certificate could be made");
+        let failed = rcgen_error("cannot create the certificate");
         let key = KeyPair::generate().map_err(&failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -262,7 +247,7 @@ impl CertificateAuthority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // Only servers and agents accept connections.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if Roles::default().of(id).is_some_and(|who| who.role.accepts_connections()) {
+        if Roles::default().of(id).is_some_and(|component| component.role.accepts_connections()) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         // A certificate never outlives its CA.
@@ -283,14 +268,12 @@ impl CertificateAuthority {
         all
     }
 
-    fn lines(&self) -> String {
+    fn trusted_pem(&self) -> String {
         self.trusted.iter().map(|(lines, _)| lines.as_str()).collect()
     }
 
-    /// Performs one step of a CA rotation and returns the updated CA.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when another step is due, which the message names. Nothing is changed then.
+    /// Performs one step of a CA rotation and returns the updated CA. If another step is due, the error names it and
+    /// nothing changes.
     pub fn rotate(&self, step: CaRotationStep, now: i64) -> Result<Self, IdentityError> {
         let next = self.dir.join(NEXT_KEY);
         let due = match (next.exists(), self.trusted.len()) {
@@ -305,34 +288,31 @@ impl CertificateAuthority {
                 CaRotationStep::Drop => "the old authority is trusted still: next is `tidegate pki rotate --ca drop`",
             }));
         }
-        let stays_old = |(_, seen): &(PathBuf, Certificate)| {
+        let signed_by_old_ca = |(_, seen): &(PathBuf, Certificate)| {
             seen.issuer != self.signing_certificate().subject && seen.not_after > now
         };
         if step == CaRotationStep::Drop
-            && let Some((file, _)) = self.issued().into_iter().find(stays_old)
+            && let Some((file, _)) = self.issued().into_iter().find(signed_by_old_ca)
         {
-            let hint = "`tidegate pki rotate --all` renews it; delete it if it is to open nothing any more";
-            return Err(IdentityError(format!("{} is still of the old authority: {hint}", file.display())));
+            let hint = "renew it with `tidegate pki rotate --all`, or delete it if it is no longer needed";
+            return Err(IdentityError(format!("{} is still signed by the old CA: {hint}", file.display())));
         }
         match step {
             CaRotationStep::Add => {
                 let (key, certificate) = new_ca(&self.domain, now, CA_DAYS)?;
                 // Write the key first, because trusting a CA whose key is lost would leave the rotation stuck.
                 write(&next, &key.serialize_pem(), 0o600)?;
-                write(&self.dir.join(CA), &format!("{}{certificate}", self.lines()), 0o644)?;
+                write(&self.dir.join(CA), &format!("{}{certificate}", self.trusted_pem()), 0o644)?;
             }
             CaRotationStep::Use => fs::rename(&next, self.dir.join(CA_KEY))
-                .map_err(|e| IdentityError(format!("{} cannot be put to use: {e}", next.display())))?,
+                .map_err(|e| IdentityError(format!("{} cannot be activated: {e}", next.display())))?,
             CaRotationStep::Drop => write(&self.dir.join(CA), &self.trusted[0].0, 0o644)?,
         }
         Self::open(&self.dir)
     }
 }
 
-/// The first certificate in a file.
-///
-/// # Errors
-/// [`IdentityError`] when there is none.
+/// Reads the first certificate in a file.
 pub fn issued(file: &Path) -> Result<Certificate, IdentityError> {
     let shown = file.display();
     let text = fs::read(file).map_err(|e| IdentityError(format!("{shown} cannot be read: {e}")))?;
@@ -342,7 +322,7 @@ pub fn issued(file: &Path) -> Result<Certificate, IdentityError> {
 }
 
 /// Whether the certificate is for this key.
-fn is_of(der: &CertificateDer<'_>, key: &KeyPair) -> bool {
+fn matches_key(der: &CertificateDer<'_>, key: &KeyPair) -> bool {
     let parsed = rustls::server::ParsedCertificate::try_from(der);
     parsed.is_ok_and(|parsed| parsed.subject_public_key_info().as_ref() == key.subject_public_key_info())
 }

@@ -63,19 +63,22 @@ impl Certificate {
     }
 
     /// Explains why `error` rejects this certificate, with a hint. `ca` is the path of the trusted CA file.
-    pub(crate) fn refused(&self, error: &rustls::Error, ca: &str) -> String {
+    pub(crate) fn rejection_message(&self, error: &rustls::Error, ca: &str) -> String {
         let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
         let why = match error {
             E::Expired | E::ExpiredContext { .. } => {
-                format!("it ended on {}: `tidegate pki rotate` renews it where it was made", day(self.not_after))
+                format!(
+                    "it expired on {}: renew it with `tidegate pki rotate` where it was issued",
+                    day(self.not_after)
+                )
             }
             E::NotValidYet | E::NotValidYetContext { .. } => {
                 format!("it is not valid until {}: check the clocks of both hosts", day(self.not_before))
             }
-            E::UnknownIssuer => format!("`{}` signed it, which is no authority in {ca}", self.issuer),
-            E::BadSignature => format!("`{}` in {ca} did not sign it: another authority has that name", self.issuer),
+            E::UnknownIssuer => format!("it was signed by `{}`, which is not a CA in {ca}", self.issuer),
+            E::BadSignature => format!("`{}` in {ca} did not sign it: another CA has the same name", self.issuer),
             E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
-                "it is not made for this end of a connection".to_owned()
+                "its key usage does not allow this end of a connection".to_owned()
             }
             other => other.to_string(),
         };

@@ -9,29 +9,26 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
 /// The reply to plaintext on a TLS port. Clients see it in their error.
 pub(crate) const TLS_HERE: &str =
-    "this port speaks TLS: say https:// and name certificates with --tls-cert and --tls-ca";
+    "this port speaks TLS: use https:// and name certificates with --tls-cert and --tls-ca";
 
 /// Fragments of TLS library errors, and what they mean between Tidegate components. Alert names are from RFC 8446,
 /// section 6.
 const TLS_EXPLANATIONS: [(&str, &str); 9] = [
-    ("InvalidContentType", "there plain text is spoken: start the server with --tls-cert and --tls-ca, or say http://"),
+    ("InvalidContentType", "the server speaks plain text: start it with --tls-cert and --tls-ca, or use http://"),
     (
         "alert: UnknownCA",
-        "the server trusts no authority that signed this program's certificate: both need the same --tls-ca",
+        "the server does not trust the CA that signed this program's certificate: both need the same --tls-ca",
     ),
-    (
-        "UnknownIssuer",
-        "no authority that is trusted here signed the server's certificate: name the one that did with --tls-ca",
-    ),
+    ("UnknownIssuer", "the server's certificate was signed by an untrusted CA: name that CA with --tls-ca"),
     (
         "alert: NoApplicationProtocol",
         "that port speaks another protocol: operators use --api (8400), edges and probers use --xds (8401)",
     ),
-    ("alert: DecryptError", "the server trusts another authority of the same name: both need the same --tls-ca"),
-    ("alert: CertificateExpired", "this program's certificate has ended, or the server's clock is wrong"),
+    ("alert: DecryptError", "the server trusts another CA of the same name: both need the same --tls-ca"),
+    ("alert: CertificateExpired", "this program's certificate has expired, or the server's clock is wrong"),
     ("alert: CertificateRequired", "the server wants a certificate: name one with --tls-cert"),
     ("alert: AccessDenied", "this program's certificate names no role that the server knows: see the server's log"),
-    ("alert: UnsupportedCertificate", "this program's certificate is not made for calling servers"),
+    ("alert: UnsupportedCertificate", "this program's certificate is not valid for client authentication"),
 ];
 
 /// Prefixes `text` with an explanation if it contains a known TLS error.
@@ -52,20 +49,15 @@ pub fn error_chain(error: &dyn Error) -> String {
     text
 }
 
-/// Opens a channel to the server at `endpoint`. An `https://` address uses the current certificates.
-///
-/// # Errors
-/// A message for the operator. The next attempt may succeed.
+/// Opens a channel to the server at `endpoint`. An `https://` address uses the current certificates. An error is a
+/// message for the operator, and the next attempt may succeed.
 pub async fn connect(endpoint: Endpoint, identity: Option<&Identity>) -> Result<Channel, String> {
     connect_to(ComponentRole::Server, endpoint, identity).await
 }
 
-/// Like [`connect`], for a peer with the role `part`: a server or an agent.
-///
-/// # Errors
-/// As [`connect`].
+/// Like [`connect`], for a peer with this `role`: a server or an agent.
 pub async fn connect_to(
-    part: ComponentRole,
+    role: ComponentRole,
     endpoint: Endpoint,
     identity: Option<&Identity>,
 ) -> Result<Channel, String> {
@@ -73,12 +65,12 @@ pub async fn connect_to(
         return endpoint.connect().await.map_err(|error| error_chain(&error));
     }
     let identity = identity.ok_or("https:// needs certificates: name them with --tls-cert and --tls-ca")?;
-    let held = identity.loaded().map_err(|fault| fault.to_string())?;
+    let loaded = identity.loaded().map_err(|fault| fault.to_string())?;
     let mut tls = ClientTlsConfig::new();
-    if let Some((certificate, key)) = &held.files.own {
+    if let Some((certificate, key)) = &loaded.files.own {
         tls = tls.identity(tonic::transport::Identity::from_pem(certificate, key));
     }
-    let wanted = if part == ComponentRole::Agent { &held.agents } else { &held.servers };
+    let wanted = if role == ComponentRole::Agent { &loaded.agents } else { &loaded.servers };
     let endpoint = endpoint.tls_config_with_verifier(tls, Arc::clone(wanted) as _).map_err(|e| error_chain(&e))?;
     let (connected, why) = with_rejection_reason(endpoint.connect()).await;
     connected.map_err(|error| why.unwrap_or_else(|| explain_tls_error(&error_chain(&error))))
@@ -86,9 +78,6 @@ pub async fn connect_to(
 
 /// Parses and checks a server address. TLS needs certificates, and plaintext is permitted only to this host or if
 /// `allowed`. `shown` names the address in errors, as in `--server http://10.0.0.1:8401`.
-///
-/// # Errors
-/// [`IdentityError`] with a hint.
 pub fn check_url(shown: &str, url: &str, certified: bool, allowed: bool) -> Result<Uri, IdentityError> {
     let form = "write https://HOST:PORT, or http://HOST:PORT for plain text";
     let uri: Uri = url.parse().map_err(|e| IdentityError(format!("{shown}: {e}: {form}")))?;
@@ -120,21 +109,18 @@ pub fn is_local_address(address: &str) -> bool {
 }
 
 /// Rejects plaintext on these non-local addresses, unless `allowed`.
-///
-/// # Errors
-/// [`IdentityError`] with the addresses and both remedies.
 pub fn refuse_plain_text(exposed: &[String], allowed: bool) -> Result<(), IdentityError> {
     if exposed.is_empty() {
         return Ok(());
     }
     let list = exposed.join(" and ");
     if allowed {
-        tracing::warn!(addresses = list, "INSECURE: plain text beyond loopback, as --insecure-plaintext says");
+        tracing::warn!(addresses = list, "INSECURE: plain text beyond loopback, allowed by --insecure-plaintext");
         return Ok(());
     }
     Err(IdentityError(format!(
         "{list}: plain text would leave this machine. Name certificates with --tls-cert and --tls-ca (`tidegate pki --help` \
-         makes them; servers are then https://), or say --insecure-plaintext where the network itself is trusted"
+        creates them; servers are then https://), or pass --insecure-plaintext if the network is trusted"
     )))
 }
 
@@ -164,14 +150,14 @@ mod tests {
 
     #[test]
     fn url_needs_tls_unless_local_or_allowed() {
-        let may = |url: &str, certified, allowed| {
+        let check = |url: &str, certified, allowed| {
             check_url(&format!("--server {url}"), url, certified, allowed)
                 .map(|_| ())
-                .map_err(|fault| fault.to_string())
+                .map_err(|error| error.to_string())
         };
-        assert_eq!(may("http://127.0.0.1:1", false, false), Ok(()));
-        assert_eq!(may("http://10.0.0.1:1", false, true), Ok(()));
-        assert_eq!(may("https://10.0.0.1:1", true, false), Ok(()));
+        assert_eq!(check("http://127.0.0.1:1", false, false), Ok(()));
+        assert_eq!(check("http://10.0.0.1:1", false, true), Ok(()));
+        assert_eq!(check("https://10.0.0.1:1", true, false), Ok(()));
         for (url, fragment) in [
             ("http://10.0.0.1:1", "--insecure-plaintext"),
             ("https://127.0.0.1:1", "--tls-cert"),
@@ -179,13 +165,13 @@ mod tests {
             ("a b", "https://HOST:PORT"),
             ("ftp://10.0.0.1:1", "https://HOST:PORT"),
         ] {
-            let message = may(url, false, false).unwrap_err();
+            let message = check(url, false, false).unwrap_err();
             assert!(message.starts_with(&format!("--server {url}")) && message.contains(fragment), "{message}");
         }
     }
 
     #[test]
-    fn plain_text_beyond_loopback_is_refused_with_both_ways_out() {
+    fn remote_plain_text_is_refused_with_both_remedies() {
         assert_eq!(refuse_plain_text(&[], false), Ok(()));
         let far = ["10.0.0.1:8401".to_owned(), "10.0.0.1:8400".to_owned()];
         let message = refuse_plain_text(&far, false).unwrap_err().to_string();

@@ -12,14 +12,14 @@ use tokio::time::MissedTickBehavior;
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs `look` periodically on a blocking thread, forever. `at` names the files in the log.
-pub(crate) async fn poll_forever(at: &str, look: impl Fn() + Send + Sync + 'static) {
-    let look = Arc::new(look);
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// Runs `poll` periodically on a blocking thread, forever. `at` names the files in the log.
+pub(crate) async fn poll_forever(at: &str, poll: impl Fn() + Send + Sync + 'static) {
+    let poll = Arc::new(poll);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
-        let this = Arc::clone(&look);
+        ticks.tick().await;
+        let this = Arc::clone(&poll);
         if tokio::task::spawn_blocking(move || this()).await.is_err() {
             tracing::error!("checking {at} failed; retrying");
         }
@@ -37,14 +37,14 @@ pub(crate) struct ReloadStatus {
 impl ReloadStatus {
     /// Records a poll's result. Returns the error if it should be logged now.
     pub(crate) fn record(&mut self, found: Result<(), IdentityError>) -> Option<IdentityError> {
-        let Err(fault) = found else {
+        let Err(error) = found else {
             *self = Self::default();
             return None;
         };
-        let again = self.error.as_ref() == Some(&fault);
+        let again = self.error.as_ref() == Some(&error);
         let should_log = again && !self.logged;
-        *self = Self { error: Some(fault.clone()), logged: again };
-        should_log.then_some(fault)
+        *self = Self { error: Some(error.clone()), logged: again };
+        should_log.then_some(error)
     }
 }
 
@@ -52,7 +52,7 @@ impl ReloadStatus {
 #[derive(Debug, Default)]
 struct WatchedFile {
     /// The contents last accepted.
-    taken: Option<String>,
+    accepted: Option<String>,
     status: ReloadStatus,
 }
 
@@ -60,9 +60,9 @@ impl WatchedFile {
     /// Polls once and passes changed contents to `take`. Returns an error if it should be logged now.
     fn poll(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), String>) -> Option<IdentityError> {
         let found = secret::read(path).map_err(IdentityError::from).and_then(|text| {
-            if self.taken.as_ref() != Some(&text) {
+            if self.accepted.as_ref() != Some(&text) {
                 take(&text).map_err(|why| IdentityError(format!("{}, {why}", path.display())))?;
-                self.taken = Some(text);
+                self.accepted = Some(text);
             }
             Ok(())
         });
@@ -74,13 +74,13 @@ impl WatchedFile {
 /// them (with the line and a hint) or the file is unreadable, the previous contents stay and the error is logged.
 pub async fn follow(path: PathBuf, take: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
     let (at, file) = (path.display().to_string(), Mutex::new(WatchedFile::default()));
-    let look = move || {
-        let fault = file.lock().unwrap_or_else(PoisonError::into_inner).poll(&path, &take);
-        if let Some(fault) = fault {
-            tracing::error!("a changed file is refused; its previous contents stay in effect: {fault}");
+    let poll = move || {
+        let error = file.lock().unwrap_or_else(PoisonError::into_inner).poll(&path, &take);
+        if let Some(error) = error {
+            tracing::error!("a changed file is refused; its previous contents stay in effect: {error}");
         }
     };
-    poll_forever(&at, look).await;
+    poll_forever(&at, poll).await;
 }
 
 #[cfg(test)]
@@ -107,20 +107,20 @@ mod tests {
             Ok(())
         };
         let mut file = WatchedFile::default();
-        let mut look = || file.poll(&path, &take).map(|fault| fault.to_string());
+        let mut poll = || file.poll(&path, &take).map(|error| error.to_string());
         write("anna bert", 0o600);
-        assert_eq!([look(), look()], [None, None]);
+        assert_eq!([poll(), poll()], [None, None]);
         write("anna", 0o600);
-        assert_eq!(look(), None);
+        assert_eq!(poll(), None);
         assert_eq!(*taken.borrow(), ["anna bert", "anna"], "each once");
         write("bad", 0o600);
         let expected = format!("{}, line 1: fix it", path.display());
-        assert_eq!([look(), look(), look()], [None, Some(expected), None], "it might have been half written at first");
+        assert_eq!([poll(), poll(), poll()], [None, Some(expected), None], "it might have been half written at first");
         write("bert", 0o644);
-        assert_eq!(look(), None);
-        assert!(look().is_some_and(|fault| fault.contains("chmod 600")), "a different error is reported too");
+        assert_eq!(poll(), None);
+        assert!(poll().is_some_and(|fault| fault.contains("chmod 600")), "a different error is reported too");
         write("bert", 0o600);
-        assert_eq!(look(), None);
+        assert_eq!(poll(), None);
         assert_eq!(*taken.borrow(), ["anna bert", "anna", "bert"]);
     }
 }

@@ -18,7 +18,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Certificates in use.
 #[derive(Debug)]
 pub struct Identity {
-    access: TlsArgs,
+    args: TlsArgs,
     /// The role and name that the certificate must have. `None` accepts any certificate, or none.
     wanted: Option<(ComponentRole, Option<String>)>,
     loaded: ArcSwapOption<LoadedTls>,
@@ -35,52 +35,43 @@ fn now() -> i64 {
 }
 
 impl Identity {
-    /// Loads the certificates that the flags name, or returns `None` if there are none. They must be for the role
-    /// `part`, and for `name` if given.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when a file cannot be used.
-    pub fn open(access: &TlsArgs, part: ComponentRole, name: Option<&str>) -> Result<Option<Arc<Self>>, IdentityError> {
-        let Some(identity) = Self::of(access, Some((part, name.map(str::to_owned))))? else { return Ok(None) };
-        identity.take(access.read()?)?;
+    /// Loads the certificates that the flags name, or returns `None` if there are none. They must be for `role`, and
+    /// for `name` if given.
+    pub fn open(args: &TlsArgs, role: ComponentRole, name: Option<&str>) -> Result<Option<Arc<Self>>, IdentityError> {
+        let Some(identity) = Self::of(args, Some((role, name.map(str::to_owned))))? else { return Ok(None) };
+        identity.install(args.read()?)?;
         Ok(Some(Arc::new(identity)))
     }
 
     /// Like [`Self::open`], for a component that is useful without servers and must start while its files are being
-    /// replaced. File errors are logged, and the files are polled again.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when the flags are inconsistent.
+    /// replaced. File errors are logged and the files are polled again; only inconsistent flags fail.
     pub fn open_or_wait(
-        access: &TlsArgs,
-        part: ComponentRole,
+        args: &TlsArgs,
+        role: ComponentRole,
         name: Option<&str>,
     ) -> Result<Option<Arc<Self>>, IdentityError> {
-        let Some(identity) = Self::of(access, Some((part, name.map(str::to_owned))))? else { return Ok(None) };
-        if let Err(fault) = access.read().and_then(|files| identity.take(files)) {
-            tracing::error!("no server can be reached until this is fixed: {fault}");
-            *identity.reload_status() = ReloadStatus { error: Some(fault), logged: true };
+        let Some(identity) = Self::of(args, Some((role, name.map(str::to_owned))))? else { return Ok(None) };
+        if let Err(error) = args.read().and_then(|files| identity.install(files)) {
+            tracing::error!("no server can be reached until this is fixed: {error}");
+            *identity.reload_status() = ReloadStatus { error: Some(error), logged: true };
         }
         Ok(Some(Arc::new(identity)))
     }
 
     /// Loads a certificate of any role, or only the trusted CAs, for a program that anybody may run.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when a file cannot be used.
-    pub fn of_anybody(access: &TlsArgs) -> Result<Option<Self>, IdentityError> {
-        let Some(identity) = Self::of(access, None)? else { return Ok(None) };
-        identity.take(access.read()?)?;
+    pub fn open_any_role(args: &TlsArgs) -> Result<Option<Self>, IdentityError> {
+        let Some(identity) = Self::of(args, None)? else { return Ok(None) };
+        identity.install(args.read()?)?;
         Ok(Some(identity))
     }
 
-    fn of(access: &TlsArgs, wanted: Option<(ComponentRole, Option<String>)>) -> Result<Option<Self>, IdentityError> {
-        if !access.is_given() {
+    fn of(args: &TlsArgs, wanted: Option<(ComponentRole, Option<String>)>) -> Result<Option<Self>, IdentityError> {
+        if !args.is_given() {
             return Ok(None);
         }
-        access.check(wanted.as_ref().map(|wanted| wanted.0))?;
+        args.check(wanted.as_ref().map(|wanted| wanted.0))?;
         let (loaded, reload_status, refused) = (ArcSwapOption::empty(), Mutex::default(), Mutex::default());
-        Ok(Some(Self { access: access.clone(), wanted, loaded, reload_status, refused, others: Mutex::default() }))
+        Ok(Some(Self { args: args.clone(), wanted, loaded, reload_status, refused, others: Mutex::default() }))
     }
 
     fn reload_status(&self) -> MutexGuard<'_, ReloadStatus> {
@@ -90,34 +81,38 @@ impl Identity {
     /// Rejects a certificate for another role or name, and an expired one while the current one is still valid.
     fn validate(&self, loaded: &LoadedTls) -> Result<(), IdentityError> {
         let Some(own) = &loaded.own else { return Ok(()) };
-        let file = self.access.shown();
-        if let Some((part, name)) = &self.wanted {
-            let who = own.who.as_ref().ok_or_else(|| {
-                let (called, hint) = (own.seen.display_name(), part.issued_by());
+        let file = self.args.cert_path();
+        if let Some((role, name)) = &self.wanted {
+            let component = own.component.as_ref().ok_or_else(|| {
+                let (called, hint) = (own.certificate.display_name(), role.issued_by());
                 IdentityError(format!(
-                    "{file}: the certificate of `{called}` names no part of Tidegate: {hint} makes one that does, and \
-                     --tls-role says whose the ids of another PKI are"
+                    "{file}: the certificate of `{called}` names no Tidegate component: {hint} issues one that does, and \
+                     --tls-role maps the ids of another PKI to roles"
                 ))
             })?;
-            expect(Some(&who.to_string()), *part, name.as_deref())
+            expect(Some(&component.to_string()), *role, name.as_deref())
                 .map_err(|why| IdentityError(format!("{file}: {why}")))?;
         }
-        if own.seen.not_after > now() {
+        if own.certificate.not_after > now() {
             return Ok(());
         }
-        let message = format!("the certificate in {file} ended on {}: put a new one in place", day(own.seen.not_after));
-        if self.ends().is_some_and(|ends| ends > now()) {
+        let message = format!("the certificate in {file} expired on {}: replace it", day(own.certificate.not_after));
+        if self.expiry().is_some_and(|expiry| expiry > now()) {
             return Err(IdentityError(message));
         }
         tracing::error!("{message}; until then no peer accepts this program");
         Ok(())
     }
 
-    fn take(&self, files: crate::access::TlsFiles) -> Result<(), IdentityError> {
-        let loaded = LoadedTls::of(&self.access, files)?;
+    fn install(&self, files: crate::access::TlsFiles) -> Result<(), IdentityError> {
+        let loaded = LoadedTls::of(&self.args, files)?;
         self.validate(&loaded)?;
         if let Some(own) = &loaded.own {
-            tracing::info!(id = own.seen.display_name(), until = day(own.seen.not_after), "certificate read");
+            tracing::info!(
+                id = own.certificate.display_name(),
+                until = day(own.certificate.not_after),
+                "certificate read"
+            );
         }
         self.loaded.store(Some(Arc::new(loaded)));
         Ok(())
@@ -133,13 +128,13 @@ impl Identity {
 
     /// Reloads the files once if they changed and are valid. Blocks on the disk.
     pub fn reload(&self) {
-        let found = self.access.read().and_then(|files| {
+        let found = self.args.read().and_then(|files| {
             let known = self.loaded.load().as_ref().is_some_and(|loaded| loaded.files == files);
-            if known { Ok(()) } else { self.take(files) }
+            if known { Ok(()) } else { self.install(files) }
         });
-        let fault = self.reload_status().record(found);
-        if let Some(fault) = fault {
-            tracing::error!("changed certificates are refused; the previous ones stay in use: {fault}");
+        let error = self.reload_status().record(found);
+        if let Some(error) = error {
+            tracing::error!("changed certificates are refused; the previous ones stay in use: {error}");
         }
     }
 
@@ -151,18 +146,18 @@ impl Identity {
 
     /// The certificate's expiry in seconds since 1970, or `None` without one.
     #[must_use]
-    pub fn ends(&self) -> Option<i64> {
-        self.loaded.load().as_ref()?.own.as_ref().map(|own| own.seen.not_after)
+    pub fn expiry(&self) -> Option<i64> {
+        self.loaded.load().as_ref()?.own.as_ref().map(|own| own.certificate.not_after)
     }
 
     /// Whole days until the first certificate expires, negative if it has. `None` without one.
     #[must_use]
     pub fn days_left(&self) -> Option<i64> {
-        self.ends()
+        self.expiry()
             .into_iter()
-            .chain(self.other_ends().into_values())
+            .chain(self.other_expiries().into_values())
             .min()
-            .map(|ends| (ends - now()).div_euclid(86_400))
+            .map(|expiry| (expiry - now()).div_euclid(86_400))
     }
 
     /// Includes the certificate in `file` in [`Self::days_left`] and the metrics, labelled `of`: the store or a
@@ -171,15 +166,15 @@ impl Identity {
         self.others.lock().unwrap_or_else(PoisonError::into_inner).insert(of, file.to_owned());
     }
 
-    fn other_ends(&self) -> BTreeMap<&'static str, i64> {
+    fn other_expiries(&self) -> BTreeMap<&'static str, i64> {
         let others = self.others.lock().unwrap_or_else(PoisonError::into_inner).clone();
         others.into_iter().filter_map(|(of, file)| Some((of, crate::ca::issued(&file).ok()?.not_after))).collect()
     }
 
     /// The certificate's role and name.
     #[must_use]
-    pub fn who(&self) -> Option<ComponentId> {
-        self.loaded.load().as_ref()?.own.as_ref()?.who.clone()
+    pub fn component(&self) -> Option<ComponentId> {
+        self.loaded.load().as_ref()?.own.as_ref()?.component.clone()
     }
 
     /// Server id patterns for Envoy: (text, whether it is a prefix).
@@ -199,15 +194,12 @@ impl Identity {
     }
 
     /// Returns the current configuration for an HTTP/1.1 client.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when there is no usable certificate.
     pub fn http_client(&self) -> Result<ClientConfig, IdentityError> {
         self.loaded()?.client_config()
     }
 
     /// Counts a connection that was refused.
-    pub(crate) fn count(&self, reason: &'static str) {
+    pub(crate) fn count_refusal(&self, reason: &'static str) {
         *self.refused.lock().unwrap_or_else(PoisonError::into_inner).entry(reason).or_default() += 1;
     }
 
@@ -220,13 +212,13 @@ impl Identity {
     fn metrics(&self) -> prometheus::Result<String> {
         let registry = Registry::new();
         let help = "Expiry time of a certificate in use: the program's own, its CA's, its store's or its listeners'.";
-        let ends = IntGaugeVec::new(Opts::new("tidegate_certificate_ends_timestamp_seconds", help), &["of"])?;
+        let expiry = IntGaugeVec::new(Opts::new("tidegate_certificate_ends_timestamp_seconds", help), &["of"])?;
         if let Some(loaded) = self.loaded.load().as_ref() {
-            let own = loaded.own.as_ref().map(|own| ("own", own.seen.not_after));
-            let authority = loaded.authority.as_ref().map(|seen| ("authority", seen.not_after));
-            own.into_iter().chain(authority).for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
+            let own = loaded.own.as_ref().map(|own| ("own", own.certificate.not_after));
+            let ca = loaded.issuer.as_ref().map(|certificate| ("authority", certificate.not_after));
+            own.into_iter().chain(ca).for_each(|(of, at)| expiry.with_label_values(&[of]).set(at));
         }
-        self.other_ends().into_iter().for_each(|(of, at)| ends.with_label_values(&[of]).set(at));
+        self.other_expiries().into_iter().for_each(|(of, at)| expiry.with_label_values(&[of]).set(at));
         let help = "1 while the certificate files cannot be used and the previous certificates stay in use.";
         let unusable = IntGauge::new("tidegate_certificate_files_refused", help)?;
         unusable.set(i64::from(self.reload_status().logged));
@@ -235,7 +227,7 @@ impl Identity {
         for (reason, count) in self.refused.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             refused.with_label_values(&[*reason]).inc_by(*count);
         }
-        registry.register(Box::new(ends))?;
+        registry.register(Box::new(expiry))?;
         registry.register(Box::new(unusable))?;
         registry.register(Box::new(refused))?;
         let mut text = Vec::new();

@@ -1,8 +1,8 @@
 //! Identity of Tidegate's components, and mutual TLS between them.
 //!
 //! Loads certificates, keys and other secrets from files and reloads them on change, maps SPIFFE ids to roles, and
-//! provides both ends of a connection. [`authority`] is a built-in CA for operators without a PKI. Peers without a role
-//! are rejected. Any further authorisation is up to the server, through [`expect`].
+//! provides both ends of a connection. [`ca`] is a built-in CA for operators without a PKI. Peers without a role are
+//! rejected. Any further authorisation is up to the server, through [`expect`].
 //!
 //! A server: [`Identity::open`], [`Identity::watch`] as a task, [`Listener::bind`]. A client: [`connect`].
 

@@ -43,14 +43,17 @@ const TLS: u8 = 22;
 pub struct Peer {
     pub address: SocketAddr,
     /// The identity in its certificate. `None` if it presented none, or one without a known role.
-    pub who: Option<ComponentId>,
+    pub component: Option<ComponentId>,
 }
 
 impl Peer {
     /// Its name, if it is an operator.
     #[must_use]
     pub fn operator(&self) -> Option<&str> {
-        self.who.as_ref().filter(|who| who.role == ComponentRole::Operator).map(|who| who.name.as_str())
+        self.component
+            .as_ref()
+            .filter(|component| component.role == ComponentRole::Operator)
+            .map(|component| component.name.as_str())
     }
 }
 
@@ -109,16 +112,13 @@ pub struct Listener {
 impl Listener {
     /// Listens at `address`, with TLS if there is an identity. `plain_too` also accepts plaintext, while a fleet
     /// migrates to TLS.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when the address cannot be bound.
     pub async fn bind(
         address: SocketAddr,
         protocol: PortProtocol,
         identity: Option<&Arc<Identity>>,
         plain_too: bool,
     ) -> Result<Self, IdentityError> {
-        let failed = |error: io::Error| IdentityError(format!("port {address} cannot be had: {error}"));
+        let failed = |error: io::Error| IdentityError(format!("cannot listen on {address}: {error}"));
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
         let (out, ready) = mpsc::channel(READY_MAX);
@@ -158,7 +158,7 @@ impl axum::serve::Listener for Listener {
     }
 
     fn local_addr(&self) -> io::Result<Peer> {
-        Ok(Peer { address: self.local, who: None })
+        Ok(Peer { address: self.local, component: None })
     }
 }
 
@@ -206,11 +206,11 @@ impl PortAcceptor {
     async fn open(&self, tcp: TcpStream, address: SocketAddr) -> Option<Stream> {
         // Disable Nagle's algorithm for small responses. An error on a closed socket surfaces later.
         let _ = tcp.set_nodelay(true);
-        let plain = |tcp| Stream { io: Either::Left(tcp), info: Peer { address, who: None } };
+        let plain = |tcp| Stream { io: Either::Left(tcp), info: Peer { address, component: None } };
         let Some(identity) = &self.identity else { return Some(plain(tcp)) };
         let mut first = [0; 3];
-        let seen = timeout(HANDSHAKE_TIMEOUT, tcp.peek(&mut first)).await.ok()?.ok()?;
-        if seen == 0 {
+        let peeked = timeout(HANDSHAKE_TIMEOUT, tcp.peek(&mut first)).await.ok()?.ok()?;
+        if peeked == 0 {
             // A port check that sent no data.
             return None;
         }
@@ -233,8 +233,8 @@ impl PortAcceptor {
             with_rejection_reason(timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(tcp))).await;
         match handshake {
             Ok(Ok(tls)) => {
-                let who = who(identity, tls.get_ref().1);
-                if who.is_none() && self.protocol == PortProtocol::Grpc {
+                let component = peer_component(identity, tls.get_ref().1);
+                if component.is_none() && self.protocol == PortProtocol::Grpc {
                     // The files changed during the handshake. A peer without a role must not be mistaken for a
                     // plaintext one.
                     self.refuse(
@@ -245,7 +245,7 @@ impl PortAcceptor {
                     );
                     return None;
                 }
-                Some(Stream { io: Either::Right(Box::new(tls)), info: Peer { address, who } })
+                Some(Stream { io: Either::Right(Box::new(tls)), info: Peer { address, component } })
             }
             Ok(Err(error)) => {
                 let (reason, message) = match why {
@@ -256,14 +256,14 @@ impl PortAcceptor {
                 None
             }
             Err(_) => {
-                self.refuse(identity, address, "time_out", "the handshake did not end in time");
+                self.refuse(identity, address, "time_out", "the handshake timed out");
                 None
             }
         }
     }
 
     fn refuse(&self, identity: &Identity, address: SocketAddr, reason: &'static str, why: &str) {
-        identity.count(reason);
+        identity.count_refusal(reason);
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
@@ -276,7 +276,7 @@ impl PortAcceptor {
     }
 }
 
-fn who(identity: &Identity, connection: &ServerConnection) -> Option<ComponentId> {
+fn peer_component(identity: &Identity, connection: &ServerConnection) -> Option<ComponentId> {
     let certificate = crate::Certificate::read(connection.peer_certificates()?.first()?)?;
     identity.loaded().ok()?.roles.of(certificate.id()?)
 }
@@ -285,7 +285,7 @@ fn who(identity: &Identity, connection: &ServerConnection) -> Option<ComponentId
 fn reason(error: &io::Error) -> (&'static str, String) {
     let text = error.to_string();
     if text.contains("no certificates") {
-        return ("no_certificate", "it shows no certificate: start it with --tls-cert and --tls-ca".to_owned());
+        return ("no_certificate", "it presents no certificate: start it with --tls-cert and --tls-ca".to_owned());
     }
     if text.contains("received fatal alert") {
         return ("by_peer", format!("it does not accept this server's certificate, and its own log says why ({text})"));
@@ -300,8 +300,8 @@ async fn answer_in_plain(mut tcp: TcpStream, http2: bool) {
     let answer = if http2 {
         let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
         let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-        let away = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 12];
-        [&settings[..], &away, message].concat()
+        let goaway = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 12];
+        [&settings[..], &goaway, message].concat()
     } else {
         let head =
             format!("HTTP/1.1 400 Bad Request\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", message.len() + 1);

@@ -38,8 +38,8 @@ impl PortProtocol {
 /// A program's own certificate.
 pub(crate) struct OwnCertificate {
     key: Arc<CertifiedKey>,
-    pub(crate) seen: Certificate,
-    pub(crate) who: Option<ComponentId>,
+    pub(crate) certificate: Certificate,
+    pub(crate) component: Option<ComponentId>,
 }
 
 /// One consistent set of loaded TLS files and configurations.
@@ -48,7 +48,7 @@ pub(crate) struct LoadedTls {
     pub(crate) own: Option<OwnCertificate>,
     pub(crate) roles: Arc<Roles>,
     /// The CA that signed this program's certificate, if it is trusted.
-    pub(crate) authority: Option<Certificate>,
+    pub(crate) issuer: Option<Certificate>,
     pub(crate) grpc: Option<Arc<ServerConfig>>,
     pub(crate) http: Option<Arc<ServerConfig>>,
     pub(crate) servers: Arc<ServerRoleVerifier>,
@@ -58,7 +58,7 @@ pub(crate) struct LoadedTls {
 impl fmt::Debug for LoadedTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Never print the key.
-        f.debug_struct("Held").field("own", &self.own.as_ref().map(|own| &own.seen)).finish_non_exhaustive()
+        f.debug_struct("LoadedTls").field("own", &self.own.as_ref().map(|own| &own.certificate)).finish_non_exhaustive()
     }
 }
 
@@ -69,7 +69,8 @@ fn provider() -> Arc<CryptoProvider> {
 fn certificates(text: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     let shown = file.display();
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let all = all.map_err(|e| IdentityError(format!("{shown} is no whole PEM file ({e}): was it copied in part?")))?;
+    let all =
+        all.map_err(|e| IdentityError(format!("{shown} is not a complete PEM file ({e}): was the copy truncated?")))?;
     if all.is_empty() {
         return Err(IdentityError(format!("{shown} holds no certificate (PEM, `-----BEGIN CERTIFICATE-----`)")));
     }
@@ -77,61 +78,61 @@ fn certificates(text: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>,
 }
 
 /// A certificate and the key that belongs to it.
-fn pair(access: &TlsArgs, (chain, key): &(String, String)) -> Result<(CertifiedKey, Certificate), IdentityError> {
-    let (cert_file, key_file) = (access.tls_cert.as_deref().unwrap_or(Path::new("")), access.key());
+fn pair(args: &TlsArgs, (chain, key): &(String, String)) -> Result<(CertifiedKey, Certificate), IdentityError> {
+    let (cert_file, key_file) = (args.tls_cert.as_deref().unwrap_or(Path::new("")), args.key());
     let (cert_shown, key_shown) = (cert_file.display(), key_file.unwrap_or(cert_file).display());
     let chain = certificates(chain, cert_file)?;
     let unreadable = || IdentityError(format!("the certificate in {cert_shown} cannot be read: issue it again"));
-    let seen = chain.first().and_then(|der| Certificate::read(der)).ok_or_else(unreadable)?;
+    let certificate = chain.first().and_then(|der| Certificate::read(der)).ok_or_else(unreadable)?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
         IdentityError(format!("{key_shown} holds no private key (PEM): name the key's own file with --tls-key"))
     })?;
     let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => IdentityError(format!(
-            "the key in {key_shown} is not that of the certificate in {cert_shown}: put both of one issue in place"
+            "the key in {key_shown} does not match the certificate in {cert_shown}: install a matching pair"
         )),
         other => IdentityError(format!("the key in {key_shown} cannot be used: {other}")),
     })?;
-    Ok((certified, seen))
+    Ok((certified, certificate))
 }
 
 impl LoadedTls {
-    pub(crate) fn of(access: &TlsArgs, files: TlsFiles) -> Result<Self, IdentityError> {
-        let ca = access.tls_ca.as_deref().unwrap_or(Path::new(""));
+    pub(crate) fn of(args: &TlsArgs, files: TlsFiles) -> Result<Self, IdentityError> {
+        let ca = args.tls_ca.as_deref().unwrap_or(Path::new(""));
         let trusted = certificates(&files.ca, ca)?;
         let mut roots = RootCertStore::empty();
         for der in &trusted {
-            roots
-                .add(der.clone())
-                .map_err(|e| IdentityError(format!("a certificate in {} is no authority's: {e}", ca.display())))?;
+            roots.add(der.clone()).map_err(|e| {
+                IdentityError(format!("a certificate in {} is not a CA certificate: {e}", ca.display()))
+            })?;
         }
         let roots = Arc::new(roots);
-        let found = files.own.as_ref().map(|own| pair(access, own)).transpose()?;
-        let domain = found.as_ref().and_then(|(_, seen)| Some(domain_of(seen.id()?)?.to_owned()));
-        let roles = Arc::new(Roles { domain, mapped: access.tls_role.clone() });
+        let found = files.own.as_ref().map(|own| pair(args, own)).transpose()?;
+        let domain = found.as_ref().and_then(|(_, certificate)| Some(domain_of(certificate.id()?)?.to_owned()));
+        let roles = Arc::new(Roles { domain, mapped: args.tls_role.clone() });
         let ca = ca.display().to_string();
         let servers = ServerRoleVerifier {
-            part: ComponentRole::Server,
+            role: ComponentRole::Server,
             roots: Arc::clone(&roots),
             roles: Arc::clone(&roles),
             algorithms: provider().signature_verification_algorithms,
             ca: ca.clone(),
         };
-        let agents = Arc::new(ServerRoleVerifier { part: ComponentRole::Agent, ..servers.clone() });
+        let agents = Arc::new(ServerRoleVerifier { role: ComponentRole::Agent, ..servers.clone() });
         let servers = Arc::new(servers);
-        let mut held = Self { own: None, authority: None, grpc: None, http: None, servers, agents, roles, files };
-        if let Some((certified, seen)) = found {
+        let mut loaded = Self { own: None, issuer: None, grpc: None, http: None, servers, agents, roles, files };
+        if let Some((certified, certificate)) = found {
             let last = certified.cert.last().and_then(|der| Certificate::read(der));
-            let signed = |authority: &Certificate| last.as_ref().is_some_and(|last| last.issuer == authority.subject);
-            held.authority = trusted.iter().filter_map(|der| Certificate::read(der)).find(signed);
+            let signed = |candidate: &Certificate| last.as_ref().is_some_and(|last| last.issuer == candidate.subject);
+            loaded.issuer = trusted.iter().filter_map(|der| Certificate::read(der)).find(signed);
             let key = Arc::new(certified);
             let serving =
-                |protocol| held.server_config(&key, &roots, protocol, &ca).map(|config| Some(Arc::new(config)));
-            (held.grpc, held.http) = (serving(PortProtocol::Grpc)?, serving(PortProtocol::Http)?);
-            let who = seen.id().and_then(|id| held.roles.of(id));
-            held.own = Some(OwnCertificate { key, seen, who });
+                |protocol| loaded.server_config(&key, &roots, protocol, &ca).map(|config| Some(Arc::new(config)));
+            (loaded.grpc, loaded.http) = (serving(PortProtocol::Grpc)?, serving(PortProtocol::Http)?);
+            let component = certificate.id().and_then(|id| loaded.roles.of(id));
+            loaded.own = Some(OwnCertificate { key, certificate, component });
         }
-        Ok(held)
+        Ok(loaded)
     }
 
     fn server_config(
@@ -141,17 +142,17 @@ impl LoadedTls {
         protocol: PortProtocol,
         ca: &str,
     ) -> Result<ServerConfig, IdentityError> {
-        let fault =
+        let failed =
             |error: &dyn fmt::Display| IdentityError(format!("the certificates in {ca} cannot be used: {error}"));
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider());
         let (clients, roles) = match protocol {
             PortProtocol::Grpc => (clients, Some(Arc::clone(&self.roles))),
             PortProtocol::Http => (clients.allow_unauthenticated(), None),
         };
-        let inner = clients.build().map_err(|e| fault(&e))?;
+        let inner = clients.build().map_err(|e| failed(&e))?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .map_err(|e| fault(&e))?
+            .map_err(|e| failed(&e))?
             .with_client_cert_verifier(Arc::new(ClientRoleVerifier { inner, roles, ca: ca.to_owned() }))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key))));
         config.alpn_protocols = protocol.alpn();

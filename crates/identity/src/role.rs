@@ -29,12 +29,11 @@ pub enum ComponentRole {
 }
 
 impl ComponentRole {
-    /// All roles.
     pub const ALL: [Self; 6] = [Self::Server, Self::Prober, Self::Edge, Self::Operator, Self::Agent, Self::Cluster];
 
     /// The role's name in an id.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Server => "server",
             Self::Prober => "prober",
@@ -66,15 +65,15 @@ impl ComponentRole {
 
 impl fmt::Display for ComponentRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 
 impl FromStr for ComponentRole {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = Self::ALL.into_iter().find(|role| role.word() == text);
-        known.ok_or_else(|| format!("`{text}` is no part: write server, prober, edge, operator, agent or cluster"))
+        let known = Self::ALL.into_iter().find(|role| role.as_str() == text);
+        known.ok_or_else(|| format!("`{text}` is not a role: write server, prober, edge, operator, agent or cluster"))
     }
 }
 
@@ -92,13 +91,12 @@ impl fmt::Display for ComponentId {
 }
 
 impl ComponentId {
-    /// Validates that `name` can appear in an id.
-    ///
-    /// # Errors
-    /// A message, when `name` is not 1 to 63 letters, digits, `-`, `_`, `.`.
+    /// Validates that `name` can appear in an id: 1 to 63 letters, digits, `-`, `_`, `.`.
     pub fn new(role: ComponentRole, name: &str) -> Result<Self, String> {
         if !is_path_segment(name) || name.len() > 63 {
-            return Err(format!("`{name}` is no name in a certificate: 1 to 63 letters, digits, `-`, `_`, `.`"));
+            return Err(format!(
+                "`{name}` is not a valid certificate name: use 1 to 63 letters, digits, `-`, `_`, `.`"
+            ));
         }
         Ok(Self { role, name: name.to_owned() })
     }
@@ -148,7 +146,7 @@ impl FromStr for RoleMapping {
         let (id, is_prefix) = id.strip_suffix('*').map_or((id, false), |id| (id, true));
         // Without a complete trust domain, a pattern would match everybody.
         if domain_of(id).is_none() || !id[SCHEME.len()..].contains('/') {
-            return Err(format!("`{id}` is no SPIFFE id with a trust domain and a path: {form}"));
+            return Err(format!("`{id}` is not a SPIFFE id with a trust domain and a path: {form}"));
         }
         Ok(Self { role, name, id: id.to_owned(), is_prefix })
     }
@@ -203,22 +201,20 @@ impl Roles {
     }
 }
 
-/// Checks that a peer has the role `part`, and `name` if given. `proven` is its certificate's identity, formatted as a
-/// [`ComponentId`]. `None` means an allowed plaintext peer, whose own claim is trusted.
-///
-/// # Errors
-/// A message for the peer.
+/// Checks that a peer has `role`, and `name` if given. `proven` is its certificate's identity, formatted as a
+/// [`ComponentId`]. `None` means an allowed plaintext peer, whose own claim is trusted. An error is a message for the
+/// peer.
 pub fn expect(proven: Option<&str>, role: ComponentRole, name: Option<&str>) -> Result<(), String> {
     let Some(who) = proven else { return Ok(()) };
     let (is, called) = who.split_once('/').unwrap_or((who, ""));
-    if is == role.word() && name.is_none_or(|name| name == called) {
+    if is == role.as_str() && name.is_none_or(|name| name == called) {
         return Ok(());
     }
     let article =
         if matches!(role, ComponentRole::Edge | ComponentRole::Operator | ComponentRole::Agent) { "an" } else { "a" };
     let wanted = name.map_or_else(|| format!("{article} {role}"), |name| format!("`{role}/{name}`"));
     let hint = role.issued_by();
-    Err(format!("the certificate is of `{who}`, and this is for {wanted} alone: {hint} makes such a one"))
+    Err(format!("the certificate is of `{who}`, but only {wanted} is allowed here: {hint} issues such a certificate"))
 }
 
 #[cfg(test)]
@@ -279,12 +275,12 @@ mod tests {
     fn invalid_mapping_is_rejected_with_its_syntax() {
         for (text, fragment) in [
             ("server", "has no `=`"),
-            ("king=spiffe://a/b", "`king` is no part"),
-            ("edge/a b=spiffe://a/b", "no name"),
-            ("edge=spiffe://*", "no SPIFFE id"),
-            ("edge=spiffe://corp.example*", "no SPIFFE id"),
-            ("edge=*", "no SPIFFE id"),
-            ("edge=https://corp.example/a", "no SPIFFE id"),
+            ("king=spiffe://a/b", "`king` is not a role"),
+            ("edge/a b=spiffe://a/b", "not a valid certificate name"),
+            ("edge=spiffe://*", "not a SPIFFE id"),
+            ("edge=spiffe://corp.example*", "not a SPIFFE id"),
+            ("edge=*", "not a SPIFFE id"),
+            ("edge=https://corp.example/a", "not a SPIFFE id"),
         ] {
             let error = text.parse::<RoleMapping>().unwrap_err();
             assert!(error.contains(fragment), "{text}: {error}");
@@ -295,7 +291,11 @@ mod tests {
 
     #[test]
     fn peer_with_another_identity_is_rejected() {
-        assert_eq!(expect(None, ComponentRole::Edge, Some("edge-de")), Ok(()), "plain text: nobody is proven");
+        assert_eq!(
+            expect(None, ComponentRole::Edge, Some("edge-de")),
+            Ok(()),
+            "a plaintext peer has no proven identity"
+        );
         assert_eq!(expect(Some("edge/edge-de"), ComponentRole::Edge, Some("edge-de")), Ok(()));
         assert_eq!(expect(Some("server/s-1"), ComponentRole::Server, None), Ok(()));
         for (proven, role, name) in [

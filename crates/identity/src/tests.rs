@@ -45,10 +45,10 @@ impl Pki {
     }
 
     /// Issues a ten-day certificate dated `days_ago`.
-    fn issue(&self, part: ComponentRole, name: &str, hosts: &[&str], days_ago: i64) -> TlsArgs {
+    fn issue(&self, role: ComponentRole, name: &str, hosts: &[&str], days_ago: i64) -> TlsArgs {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-        let out = self.dir.path().join(format!("{part}-{name}.pem"));
-        let who = ComponentId::new(part, name).unwrap();
+        let out = self.dir.path().join(format!("{role}-{name}.pem"));
+        let who = ComponentId::new(role, name).unwrap();
         // Remove any previous file, because `issue` never overwrites.
         let _ = fs::remove_file(&out);
         self.authority.issue(&who, &hosts, now() - days_ago * DAY, 10, &out).unwrap();
@@ -71,7 +71,7 @@ struct ForEdges;
 impl Health for ForEdges {
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
         let peer = request.extensions().get::<Peer>().ok_or_else(|| Status::internal("no peer"))?;
-        let proven = peer.who.as_ref().map(ComponentId::to_string);
+        let proven = peer.component.as_ref().map(ComponentId::to_string);
         expect(proven.as_deref(), ComponentRole::Edge, Some("edge-de")).map_err(Status::permission_denied)?;
         Ok(Response::new(HealthCheckResponse::default()))
     }
@@ -90,8 +90,8 @@ async fn serve(identity: Option<Arc<Identity>>, plain_too: bool) -> SocketAddr {
     at
 }
 
-async fn serve_by(access: &TlsArgs) -> (Arc<Identity>, SocketAddr) {
-    let identity = Identity::open(access, ComponentRole::Server, None).unwrap().unwrap();
+async fn serve_by(args: &TlsArgs) -> (Arc<Identity>, SocketAddr) {
+    let identity = Identity::open(args, ComponentRole::Server, None).unwrap().unwrap();
     let at = serve(Some(Arc::clone(&identity)), false).await;
     (identity, at)
 }
@@ -102,13 +102,13 @@ async fn check(channel: Channel) -> Result<(), String> {
 }
 
 /// One request on a connection of its own.
-async fn ask(url: &str, access: &TlsArgs) -> Result<(), String> {
-    let identity = Identity::of_anybody(access).map_err(|fault| fault.to_string())?;
+async fn call(url: &str, args: &TlsArgs) -> Result<(), String> {
+    let identity = Identity::open_any_role(args).map_err(|error| error.to_string())?;
     check(connect(Endpoint::from_shared(url.to_owned()).unwrap(), identity.as_ref()).await?).await
 }
 
-async fn refusal(url: &str, access: &TlsArgs) -> String {
-    ask(url, access).await.expect_err("the peer was accepted")
+async fn refusal(url: &str, args: &TlsArgs) -> String {
+    call(url, args).await.expect_err("the peer was accepted")
 }
 
 fn shows(identity: &Identity, line: &str) -> bool {
@@ -120,12 +120,12 @@ async fn expected_peer_is_accepted_and_other_identities_are_rejected() {
     let pki = Pki::new();
     let (_, at) = serve_by(&pki.server()).await;
     let url = format!("https://{at}");
-    assert_eq!(ask(&url, &pki.edge()).await, Ok(()));
-    for (part, name) in
+    assert_eq!(call(&url, &pki.edge()).await, Ok(()));
+    for (role, name) in
         [(ComponentRole::Prober, "edge-de"), (ComponentRole::Edge, "edge-fr"), (ComponentRole::Server, "edge-de")]
     {
-        let message = refusal(&url, &pki.issue(part, name, &[], 0)).await;
-        assert!(message.contains(&format!("the certificate is of `{part}/{name}`")), "{message}");
+        let message = refusal(&url, &pki.issue(role, name, &[], 0)).await;
+        assert!(message.contains(&format!("the certificate is of `{role}/{name}`")), "{message}");
     }
 }
 
@@ -135,10 +135,10 @@ async fn untrusted_peer_is_rejected_at_both_ends() {
     let (identity, at) = serve_by(&pki.server()).await;
     let url = format!("https://{at}");
     let message = refusal(&url, &other.edge()).await;
-    assert!(message.contains("s-1` is refused") && message.contains("no authority in"), "{message}");
+    assert!(message.contains("s-1` is refused") && message.contains("not a CA in"), "{message}");
     // A client that trusts the server is not thereby trusted by it.
     let message = refusal(&url, &TlsArgs { tls_ca: Some(pki.ca()), ..other.edge() }).await;
-    assert!(message.contains("trusts no authority"), "{message}");
+    assert!(message.contains("does not trust the CA"), "{message}");
     assert!(shows(&identity, "tidegate_tls_refused_total{reason=\"certificate\"} 1"), "{}", identity.page());
     let message = refusal(&url, &TlsArgs { tls_ca: Some(pki.ca()), ..TlsArgs::default() }).await;
     assert!(message.contains("--tls-cert"), "{message}");
@@ -150,11 +150,11 @@ async fn expired_certificate_is_rejected_with_its_date() {
     let pki = Pki::new();
     let (_, at) = serve_by(&pki.server()).await;
     let message = refusal(&format!("https://{at}"), &pki.issue(ComponentRole::Edge, "edge-de", &[], 11)).await;
-    assert!(message.contains("this program's certificate has ended"), "{message}");
+    assert!(message.contains("this program's certificate has expired"), "{message}");
     let (_, at) = serve_by(&pki.issue(ComponentRole::Server, "s-old", &["127.0.0.1"], 11)).await;
     let message = refusal(&format!("https://{at}"), &pki.edge()).await;
     let day = crate::day(now() - DAY);
-    assert!(message.contains("server/s-old") && message.contains(&format!("ended on {day}")), "{message}");
+    assert!(message.contains("server/s-old") && message.contains(&format!("expired on {day}")), "{message}");
 }
 
 #[tokio::test]
@@ -167,9 +167,9 @@ async fn server_is_verified_by_role_and_host_names() {
     assert!(message.contains("--san 127.0.0.1"), "{message}");
     // No host names, as is common for certificates from SPIFFE tools.
     let (_, at) = serve_by(&pki.issue(ComponentRole::Server, "s-3", &[], 0)).await;
-    assert!(refusal(&format!("https://{at}"), &named).await.contains("of `server/s-2`"), "a server is no edge");
+    assert!(refusal(&format!("https://{at}"), &named).await.contains("of `server/s-2`"), "a server is not an edge");
     let edge = TlsArgs { tls_cert: Some(pki.dir.path().join("edge-edge-de.pem")), ..named };
-    assert_eq!(ask(&format!("https://{at}"), &edge).await, Ok(()));
+    assert_eq!(call(&format!("https://{at}"), &edge).await, Ok(()));
     // A server cannot start with another role's certificate.
     let message = Identity::open(&edge, ComponentRole::Server, None).unwrap_err().to_string();
     assert!(message.contains("edge-edge-de.pem") && message.contains("pki issue server"), "{message}");
@@ -180,7 +180,7 @@ async fn plaintext_and_tls_mismatch_is_explained() {
     let pki = Pki::new();
     let (identity, at) = serve_by(&pki.server()).await;
     let message = refusal(&format!("http://{at}"), &pki.edge()).await;
-    assert!(message.contains("this port speaks TLS: say https://"), "{message}");
+    assert!(message.contains("this port speaks TLS: use https://"), "{message}");
     let mut browser = TcpStream::connect(at).await.unwrap();
     browser.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     let mut answer = String::new();
@@ -192,55 +192,55 @@ async fn plaintext_and_tls_mismatch_is_explained() {
     let edge = TlsArgs { tls_cert, tls_ca, ..TlsArgs::default() };
     let at = serve(None, false).await;
     let message = refusal(&format!("https://{at}"), &edge).await;
-    assert!(message.contains("there plain text is spoken"), "{message}");
+    assert!(message.contains("the server speaks plain text"), "{message}");
     // During a migration both are accepted.
     let at = serve(Some(identity), true).await;
-    assert_eq!(ask(&format!("http://{at}"), &edge).await, Ok(()));
-    assert_eq!(ask(&format!("https://{at}"), &edge).await, Ok(()));
+    assert_eq!(call(&format!("http://{at}"), &edge).await, Ok(()));
+    assert_eq!(call(&format!("https://{at}"), &edge).await, Ok(()));
 }
 
 #[tokio::test]
 async fn reload_keeps_connections_and_rejects_bad_files() {
     let pki = Pki::new();
-    let access = pki.server();
-    let (identity, at) = serve_by(&access).await;
+    let args = pki.server();
+    let (identity, at) = serve_by(&args).await;
     let (url, edge) = (format!("https://{at}"), pki.edge());
-    let own = Identity::of_anybody(&edge).unwrap();
+    let own = Identity::open_any_role(&edge).unwrap();
     let existing = connect(Endpoint::from_shared(url.clone()).unwrap(), own.as_ref()).await.unwrap();
     assert_eq!(check(existing.clone()).await, Ok(()));
-    let (file, before) = (access.tls_cert.clone().unwrap(), identity.ends().unwrap());
+    let (file, before) = (args.tls_cert.clone().unwrap(), identity.expiry().unwrap());
 
     pki.authority.renew(&file, now(), Some(20)).unwrap();
     identity.reload();
-    let after = identity.ends().unwrap();
+    let after = identity.expiry().unwrap();
     assert!(after > before);
     let line = format!("tidegate_certificate_ends_timestamp_seconds{{of=\"own\"}} {after}");
     assert!(shows(&identity, &line), "{}", identity.page());
 
     let good = fs::read_to_string(&file).unwrap();
-    let strange = fs::read_to_string(edge.tls_cert.as_ref().unwrap()).unwrap();
+    let foreign = fs::read_to_string(edge.tls_cert.as_ref().unwrap()).unwrap();
     let key = "-----BEGIN PRIVATE KEY-----";
-    let (certificate, others) = (good.split(key).next().unwrap(), strange.split(key).nth(1).unwrap());
-    let ended = pki.issue(ComponentRole::Server, "s-old", &["127.0.0.1"], 11).tls_cert.unwrap();
+    let (certificate, others) = (good.split(key).next().unwrap(), foreign.split(key).nth(1).unwrap());
+    let expired = pki.issue(ComponentRole::Server, "s-old", &["127.0.0.1"], 11).tls_cert.unwrap();
     for (what, bad) in [
         ("half a file", good[..good.len() / 3].to_owned()),
         ("no key", certificate.to_owned()),
         ("another's key", format!("{certificate}{key}{others}")),
-        ("another part's", strange.clone()),
-        ("one that has ended", fs::read_to_string(ended).unwrap()),
+        ("another role's certificate", foreign.clone()),
+        ("an expired certificate", fs::read_to_string(expired).unwrap()),
     ] {
         replace(&file, &bad);
         identity.reload();
-        assert!(shows(&identity, "tidegate_certificate_files_refused 0"), "{what}: it may be whole in a moment");
+        assert!(shows(&identity, "tidegate_certificate_files_refused 0"), "{what}: the file may be in mid-replacement");
         identity.reload();
         assert!(shows(&identity, "tidegate_certificate_files_refused 1"), "{what}");
-        assert_eq!(identity.ends(), Some(after), "{what}");
-        assert_eq!(ask(&url, &edge).await, Ok(()), "{what}");
+        assert_eq!(identity.expiry(), Some(after), "{what}");
+        assert_eq!(call(&url, &edge).await, Ok(()), "{what}");
         replace(&file, &good);
         identity.reload();
         assert!(shows(&identity, "tidegate_certificate_files_refused 0"), "{what}");
     }
-    assert_eq!(check(existing).await, Ok(()), "a connection goes on over all of it");
+    assert_eq!(check(existing).await, Ok(()), "the existing connection survives");
 }
 
 fn replace(file: &Path, text: &str) {
@@ -250,55 +250,63 @@ fn replace(file: &Path, text: &str) {
 #[test]
 fn errors_name_the_file_and_give_a_hint() {
     let pki = Pki::new();
-    let access = pki.server();
-    let cert = access.tls_cert.clone().unwrap();
-    let wrong = |access: TlsArgs| Identity::open(&access, ComponentRole::Server, None).unwrap_err().to_string();
-    let missing = wrong(TlsArgs { tls_ca: None, ..access.clone() });
+    let args = pki.server();
+    let cert = args.tls_cert.clone().unwrap();
+    let wrong = |args: TlsArgs| Identity::open(&args, ComponentRole::Server, None).unwrap_err().to_string();
+    let missing = wrong(TlsArgs { tls_ca: None, ..args.clone() });
     assert!(missing.contains("--tls-ca is missing"), "{missing}");
-    let missing = wrong(TlsArgs { tls_cert: None, ..access.clone() });
+    let missing = wrong(TlsArgs { tls_cert: None, ..args.clone() });
     assert!(missing.contains("--tls-cert is missing"), "{missing}");
-    let nowhere = wrong(TlsArgs { tls_ca: Some("/nowhere/ca.pem".into()), ..access.clone() });
+    let nowhere = wrong(TlsArgs { tls_ca: Some("/nowhere/ca.pem".into()), ..args.clone() });
     assert!(nowhere.contains("/nowhere/ca.pem cannot be read"), "{nowhere}");
     fs::set_permissions(&cert, fs::Permissions::from_mode(0o644)).unwrap();
-    let open = wrong(access.clone());
+    let open = wrong(args.clone());
     assert!(open.contains(&format!("chmod 600 {}", cert.display())), "{open}");
     // With `open_or_wait` the component starts anyway, and loads the files once they are fixed.
-    let waiting = Identity::open_or_wait(&access, ComponentRole::Server, None).unwrap().unwrap();
-    assert!(waiting.ends().is_none() && shows(&waiting, "tidegate_certificate_files_refused 1"), "{}", waiting.page());
+    let waiting = Identity::open_or_wait(&args, ComponentRole::Server, None).unwrap().unwrap();
+    assert!(
+        waiting.expiry().is_none() && shows(&waiting, "tidegate_certificate_files_refused 1"),
+        "{}",
+        waiting.page()
+    );
     fs::set_permissions(&cert, fs::Permissions::from_mode(0o600)).unwrap();
     waiting.reload();
-    assert!(waiting.ends().is_some() && shows(&waiting, "tidegate_certificate_files_refused 0"), "{}", waiting.page());
+    assert!(
+        waiting.expiry().is_some() && shows(&waiting, "tidegate_certificate_files_refused 0"),
+        "{}",
+        waiting.page()
+    );
     assert!(Identity::open(&TlsArgs::default(), ComponentRole::Server, None).unwrap().is_none(), "plain text");
 }
 
 #[test]
-fn nothing_is_overwritten_and_keys_are_the_owners_alone() {
+fn files_are_never_overwritten_and_keys_are_private() {
     let pki = Pki::new();
     let home = pki.dir.path().join("pki");
     let again = CertificateAuthority::init(&home, "tidegate.internal", now(), 30).unwrap_err().to_string();
-    assert!(again.contains("is there already") && again.contains("rotate"), "{again}");
+    assert!(again.contains("already exists") && again.contains("rotate"), "{again}");
     let file = home.join("s-1.pem");
     let (who, start) = (ComponentId::new(ComponentRole::Server, "s-1").unwrap(), now());
     let first = pki.authority.issue(&who, &["a.example".to_owned()], start, 10, &file).unwrap();
     let again = pki.authority.issue(&who, &[], start, 10, &file).unwrap_err().to_string();
-    assert!(again.contains("s-1.pem is there already") && again.contains("pki rotate"), "{again}");
+    assert!(again.contains("s-1.pem already exists") && again.contains("pki rotate"), "{again}");
     for secret in [&file, &home.join("ca.key")] {
         assert_eq!(fs::metadata(secret).unwrap().permissions().mode() & 0o777, 0o600, "{}", secret.display());
     }
     let renewed = pki.authority.renew(&file, start + 5 * DAY, None).unwrap();
     assert_eq!((&renewed.ids, &renewed.hosts), (&first.ids, &first.hosts));
-    assert_eq!(renewed.not_after - first.not_after, 5 * DAY, "as long a life as before");
+    assert_eq!(renewed.not_after - first.not_after, 5 * DAY, "the validity period is unchanged");
     assert_eq!(pki.authority.issued().len(), 1);
     let late = pki.authority.renew(&file, start + 29 * DAY, None).unwrap();
     assert!(
-        late.not_after == pki.authority.signing_certificate().not_after && pki.authority.is_cut_short(&late),
-        "none outlives the authority"
+        late.not_after == pki.authority.signing_certificate().not_after && pki.authority.is_capped_by_ca(&late),
+        "no certificate outlives its CA"
     );
     let next = pki.authority.rotate(CaRotationStep::Add, start).unwrap().rotate(CaRotationStep::Use, start).unwrap();
     let whole = next.renew(&file, start, None).unwrap();
-    assert_eq!(whole.not_after, start + 365 * DAY, "what the old authority cut short is whole again by the new one");
+    assert_eq!(whole.not_after, start + 365 * DAY, "the new CA restores the full validity");
     let message = pki.authority.renew(&file, start + 31 * DAY, None).unwrap_err().to_string();
-    assert!(message.contains("the authority ended on") && message.contains("--ca add"), "{message}");
+    assert!(message.contains("the CA expired on") && message.contains("--ca add"), "{message}");
 }
 
 /// Follows the runbook's order: at each step some components have the new files and some have the previous ones.
@@ -307,10 +315,10 @@ async fn ca_rotation_disconnects_nobody() {
     let mut pki = Pki::new();
     let (server, edge) = (pki.server(), pki.edge());
     // Each component has its own copies, as on separate hosts.
-    let copy = |access: &TlsArgs, name: &str| {
+    let copy = |args: &TlsArgs, name: &str| {
         let ca = pki.dir.path().join(format!("{name}-ca.pem"));
         fs::copy(pki.ca(), &ca).unwrap();
-        TlsArgs { tls_ca: Some(ca), ..access.clone() }
+        TlsArgs { tls_ca: Some(ca), ..args.clone() }
     };
     let (server, edge) = (copy(&server, "server"), copy(&edge, "edge"));
     let (identity, at) = serve_by(&server).await;
@@ -319,14 +327,14 @@ async fn ca_rotation_disconnects_nobody() {
     assert!(early.contains("--ca add"), "{early}");
     for step in [CaRotationStep::Add, CaRotationStep::Use, CaRotationStep::Drop] {
         pki.authority = pki.authority.rotate(step, now()).unwrap();
-        for access in [&server, &edge] {
-            fs::copy(pki.ca(), access.tls_ca.as_ref().unwrap()).unwrap();
+        for args in [&server, &edge] {
+            fs::copy(pki.ca(), args.tls_ca.as_ref().unwrap()).unwrap();
             identity.reload();
-            assert_eq!(ask(&url, &edge).await, Ok(()), "{step:?}");
+            assert_eq!(call(&url, &edge).await, Ok(()), "{step:?}");
             if step == CaRotationStep::Use {
-                pki.authority.renew(access.tls_cert.as_ref().unwrap(), now(), None).unwrap();
+                pki.authority.renew(args.tls_cert.as_ref().unwrap(), now(), None).unwrap();
                 identity.reload();
-                assert_eq!(ask(&url, &edge).await, Ok(()), "{step:?}");
+                assert_eq!(call(&url, &edge).await, Ok(()), "{step:?}");
             }
         }
     }
@@ -339,9 +347,9 @@ fn ca_in_use_is_not_dropped_and_store_certificate_expiry_is_reported() {
     let pki = Pki::new();
     let identity = Identity::open(&pki.server(), ComponentRole::Server, None).unwrap().unwrap();
     let file = pki.ca().with_file_name("store.pem");
-    pki.authority.issue(&identity.who().unwrap(), &["127.0.0.1".to_owned()], now(), 2, &file).unwrap();
+    pki.authority.issue(&identity.component().unwrap(), &["127.0.0.1".to_owned()], now(), 2, &file).unwrap();
     identity.track_expiry("store", &file);
     assert!(identity.days_left() <= Some(2) && identity.page().contains("{of=\"store\"}"));
     let signs = pki.authority.rotate(CaRotationStep::Add, now()).unwrap().rotate(CaRotationStep::Use, now()).unwrap();
-    assert!(signs.rotate(CaRotationStep::Drop, now()).unwrap_err().to_string().contains("still of the old authority"));
+    assert!(signs.rotate(CaRotationStep::Drop, now()).unwrap_err().to_string().contains("still signed by the old CA"));
 }

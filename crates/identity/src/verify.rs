@@ -44,7 +44,7 @@ fn read(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
 #[derive(Debug, Clone)]
 pub(crate) struct ServerRoleVerifier {
     /// The expected role. A server's certificate is not accepted for an agent, or the reverse.
-    pub(crate) part: ComponentRole,
+    pub(crate) role: ComponentRole,
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) roles: Arc<Roles>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
@@ -57,29 +57,32 @@ impl ServerRoleVerifier {
     /// in SPIFFE. One with host names must include the address.
     fn verify(
         &self,
-        (der, seen): (&CertificateDer<'_>, &Certificate),
-        between: &[CertificateDer<'_>],
+        (der, certificate): (&CertificateDer<'_>, &Certificate),
+        intermediates: &[CertificateDer<'_>],
         (name, now): (&ServerName<'_>, UnixTime),
     ) -> Result<(), (Error, String)> {
         let refused = |error: Error| {
-            let why = seen.refused(&error, &self.ca);
+            let why = certificate.rejection_message(&error, &self.ca);
             (error, why)
         };
         let parsed = ParsedCertificate::try_from(der).map_err(refused)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, self.algorithms.all)
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)
             .map_err(refused)?;
-        let called = seen.display_name();
-        let who = seen.id().and_then(|id| self.roles.of(id));
-        if who.is_none_or(|who| who.role != self.part) {
-            let program = if self.part == ComponentRole::Agent { "a replica-agent" } else { "an xds-server" };
-            let why = format!("the certificate of `{called}` is no {}'s: is this the address of {program}?", self.part);
+        let called = certificate.display_name();
+        let component = certificate.id().and_then(|id| self.roles.of(id));
+        if component.is_none_or(|component| component.role != self.role) {
+            let program = if self.role == ComponentRole::Agent { "a replica-agent" } else { "an xds-server" };
+            let why = format!(
+                "the certificate of `{called}` does not have the role {}: is this the address of {program}?",
+                self.role
+            );
             return Err((CertificateError::ApplicationVerificationFailure.into(), why));
         }
-        if seen.hosts.is_empty() {
+        if certificate.hosts.is_empty() {
             return Ok(());
         }
         verify_server_name(&parsed, name).map_err(|error| {
-            let (host, hosts) = (name.to_str(), seen.hosts.join(", "));
+            let (host, hosts) = (name.to_str(), certificate.hosts.join(", "));
             let hint = format!("use one of these names, or issue the certificate again with `--san {host}`");
             (error, format!("the certificate of `{called}` is valid for {hosts} and not for {host}: {hint}"))
         })
@@ -95,8 +98,8 @@ impl ServerCertVerifier for ServerRoleVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let seen = read(end_entity)?;
-        match self.verify((end_entity, &seen), intermediates, (server_name, now)) {
+        let certificate = read(end_entity)?;
+        match self.verify((end_entity, &certificate), intermediates, (server_name, now)) {
             Ok(()) => Ok(ServerCertVerified::assertion()),
             Err((error, why)) => {
                 set_rejection_reason(why);
@@ -156,18 +159,18 @@ impl ClientCertVerifier for ClientRoleVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let seen = read(end_entity)?;
+        let certificate = read(end_entity)?;
         let good = self.inner.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
-            set_rejection_reason(seen.refused(error, &self.ca));
+            set_rejection_reason(certificate.rejection_message(error, &self.ca));
         })?;
-        let known = |roles: &Arc<Roles>| seen.id().is_some_and(|id| roles.of(id).is_some());
+        let known = |roles: &Arc<Roles>| certificate.id().is_some_and(|id| roles.of(id).is_some());
         if self.roles.as_ref().is_none_or(known) {
             return Ok(good);
         }
         let hint = "--tls-role maps the ids of another PKI to roles";
         set_rejection_reason(format!(
-            "the certificate of `{}` is refused: that is no part of this Tidegate; {hint}",
-            seen.display_name()
+            "the certificate of `{}` is refused: it names no component of this Tidegate; {hint}",
+            certificate.display_name()
         ));
         Err(CertificateError::ApplicationVerificationFailure.into())
     }

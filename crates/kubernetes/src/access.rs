@@ -1,4 +1,4 @@
-//! Periodic review of the permission to patch an object, so that its absence shows before a move needs it.
+//! Periodically checks the permission to patch an object, so that a denial is reported before a move needs it.
 
 use crate::scalable::Scalable;
 use arc_swap::ArcSwapOption;

@@ -87,7 +87,7 @@ pub(crate) struct Scheduling {
 
 impl Scheduling {
     fn admits(&self, node: &Node) -> bool {
-        // `Gt` and `Lt` are no label selector operators, and are taken to match.
+        // `Gt` and `Lt` are not label selector operators, and are assumed to match.
         let holds = |rule: &LabelSelectorRequirement| {
             Expression::try_from(rule.clone()).ok().is_none_or(|expression| expression.matches(&node.labels))
         };

@@ -44,9 +44,6 @@ impl std::fmt::Debug for Client {
 
 impl Client {
     /// Reads the given kubeconfig, or else the default one or the pod's service account. Sends no request.
-    ///
-    /// # Errors
-    /// [`ConnectError`] if the credentials cannot be read.
     pub async fn new(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Self, ConnectError> {
         let failed = |error: &dyn std::fmt::Display| ConnectError(error.to_string());
         let options = KubeConfigOptions { context: context.map(str::to_owned), ..KubeConfigOptions::default() };
@@ -124,7 +121,7 @@ impl Client {
                 let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
                 let cause = causes.last().unwrap_or(&error).to_string();
                 let fix = match cause.contains("certificate") {
-                    true => "check the API server's certificate and the authority in the kubeconfig",
+                    true => "check the API server's certificate and the CA in the kubeconfig",
                     false => REACH,
                 };
                 Err(format!("is unreachable ({cause}): {fix}"))

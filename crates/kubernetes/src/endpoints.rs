@@ -93,7 +93,7 @@ pub(crate) struct ReadyPods {
     port_name: String,
     revision: u64,
     applied: BTreeMap<String, Arc<Slice>>,
-    /// Every listing of each pod. The least address is reported, which prefers IPv4.
+    /// Every listing of each pod. The lowest address is reported, which prefers IPv4.
     pods: HashMap<PodId, Vec<SocketAddr>>,
     addresses: AddressSet,
 }

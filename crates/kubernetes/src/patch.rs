@@ -1,4 +1,4 @@
-//! Writes: one merge patch with the number, the fence and the expected `resourceVersion`.
+//! Writes: one merge patch with the replica count, the fence and the expected `resourceVersion`.
 
 use crate::client::Client;
 use crate::scalable::{
@@ -15,7 +15,7 @@ const STATUS_RACE_RETRIES: usize = 5;
 /// The change that a write makes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Setting {
-    /// Sets [`ScalableKind::field`], and lifts a pause that the agent made.
+    /// Sets [`ScalableKind::field`], and removes a pause that the agent set.
     Number(u32),
     /// Pauses a ScaledObject at 0 replicas.
     Pause,
@@ -26,9 +26,8 @@ pub enum Setting {
 pub struct Write {
     /// The object as it was observed.
     pub object: Scalable,
-    /// The change.
     pub setting: Setting,
-    /// The plan that asks for it.
+    /// The plan that requires it.
     pub fence: Fence,
 }
 
@@ -82,9 +81,6 @@ impl Write {
 
 impl Client {
     /// Applies a write and returns the object's new version.
-    ///
-    /// # Errors
-    /// [`WriteError`] if it was refused or its outcome is unknown.
     pub async fn write(&self, write: &Write) -> Result<u64, WriteError> {
         let result = tokio::time::timeout(WRITE_TIMEOUT, self.patch(write)).await;
         result.unwrap_or_else(|_| Err(WriteError::Unavailable("no answer in time".to_owned())))

@@ -5,7 +5,7 @@ use crate::resources::{PodSpec, Requirements, Resources};
 use crate::store::Group;
 use serde::Deserialize;
 
-/// A crashing container is in `CrashLoopBackOff` only between attempts; after so many restarts it counts throughout.
+/// A crashing container is in `CrashLoopBackOff` only between attempts; after this many restarts it always counts.
 const CRASH_RESTARTS: u32 = 3;
 
 #[derive(Clone, Default, Deserialize)]
@@ -111,7 +111,7 @@ pub(crate) struct PodCounts {
     pub(crate) running: u32,
     pub(crate) unschedulable: u32,
     pub(crate) terminating: u32,
-    /// The least of all failures, so that it does not depend on the pods' order.
+    /// The failure that sorts first, so that it does not depend on the pods' order.
     pub(crate) failure: Option<StartFailure>,
 }
 

@@ -12,7 +12,7 @@ use std::fmt;
 pub(crate) const FIELD_MANAGER: &str = "tidegate";
 pub(crate) const TERM: &str = "tidegate/term";
 pub(crate) const GENERATION: &str = "tidegate/generation";
-/// Marks a pause as the agent's, so that it never lifts an operator's.
+/// Marks a pause as the agent's, so that it never removes an operator's.
 pub(crate) const PAUSED_BY_AGENT: &str = "tidegate/paused";
 pub(crate) const PAUSED_REPLICAS: &str = "autoscaling.keda.sh/paused-replicas";
 const PAUSED: &str = "autoscaling.keda.sh/paused";
@@ -20,7 +20,6 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// KEDA's default for `maxReplicaCount`.
 const KEDA_MAX_DEFAULT: u32 = 100;
 
-/// The kind of a [`Scalable`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScalableKind {
     /// `apps/v1`.
@@ -85,13 +84,10 @@ pub enum Pause {
 /// An object with a replica number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scalable {
-    /// Its kind.
     pub kind: ScalableKind,
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// Tells a re-created object from its predecessor.
+    /// Distinguishes a re-created object from its predecessor.
     pub uid: String,
     /// `resourceVersion`, which grows with every change of the object.
     pub version: u64,

@@ -22,7 +22,6 @@ use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort, WorkloadProblem, 
 /// The objects that scaling may write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Targets {
-    /// The Deployment.
     pub deployment: Option<Scalable>,
     /// The ScaledObject that targets it for `scaledBy: keda`, and otherwise the HorizontalPodAutoscaler.
     pub autoscaler: Option<Scalable>,
@@ -106,7 +105,7 @@ impl Tracker {
         }
     }
 
-    /// Whether `spec` differs from this tracker's in nothing but the replica count.
+    /// Whether `spec` differs from this tracker's only in the replica count.
     #[must_use]
     pub fn tracks(&self, spec: &DesiredWorkload) -> bool {
         self.spec == DesiredWorkload { replicas: None, ..spec.clone() }

@@ -1,6 +1,6 @@
 //! The list-then-watch loop that fills a store.
 //!
-//! kube-rs's own watcher does not tell when a watch has been re-established, and writes depend on knowing that.
+//! kube-rs's own watcher does not report when a watch has been re-established, and writes depend on knowing that.
 
 use crate::object::{Entry, Projection};
 use crate::store::{ListState, Store};
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 const WATCH_SECONDS: u32 = 10;
-/// A watch that the server has not ended or fed by then is dead.
+/// A watch that the server has neither ended nor sent an event on for this long is dead.
 const WATCH_IDLE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_millis(250);

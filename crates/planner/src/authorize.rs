@@ -1,5 +1,4 @@
-//! The check that every plan must pass before it is acted on: an output becomes `Authorized` only if the linter finds
-//! no violation.
+//! The check that every plan must pass before it is acted on.
 
 use crate::lint::{self, Violation};
 use std::fmt;
@@ -10,12 +9,10 @@ use tidegate_domain::{CycleInput, CycleOutput};
 pub struct Authorized<T>(T);
 
 impl<T> Authorized<T> {
-    /// Borrows the authorised value.
     #[must_use]
     pub fn get(&self) -> &T {
         &self.0
     }
-    /// Returns the authorised value.
     #[must_use]
     pub fn into_inner(self) -> T {
         self.0
@@ -36,11 +33,8 @@ impl fmt::Display for PlanRejectedError {
 }
 impl std::error::Error for PlanRejectedError {}
 
-/// Checks `output` against `input`, independently of the planner: permitted set, policy mask, limits and every safety
-/// rule.
-///
-/// # Errors
-/// Returns every violation found. The active plan stays, and the caller raises `Alarm::PlanRefused`.
+/// Checks `output` against `input`, independently of the planner: permitted set, policy mask, limits and safety rules.
+/// On failure the active plan stays, and the caller raises `Alarm::PlanRefused`.
 pub fn authorize(input: &CycleInput, output: CycleOutput) -> Result<Authorized<CycleOutput>, PlanRejectedError> {
     let violations = lint::check(input, &output);
     if violations.is_empty() { Ok(Authorized(output)) } else { Err(PlanRejectedError { violations }) }

@@ -10,8 +10,7 @@ const REQUESTS_MIN: u64 = 20;
 const FAILED_MIN: u64 = 5;
 /// The error rate must have grown by this many basis points, and to more than twice its earlier value.
 const RATE_INCREASE_MIN: u16 = 100;
-/// Allowance for reporting delay: a report arrives a second after the period that it covers, and only complete reports
-/// count.
+/// A report arrives a second after the period that it covers, and only complete reports count.
 const REPORT_DELAY: Millis = Millis(2_500);
 
 /// Request statistics of one edge over a period.

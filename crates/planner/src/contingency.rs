@@ -1,10 +1,10 @@
 //! Contingency planning: computes and checks the plan for an outage before it happens.
 
 use crate::capacity;
+use crate::context::PlanQuery;
 use crate::cycle::{decide, plan_weights};
 use crate::health::{self, HealthAssessment};
 use crate::lint;
-use crate::place::PlanQuery;
 use crate::pods::Assume;
 use crate::why;
 use std::borrow::Cow;
@@ -32,8 +32,8 @@ pub struct Contingency {
 /// The loss of each provider and of each region that has endpoints.
 #[must_use]
 pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Subject>> {
-    let holds = |r: usize| fleet.endpoints.iter().any(|e| e.region.at() == r);
-    let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| holds(*r)).collect();
+    let has_endpoints = |r: usize| fleet.endpoints.iter().any(|e| e.region.at() == r);
+    let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| has_endpoints(*r)).collect();
     let providers = (0..fleet.providers.len()).filter(|p| used.iter().any(|r| fleet.regions[*r].provider.at() == *p));
     let providers = providers.map(|p| vec![Subject::Provider(p.into())]);
     providers.chain(used.iter().map(|r| vec![Subject::Region((*r).into())])).collect()

@@ -3,8 +3,8 @@
 //!
 //! The paced tiers step towards this goal. Whether a move pays off is decided in `cost`.
 
+use crate::context::PlanningContext;
 use crate::ledger::{FillPass, Ledger, Receivers, pinned, receives};
-use crate::place::PlanningContext;
 use crate::previous::{comes_back, displaced_share, ramp};
 use tidegate_domain::{Millis, MoveKind, RegionIx, Weight};
 

@@ -4,16 +4,16 @@
 //! repeating a cycle with unchanged observations does not change the plan.
 
 use crate::capacity;
+use crate::context::{PlanQuery, PlanningContext, SplitMode};
+use crate::draft::Draft;
 use crate::explain;
 use crate::failback;
 use crate::follow;
 use crate::health;
 use crate::ledger;
 use crate::pace;
-use crate::place::{PlanQuery, PlanningContext, SplitMode};
 use crate::pods::Assume;
 use crate::safety;
-use crate::work::Draft;
 use tidegate_domain::{
     CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
 };
@@ -45,8 +45,8 @@ pub(crate) fn decide(q: PlanQuery) -> CycleOutput {
 /// The weights alone, without replicas.
 pub(crate) fn plan_weights(q: PlanQuery) -> CycleOutput {
     let output = plan_once(q);
-    let over = q.state.returning.iter().any(|r| output.state.returning.binary_search(r).is_err());
-    if !over || !output.report.moves.is_empty() {
+    let any_returned = q.state.returning.iter().any(|r| output.state.returning.binary_search(r).is_err());
+    if !any_returned || !output.report.moves.is_empty() {
         return output;
     }
     // Some regions that no longer need a ramp were still treated as returning. Plan again now, or the next cycle would
@@ -141,18 +141,18 @@ const SNAPSHOTS_MAX: usize = 8;
 fn before_downs(q: &PlanQuery) -> Vec<WeightSnapshot> {
     let downs = &q.health.recent_downs;
     let Some(first) = downs.iter().map(|d| d.1).min() else { return Vec::new() };
-    let mut kept = q.state.before_downs.clone();
+    let mut snapshots = q.state.before_downs.clone();
     let is_new = |d: &(EndpointIx, Mono)| q.state.recent_downs.binary_search_by_key(&d.0, |k| k.0).is_err();
     if let Some(plan) = q.state.plan.as_ref().filter(|_| downs.iter().any(is_new)) {
         let same = |s: &&WeightSnapshot| s.plan.fleet == plan.fleet && s.plan.splits == plan.splits;
-        if kept.last().filter(same).is_none() {
-            kept.push(WeightSnapshot { at: q.now, plan: plan.clone() });
+        if snapshots.last().filter(same).is_none() {
+            snapshots.push(WeightSnapshot { at: q.now, plan: plan.clone() });
         }
     }
-    let passed = kept.iter().skip(1).take_while(|s| s.at <= first).count();
-    kept.drain(..passed);
-    if kept.len() > SNAPSHOTS_MAX {
-        kept.remove(1);
+    let passed = snapshots.iter().skip(1).take_while(|s| s.at <= first).count();
+    snapshots.drain(..passed);
+    if snapshots.len() > SNAPSHOTS_MAX {
+        snapshots.remove(1);
     }
-    kept
+    snapshots
 }

@@ -2,9 +2,9 @@
 //!
 //! Every refusal names the rule behind it and the remedy.
 
+use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
 use crate::cycle::plan_weights;
 use crate::health::HealthAssessment;
-use crate::place::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
 use crate::pods::Assume;
 use std::fmt;
 use tidegate_domain::{
@@ -55,7 +55,7 @@ pub enum DrainError {
         /// `service/class`.
         class: String,
         /// The required number of regions.
-        keep: usize,
+        required: usize,
         /// The number that would remain.
         left: usize,
     },
@@ -88,9 +88,9 @@ impl fmt::Display for DrainError {
                 f,
                 "no other region of {class} for {group} is known to be healthy: too few vantages are reporting; retry when probers report from two providers"
             ),
-            Self::TooFewRegions { class, keep, left } => write!(
+            Self::TooFewRegions { class, required, left } => write!(
                 f,
-                "{class} must keep {keep} serving regions and would keep {left}; restore another region or lower \
+                "{class} must keep {required} serving regions and would keep {left}; restore another region or lower \
                  `minRegionsOn`"
             ),
             Self::DoesNotFit { class, group, left_bps } => write!(
@@ -109,10 +109,6 @@ impl std::error::Error for DrainError {}
 const STEPS_MAX: usize = 128;
 
 /// Simulates a drain under the current verdicts and returns its steps.
-///
-/// # Errors
-/// When the drain would leave a class without a region, violate a safety rule or require shedding, or when a rule or an
-/// operator currently blocks it.
 pub fn drain_check(
     fleet: &Fleet,
     mask: &PolicyMask,
@@ -203,8 +199,8 @@ fn largest_remainder(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool
 /// Describes a rule or operator action that blocks the split. Normal pacing does not count.
 fn blocker(fleet: &Fleet, report: &CycleReport, class: ClassIx, group: GroupIx) -> Option<String> {
     let split = report.splits.iter().find(|s| (s.class, s.group) == (class, group))?;
-    let holds = |w: &&Reason| matches!(w, Reason::Frozen { .. } | Reason::RampHeld | Reason::ApiImpaired { .. });
-    split.waits.iter().find(holds).map(|w| crate::why::reason_message(w, fleet))
+    let blocks = |w: &&Reason| matches!(w, Reason::Frozen { .. } | Reason::RampHeld | Reason::ApiImpaired { .. });
+    split.waits.iter().find(blocks).map(|w| crate::why::reason_message(w, fleet))
 }
 
 /// Checks that every class keeps at least one region, and as many as `minRegionsOn` requires.
@@ -230,7 +226,7 @@ fn check_remaining_regions(g: &PlanningContext) -> Result<(), DrainError> {
             });
         }
         if drained && left < g.min_regions(*split) {
-            return Err(DrainError::TooFewRegions { class: class(), keep: g.min_regions(*split), left });
+            return Err(DrainError::TooFewRegions { class: class(), required: g.min_regions(*split), left });
         }
     }
     Ok(())

@@ -1,16 +1,15 @@
 //! Builds a cycle's report from the results of the tiers. Makes no decisions.
 
+use crate::context::{LocationStatus, PlanningContext, SplitMode};
+use crate::draft::Draft;
 use crate::ledger::quantum;
-use crate::place::{LocationStatus, PlanningContext, SplitMode};
 use crate::previous::is_displaced;
-use crate::work::Draft;
 use tidegate_domain::{
     Alarm, Bps, ClassSplit, CycleReport, Disposition, Health, MilliRps, Mono, Move, MoveKind, PassiveFailure,
     PathFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, ServiceIx, Serving, SplitReport, Subject, Verdict,
     VoteKind,
 };
 
-/// Explains a plan.
 pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleReport {
     let recovery = if cx.all_up { Vec::new() } else { recovery_times(cx) };
     let mut splits = Vec::with_capacity(plan.splits.len());
@@ -331,8 +330,8 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
     });
     let service = cx.service_of(split);
     let mut followed = cx.q.health.followed_failures.iter().filter(|f| {
-        let (kept, has) = (old[f.from.at()], new[f.from.at()]);
-        kind == MoveKind::Voluntary && f.service == service && has > kept && is_displaced(cx, split, f.from)
+        let (had, has) = (old[f.from.at()], new[f.from.at()]);
+        kind == MoveKind::Voluntary && f.service == service && has > had && is_displaced(cx, split, f.from)
     });
     let cause = match followed.next() {
         Some(f) => Reason::FailureFollowed { from: f.from, to: f.to },
@@ -382,9 +381,9 @@ fn move_cause(
 /// Each Unknown region, with the time at which it raises an alarm.
 pub(crate) fn unknown_alarm_times(cx: &PlanningContext) -> Vec<(RegionIx, Mono)> {
     let alarm = cx.q.fleet.rules.unknown_alarm;
-    let holds = |r: usize| cx.order.first().is_some_and(|o| o.contains(&RegionIx::from(r)));
+    let has_endpoints = |r: usize| cx.order.first().is_some_and(|o| o.contains(&RegionIx::from(r)));
     let all = cx.q.health.regions.iter().enumerate();
-    all.filter(|(r, (health, _))| *health == Health::Unknown && holds(*r))
+    all.filter(|(r, (health, _))| *health == Health::Unknown && has_endpoints(*r))
         .map(|(r, (_, since))| (RegionIx::from(r), *since + alarm))
         .collect()
 }
@@ -395,8 +394,8 @@ fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
         let active = |group: usize| cx.q.state.plan.as_ref().and_then(|p| p.split(class, group.into()));
         (0..cx.groups).filter_map(active).any(|s| !s.weights.is_empty())
     };
-    let out_of_sight = cx.q.health.all_unknown.iter().copied().filter(|class| had_weights(*class));
-    alarms.extend(out_of_sight.map(|class| Alarm::AllDown { class }));
+    let all_unknown = cx.q.health.all_unknown.iter().copied().filter(|class| had_weights(*class));
+    alarms.extend(all_unknown.map(|class| Alarm::AllDown { class }));
     for (split, s) in plan.splits.iter().enumerate() {
         match (cx.mode[split], s.serving) {
             (SplitMode::AllDown, _) => alarms.push(Alarm::AllDown { class: s.class }),

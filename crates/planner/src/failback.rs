@@ -3,8 +3,8 @@
 //!
 //! This module moves nothing itself; the paced tiers query it.
 
-use crate::place::{LocationStatus, PlanningContext, SplitMode};
-use crate::work::Draft;
+use crate::context::{LocationStatus, PlanningContext, SplitMode};
+use crate::draft::Draft;
 use tidegate_domain::{Bps, DisplacedShare, MoveKind, RegionIx};
 
 /// The shares that splits have lost and not regained: everything that the safety tier moved, and everything that left a
@@ -66,10 +66,10 @@ pub(crate) fn returning(cx: &PlanningContext, draft: &Draft) -> Vec<RegionIx> {
     // It is not yet known how much a frozen or Unknown region will take. After a restart, every region is Unknown.
     let mut undetermined = vec![true; cx.regions];
     let mut emptied = vec![false; cx.regions];
-    let mut kept = vec![false; cx.backends.count() * cx.regions];
+    let mut carries = vec![false; cx.backends.count() * cx.regions];
     for split in cx.sequence.iter().filter(|_| !cx.q.view.intents.drains.is_empty()) {
         for (r, b) in draft.now.row(*split).iter().enumerate() {
-            kept[cx.backend_of(*split) * cx.regions + r] |= *b > 0;
+            carries[cx.backend_of(*split) * cx.regions + r] |= *b > 0;
         }
     }
     for backend in 0..cx.backends.count() {
@@ -77,7 +77,7 @@ pub(crate) fn returning(cx: &PlanningContext, draft: &Draft) -> Vec<RegionIx> {
             let location = cx.location_of(backend, RegionIx::from(r));
             if location.status != LocationStatus::Empty {
                 count.0 += 1;
-                emptied[r] |= location.drain.is_some() && !kept[backend * cx.regions + r];
+                emptied[r] |= location.drain.is_some() && !carries[backend * cx.regions + r];
                 undetermined[r] &= location.status == LocationStatus::Unknown || location.frozen;
                 count.1 += usize::from(
                     location.drain.is_some() || matches!(location.status, LocationStatus::Down | LocationStatus::Held),

@@ -5,16 +5,16 @@
 //! Passive health check failures themselves are detected in `health::traffic`, which records no new one when every
 //! measured region has errors.
 
+use crate::context::{LocationStatus, PlanningContext};
+use crate::draft::Draft;
 use crate::health::ERRORS_MIN;
 use crate::ledger::changed;
-use crate::place::{LocationStatus, PlanningContext};
-use crate::work::Draft;
 use tidegate_domain::{Bps, Diversion, Health, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
 /// Describes a receiver that shows at least half of the origin's excess error rate, or that is slow like the origin.
 ///
 /// INVARIANT: no step of a drain, or away from a gray region, goes to such a receiver while the origin is failing
-/// passive checks or recently was (`tests/traffic.rs`, `no_step_goes_to_a_receiver_with_half_the_error_rate`).
+/// passive checks or recently was (test `no_step_goes_to_a_receiver_with_half_the_error_rate`).
 pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], gains: &[RegionIx]) -> Option<String> {
     let service = cx.service_of(split);
     // A failure that has ended still counts while it is stored, because its endpoints recover later than that. A Down

@@ -1,8 +1,8 @@
 //! The goal that the paced tiers move towards.
 
+use crate::context::{Location, PlanningContext, SplitMode};
 use crate::cost_goal;
 use crate::ledger::{FillPass, Ledger, Receivers, pinned};
-use crate::place::{Location, PlanningContext, SplitMode};
 use tidegate_domain::{MoveKind, RegionIx};
 
 /// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned
@@ -17,8 +17,9 @@ pub(crate) fn target_ignoring_apis(cx: &PlanningContext, now: &Ledger) -> Ledger
 }
 
 fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
-    let stays =
-        |place: &Location| pinned(&Location { frozen: place.frozen && to != Receivers::GoalIgnoringApis, ..*place });
+    let stays = |location: &Location| {
+        pinned(&Location { frozen: location.frozen && to != Receivers::GoalIgnoringApis, ..*location })
+    };
     let mut goal = Ledger::empty_goal(cx);
     let open = || cx.sequence.iter().copied();
     for split in open() {

@@ -2,7 +2,7 @@
 //!
 //! This module does the arithmetic of shares, headroom and shedding. The tiers decide when and why to use it.
 
-use crate::place::{Location, LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::pods::Load;
 use crate::previous::comes_back;
 use std::collections::BTreeSet;
@@ -136,9 +136,11 @@ impl Ledger {
     pub(crate) fn fill_one(&mut self, cx: &PlanningContext, split: usize, want: u16, pass: FillPass) -> u16 {
         let class = || cx.class_of(split).at() * cx.groups..(cx.class_of(split).at() + 1) * cx.groups;
         let unplaced: Load = class().map(|s| quantum(cx, s) * Load::from(self.unplaced[s])).sum();
-        let holds = |r: &&RegionIx| receives(cx, split, **r, pass) && self.free(cx, split, **r) >= unplaced;
+        let has_headroom = |r: &&RegionIx| receives(cx, split, **r, pass) && self.free(cx, split, **r) >= unplaced;
         let unused = |r: &&RegionIx| class().all(|s| self.get(s, **r) == 0);
-        let Some(region) = cx.fill_order(split, pass.kind).iter().filter(holds).min_by_key(unused) else { return 0 };
+        let Some(region) = cx.fill_order(split, pass.kind).iter().filter(has_headroom).min_by_key(unused) else {
+            return 0;
+        };
         self.put(cx, split, *region, want);
         want
     }
@@ -152,10 +154,10 @@ impl Ledger {
         let open = || cx.ranked(split).iter().copied().filter(|r| receives(cx, split, *r, pass) && may(self, *r) > 0);
         let ring = |r: RegionIx| cx.ring(cx.group_of(split), r);
         let nearest = open().next().map(ring);
-        let calm: Vec<RegionIx> = open().filter(|r| Some(ring(*r)) == nearest && !cx.evicting[r.at()]).collect();
-        let mut free: Load = calm.iter().map(|r| self.free(cx, split, *r)).sum();
+        let unevicted: Vec<RegionIx> = open().filter(|r| Some(ring(*r)) == nearest && !cx.evicting[r.at()]).collect();
+        let mut free: Load = unevicted.iter().map(|r| self.free(cx, split, *r)).sum();
         let mut left = want;
-        for region in calm {
+        for region in unevicted {
             let here = self.free(cx, split, region);
             let part = ((Load::from(left) * here / free.max(1)) as u16).min(may(self, region));
             self.put(cx, split, region, part);
@@ -245,7 +247,7 @@ impl Ledger {
             }
         }
     }
-    /// Whether an otherwise unchanged split has gained enough over `row`, out of its `loose` share, to justify a
+    /// Whether an otherwise unchanged split has gained enough over `row`, out of its `unplaced` share, to justify a
     /// change.
     pub(crate) fn worth_filling(
         &self,
@@ -272,7 +274,7 @@ impl Ledger {
         }
         slack
     }
-    /// Removes a split that is no longer shed from the rounding headroom in `noise`.
+    /// Removes a split that is no longer shed from the rounding headroom in `slack`.
     pub(crate) fn remove_rounding_slack(&self, cx: &PlanningContext, split: usize, slack: &mut [Load]) {
         for (slack, has) in slack.iter_mut().zip(self.row(split)) {
             *slack -= if *has > 0 { 2 * quantum(cx, split) } else { 0 };
@@ -323,8 +325,7 @@ pub(crate) fn pinned(location: &Location) -> bool {
     }
 }
 
-/// Whether an impaired provider API or the state of its pods prevents the pass from changing the region. A first plan
-/// is exempt.
+/// Whether an impaired provider API or the state of its pods keeps the pass out of the region. A first plan is exempt.
 fn is_frozen(location: &Location, pass: FillPass) -> bool {
     let frozen = location.frozen && pass.to != Receivers::GoalIgnoringApis;
     (frozen || location.pods_held) && pass.kind != MoveKind::Safety && pass.to != Receivers::FitOrUnknown
@@ -495,7 +496,7 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
             }
         });
     }
-    let excluded_endpoints = endpoints_out(cx, &splits);
+    let excluded_endpoints = excluded_endpoints(cx, &splits);
     Plan { fleet: cx.q.fleet.revision, splits, excluded_endpoints, replicas: Vec::new() }
 }
 
@@ -505,7 +506,7 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
 /// During a mass-failure hold, only endpoints that were already excluded stay so. An endpoint that responds again is
 /// not newly excluded. An excluded endpoint stays excluded while it is Unknown. The last endpoint of a region is never
 /// excluded.
-fn endpoints_out(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidegate_domain::EndpointIx> {
+fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidegate_domain::EndpointIx> {
     let f = cx.q.fleet;
     let before = cx.q.state.plan.as_ref().map(|p| p.excluded_endpoints.as_slice()).unwrap_or_default();
     if cx.all_up && before.is_empty() {
@@ -526,19 +527,19 @@ fn endpoints_out(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<tidegate_do
         .filter(|(i, ..)| !is(*i, Health::Healthy))
         .filter(|(i, e, backend)| {
             let location = cx.location_of(*backend, e.region);
-            let beside_living =
+            let has_live_sibling =
                 !matches!(location.status, LocationStatus::Down | LocationStatus::Held | LocationStatus::Empty);
             let answers = cx.q.health.endpoints.get(*i).is_some_and(|h| h.healthy_since.is_some());
             let acted = !(cx.is_held(e.service) || answers)
                 || out(i)
                 || (cx.safety_on && cx.q.view.cost.is_evicted((*i).into()));
             let worse = cx.q.health.is_ejected((*i).into()) && (!cx.is_held(e.service) || out(i));
-            let goes = (is(*i, Health::Down) && acted || worse) && beside_living;
+            let newly_excluded = (is(*i, Health::Down) && acted || worse) && has_live_sibling;
             let undetermined =
                 is(*i, Health::Unknown) || (is(*i, Health::Down) && location.status == LocationStatus::Held);
             let stays =
                 undetermined && out(i) && !matches!(location.status, LocationStatus::Down | LocationStatus::Empty);
-            used[backend * cx.regions + e.region.at()] && (goes || stays)
+            used[backend * cx.regions + e.region.at()] && (newly_excluded || stays)
         })
         .map(|(i, ..)| i)
         .collect();

@@ -14,9 +14,11 @@ pub mod why;
 
 mod authorize;
 mod capacity;
+mod context;
 mod contingency;
 mod cost_goal;
 mod cycle;
+mod draft;
 mod drain;
 mod explain;
 mod failback;
@@ -26,14 +28,12 @@ mod ledger;
 mod pace;
 mod padding;
 mod pid;
-mod place;
 mod pods;
 mod previous;
 mod relocate;
 mod remap;
 mod safety;
 mod unsettled;
-mod work;
 
 pub use authorize::{Authorized, PlanRejectedError, authorize};
 pub use capacity::is_forbidden;

@@ -201,18 +201,18 @@ impl<'a> Lint<'a> {
             }
             let provider = self.fleet.regions[e.region.at()].provider;
             let evicted = self.input.view.cost.is_evicted(i.into());
-            let wide = evicted
+            let forced_down = evicted
                 || s.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
                 || s.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
             let own = s.endpoints.get(i).map_or(Health::Unknown, |h| h.health);
             site.total += 1;
             let left = own == Health::Degraded && self.plan.excluded_endpoints.binary_search(&i.into()).is_ok();
-            let down = wide || own == Health::Down;
+            let down = forced_down || own == Health::Down;
             site.down += u32::from(down || left);
             site.recovering +=
                 u32::from(down && !evicted && s.endpoints.get(i).is_some_and(|h| h.healthy_since.is_some()));
-            site.unknown += u32::from(!wide && own == Health::Unknown);
-            site.healthy += u32::from(!wide && own == Health::Healthy);
+            site.unknown += u32::from(!forced_down && own == Health::Unknown);
+            site.healthy += u32::from(!forced_down && own == Health::Healthy);
         }
     }
 
@@ -360,13 +360,13 @@ impl<'a> Lint<'a> {
         for s in &plan.splits {
             let sum: u32 = s.weights.iter().map(|w| u32::from(w.share.get())).sum();
             let sorted = s.weights.windows(2).all(|w| w[0].region < w[1].region);
-            let whole = match s.serving {
+            let complete = match s.serving {
                 Serving::Routed { .. } => sum == 10_000,
                 Serving::WrongJurisdiction | Serving::NoRegion => s.weights.is_empty() && s.spill.is_empty(),
             };
             let known = s.weights.iter().map(|w| &w.region).chain(s.spill.iter().flatten());
             let known = known.into_iter().all(|r| r.at() < f.regions.len());
-            if !whole || !sorted || !known || s.weights.iter().any(|w| w.share == Bps::ZERO) {
+            if !complete || !sorted || !known || s.weights.iter().any(|w| w.share == Bps::ZERO) {
                 self.violations.push(Violation {
                     rule: LintRule::Shape,
                     split: Some((s.class, s.group)),
@@ -435,8 +435,8 @@ impl<'a> Lint<'a> {
         if !excused && !self.allowed(s.class, region, kind) {
             self.report(LintRule::Policy, Some(s), Some(region), "policy denies the move there");
         }
-        let another = s.weights.iter().any(|w| !self.is_drained(s.class, w.region));
-        if self.is_drained(s.class, region) && (another || !all_down) {
+        let has_alternative = s.weights.iter().any(|w| !self.is_drained(s.class, w.region));
+        if self.is_drained(s.class, region) && (has_alternative || !all_down) {
             self.report(LintRule::Drain, Some(s), Some(region), "is drained but gains weight");
         }
     }

@@ -3,16 +3,16 @@
 //! Enforces the share cap, settle time, dwell time, freeze windows and automation switches. It never touches a split
 //! that the safety tier moved in this cycle.
 
+use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::cost_goal::{is_stepping, returning_shares};
+use crate::draft::Draft;
 use crate::follow::follows;
 use crate::goal::{target, target_ignoring_apis};
 use crate::ledger::{FillPass, Ledger, Receivers, changed, drained, pinned, share_where};
 use crate::pid;
-use crate::place::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::pods::Assume;
 use crate::previous::{comes_back, is_displaced, is_ramping, ramp};
 use crate::unsettled::UnsettledMoves;
-use crate::work::Draft;
 use tidegate_domain::{AutomationSwitch, Millis, Mono, MoveKind, PidState, Reason, RegionIx, StayReason, Wall};
 
 /// Minimum size of a partial step, in basis points. Anything smaller is rounding noise and would flap.
@@ -134,8 +134,7 @@ fn step_away(
     }
     let step = all.min(cx.step_cap());
     let pass = |capped, to| FillPass { kind: MoveKind::Voluntary, capped, to };
-    // Remove the load first, so that it no longer counts towards its provider's share and may go to another region of
-    // that provider.
+    // Remove the load first, so that it no longer counts towards its provider's share and may stay in that provider.
     let mut taken = Vec::new();
     let mut left = step;
     for region in cx.ranked(split).iter().rev().filter(|r| matches_location(cx.location(split, **r))) {
@@ -216,7 +215,8 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
     for region in &gains {
         draft.pending[region.at()] = true;
     }
-    let unsure = |r: &RegionIx| cx.is_candidate(split, *r) && cx.location(split, *r).status == LocationStatus::Unknown;
+    let is_unknown =
+        |r: &RegionIx| cx.is_candidate(split, *r) && cx.location(split, *r).status == LocationStatus::Unknown;
     let frozen = |r: &RegionIx| cx.location(split, *r).frozen;
     let by_cost = cx.is_cost_managed(split) && returning_shares(cx, split, &draft.now).is_empty();
     if by_cost && gains.is_empty() && !draft.has_stepped(split) {
@@ -229,7 +229,7 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
     if cx.any_unavailable
         && gains.is_empty()
         && !draft.was_moved(split)
-        && cx.ranked(split).iter().any(|r| unsure(r) || frozen(r))
+        && cx.ranked(split).iter().any(|r| is_unknown(r) || frozen(r))
     {
         // Its goal is unknown, as just after a restart, or is frozen. Neither ends a ramp.
         draft.keep_ramp(cx, split, MoveKind::Economic);
@@ -279,8 +279,7 @@ fn step_size(
     pid::step(ramp(cx, split, kind).map(|r| r.pid).unwrap_or_default(), headroom, left, cap)
 }
 
-/// Moves at most the share cap from the least preferred regions above their goal to the most preferred ones below
-/// theirs.
+/// Moves at most the share cap from the least preferred regions above their goal to the most preferred ones below it.
 fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, kind: MoveKind, gains: &[RegionIx]) {
     let row = draft.now.row(split).to_vec();
     let want = goal.row(split);
@@ -288,8 +287,8 @@ fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, ki
         true => 0,
         false => now.get(split, r).saturating_sub(want[r.at()]),
     };
-    let on_offer: u16 = (0..cx.regions).map(|r| spare(&draft.now, RegionIx::from(r))).sum();
-    let (mut left, pid) = step_size(cx, &draft.now, split, kind, gains, on_offer);
+    let movable: u16 = (0..cx.regions).map(|r| spare(&draft.now, RegionIx::from(r))).sum();
+    let (mut left, pid) = step_size(cx, &draft.now, split, kind, gains, movable);
     let mut placed = 0;
     for region in gains {
         if !cx.may(split, *region, kind) || cx.q.view.held_receivers.contains(region) {
@@ -312,7 +311,7 @@ fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, ki
         }
     }
     let desired: u16 = gains.iter().map(|r| want[r.at()] - row[r.at()]).sum();
-    if placed < desired.min(on_offer) && placed < PARTIAL_STEP_MIN {
+    if placed < desired.min(movable) && placed < PARTIAL_STEP_MIN {
         return undo(cx, &mut draft.now, split, &row);
     }
     if let Some(rule) = too_few(cx, split, &row, &draft.now) {
@@ -320,7 +319,7 @@ fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, ki
         return draft.wait(split, Reason::Assertion { rule }, None);
     }
     if placed > 0 {
-        let more = on_offer > placed && gains.iter().any(|r| want[r.at()] > draft.now.get(split, *r));
+        let more = movable > placed && gains.iter().any(|r| want[r.at()] > draft.now.get(split, *r));
         if more {
             let (cap, left) = (cx.q.fleet.rules.share_cap, cx.q.fleet.rules.settle);
             draft.wait(split, Reason::ShareCap { cap, left }, Some(cx.q.now + left));

@@ -2,8 +2,7 @@
 
 use tidegate_domain::PicoDollars;
 
-/// The algorithm inflates a move's cost by half, up to this amount (five cents), so that cheap moves do not chase
-/// noise.
+/// A move's cost is inflated by half, up to this amount (five cents), so that cheap moves do not chase noise.
 const PADDING: PicoDollars = PicoDollars(PicoDollars::DOLLAR.0 / 20);
 
 /// The inflated cost of a move, which is the unit in which evidence is measured.

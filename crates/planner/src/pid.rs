@@ -12,8 +12,7 @@ const DEAD_BAND: u16 = 100;
 /// Proportional, integral and derivative gain, in per cent.
 const GAINS: (i64, i64, i64) = (50, 10, 10);
 
-/// Returns the step, at most `cap` and `left`, and the state for the next one. All values are in basis points of the
-/// split's demand.
+/// Returns the step, at most `cap` and `left`, and the next state. Values are basis points of the split's demand.
 pub(crate) fn step(pid: PidState, headroom: u16, left: u16, cap: u16) -> (u16, PidState) {
     let error = u32::from(headroom);
     let change = if pid.error == 0 { 0 } else { i64::from(error) - i64::from(pid.error) };

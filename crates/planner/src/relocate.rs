@@ -4,17 +4,16 @@
 //! This module searches for such chains, shortest first. A chain ends in free headroom or, failing that, by displacing
 //! the lowest-priority class along it. A class is never shed for one of equal or lower priority.
 
+use crate::context::{LocationStatus, PlanningContext, SplitMode};
+use crate::draft::Draft;
 use crate::ledger::{FillPass, Ledger, Receivers, pinned, quantum, receives};
-use crate::place::{LocationStatus, PlanningContext, SplitMode};
 use crate::pods::Load;
-use crate::work::Draft;
 use std::collections::BTreeSet;
 use tidegate_domain::{MoveKind, RegionIx};
 
 /// Maximum searches per cycle. Shed splits beyond this are planned by the normal order alone.
 const SEARCHES_MAX: usize = 128;
-/// Maximum split × region cells that all searches of a cycle may visit. Without a limit, a safety move could be delayed
-/// by seconds.
+/// Maximum split × region cells that a cycle's searches may visit, so that a safety move is not delayed by seconds.
 const CELLS_MAX: usize = 2_000_000;
 /// Minimum gain from a chain, in basis points of the shed split. Anything smaller is rounding.
 const CHAIN_GAIN_MIN: u16 = 20;
@@ -56,8 +55,7 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
         if draft.touched[split] {
             draft.now.unplaced[split] -= draft.now.fill(cx, split, unplaced, PASS);
         }
-        // For a changed split, first try small chains, then those that the next cycle would try on the same
-        // observations.
+        // For a changed split, first try small chains, then those that the next cycle would try.
         let small = draft.touched[split].then_some((CHAIN_GAIN_MIN, 0));
         for (min_gain, floor) in small.into_iter().chain([(STEADY_GAIN_MIN, 2 * slack + 1)]) {
             while searches > 0 && draft.now.unplaced[split] >= min_gain {
@@ -97,14 +95,14 @@ fn bottleneck(
 /// lowest-priority class.
 fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load) -> Option<(Vec<Link>, ChainEnd)> {
     let mut links: Vec<Link> = Vec::new();
-    let mut seen = BTreeSet::new();
+    let mut visited = BTreeSet::new();
     let mut lowest: Option<(u8, ChainEnd)> = None;
     let fits = |l: &Link| {
         let one = quantum(cx, l.split);
         one * Load::from(now.headroom(cx, l.split, l.region, 10_000)) >= least
     };
     for region in cx.ranked(split).iter().copied().filter(|r| receives(cx, split, *r, PASS)) {
-        seen.insert(bottleneck(cx, now, split, region, least));
+        visited.insert(bottleneck(cx, now, split, region, least));
         links.push(Link { split, from: None, region, before: None });
     }
     let mut at = 0;
@@ -134,7 +132,7 @@ fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load) -> Opti
                     let end = ChainEnd::Headroom(links.len() - 1);
                     return Some((links, end));
                 }
-                if seen.insert(bottleneck(cx, now, other, to, least)) {
+                if visited.insert(bottleneck(cx, now, other, to, least)) {
                     links.push(next);
                 }
             }

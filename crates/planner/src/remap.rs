@@ -39,8 +39,8 @@ impl IndexMap {
         /// An endpoint that moved to another region or service counts as a different endpoint.
         fn endpoint_keys(f: &Fleet) -> impl Iterator<Item = (&tidegate_domain::Name, String)> {
             f.endpoints.iter().map(|e| {
-                let place = &f.regions[e.region.at()].name;
-                (&e.name, format!("{place} {} {}:{}", f.services[e.service.at()].name, e.host, e.port))
+                let region = &f.regions[e.region.at()].name;
+                (&e.name, format!("{region} {} {}:{}", f.services[e.service.at()].name, e.host, e.port))
             })
         }
         Self {
@@ -155,16 +155,16 @@ fn account(indexes: &IndexMap, old: &CostAccount) -> Option<CostAccount> {
         weights.sort();
         Some((old_index, Layout { weights, history: history(&l.history), ..*l }))
     };
-    let mut kept: Vec<(usize, Layout)> = old.layouts.iter().enumerate().filter_map(layout).collect();
-    kept.sort_by(|a, b| a.1.weights.cmp(&b.1.weights));
-    let now = |old_index: usize| kept.iter().position(|k| k.0 == old_index);
+    let mut remaining: Vec<(usize, Layout)> = old.layouts.iter().enumerate().filter_map(layout).collect();
+    remaining.sort_by(|a, b| a.1.weights.cmp(&b.1.weights));
+    let now = |old_index: usize| remaining.iter().position(|k| k.0 == old_index);
     let active = now(old.active)?;
     Some(CostAccount {
         class: lookup(&indexes.classes, old.class.at())?,
         group: old.group.map_or(Some(None), |g| lookup(&indexes.groups, g.at()).map(Some))?,
         active,
         shadow: now(old.shadow).unwrap_or(active),
-        layouts: kept.into_iter().map(|k| k.1).collect(),
+        layouts: remaining.into_iter().map(|k| k.1).collect(),
         history: history(&old.history),
         ..*old
     })
@@ -181,8 +181,7 @@ fn reindex<T: Clone + Default>(to: impl Fn(usize) -> Option<usize>, old: &[T], c
     placed
 }
 
-/// Remaps API impairments. Obsolete ones, such as for a provider that is no longer probed, end at the next health
-/// evaluation.
+/// Remaps API impairments. Obsolete ones, such as for a provider no longer probed, end at the next evaluation.
 fn apis(indexes: &IndexMap, old: &[ApiImpairment]) -> Vec<ApiImpairment> {
     let one =
         |t: &ApiImpairment| Some(ApiImpairment { provider: lookup(&indexes.providers, t.provider.at())?, ..t.clone() });
@@ -296,22 +295,21 @@ fn plan(indexes: &IndexMap, new: &Fleet, old: &Plan) -> Plan {
     Plan { fleet: new.revision, splits, excluded_endpoints: out, replicas }
 }
 
-/// Returns `None` if the class, the group or every weighted region was removed. The next cycle then plans the split
-/// from scratch.
+/// Returns `None` if the class, the group or every weighted region was removed; the next cycle plans it from scratch.
 fn split(indexes: &IndexMap, s: &ClassSplit) -> Option<ClassSplit> {
     let (class, group) = (lookup(&indexes.classes, s.class.at())?, lookup(&indexes.groups, s.group.at())?);
     let Serving::Routed { .. } = s.serving else {
         return Some(ClassSplit { class, group, serving: s.serving, weights: Vec::new(), spill: Vec::new() });
     };
-    let mut kept: Vec<(RegionIx, u64)> = s
+    let mut remaining: Vec<(RegionIx, u64)> = s
         .weights
         .iter()
         .filter_map(|w| Some((lookup(&indexes.regions, w.region.at())?, u64::from(w.share.get()))))
         .collect();
-    kept.sort();
-    let shares = apportion(&kept.iter().map(|k| k.1).collect::<Vec<_>>());
+    remaining.sort();
+    let shares = apportion(&remaining.iter().map(|k| k.1).collect::<Vec<_>>());
     let weights: Vec<Weight> =
-        kept.iter().zip(shares).map(|((region, _), share)| Weight { region: *region, share }).collect();
+        remaining.iter().zip(shares).map(|((region, _), share)| Weight { region: *region, share }).collect();
     if weights.is_empty() {
         return None;
     }

@@ -4,11 +4,11 @@
 //! It vacates, trims, refills and sheds. Policy, the safety switch and the mass-failure hold restrict it; the share
 //! cap, dwell time and freeze windows do not. A returning region receives only load that would otherwise be shed.
 
+use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
+use crate::draft::Draft;
 use crate::ledger::{ActiveLoads, FillPass, Receivers, add_weights, quantum};
-use crate::place::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::pods::Load;
 use crate::relocate;
-use crate::work::Draft;
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
 /// Runs the tier over every split.
@@ -100,11 +100,11 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     let running = |r: RegionIx| permitted(r) && !cx.location(split, r).starting;
     let undrained = |r: RegionIx| running(r) && cx.location(split, r).drain.is_none();
     // INVARIANT: if the regions that carry all the traffic are merely Unknown, they keep it, because the earlier
-    // regions are known to be down (`tests/planner.rs`, `unknown_region_keeps_traffic_taken_from_dead_ones`). The
-    // same applies to regions that still serve under an eviction notice.
+    // regions are known to be down (test `unknown_region_keeps_traffic_taken_from_dead_ones`). The same applies to
+    // regions that still serve under an eviction notice.
     let may_live = |p: &Location| p.status == LocationStatus::Unknown || p.evicted_alive;
-    let unsure = |w: &Weight| undrained(w.region) && may_live(cx.location(split, w.region));
-    if !active.is_empty() && active.iter().all(unsure) {
+    let may_be_alive = |w: &Weight| undrained(w.region) && may_live(cx.location(split, w.region));
+    if !active.is_empty() && active.iter().all(may_be_alive) {
         return;
     }
     let options = [narrow(&earlier, undrained), narrow(&active, undrained), narrow(&active, running)];
@@ -125,9 +125,9 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
 }
 
 fn narrow(weights: &[Weight], keep: impl Fn(RegionIx) -> bool) -> Vec<Weight> {
-    let kept: Vec<&Weight> = weights.iter().filter(|w| keep(w.region)).collect();
-    let shares = apportion(&kept.iter().map(|w| u64::from(w.share.get())).collect::<Vec<_>>());
-    kept.iter().zip(shares).map(|(w, share)| Weight { region: w.region, share }).collect()
+    let retained: Vec<&Weight> = weights.iter().filter(|w| keep(w.region)).collect();
+    let shares = apportion(&retained.iter().map(|w| u64::from(w.share.get())).collect::<Vec<_>>());
+    retained.iter().zip(shares).map(|(w, share)| Weight { region: w.region, share }).collect()
 }
 
 /// Removes the excess from every region above its limit, lowest priority first.
@@ -144,8 +144,8 @@ fn trim(cx: &PlanningContext, draft: &mut Draft) {
             }
             let over = draft.now.over(cx, split, region);
             // The ledger rounds existing load up. If the plan's exact load is within the limit, nothing has to move.
-            let kept = |s: &ActiveLoads| !rewritten && !s.is_over(cx, split, region);
-            if over > 0 && !kept(exact.get_or_insert_with(|| ActiveLoads::of(cx))) {
+            let retained = |s: &ActiveLoads| !rewritten && !s.is_over(cx, split, region);
+            if over > 0 && !retained(exact.get_or_insert_with(|| ActiveLoads::of(cx))) {
                 let amount = over.div_ceil(quantum(cx, split)).min(10_000) as u16;
                 draft.now.unplaced[split] += draft.now.take(cx, split, region, amount);
                 draft.touched[split] = true;
@@ -157,7 +157,7 @@ fn trim(cx: &PlanningContext, draft: &mut Draft) {
 /// Places the split's unplaced load. Whatever remains is shed.
 fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usize], slack: &[Load]) {
     let unplaced = draft.now.unplaced[split];
-    let acute = draft.touched[split];
+    let touched = draft.touched[split];
     let held = cx.is_held(cx.service_of(split)) && !draft.fresh[split] && !draft.vacated[split];
     if unplaced == 0 || held {
         return;
@@ -171,17 +171,17 @@ fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usi
     let is_evicted = |r: &RegionIx| draft.before.get(split, *r) > 0 && cx.location(split, *r).evicted > 0;
     if cx.q.fleet.is_single_site(cx.class_of(split)) {
         left -= draft.now.fill_one(cx, split, left, pass(false, Receivers::Settled));
-    } else if acute && cx.ranked(split).iter().any(is_evicted) {
+    } else if touched && cx.ranked(split).iter().any(is_evicted) {
         left -= draft.now.scatter(cx, split, left, pass(true, Receivers::Settled));
     }
     for capped in [true, false] {
         left -= draft.now.fill(cx, split, left, pass(capped, Receivers::Settled));
     }
-    left -= preempt(cx, draft, split, left, acute, tail);
+    left -= preempt(cx, draft, split, left, touched, tail);
     // Load that would otherwise be shed goes to returning regions immediately, without a ramp.
     left -= draft.now.fill(cx, split, left, pass(false, Receivers::Returning));
     left -= draft.now.fill(cx, split, left, pass(false, Receivers::Slow));
-    if acute || draft.now.worth_filling(cx, split, &row, unplaced, slack) {
+    if touched || draft.now.worth_filling(cx, split, &row, unplaced, slack) {
         draft.now.unplaced[split] = left;
         draft.touched[split] |= left != unplaced;
         return;
@@ -210,7 +210,7 @@ fn first_weights(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &m
 /// Frees headroom by preempting lower-priority classes (or, at equal priority, those with more usable regions), lowest
 /// first. Their load becomes unplaced and is planned after this split. No split beyond `tail[r]` in the sequence has
 /// load in region `r`.
-fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, acute: bool, tail: &mut [usize]) -> u16 {
+fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, touched: bool, tail: &mut [usize]) -> u16 {
     let one = quantum(cx, split);
     let key = |s: usize| (cx.priority(s), cx.width[s]);
     let mut left = want;
@@ -230,7 +230,7 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, acu
             let after = cx.sequence.iter().rev().take_while(|v| key(**v) > key(split));
             after.map(|v| quantum(cx, *v) * u128::from(draft.now.get(*v, *region))).sum::<u128>()
         };
-        if !acute && (desired < 100 || lower() < one * 100) {
+        if !touched && (desired < 100 || lower() < one * 100) {
             continue;
         }
         let mut at = tail[region.at()];

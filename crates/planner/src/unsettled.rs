@@ -2,10 +2,10 @@
 //!
 //! Interference is tracked by class and by receiving region, never for the fleet as a whole.
 
+use crate::context::PlanningContext;
+use crate::draft::Draft;
 use crate::ledger::drained;
-use crate::place::PlanningContext;
 use crate::previous::is_ramping;
-use crate::work::Draft;
 use tidegate_domain::{Millis, Mono, MoveKind, RegionIx, Wall};
 
 /// An operator's drain or restore waits for other moves for at most this many settle times.
@@ -21,7 +21,7 @@ pub(crate) struct UnsettledMoves {
     /// Per region: a shed split may use it.
     wanted: Vec<bool>,
     /// No economic move may begin or go on anywhere.
-    everywhere: bool,
+    all_blocked: bool,
 }
 
 impl UnsettledMoves {
@@ -61,8 +61,8 @@ impl UnsettledMoves {
             |s: usize| cx.ranked(s).iter().any(|r| cx.is_candidate(s, *r) && cx.location(s, *r).drain.is_some());
         let draining = |s: &usize| drained(cx, &draft.now, *s) > 0 || (class[s / cx.groups].is_some() && drains(*s));
         let draining = !cx.q.view.intents.drains.is_empty() && cx.sequence.iter().any(draining);
-        let calm = cx.safety_on && cx.held_services.is_empty() && cx.resuming.is_empty() && !draining;
-        Self { class, region, wanted, everywhere: !calm }
+        let quiet = cx.safety_on && cx.held_services.is_empty() && cx.resuming.is_empty() && !draining;
+        Self { class, region, wanted, all_blocked: !quiet }
     }
 
     /// The time until which moves affecting the split's class or destinations are still settling.
@@ -94,7 +94,7 @@ impl UnsettledMoves {
     /// Whether economic moves are blocked by something without a known end: a mass-failure hold, a drain, shed load
     /// that could use the same regions, or recovering endpoints that are about to change their capacity.
     pub(crate) fn forbids(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> bool {
-        self.everywhere
+        self.all_blocked
             || cx.has_recovering_location(cx.service_of(split))
             || gains.iter().any(|r| self.wanted[r.at()] || cx.region_is_recovering(*r))
     }

@@ -278,12 +278,12 @@ pub fn move_message(m: &Move, fleet: &Fleet) -> String {
 /// Maximum names listed in a message. The rest are only counted.
 const NAMED_MAX: usize = 3;
 
-fn named(what: &str, names: &[String]) -> Option<String> {
+fn list_names(prefix: &str, names: &[String]) -> Option<String> {
     let first = names.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
     match names.len() {
         0 => None,
-        n if n <= NAMED_MAX => Some(format!("{what} {first}")),
-        n => Some(format!("{what} {first} and {} more", n - NAMED_MAX)),
+        n if n <= NAMED_MAX => Some(format!("{prefix} {first}")),
+        n => Some(format!("{prefix} {first} and {} more", n - NAMED_MAX)),
     }
 }
 
@@ -300,15 +300,15 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
     let regions = |set: &BTreeSet<RegionIx>| -> Vec<String> {
         set.iter().filter_map(|r| fleet.regions.get(r.at())).map(|r| r.name.to_string()).collect()
     };
-    let ways = |p: &Plan| p.splits.iter().map(|s| s.spill.clone()).collect::<Vec<_>>();
-    let order_only = entered.is_empty() && left.is_empty() && ways(before) != ways(after);
+    let spill_orders = |p: &Plan| p.splits.iter().map(|s| s.spill.clone()).collect::<Vec<_>>();
+    let order_only = entered.is_empty() && left.is_empty() && spill_orders(before) != spill_orders(after);
     let parts = [
-        named("takes out", &endpoints(after, before)),
-        named("puts back", &endpoints(before, after)),
-        named("into the spill order:", &regions(&entered)),
-        named("out of the spill order:", &regions(&left)),
+        list_names("takes out", &endpoints(after, before)),
+        list_names("puts back", &endpoints(before, after)),
+        list_names("into the spill order:", &regions(&entered)),
+        list_names("out of the spill order:", &regions(&left)),
         scaling_message(before, after, fleet),
-        order_only.then(|| "the spill order itself".to_owned()),
+        order_only.then(|| "reorders the spill order".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
@@ -322,7 +322,7 @@ pub fn scaling_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<Str
         (Some(_), None) => Some(format!("{} no longer", fleet.pool_name(pool))),
         (Some(_) | None, _) => None,
     };
-    named("scales", &fleet.pools().filter_map(change).collect::<Vec<_>>())
+    list_names("scales", &fleet.pools().filter_map(change).collect::<Vec<_>>())
 }
 
 /// Regions that are in the spill order of some split in `after`, but were neither in it nor weighted in `before`.

@@ -8,17 +8,11 @@ use std::time::Duration;
 pub struct DurationError(String);
 
 /// Parses a duration that is a whole number of nanoseconds.
-///
-/// # Errors
-/// If the number or the unit is missing or invalid.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     in_units(text, 1).map(Duration::from_nanos)
 }
 
 /// Parses a duration that is a whole number of milliseconds: `0.5min` is one, `0.5ms` is not.
-///
-/// # Errors
-/// If the number or the unit is missing or invalid.
 pub fn parse_millis(text: &str) -> Result<u64, DurationError> {
     in_units(text, 1_000_000)
 }

@@ -10,9 +10,6 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either arrives.
 ///
 /// The handlers are installed by this call, not by the first poll, so a signal during startup is not lost.
-///
-/// # Errors
-/// If the handlers cannot be installed.
 pub fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     Ok(async move {

@@ -20,9 +20,6 @@ pub enum SecretError {
 }
 
 /// Reads a file that only its owner can access, or that root shares read-only with a group of this process.
-///
-/// # Errors
-/// If the file cannot be read, or other users can access it.
 pub fn read(path: &Path) -> Result<String, SecretError> {
     read_checked(path, |metadata| is_private(metadata.mode(), metadata.uid() == 0, is_own_group(metadata.gid().into())))
 }

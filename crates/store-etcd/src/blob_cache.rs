@@ -50,8 +50,8 @@ mod tests {
             let (hash, bytes) = blob(n);
             cache.insert(hash, bytes);
         }
-        let there: Vec<bool> = (1..=5).map(|n| cache.get(blob(n).0) == Some(blob(n).1)).collect();
-        assert_eq!((there, cache.bytes), (vec![false, true, true, true, true], CAPACITY_BYTES));
+        let cached: Vec<bool> = (1..=5).map(|n| cache.get(blob(n).0) == Some(blob(n).1)).collect();
+        assert_eq!((cached, cache.bytes), (vec![false, true, true, true, true], CAPACITY_BYTES));
         cache.remove(blob(3).0);
         assert_eq!((cache.get(blob(3).0), cache.bytes, cache.order.len()), (None, CAPACITY_BYTES / 4 * 3, 3));
     }

@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn etcd_errors_are_classified() {
         let of = |code, message: &str| EtcdCallError::from(Error::GRpcStatus(Status::new(code, message)));
-        let away = |fault: EtcdCallError| match fault {
+        let unavailable = |error: EtcdCallError| match error {
             EtcdCallError::Unavailable { reason, changed, .. } => (reason, changed),
             other => panic!("{other:?}"),
         };
@@ -171,7 +171,7 @@ mod tests {
                 (UnavailableReason::Denied, WriteEffect::No),
             ),
         ] {
-            assert_eq!(away(of(code, message)), expected, "{message}");
+            assert_eq!(unavailable(of(code, message)), expected, "{message}");
         }
     }
 }

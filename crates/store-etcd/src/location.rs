@@ -67,7 +67,7 @@ impl FromStr for EtcdLocation {
         let shown = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"));
         let wrong = |what: &str| {
             EtcdLocationError(format!(
-                "`{shown}` names no etcd ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"
+                "`{shown}` is not an etcd URL ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"
             ))
         };
         let rest = text.strip_prefix(SCHEME).ok_or_else(|| wrong("it does not begin with `etcd://`"))?;

@@ -77,7 +77,7 @@ impl Members {
         Fut: Future<Output = Result<T, Error>>,
     {
         let end = Instant::now() + CALL_TIMEOUT;
-        let mut faults: Vec<Option<(UnavailableReason, String)>> = vec![None; self.all.len()];
+        let mut errors: Vec<Option<(UnavailableReason, String)>> = vec![None; self.all.len()];
         let mut outcome = WriteEffect::No;
         loop {
             for _ in 0..self.all.len() {
@@ -93,13 +93,13 @@ impl Members {
                 if changed == WriteEffect::Perhaps && retry == RetryMode::Idempotent {
                     outcome = changed;
                 }
-                faults[at] = Some((reason, why));
+                errors[at] = Some((reason, why));
                 if Instant::now() >= end {
-                    return Err(self.sum_up(&faults, outcome));
+                    return Err(self.combined_error(&errors, outcome));
                 }
             }
-            if faults.iter().flatten().all(|(reason, _)| *reason == UnavailableReason::Denied) {
-                return Err(self.sum_up(&faults, outcome));
+            if errors.iter().flatten().all(|(reason, _)| *reason == UnavailableReason::Denied) {
+                return Err(self.combined_error(&errors, outcome));
             }
             sleep(PAUSE).await;
         }
@@ -172,12 +172,12 @@ impl Members {
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    fn sum_up(&self, faults: &[Option<(UnavailableReason, String)>], changed: WriteEffect) -> EtcdCallError {
+    fn combined_error(&self, errors: &[Option<(UnavailableReason, String)>], changed: WriteEffect) -> EtcdCallError {
         let failures: Vec<(&str, UnavailableReason, &str)> = self
             .all
             .iter()
-            .zip(faults)
-            .filter_map(|(m, fault)| fault.as_ref().map(|(reason, why)| (m.name.as_str(), *reason, why.as_str())))
+            .zip(errors)
+            .filter_map(|(m, error)| error.as_ref().map(|(reason, why)| (m.name.as_str(), *reason, why.as_str())))
             .collect();
         let reasons: Vec<UnavailableReason> = failures.iter().map(|(_, reason, _)| *reason).collect();
         let messages: Vec<String> = failures.iter().map(|(name, _, why)| format!("{name}: {why}")).collect();
@@ -188,12 +188,12 @@ impl Members {
 /// Combines the members' failures into one reason for the cluster.
 fn cluster_reason(reasons: &[UnavailableReason]) -> UnavailableReason {
     let count = |wanted: &[UnavailableReason]| reasons.iter().filter(|r| wanted.contains(r)).count();
-    let away = count(&[UnavailableReason::Unreachable, UnavailableReason::TimedOut]);
+    let unreachable = count(&[UnavailableReason::Unreachable, UnavailableReason::TimedOut]);
     if count(&[UnavailableReason::Denied]) > 0 {
         UnavailableReason::Denied
-    } else if away < reasons.len() && away * 2 > reasons.len() {
+    } else if unreachable < reasons.len() && unreachable * 2 > reasons.len() {
         UnavailableReason::NoQuorum
-    } else if away < reasons.len() {
+    } else if unreachable < reasons.len() {
         UnavailableReason::NoLeader
     } else if count(&[UnavailableReason::Unreachable]) > 0 {
         UnavailableReason::Unreachable

@@ -21,7 +21,7 @@ impl EtcdSnapshot {
         let options =
             GetOptions::new().with_range(end_of(prefix)).with_limit(limit).with_revision(signed(self.revision));
         let inner = Arc::clone(&self.inner);
-        wait(&self.runtime, async move { inner.read(from, options).await.map_err(|fault| fault.into_store_error()) })
+        wait(&self.runtime, async move { inner.read(from, options).await.map_err(|error| error.into_store_error()) })
     }
 }
 
@@ -45,13 +45,13 @@ impl Snapshot for EtcdSnapshot {
             &all,
             limit,
         )?;
-        let whole = |found: &etcd_client::KeyValue| {
+        let verified = |found: &etcd_client::KeyValue| {
             let hash = BlobHash::of(found.value());
             if found.key() != self.inner.keys.blob(hash).as_bytes() {
                 return Err(self.inner.damaged(&String::from_utf8_lossy(found.key())));
             }
             Ok((hash, found.value().to_vec()))
         };
-        page.kvs().iter().map(whole).collect()
+        page.kvs().iter().map(verified).collect()
     }
 }

@@ -82,11 +82,8 @@ impl Drop for Etcd {
 }
 
 impl Etcd {
-    /// Opens the store, or creates an empty one if there has never been one.
-    ///
-    /// # Errors
-    /// [`StoreError::Unavailable`] when no majority answers in a few seconds, or access is denied;
-    /// [`StoreError::Newer`] when a newer build wrote it.
+    /// Opens the store, or creates an empty one if there has never been one. Fails if no majority answers within a few
+    /// seconds, access is denied, or a newer build wrote it.
     pub fn open(location: EtcdLocation) -> Result<Self, StoreError> {
         let closed =
             |e: std::io::Error| StoreError::unavailable(UnavailableReason::Closed, e.to_string(), WriteEffect::No);
@@ -112,16 +109,14 @@ impl Etcd {
         Ok(store)
     }
 
-    /// Opens the store, retrying and logging until it answers.
-    ///
-    /// # Errors
-    /// Those of [`Self::open`] that need operator action.
+    /// Opens the store, retrying and logging until it answers. Fails only on errors that need operator action.
     pub async fn wait_for(location: EtcdLocation) -> Result<Self, StoreError> {
         loop {
             let here = location.clone();
             let opened = tokio::task::spawn_blocking(move || Self::open(here)).await;
-            let opened =
-                opened.unwrap_or_else(|e| Err(StoreError::Invalid { what: format!("this program's own fault: {e}") }));
+            let opened = opened.unwrap_or_else(|e| {
+                Err(StoreError::Invalid { what: format!("this request, because of an internal error: {e}") })
+            });
             match opened {
                 Err(error) if error.retry() => tracing::warn!("waiting for {location}: {error}"),
                 opened => return opened,
@@ -139,7 +134,7 @@ impl Etcd {
     {
         let runtime = self.runtime.as_ref().ok_or_else(closed)?;
         let answer = wait(runtime.handle(), work(Arc::clone(&self.inner)));
-        self.inner.note(answer.as_ref().err());
+        self.inner.update_health(answer.as_ref().err());
         answer
     }
 }
@@ -184,7 +179,7 @@ pub(crate) fn wait<T: Send + 'static>(
 impl Inner {
     async fn check_format(&self) -> Result<(), StoreError> {
         let key = self.keys.format();
-        let ask = |mut client: etcd_client::Client| {
+        let call = |mut client: etcd_client::Client| {
             let key = key.clone();
             async move {
                 // At its quota etcd refuses a transaction with a put in either branch, and a server must still start and serve.
@@ -198,7 +193,7 @@ impl Inner {
                 client.txn(txn).await
             }
         };
-        let answer = self.members.call(RetryMode::Idempotent, ask).await.map_err(EtcdCallError::into_store_error)?;
+        let answer = self.members.call(RetryMode::Idempotent, call).await.map_err(EtcdCallError::into_store_error)?;
         let Some(found) = read_of(&answer).and_then(|read| read.kvs().first().map(|kv| kv.value().to_vec())) else {
             return Ok(());
         };
@@ -224,7 +219,7 @@ impl Inner {
                 Ok(answer) => self.fence.store(version_of(&answer), Ordering::SeqCst),
                 // Nothing can be written now, including the late write.
                 Err(EtcdCallError::Full) => return Ok(()),
-                Err(fault) => return Err(fault),
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -337,12 +332,12 @@ impl Inner {
         let ops: Vec<TxnOp> = txn.ops.into_iter().map(|op| self.keys.op(op)).collect();
         match self.commit(&when, &ops).await {
             Ok(answer) => Ok(TxnOutcome { revision: revision_of(answer.header()), succeeded: answer.succeeded() }),
-            Err(EtcdCallError::NoLease) => Err(StoreError::NoLease { lease: self.ended(&leases).await }),
-            Err(fault) => Err(fault.into_store_error()),
+            Err(EtcdCallError::NoLease) => Err(StoreError::NoLease { lease: self.missing_lease(&leases).await }),
+            Err(error) => Err(error.into_store_error()),
         }
     }
     /// Finds the missing lease, because etcd's error does not name it.
-    async fn ended(&self, leases: &[LeaseId]) -> u64 {
+    async fn missing_lease(&self, leases: &[LeaseId]) -> u64 {
         for lease in leases.iter().skip(1) {
             let id = signed(lease.0);
             let call = |client: etcd_client::Client| async move { client.lease_client().time_to_live(id, None).await };
@@ -382,7 +377,7 @@ impl Inner {
                 Ok(answer.ttl())
             }
         };
-        let ttl = self.members.call(RetryMode::Read, call).await.map_err(|fault| fault.of_lease(lease.0))?;
+        let ttl = self.members.call(RetryMode::Read, call).await.map_err(|error| error.of_lease(lease.0))?;
         if ttl <= 0 {
             return Err(StoreError::NoLease { lease: lease.0 });
         }
@@ -392,7 +387,7 @@ impl Inner {
     async fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
         let id = signed(lease.0);
         let call = |client: etcd_client::Client| async move { client.lease_client().revoke(id).await };
-        let answer = self.members.call(RetryMode::Never, call).await.map_err(|fault| fault.of_lease(lease.0))?;
+        let answer = self.members.call(RetryMode::Never, call).await.map_err(|error| error.of_lease(lease.0))?;
         let _ = self.leases.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
         Ok(revision_of(answer.header()))
     }
@@ -400,11 +395,11 @@ impl Inner {
     async fn put_blob(self: Arc<Self>, hash: BlobHash, bytes: Vec<u8>) -> Result<(), StoreError> {
         let key = self.keys.blob(hash);
         if bytes.len() > SMALL {
-            let there = self
+            let existing = self
                 .read(key.as_str(), GetOptions::new().with_count_only())
                 .await
                 .map_err(EtcdCallError::into_store_error)?;
-            if there.count() > 0 {
+            if existing.count() > 0 {
                 return Ok(());
             }
         }
@@ -472,7 +467,7 @@ impl Inner {
                         (true, false) => HealthMode::Good,
                     };
                 }
-                Err(fault) => self.note(Some(&fault.into_store_error())),
+                Err(error) => self.update_health(Some(&error.into_store_error())),
             }
             tokio::time::sleep(STATUS_INTERVAL).await;
         }
@@ -486,7 +481,7 @@ impl Inner {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
         usage
     }
-    fn note(&self, error: Option<&StoreError>) {
+    fn update_health(&self, error: Option<&StoreError>) {
         let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
         match error {
             Some(StoreError::Unavailable { .. }) => health.0 = HealthMode::Down,

@@ -31,7 +31,7 @@ pub(crate) async fn reaches_back(inner: &Inner, from: u64) -> Result<(), StoreEr
     match inner.read(inner.keys.fence(), then).await {
         Ok(_) | Err(EtcdCallError::Future) => Ok(()),
         Err(EtcdCallError::Compacted) => Err(StoreError::Compacted { oldest: oldest(inner).await? }),
-        Err(fault) => Err(fault.into_store_error()),
+        Err(error) => Err(error.into_store_error()),
     }
 }
 
@@ -92,36 +92,36 @@ pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: W
 async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &WatchSender) -> StreamEnd {
     let client = match inner.members.client(at).await {
         Ok(client) => client,
-        Err(fault) => return StreamEnd::Unavailable(fault.into_store_error().to_string()),
+        Err(error) => return StreamEnd::Unavailable(error.into_store_error().to_string()),
     };
     let options = WatchOptions::new().with_prefix().with_start_revision(begin(*next));
     let mut watches = client.watch_client().max_decoding_message_size(RESPONSE_MAX);
-    let (mut ask, mut answers) =
+    let (mut requests, mut answers) =
         match timeout(SILENCE_TIMEOUT, watches.watch(inner.keys.key(prefix), Some(options))).await {
             Ok(Ok(stream)) => stream.split(),
             Ok(Err(e)) => return StreamEnd::Unavailable(e.to_string()),
             Err(_) => return StreamEnd::Unavailable("no answer".to_owned()),
         };
-    let mut pulse = interval(PROGRESS_INTERVAL);
-    pulse.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(PROGRESS_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_response = Instant::now();
     loop {
         tokio::select! {
-            said = answers.message() => match said {
-                Ok(Some(said)) => {
+            response = answers.message() => match response {
+                Ok(Some(response)) => {
                     last_response = Instant::now();
-                    if let Some(end) = forward(inner, &said, next, feed) {
+                    if let Some(end) = forward(inner, &response, next, feed) {
                         return end;
                     }
                 }
                 Ok(None) => return StreamEnd::Unavailable("it ended".to_owned()),
                 Err(e) => return StreamEnd::Unavailable(e.to_string()),
             },
-            _ = pulse.tick() => {
+            _ = ticks.tick() => {
                 if last_response.elapsed() > SILENCE_TIMEOUT {
                     return StreamEnd::Unavailable(format!("silent for {SILENCE_TIMEOUT:?}"));
                 }
-                if let Err(e) = ask.request_progress().await {
+                if let Err(e) = requests.request_progress().await {
                     return StreamEnd::Unavailable(e.to_string());
                 }
             }

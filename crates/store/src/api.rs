@@ -36,7 +36,6 @@ pub struct Compare {
     pub key: String,
     pub condition: Condition,
 }
-/// Conditions on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
     /// The key does not exist.
@@ -78,7 +77,6 @@ impl Op {
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         Self::Put { key: key.into(), value: value.into(), lease: None }
     }
-    /// Deletes `key`.
     #[must_use]
     pub fn delete(key: impl Into<String>) -> Self {
         Self::Delete { key: key.into() }
@@ -124,10 +122,7 @@ impl Txn {
         self.urgency = Urgency::Safety;
         self
     }
-    /// Validates the transaction. Every backend calls this first.
-    ///
-    /// # Errors
-    /// [`StoreError::Invalid`] when a limit is exceeded or a key appears twice.
+    /// Checks the limits and that no key appears twice. Every backend calls this first.
     pub fn check(&self) -> Result<(), StoreError> {
         if self.ops.len() > OPS_MAX || self.compares.len() > OPS_MAX {
             return Err(StoreError::invalid(format!("a transaction of more than {OPS_MAX} operations")));
@@ -158,20 +153,14 @@ fn check_key(key: &str) -> Result<(), StoreError> {
     }
     Ok(())
 }
-/// Validates a multi-key read. Every backend calls this first.
-///
-/// # Errors
-/// [`StoreError::Invalid`] when there are more than [`OPS_MAX`] keys.
+/// Checks that a read has at most [`OPS_MAX`] keys. Every backend calls this first.
 pub fn check_keys(keys: &[&str]) -> Result<(), StoreError> {
     if keys.len() > OPS_MAX {
         return Err(StoreError::invalid(format!("a read of {} keys: {OPS_MAX} at most", keys.len())));
     }
     Ok(())
 }
-/// Validates a blob. Every backend calls this before storing one.
-///
-/// # Errors
-/// [`StoreError::Invalid`] when it is larger than [`BLOB_MAX`].
+/// Checks that a blob is at most [`BLOB_MAX`] bytes. Every backend calls this before storing one.
 pub fn check_blob(bytes: &[u8]) -> Result<(), StoreError> {
     if bytes.len() > BLOB_MAX {
         return Err(StoreError::invalid(format!("a blob of {} bytes: {BLOB_MAX} at most, chunk it", bytes.len())));
@@ -179,7 +168,6 @@ pub fn check_blob(bytes: &[u8]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The result of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TxnOutcome {
     /// The revision of the write, or the store's current revision if nothing was written.
@@ -191,7 +179,6 @@ pub struct TxnOutcome {
 /// Store health and usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreHealth {
-    /// Overall state.
     pub mode: HealthMode,
     /// Size of the database file in bytes. For a remote store, at the member that answers.
     pub file_bytes: u64,
@@ -208,7 +195,6 @@ pub struct StoreHealth {
     /// The last failure, if any.
     pub last_error: Option<String>,
 }
-/// Modes of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealthMode {
     /// Everything works.
@@ -236,84 +222,41 @@ impl fmt::Display for HealthMode {
 pub trait Store: fmt::Debug + Send + Sync {
     /// The global revision. It rises with every change of a key, by more than one where others share the store, and
     /// never falls.
-    ///
-    /// # Errors
-    /// When the store is not available.
     fn revision(&self) -> Result<u64, StoreError>;
     /// Reads `key`.
-    ///
-    /// # Errors
-    /// When the store is not available or damaged.
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError>;
     /// Reads up to [`OPS_MAX`] keys at one revision, in the given order.
-    ///
-    /// # Errors
-    /// When there are too many keys, or the store is not available or damaged.
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError>;
     /// Returns the keys that begin with `prefix`, in order, and the revision of the read.
-    ///
-    /// # Errors
-    /// When the store is not available or damaged.
     fn range(&self, prefix: &str) -> Result<(u64, Vec<(String, Row)>), StoreError>;
-    /// Compares and writes in one step.
-    ///
-    /// # Errors
-    /// When a limit is broken, a lease is gone, the disk is full or the store is not available.
+    /// Compares and writes atomically.
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError>;
-    /// Every change of keys that begin with `prefix`, from revision `from` on, in order, without a gap.
-    ///
-    /// # Errors
-    /// [`StoreError::Compacted`] when history no longer reaches back to `from`.
+    /// Watches keys that begin with `prefix` from revision `from` on, in order and without gaps. Fails with
+    /// [`StoreError::Compacted`] if history no longer reaches back to `from`.
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError>;
     /// Grants a lease that ends no earlier than `ttl` after its last keep-alive. The holder must track expiry itself:
-    /// see [`crate::Held`].
-    ///
-    /// # Errors
-    /// When the disk is full or the store is not available.
+    /// see [`crate::HeldLease`].
     fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError>;
-    /// Renews a lease. Returns its TTL, counted from some moment between request and response.
-    ///
-    /// # Errors
-    /// [`StoreError::NoLease`] when it has ended.
+    /// Renews a lease and returns its TTL, counted from some moment between request and response. Fails with
+    /// [`StoreError::NoLease`] if it has ended.
     fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError>;
-    /// Ends a lease; its keys go in one revision.
-    ///
-    /// # Errors
-    /// [`StoreError::NoLease`] when it has ended.
+    /// Ends a lease and deletes its keys in one revision. Fails with [`StoreError::NoLease`] if it has already ended.
     fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError>;
-    /// Stores `bytes` under their hash; storing them again changes nothing.
-    ///
-    /// # Errors
-    /// When they are more than [`BLOB_MAX`], the disk is full or the store is not available.
+    /// Stores up to [`BLOB_MAX`] bytes under their hash. Idempotent.
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError>;
-    /// Stores several blobs, which a remote store does at once.
-    ///
-    /// # Errors
-    /// As [`Self::put_blob`]; some of them may be stored by then.
+    /// Stores several blobs, which a remote store does at once. After an error some may be stored.
     fn put_blobs(&self, blobs: &[(BlobHash, Vec<u8>)], urgency: Urgency) -> Result<(), StoreError> {
         blobs.iter().try_for_each(|(_, bytes)| self.put_blob(bytes, urgency).map(|_| ()))
     }
-    /// Reads the blob with this hash.
-    ///
-    /// # Errors
-    /// When the store is not available, or the bytes no longer have that hash.
+    /// Reads the blob with this hash, and verifies it.
     fn get_blob(&self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError>;
     /// Reads several blobs in the given order. A remote store fetches them together.
-    ///
-    /// # Errors
-    /// As [`Self::get_blob`].
     fn get_blobs(&self, hashes: &[BlobHash]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         hashes.iter().map(|hash| self.get_blob(*hash)).collect()
     }
     /// Deletes unreferenced blobs and returns how many existed.
-    ///
-    /// # Errors
-    /// When the store is not available.
     fn remove_blobs(&self, hashes: &[BlobHash]) -> Result<u64, StoreError>;
     /// Returns a point-in-time view of the whole store, valid while it is held.
-    ///
-    /// # Errors
-    /// When the store is not available.
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError>;
     /// Returns the store's health without touching the disk. Never fails.
     fn health(&self) -> StoreHealth;
@@ -325,24 +268,15 @@ pub trait Store: fmt::Debug + Send + Sync {
 
 /// The store's contents at one revision, read in pages while writes continue. Every call blocks.
 pub trait Snapshot: Send {
-    /// The snapshot's revision.
     fn revision(&self) -> u64;
-    /// Returns up to `limit` keys after `after`, in order. Pass the empty key to start.
-    ///
-    /// # Errors
-    /// When the store is not available or damaged; [`StoreError::Compacted`] when that revision is gone.
+    /// Returns up to `limit` keys after `after`, in order. Pass the empty key to start. Fails with
+    /// [`StoreError::Compacted`] if the revision is gone.
     fn rows(&self, after: &str, limit: usize) -> Result<Vec<(String, Row)>, StoreError>;
-    /// The blobs after the one of hash `after` in the order of their hashes, `limit` at most.
-    ///
-    /// # Errors
-    /// As [`Self::rows`].
+    /// Returns up to `limit` blobs after `after`, in hash order.
     fn blobs(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<(BlobHash, Vec<u8>)>, StoreError>;
 }
 
-/// Runs blocking work on `store` beside the async runtime.
-///
-/// # Errors
-/// Those of `work`; [`StoreError::Unavailable`] when the runtime is shutting down.
+/// Runs blocking work on `store` outside the async runtime. Fails with [`StoreError::Unavailable`] during shutdown.
 pub async fn off_runtime<T, F>(store: Arc<dyn Store>, work: F) -> Result<T, StoreError>
 where
     T: Send + 'static,

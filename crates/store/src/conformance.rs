@@ -14,7 +14,6 @@ use tidegate_domain::{Millis, Mono};
 #[derive(Debug, Clone, Default)]
 pub struct ManualClock(Arc<AtomicU64>);
 impl ManualClock {
-    /// Advances the clock.
     pub fn advance(&self, time: Millis) {
         self.0.fetch_add(time.0 * 1_000_000, Ordering::SeqCst);
     }
@@ -45,7 +44,6 @@ impl ConformanceEnv for ManualClock {
     fn compact(&self) {}
 }
 
-/// One check.
 pub type Check = fn(&dyn Store, &dyn ConformanceEnv);
 
 /// All checks by name. Each needs an empty store with no other writers that keeps 16 to 64 revisions, by itself or
@@ -55,14 +53,14 @@ pub const CHECKS: &[(&str, Check)] = &[
     ("compares decide over the whole transaction", compares),
     ("exactly one racing writer wins", races),
     ("ranges are ordered prefixes", ranges),
-    ("several keys are read at one revision", several),
+    ("several keys are read at one revision", multi_key_reads),
     ("limits are refused and change nothing", limits),
     ("watches see every change once, in order", watches),
     ("a watch resumes where another ended", resumed),
     ("compacted history is reported", compaction),
     ("a slow reader is notified", lagging),
     ("keys vanish with their lease", leases),
-    ("a lease lives by keep-alives and its id is never reused", lease_life),
+    ("a lease lives by keep-alives and its id is never reused", lease_renewal),
     ("blobs are found by content", blobs),
     ("a snapshot ignores later writes", snapshots),
 ];
@@ -104,7 +102,7 @@ fn next(watch: &mut Watch, env: &dyn ConformanceEnv) -> Result<Batch, WatchEnd> 
 /// Keys of a batch, each with the revision that wrote it.
 type WatchedKeys = Vec<(String, Option<u64>)>;
 #[track_caller]
-fn seen(watch: &mut Watch, env: &dyn ConformanceEnv) -> (u64, WatchedKeys) {
+fn next_keys(watch: &mut Watch, env: &dyn ConformanceEnv) -> (u64, WatchedKeys) {
     match next(watch, env) {
         Ok(batch) => (batch.revision, batch.changes.into_iter().map(|(k, row)| (k, row.map(|r| r.modified))).collect()),
         Err(e) => fail(&e),
@@ -120,7 +118,7 @@ fn revisions(store: &dyn Store, _: &dyn ConformanceEnv) {
     let found = row.map(|r| (r.value, r.created, r.modified, r.version, r.lease));
     assert_eq!(found, Some((b"2".to_vec(), first, second, 2, None)));
     let nothing = must(store.txn(Txn::of(vec![Op::delete("b")])));
-    assert_eq!((nothing.revision, nothing.succeeded), (second, true), "a delete of nothing is no change");
+    assert_eq!((nothing.revision, nothing.succeeded), (second, true), "deleting a missing key changes nothing");
     let both = must(store.txn(Txn::of(vec![Op::delete("a"), Op::put("b", "3")])));
     assert_eq!(must(store.get("b")).map(|r| r.modified), Some(both.revision));
     assert_eq!(must(store.revision()), both.revision, "one transaction, one revision");
@@ -154,7 +152,7 @@ fn compares(store: &dyn Store, _: &dyn ConformanceEnv) {
         .when("head", Condition::Present)
         .when("head", Condition::Modified(written + 9));
     assert!(!must(store.txn(lost)).succeeded);
-    assert_eq!(must(store.get("x")), None, "nothing of a lost transaction happens");
+    assert_eq!(must(store.get("x")), None, "a failed transaction has no effect");
     assert!(must(store.get("head")).is_some());
 }
 
@@ -196,7 +194,7 @@ fn ranges(store: &dyn Store, _: &dyn ConformanceEnv) {
     assert_eq!(many, (0..6 * OPS_MAX).map(|i| format!("many/{i:03}")).collect::<Vec<_>>(), "more than one page");
 }
 
-fn several(store: &dyn Store, _: &dyn ConformanceEnv) {
+fn multi_key_reads(store: &dyn Store, _: &dyn ConformanceEnv) {
     const ROUNDS: usize = 200;
     must(store.txn(Txn::of(vec![Op::put("a", "0"), Op::put("b", "0")])));
     let written = must(store.get("a"));
@@ -243,8 +241,8 @@ fn limits(store: &dyn Store, _: &dyn ConformanceEnv) {
     let last = must(store.txn(conditions));
     assert!(last.succeeded);
     assert!(store.put_blob(&vec![0; BLOB_MAX + 1], Urgency::Ordinary).is_err());
-    let nobody = Op::Put { key: "l".into(), value: vec![], lease: Some(LeaseId(99)) };
-    assert_eq!(store.txn(Txn::of(vec![Op::put("m", ""), nobody])), Err(StoreError::NoLease { lease: 99 }));
+    let unknown_lease = Op::Put { key: "l".into(), value: vec![], lease: Some(LeaseId(99)) };
+    assert_eq!(store.txn(Txn::of(vec![Op::put("m", ""), unknown_lease])), Err(StoreError::NoLease { lease: 99 }));
     assert_eq!(must(store.get("m")), None);
     assert_eq!(must(store.revision()), last.revision);
 }
@@ -257,31 +255,31 @@ fn watches(store: &dyn Store, env: &dyn ConformanceEnv) {
     let third = must(store.txn(Txn::of(ops))).revision;
     put(store, "q/3", "e");
     let fifth = put(store, "p/3", "f");
-    assert_eq!(seen(&mut watch, env), (first, vec![("p/1".to_owned(), Some(first))]));
-    assert_eq!(seen(&mut watch, env), (third, vec![("p/2".to_owned(), Some(third)), ("p/1".to_owned(), None)]));
-    assert_eq!(seen(&mut watch, env), (fifth, vec![("p/3".to_owned(), Some(fifth))]));
+    assert_eq!(next_keys(&mut watch, env), (first, vec![("p/1".to_owned(), Some(first))]));
+    assert_eq!(next_keys(&mut watch, env), (third, vec![("p/2".to_owned(), Some(third)), ("p/1".to_owned(), None)]));
+    assert_eq!(next_keys(&mut watch, env), (fifth, vec![("p/3".to_owned(), Some(fifth))]));
     assert_eq!(watch.try_next(), Ok(None));
     let mut later = must(store.watch("", fifth + 2));
     put(store, "a", "6");
     let seventh = put(store, "a", "7");
-    assert_eq!(seen(&mut later, env).0, seventh, "revision 6 is before the one asked for");
+    assert_eq!(next_keys(&mut later, env).0, seventh, "revision 6 precedes the requested one");
 }
 
 fn resumed(store: &dyn Store, env: &dyn ConformanceEnv) {
     let first = put(store, "a", "1");
     let mut watch = must(store.watch("", first));
-    assert_eq!(seen(&mut watch, env).0, first);
+    assert_eq!(next_keys(&mut watch, env).0, first);
     drop(watch);
-    let away: Vec<u64> = (0..5).map(|i| put(store, "a", &i.to_string())).collect();
+    let missed: Vec<u64> = (0..5).map(|i| put(store, "a", &i.to_string())).collect();
     let (at, rows) = must(store.range(""));
-    assert_eq!((Some(&at), rows.len()), (away.last(), 1));
+    assert_eq!((Some(&at), rows.len()), (missed.last(), 1));
     let mut on = must(store.watch("", first + 1));
     let mut after = must(store.watch("", at + 1));
     let next = put(store, "b", "");
-    for revision in away.into_iter().chain([next]) {
-        assert_eq!(seen(&mut on, env).0, revision);
+    for revision in missed.into_iter().chain([next]) {
+        assert_eq!(next_keys(&mut on, env).0, revision);
     }
-    assert_eq!(seen(&mut after, env).0, next, "a range and a watch from its revision on miss nothing");
+    assert_eq!(next_keys(&mut after, env).0, next, "a range and a watch from its revision on miss nothing");
 }
 
 fn compaction(store: &dyn Store, env: &dyn ConformanceEnv) {
@@ -291,7 +289,7 @@ fn compaction(store: &dyn Store, env: &dyn ConformanceEnv) {
     assert!(oldest > written[0] && oldest <= written[54], "oldest is {oldest} of {written:?}");
     let mut watch = must(store.watch("", oldest));
     for revision in written.iter().filter(|r| **r >= oldest) {
-        assert_eq!(seen(&mut watch, env).0, *revision);
+        assert_eq!(next_keys(&mut watch, env).0, *revision);
     }
     assert_eq!(watch.try_next(), Ok(None));
     assert_eq!(store.watch("", oldest - 1).err(), Some(StoreError::Compacted { oldest }));
@@ -341,15 +339,15 @@ fn leases(store: &dyn Store, env: &dyn ConformanceEnv) {
     eventually(env, "the lease ends", || must(store.get("a")).is_none());
     let keys: Vec<String> = must(store.range("")).1.into_iter().map(|(k, _)| k).collect();
     assert_eq!(keys, ["b", "c", "d"]);
-    assert_eq!(seen(&mut watch, env).1, vec![("a".to_owned(), None), ("aa".to_owned(), None)], "in one revision");
+    assert_eq!(next_keys(&mut watch, env).1, vec![("a".to_owned(), None), ("aa".to_owned(), None)], "in one revision");
     assert_eq!(store.keep_alive(lease), Err(StoreError::NoLease { lease: lease.0 }));
     let ended = must(store.revoke(other));
-    assert_eq!(seen(&mut watch, env), (ended, vec![("c".to_owned(), None)]));
+    assert_eq!(next_keys(&mut watch, env), (ended, vec![("c".to_owned(), None)]));
     assert_eq!(must(store.get("c")), None);
     assert_eq!(store.revoke(other), Err(StoreError::NoLease { lease: other.0 }));
 }
 
-fn lease_life(store: &dyn Store, env: &dyn ConformanceEnv) {
+fn lease_renewal(store: &dyn Store, env: &dyn ConformanceEnv) {
     let lease = must(store.grant(Millis(1000)));
     must(store.txn(Txn::of(vec![leased("a", lease)]).when("a", Condition::Absent)));
     for _ in 0..5 {
@@ -360,7 +358,7 @@ fn lease_life(store: &dyn Store, env: &dyn ConformanceEnv) {
     env.advance(Millis(1000));
     eventually(env, "the lease ends", || must(store.get("a")).is_none());
     let next = must(store.grant(Millis(1000)));
-    assert_ne!(next, lease, "a lease's number is never given again");
+    assert_ne!(next, lease, "a lease id is never reused");
 }
 
 fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {
@@ -381,9 +379,9 @@ fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {
     assert!(must(store.get_blobs(&names)) == found, "each under its own name");
     must(store.remove_blobs(&[more[2].0]));
     assert_eq!(must(store.get_blobs(&[more[2].0])), [None], "a removed blob is gone even after it was read");
-    assert_eq!(must(store.range("")).1, vec![], "blobs are no keys");
+    assert_eq!(must(store.range("")).1, vec![], "blobs are not keys");
     let key = put(store, "a", "");
-    assert_eq!(seen(&mut watch, env).0, key);
+    assert_eq!(next_keys(&mut watch, env).0, key);
 }
 
 fn snapshots(store: &dyn Store, _: &dyn ConformanceEnv) {

@@ -16,7 +16,7 @@ pub enum UnavailableReason {
     Disk,
     /// It was closed, or its thread has ended.
     Closed,
-    /// No member of the cluster takes a connection.
+    /// No member of the cluster accepts a connection.
     Unreachable,
     /// Members respond but have no leader: an election is running, or too few can reach each other.
     NoLeader,
@@ -34,9 +34,7 @@ pub enum StoreError {
     /// The store is unreachable. Continue with cached state and retry later.
     #[error("the store is not available: {why}")]
     Unavailable {
-        /// The category of failure.
         reason: UnavailableReason,
-        /// The error message.
         why: String,
         /// Whether the operation may have taken effect.
         changed: WriteEffect,
@@ -50,14 +48,7 @@ pub enum StoreError {
     },
     /// The data on disk is damaged. Nothing was changed; trying again does not help.
     #[error("{file} is damaged ({what}); {hint}")]
-    Corrupt {
-        /// Path of the file.
-        file: String,
-        /// Description of the damage.
-        what: String,
-        /// How to recover.
-        hint: &'static str,
-    },
+    Corrupt { file: String, what: String, hint: &'static str },
     /// Another process has the store open. Nothing was changed; try again when that process has ended.
     #[error("{file} is in use by {by}: two servers must not share one store")]
     Locked {
@@ -68,21 +59,13 @@ pub enum StoreError {
     },
     /// Written by a newer Tidegate. Nothing was changed; trying again does not help.
     #[error("{file} has store format {found}, this build knows {known}: use the newer build")]
-    Newer {
-        /// Path of the file.
-        file: String,
-        /// Format found.
-        found: u64,
-        /// Format known.
-        known: u64,
-    },
+    Newer { file: String, found: u64, known: u64 },
     /// The store was replaced by an older copy. Nothing was changed; trying again does not help.
     #[error(
         "{file} is an old copy: it ends at revision {found}, and revision {known} stood here before. Put it elsewhere and \
          restore it into a new store with `xds-server --restore`, so that edges take what comes of it"
     )]
     Older {
-        /// Path of the file.
         file: String,
         /// The copy's last revision.
         found: u64,
@@ -97,16 +80,10 @@ pub enum StoreError {
     },
     /// The lease does not exist (any more). Nothing was changed; a new lease is needed.
     #[error("lease {lease} does not exist or has ended")]
-    NoLease {
-        /// Lease id.
-        lease: u64,
-    },
+    NoLease { lease: u64 },
     /// The request itself breaks a limit. Nothing was changed; trying again does not help.
     #[error("the store does not take {what}")]
-    Invalid {
-        /// Description of the violation.
-        what: String,
-    },
+    Invalid { what: String },
 }
 
 impl StoreError {
@@ -139,7 +116,6 @@ impl StoreError {
             | Self::Invalid { .. } => false,
         }
     }
-    /// Builds an [`Self::Unavailable`] error.
     pub fn unavailable(reason: UnavailableReason, why: impl Into<String>, changed: WriteEffect) -> Self {
         Self::Unavailable { reason, why: why.into(), changed }
     }

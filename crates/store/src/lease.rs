@@ -35,7 +35,6 @@ impl LeaseRenewal {
     pub fn new(lease: LeaseId, ttl: Millis, sent: Mono) -> Self {
         Self { lease, ttl, until: sent + ttl, next: sent + Millis(ttl.0 / KEEP_ALIVES_PER_TTL) }
     }
-    /// The lease id.
     #[must_use]
     pub fn lease(&self) -> LeaseId {
         self.lease
@@ -52,7 +51,7 @@ impl LeaseRenewal {
     }
     /// Handles the response at `now` to the keep-alive sent at `sent`. An expired lease is never revived, because its
     /// holder has stopped and another may have started.
-    pub fn answered(&mut self, sent: Mono, now: Mono, answer: &Result<Millis, StoreError>) {
+    pub fn on_response(&mut self, sent: Mono, now: Mono, answer: &Result<Millis, StoreError>) {
         if now >= self.until {
             return;
         }
@@ -101,16 +100,13 @@ pub struct HeldLease {
 }
 impl fmt::Debug for HeldLease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Held").field("lease", &self.lease).field("until", &self.until()).finish_non_exhaustive()
+        f.debug_struct("HeldLease").field("lease", &self.lease).field("until", &self.until()).finish_non_exhaustive()
     }
 }
 
 impl HeldLease {
     /// Grants a lease and keeps it alive. `clock` must keep running while the host is suspended (`CLOCK_BOOTTIME`), as
-    /// the store's does.
-    ///
-    /// # Errors
-    /// Those of [`Store::grant`]. A lease that was granted without a response expires by itself.
+    /// the store's does. A lease that was granted without a response expires by itself.
     pub fn take(store: Arc<dyn Store>, ttl: Millis, clock: Clock) -> Result<Self, StoreError> {
         let sent = clock();
         let lease = store.grant(ttl)?;
@@ -129,7 +125,7 @@ impl HeldLease {
                 }
                 let sent = time();
                 let answer = thread_store.keep_alive(lease);
-                renewal.answered(sent, time(), &answer);
+                renewal.on_response(sent, time(), &answer);
                 thread_shared.until.store(renewal.until().0, Ordering::Release);
             }
         };
@@ -155,10 +151,8 @@ impl HeldLease {
     pub fn is_held(&self) -> bool {
         (self.clock)() < self.until()
     }
-    /// Revokes the lease so that nobody waits for its expiry. Its keys are gone at the returned revision.
-    ///
-    /// # Errors
-    /// Those of [`Store::revoke`]. The lease then expires by itself.
+    /// Revokes the lease so that nobody waits for its expiry. Its keys are gone at the returned revision. After an
+    /// error the lease expires by itself.
     pub fn release(mut self) -> Result<u64, StoreError> {
         self.end();
         self.store.revoke(self.lease)
@@ -192,21 +186,21 @@ mod tests {
     fn ttl_counts_from_sending_the_answered_keep_alive() {
         let mut renewal = LeaseRenewal::new(LeaseId(1), TTL, at(0));
         assert_eq!((renewal.until(), renewal.next_deadline(at(0))), (at(3_000), Some(at(1_000))));
-        renewal.answered(at(1_000), at(2_500), &Ok(TTL));
+        renewal.on_response(at(1_000), at(2_500), &Ok(TTL));
         assert_eq!((renewal.until(), renewal.next_deadline(at(2_500))), (at(4_000), Some(at(2_000))));
-        renewal.answered(at(2_500), at(2_600), &Ok(Millis(60_000)));
+        renewal.on_response(at(2_500), at(2_600), &Ok(Millis(60_000)));
         assert_eq!(renewal.until(), at(5_500), "a longer TTL from the store is ignored");
         let lost = StoreError::unavailable(UnavailableReason::TimedOut, "late", WriteEffect::Perhaps);
-        renewal.answered(at(3_500), at(4_000), &Err(lost));
+        renewal.on_response(at(3_500), at(4_000), &Err(lost));
         assert_eq!((renewal.until(), renewal.next_deadline(at(4_000))), (at(5_500), Some(at(4_250))));
     }
     #[test]
     fn expired_lease_is_never_revived() {
         let mut late = LeaseRenewal::new(LeaseId(1), TTL, at(0));
-        late.answered(at(2_900), at(3_000), &Ok(TTL));
+        late.on_response(at(2_900), at(3_000), &Ok(TTL));
         assert_eq!((late.until(), late.next_deadline(at(3_000))), (at(3_000), None));
         let mut gone = LeaseRenewal::new(LeaseId(1), TTL, at(0));
-        gone.answered(at(1_000), at(1_010), &Err(StoreError::NoLease { lease: 1 }));
+        gone.on_response(at(1_000), at(1_010), &Err(StoreError::NoLease { lease: 1 }));
         assert_eq!(gone.next_deadline(at(1_010)), None);
     }
 

@@ -20,7 +20,6 @@ pub enum WatchEnd {
         /// The oldest revision that can still be watched from.
         oldest: u64,
     },
-    /// The store was closed.
     #[error("the store was closed")]
     Closed,
 }
@@ -32,20 +31,14 @@ pub struct Watch {
     end: Arc<OnceLock<WatchEnd>>,
 }
 impl Watch {
-    /// The next batch, awaited.
-    ///
-    /// # Errors
-    /// When the watch has ended.
+    /// Waits for the next batch.
     pub async fn next(&mut self) -> Result<Batch, WatchEnd> {
         match self.queue.recv().await {
             Some(batch) => Ok(batch),
             None => Err(self.end()),
         }
     }
-    /// The next batch, if one is there.
-    ///
-    /// # Errors
-    /// When the watch has ended.
+    /// Returns the next batch if one is ready.
     pub fn try_next(&mut self) -> Result<Option<Batch>, WatchEnd> {
         match self.queue.try_recv() {
             Ok(batch) => Ok(Some(batch)),
@@ -53,10 +46,7 @@ impl Watch {
             Err(TryRecvError::Disconnected) => Err(self.end()),
         }
     }
-    /// The next batch; blocks the thread. Never on the runtime.
-    ///
-    /// # Errors
-    /// When the watch has ended.
+    /// Blocks until the next batch. Never call this on the async runtime.
     pub fn blocking_next(&mut self) -> Result<Batch, WatchEnd> {
         self.queue.blocking_recv().ok_or_else(|| self.end())
     }

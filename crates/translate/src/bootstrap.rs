@@ -24,9 +24,9 @@ use std::net::IpAddr;
 
 /// Name of the cluster of ADS servers. It contains no `/`, so it cannot collide with a class's cluster.
 pub const ADS_CLUSTER: &str = "tidegate_ads";
-/// File of [`files`] with the clusters, assignments inside.
+/// Name of the clusters file from [`files`], with assignments inline.
 pub const CLUSTERS_FILE: &str = "cds.pb";
-/// File of [`files`] with the listeners, routes inside.
+/// Name of the listeners file from [`files`], with routes inline.
 pub const LISTENERS_FILE: &str = "lds.pb";
 /// File of [`secrets`] that names the certificate.
 pub const CERTIFICATE_FILE: &str = "envoy-certificate.json";
@@ -38,7 +38,6 @@ pub const CA_FILE: &str = "envoy-authorities.json";
 pub struct HostPort {
     /// IP address, or a name where the field allows one.
     pub host: String,
-    /// TCP port.
     pub port: u16,
 }
 
@@ -83,7 +82,6 @@ pub struct BootstrapParams {
     pub group: String,
     /// Its admin interface; keep it on loopback.
     pub admin: HostPort,
-    /// Where resources come from.
     pub source: Source,
 }
 
@@ -195,17 +193,17 @@ fn by_file(tls: &Tls, name: &str) -> Value {
 pub fn secrets(tls: &Tls) -> [(&'static str, Value); 2] {
     let watched = |file: &str| json!({ "path": file.rsplit_once('/').map_or("/", |(directory, _)| directory) });
     let secret = |name: &str, kind: &str, content: Value| {
-        let kinds = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
-        json!({ "resources": [{ "@type": kinds, "name": name, kind: content }] })
+        let type_url = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
+        json!({ "resources": [{ "@type": type_url, "name": name, kind: content }] })
     };
     let certificate = json!({
         "certificate_chain": { "filename": tls.certificate },
         "private_key": { "filename": tls.key },
         "watched_directory": watched(&tls.certificate),
     });
-    let is_server = |(id, open): &(String, bool)| {
-        let how = if *open { "prefix" } else { "exact" };
-        json!({ "san_type": "URI", "matcher": { how: id } })
+    let is_server = |(id, is_prefix): &(String, bool)| {
+        let match_kind = if *is_prefix { "prefix" } else { "exact" };
+        json!({ "san_type": "URI", "matcher": { match_kind: id } })
     };
     let trusted_cas = json!({
         "trusted_ca": { "filename": tls.ca },
@@ -255,7 +253,7 @@ fn with_routes(listener: &Listener, routes: &RouteConfiguration) -> Listener {
         if filter.name != HTTP_CONNECTION_MANAGER {
             continue;
         }
-        // Encoded by `listeners`: it decodes.
+        // `listeners` encoded this, so decoding cannot fail.
         if let Ok(mut manager) = HttpConnectionManager::decode(config.value.as_slice()) {
             manager.route_specifier = Some(RouteSpecifier::RouteConfig(routes.clone()));
             *config = any(&manager);

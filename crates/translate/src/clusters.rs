@@ -28,7 +28,7 @@ const CONNECT_MS_MIN: u64 = 100;
 
 /// All clusters, by class index.
 pub(crate) fn all(fleet: &Fleet) -> Vec<Cluster> {
-    let mut hosts = Hosts::new();
+    let mut hosts = EndpointCounts::new();
     for endpoint in &fleet.endpoints {
         *hosts.entry((endpoint.service, endpoint.region)).or_default() += 1;
     }
@@ -36,9 +36,9 @@ pub(crate) fn all(fleet: &Fleet) -> Vec<Cluster> {
 }
 
 /// How many endpoints a service has in a region.
-type Hosts = BTreeMap<(ServiceIx, RegionIx), u64>;
+type EndpointCounts = BTreeMap<(ServiceIx, RegionIx), u64>;
 
-fn cluster(fleet: &Fleet, class: ClassIx, hosts: &Hosts) -> Cluster {
+fn cluster(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Cluster {
     let service = fleet.classes[class.at()].service;
     let name = names::cluster(fleet, class);
     Cluster {
@@ -71,8 +71,8 @@ pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
 /// Connect timeout: the shortest per-try timeout among the service's routes, clamped. A longer one would have no
 /// effect.
 fn connect_ms(fleet: &Fleet, service: ServiceIx) -> u64 {
-    let tries = fleet.services[service.at()].routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
-    tries.min().unwrap_or(CONNECT_MS_MAX).clamp(CONNECT_MS_MIN, CONNECT_MS_MAX)
+    let timeouts = fleet.services[service.at()].routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
+    timeouts.min().unwrap_or(CONNECT_MS_MAX).clamp(CONNECT_MS_MIN, CONNECT_MS_MAX)
 }
 
 /// Locality-weighted balancing. Panic mode is off, since it would send traffic back to dead hosts. Updates apply at
@@ -92,7 +92,7 @@ fn balancing() -> CommonLbConfig {
 /// Concurrency assumes two seconds per request (Little's law with a slow backend), and is never below Envoy's default
 /// of 1,024. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
 /// is enough to retry everything a dead provider fails, but too little to double a load that fails everywhere.
-fn breakers(fleet: &Fleet, class: ClassIx, hosts: &Hosts) -> CircuitBreakers {
+fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBreakers {
     let of = &fleet.classes[class.at()];
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;

@@ -25,9 +25,9 @@ use tidegate_xds::server::{Resource, ResourceError};
 
 /// Timeout for connecting to a member, in milliseconds.
 const CONNECT_MS: u64 = 1_000;
-/// Members that Envoy tries for one reader.
+/// Connection attempts for one reader session.
 const READER_ATTEMPTS: u32 = 3;
-/// Sessions of one route at one Envoy. Its default of 1,024 would be hit before a large `max_connections` is.
+/// Maximum sessions per route and Envoy. The default of 1,024 would be hit before a large `max_connections` is.
 const SESSIONS_MAX: u32 = 20_000;
 
 /// The kind of client a route serves.
@@ -42,24 +42,19 @@ pub enum Role {
 /// The address of a database member that a route forwards to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upstream {
-    /// The member's name.
     pub member: Name,
-    /// The member's region.
     pub region: RegionName,
     /// IP address, or a host name that the proxy resolves.
     pub host: String,
-    /// TCP port.
     pub port: u16,
 }
 
 /// One TCP listener on the proxies, and its current upstreams.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseRoute {
-    /// The database's name.
     pub database: Name,
     /// The class whose permitted set applies, such as `payroll/eu`.
     pub class: String,
-    /// Writer or reader.
     pub role: Role,
     /// Where proxies listen.
     pub listen: SocketAddr,
@@ -67,14 +62,13 @@ pub struct DatabaseRoute {
     pub upstreams: Vec<Upstream>,
 }
 
-/// `database/payroll/writer`. No listener or class of a fleet has two slashes in its name.
+/// `database/payroll/writer`. Cannot collide with a fleet's listeners or classes, whose names never have two slashes.
 #[must_use]
 pub fn listener_name(database: &Name, role: &str) -> String {
     format!("database/{database}/{role}")
 }
 
 impl DatabaseRoute {
-    /// Its listener's name.
     #[must_use]
     pub fn name(&self) -> String {
         listener_name(&self.database, if self.role == Role::Reader { "reader" } else { "writer" })
@@ -105,8 +99,8 @@ impl DatabaseRoute {
     /// The cluster and listener for the proxies of `group`. `None` if they may not carry this data.
     pub(crate) fn translate(&self, fleet: &Fleet, group: GroupIx) -> Option<(Cluster, Listener)> {
         let class = self.class_in(fleet).ok().filter(|class| fleet.permits_group(*class, group))?;
-        let placed = self.upstreams.iter().filter_map(|upstream| Some((upstream, fleet.region(&upstream.region)?)));
-        let upstreams: Vec<_> = placed.filter(|(_, region)| fleet.permits(class, *region)).collect();
+        let located = self.upstreams.iter().filter_map(|upstream| Some((upstream, fleet.region(&upstream.region)?)));
+        let upstreams: Vec<_> = located.filter(|(_, region)| fleet.permits(class, *region)).collect();
         // One cluster per primary makes the listener update the whole switch, so no session can start between two
         // updates.
         let name = match (self.role, upstreams.first()) {

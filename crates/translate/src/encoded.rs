@@ -14,9 +14,8 @@ use tidegate_xds::server::{Resource, ResourceError};
 /// All encoded resources for the edges of one client group.
 #[derive(Debug, Clone)]
 pub struct EncodedGroup {
-    /// The client group.
     pub group: GroupIx,
-    /// Of all four types, in no order.
+    /// Resources of all four types, unordered.
     pub resources: Vec<Arc<Resource>>,
 }
 
@@ -49,16 +48,13 @@ struct ResourceCache {
     /// By group index: the route configurations, and the class outcomes they were built from.
     routes: Vec<(Vec<RouteOutcome>, Vec<Arc<Resource>>)>,
     assignments: BTreeMap<(ClassIx, GroupIx), (ClassSplit, Arc<Resource>)>,
-    out: BTreeSet<EndpointIx>,
+    excluded: BTreeSet<EndpointIx>,
     resolved: ResolvedHosts,
     discovered: Discovered,
 }
 
 impl Encoder {
-    /// As [`crate::translate_resolved`], encoded.
-    ///
-    /// # Errors
-    /// See [`EncodeError`].
+    /// Like [`crate::translate_resolved`], but returns encoded resources.
     pub fn encode(
         &mut self,
         fleet: &Fleet,
@@ -73,9 +69,9 @@ impl Encoder {
         };
         // A failure leaves the cache partly updated. That part is correct, and the next call finds the rest missing or
         // stale.
-        let made = self.update_cache(&mut cache, fleet, plan, resolved);
+        let built = self.update_cache(&mut cache, fleet, plan, resolved);
         self.cache = Some(cache);
-        made
+        built
     }
 
     /// Number of resources that the last call encoded. The others were cached or shared between groups.
@@ -94,7 +90,7 @@ impl Encoder {
             listeners: listeners.iter().map(|(name, l)| encode(name, l)).collect::<Result<_, _>>()?,
             routes: vec![(Vec::new(), Vec::new()); fleet.groups.len()],
             assignments: BTreeMap::new(),
-            out: BTreeSet::new(),
+            excluded: BTreeSet::new(),
             resolved: ResolvedHosts::new(),
             discovered: Discovered::new(),
         })
@@ -121,17 +117,17 @@ impl Encoder {
         self.encode_assignments(cache, fleet, plan, resolved, &wanted)?;
         let mut all = Vec::with_capacity(groups.len());
         for (group, outcomes) in groups.into_iter().zip(outcomes) {
-            let (made_from, made) = &mut cache.routes[group.at()];
-            if made.is_empty() || *made_from != outcomes {
+            let (built_from, built) = &mut cache.routes[group.at()];
+            if built.is_empty() || *built_from != outcomes {
                 let routes = routes::all(fleet, plan, group);
                 self.encoded += routes.len();
-                *made = routes.iter().map(|(name, r)| encode(name, r)).collect::<Result<_, _>>()?;
-                made_from.clone_from(&outcomes);
+                *built = routes.iter().map(|(name, r)| encode(name, r)).collect::<Result<_, _>>()?;
+                built_from.clone_from(&outcomes);
             }
-            let mut resources: Vec<Arc<Resource>> = made.iter().chain(&cache.listeners).map(Arc::clone).collect();
+            let mut resources: Vec<Arc<Resource>> = built.iter().chain(&cache.listeners).map(Arc::clone).collect();
             for class in classes.iter().filter(|c| outcomes[c.at()] == RouteOutcome::Routed) {
                 resources.push(Arc::clone(&cache.clusters[class.at()]));
-                resources.extend(cache.assignments.get(&(*class, group)).map(|(_, made)| Arc::clone(made)));
+                resources.extend(cache.assignments.get(&(*class, group)).map(|(_, built)| Arc::clone(built)));
             }
             all.push(EncodedGroup { group, resources });
         }
@@ -152,22 +148,22 @@ impl Encoder {
         if services.is_empty() {
             return Ok(());
         }
-        let places =
+        let by_region =
             EndpointsByRegion::of(fleet, plan, resolved, &self.discovered, |service| services.contains(&service))?;
         let missing: Vec<_> = missing().map(|(key, split)| (*key, *split)).collect();
         for ((class, group), split) in missing {
             // An assignment does not name its group, so groups can share it.
             let mut same = cache.assignments.range((class, GroupIx(0))..=(class, GroupIx(u16::MAX)));
             let shared =
-                same.find(|(_, (other, _))| same_assignment(other, split)).map(|(_, (_, made))| Arc::clone(made));
-            let made = match shared {
-                Some(made) => made,
+                same.find(|(_, (other, _))| same_assignment(other, split)).map(|(_, (_, built))| Arc::clone(built));
+            let built = match shared {
+                Some(built) => built,
                 None => {
                     self.encoded += 1;
-                    encode(&names::cluster(fleet, class), &endpoints::assignment(fleet, split, &places))?
+                    encode(&names::cluster(fleet, class), &endpoints::assignment(fleet, split, &by_region))?
                 }
             };
-            cache.assignments.insert((class, group), (split.clone(), made));
+            cache.assignments.insert((class, group), (split.clone(), built));
         }
         Ok(())
     }
@@ -187,8 +183,8 @@ impl ResourceCache {
 
     /// Evicts the assignments of services with an endpoint that was removed, restored or changed address.
     fn evict_changed_endpoints(&mut self, fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) {
-        let out: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
-        let moved = out.symmetric_difference(&self.out).filter_map(|e| fleet.endpoints.get(e.at()));
+        let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
+        let moved = excluded.symmetric_difference(&self.excluded).filter_map(|e| fleet.endpoints.get(e.at()));
         let mut services: BTreeSet<ServiceIx> = moved.map(|e| e.service).collect();
         if *resolved != self.resolved {
             let differs = |host: &str| resolved.get(host) != self.resolved.get(host);
@@ -196,7 +192,7 @@ impl ResourceCache {
             services.extend(renamed.map(|e| e.service));
             self.resolved.clone_from(resolved);
         }
-        self.out = out;
+        self.excluded = excluded;
         self.assignments.retain(|(class, _), _| !services.contains(&fleet.classes[class.at()].service));
     }
 }

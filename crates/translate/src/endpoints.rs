@@ -32,9 +32,9 @@ use tidegate_domain::{
 };
 use tidegate_proto::metadata;
 
-/// Per cent; see the header.
+/// In percent; see the module docs.
 const OVERPROVISIONING: u32 = 140;
-/// The one category of `drop_overloads`: Envoy takes no second.
+/// The only `drop_overloads` category, since Envoy supports just one.
 const SHED: &str = "shed";
 
 /// The addresses of a discovered pool, and whether they are a gateway's.
@@ -58,7 +58,7 @@ impl EndpointsByRegion {
         discovered: &Discovered,
         wanted: impl Fn(ServiceIx) -> bool,
     ) -> Result<Self, TranslateError> {
-        let places: Vec<Option<Metadata>> = fleet
+        let locations: Vec<Option<Metadata>> = fleet
             .regions
             .iter()
             .map(|r| {
@@ -70,16 +70,16 @@ impl EndpointsByRegion {
                 ])
             })
             .collect();
-        let out: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
+        let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
         let mut by_region: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>> = BTreeMap::new();
         for (i, endpoint) in fleet.endpoints.iter().enumerate() {
-            if !wanted(endpoint.service) || endpoint.is_discovered() || out.contains(&EndpointIx::from(i)) {
+            if !wanted(endpoint.service) || endpoint.is_discovered() || excluded.contains(&EndpointIx::from(i)) {
                 continue;
             }
             let list = by_region.entry((endpoint.service, endpoint.region)).or_default();
             for (address_text, hostname) in addresses(endpoint, resolved)? {
                 list.push(LbEndpoint {
-                    metadata: places[endpoint.region.at()].clone(),
+                    metadata: locations[endpoint.region.at()].clone(),
                     host_identifier: Some(HostIdentifier::Endpoint(Endpoint {
                         address: address(&address_text, endpoint.port),
                         hostname,
@@ -95,7 +95,7 @@ impl EndpointsByRegion {
             .map(|r| tidegate([(metadata::JURISDICTION, text(r.jurisdiction.to_string()))]))
             .collect();
         let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some_and(|e| !out.contains(&e))) {
+        for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some_and(|e| !excluded.contains(&e))) {
             let (Some(addresses), cluster) = (discovered.get(&fleet.pool_key(pool)), fleet.cluster_of(pool)) else {
                 continue;
             };
@@ -106,7 +106,7 @@ impl EndpointsByRegion {
                     .push((Arc::clone(addresses), cluster.reach != Reach::Pods));
             }
         }
-        Ok(Self { by_region, pools, metadata: places, localities })
+        Ok(Self { by_region, pools, metadata: locations, localities })
     }
 
     /// The listed and the discovered hosts of a class in a region.
@@ -160,9 +160,9 @@ fn addresses(
     Ok(found.into_iter().map(|a| (a.to_string(), host.clone())).collect())
 }
 
-pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &EndpointsByRegion) -> ClusterLoadAssignment {
+pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &EndpointsByRegion) -> ClusterLoadAssignment {
     let permitted = (0..fleet.regions.len()).map(RegionIx::from).filter(|region| fleet.permits(split.class, *region));
-    let hosts = permitted.map(|region| (region, places.hosts(fleet, split.class, region)));
+    let hosts = permitted.map(|region| (region, locations.hosts(fleet, split.class, region)));
     let mut hosts: BTreeMap<RegionIx, Vec<LbEndpoint>> = hosts.filter(|(_, hosts)| !hosts.is_empty()).collect();
     let mut seen = BTreeSet::new();
     let mut priorities: Vec<Vec<(RegionIx, u32)>> = Vec::new();
@@ -173,15 +173,15 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &EndpointsBy
         split.weights.iter().map(|w| (w.region, u32::from(w.share.get()) * factor)).collect();
     let rings = split.spill.iter().map(|ring| ring_weights(fleet, ring));
     for ring in std::iter::once(first).chain(rings) {
-        let mut kept: Vec<(RegionIx, u32)> = ring
+        let mut included: Vec<(RegionIx, u32)> = ring
             .into_iter()
             .filter(|(region, weight)| *weight > 0 && hosts.contains_key(region))
             .filter(|(region, _)| seen.insert(*region))
             .collect();
-        kept.sort_unstable();
+        included.sort_unstable();
         // Envoy requires contiguous priorities.
-        if !kept.is_empty() {
-            priorities.push(kept);
+        if !included.is_empty() {
+            priorities.push(included);
         }
     }
     let mut endpoints = Vec::new();
@@ -191,13 +191,13 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &EndpointsBy
             let hosts = hosts.remove(&region).unwrap_or_default();
             endpoints.push(LocalityLbEndpoints {
                 load_balancing_weight: uint(weight),
-                ..listed(fleet, places, region, priority, hosts)
+                ..listed(fleet, locations, region, priority, hosts)
             });
         }
     }
     for (region, mut hosts) in hosts {
         hosts.iter_mut().for_each(|host| host.health_status = HealthStatus::Draining as i32);
-        endpoints.push(listed(fleet, places, region, last, hosts));
+        endpoints.push(listed(fleet, locations, region, last, hosts));
     }
     let policy = Policy {
         drop_overloads: shed(split.serving),
@@ -214,14 +214,14 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, places: &EndpointsBy
 
 fn listed(
     fleet: &Fleet,
-    places: &EndpointsByRegion,
+    locations: &EndpointsByRegion,
     region: RegionIx,
     priority: usize,
     lb_endpoints: Vec<LbEndpoint>,
 ) -> LocalityLbEndpoints {
     LocalityLbEndpoints {
         locality: Some(locality(fleet, region)),
-        metadata: places.localities[region.at()].clone(),
+        metadata: locations.localities[region.at()].clone(),
         lb_endpoints,
         priority: u32::try_from(priority).unwrap_or(u32::MAX),
         ..LocalityLbEndpoints::default()

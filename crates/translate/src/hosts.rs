@@ -30,31 +30,28 @@ fn groups_without_address<K: Ord>(
     for endpoint in &fleet.endpoints {
         let host = endpoint.host.to_ascii_lowercase();
         let literal = endpoint.is_discovered() || endpoint.host.parse::<IpAddr>().is_ok();
-        let there = literal || resolved.get(&host).is_some_and(|found| !found.is_empty());
+        let has_address = literal || resolved.get(&host).is_some_and(|found| !found.is_empty());
         let of = all.entry(key(endpoint)).or_default();
-        of.0 |= there;
-        of.1.extend((!there).then_some(host));
+        of.0 |= has_address;
+        of.1.extend((!has_address).then_some(host));
     }
-    let gone = all.into_iter().filter(|(_, (there, _))| !there);
-    gone.map(|(key, (_, hosts))| (key, hosts.into_iter().collect::<Vec<_>>().join(", "))).collect()
+    let missing = all.into_iter().filter(|(_, (has_address, _))| !has_address);
+    missing.map(|(key, (_, hosts))| (key, hosts.into_iter().collect::<Vec<_>>().join(", "))).collect()
 }
 
 /// Alarm messages for each service and region that has no address because none of its host names resolves.
 #[must_use]
 pub fn unresolved_locations(fleet: &Fleet, resolved: &ResolvedHosts) -> Vec<String> {
-    let places = groups_without_address(fleet, resolved, |e| (e.service, e.region)).into_iter();
-    let messages = places.map(|((service, region), hosts)| {
+    let locations = groups_without_address(fleet, resolved, |e| (e.service, e.region)).into_iter();
+    let messages = locations.map(|((service, region), hosts)| {
         let (service, region) = (&fleet.services[service.at()].name, &fleet.regions[region.at()].name);
         format!("{service} has no address at {region}: not resolved: {hosts}")
     });
     messages.collect()
 }
 
-/// Validates the host names of `new` before it replaces `old`. Returns a warning if some are unresolved.
-///
-/// # Errors
-/// One message per service that would have no address anywhere. A service that already has none does not block the
-/// change.
+/// Validates the host names of `new` before it replaces `old`. Returns a warning if some are unresolved, or one error
+/// per service that would be left with no address. A service that already has none does not block the change.
 pub fn validate(old: &Fleet, new: &Fleet, resolved: &ResolvedHosts) -> Result<Option<String>, Vec<String>> {
     let services =
         |fleet: &Fleet| groups_without_address(fleet, resolved, |e| fleet.services[e.service.at()].name.clone());

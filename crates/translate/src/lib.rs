@@ -36,7 +36,6 @@ pub use snapshot::{CanaryPlan, PlanPublishError, Publisher};
 /// All resources for the edges of one client group. Each list is sorted by name.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupResources {
-    /// The client group.
     pub group: GroupIx,
     /// One per class that is routed for this group, named `service/class`.
     pub clusters: Vec<(String, Cluster)>,
@@ -48,8 +47,8 @@ pub struct GroupResources {
     pub routes: Vec<(String, RouteConfiguration)>,
 }
 
-/// The last good answer of name resolution, by host name in lower case. Envoy's EDS takes addresses only, so names are
-/// resolved by the caller, who keeps the last set when an answer fails or is empty.
+/// Last successful DNS results, by lowercase host name. EDS takes only addresses, so the caller resolves names and
+/// keeps the previous result when a lookup fails or is empty.
 pub type ResolvedHosts = BTreeMap<String, Vec<IpAddr>>;
 
 /// Translation error. No state has changed, and the same input fails again.
@@ -65,43 +64,27 @@ pub enum TranslateError {
     },
     /// A host name has no resolved address. Resolve it and retry.
     #[error("endpoint `{endpoint}` has the host name `{host}`, for which no address is known")]
-    Unresolved {
-        /// The endpoint's name.
-        endpoint: String,
-        /// Its host.
-        host: String,
-    },
+    Unresolved { endpoint: String, host: String },
     /// A listener's address is not an IP address.
     #[error("listener `{listener}` has the address `{address}`, which is not an IP address")]
-    ListenerAddress {
-        /// The listener's name.
-        listener: String,
-        /// Its address.
-        address: String,
-    },
+    ListenerAddress { listener: String, address: String },
 }
 
-/// Translates `plan` for every client group, in group order. Host names among the endpoints are refused: give their
-/// addresses to [`translate_resolved`].
-///
-/// # Errors
-/// See [`TranslateError`].
+/// Translates `plan` for every client group, in group order. Fails on endpoints with host names; use
+/// [`translate_resolved`] for those.
 pub fn translate(fleet: &Fleet, plan: &Plan) -> Result<Vec<GroupResources>, TranslateError> {
     translate_resolved(fleet, plan, &ResolvedHosts::new())
 }
 
 /// Like [`translate`], with resolved host names. Each address becomes an endpoint. If a name has both IPv4 and IPv6
 /// addresses, only IPv4 is used.
-///
-/// # Errors
-/// See [`TranslateError`].
 pub fn translate_resolved(
     fleet: &Fleet,
     plan: &Plan,
     resolved: &ResolvedHosts,
 ) -> Result<Vec<GroupResources>, TranslateError> {
     same_fleet(fleet, plan)?;
-    let places = endpoints::EndpointsByRegion::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
+    let by_region = endpoints::EndpointsByRegion::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
     let listeners = listeners::all(fleet)?;
     let clusters = clusters::all(fleet);
     let groups = (0..fleet.groups.len()).map(GroupIx::from);
@@ -114,7 +97,7 @@ pub fn translate_resolved(
             GroupResources {
                 group,
                 clusters: group_clusters,
-                endpoints: assignments(fleet, plan, group, &places),
+                endpoints: assignments(fleet, plan, group, &by_region),
                 listeners: listeners.clone(),
                 routes: routes::all(fleet, plan, group),
             }
@@ -133,12 +116,12 @@ fn assignments(
     fleet: &Fleet,
     plan: &Plan,
     group: GroupIx,
-    places: &endpoints::EndpointsByRegion,
+    by_region: &endpoints::EndpointsByRegion,
 ) -> Vec<(String, ClusterLoadAssignment)> {
     let mut all: Vec<_> = routed_classes(fleet, plan, group)
         .into_iter()
         .filter_map(|class| plan.split(class, group))
-        .map(|split| (names::cluster(fleet, split.class), endpoints::assignment(fleet, split, places)))
+        .map(|split| (names::cluster(fleet, split.class), endpoints::assignment(fleet, split, by_region)))
         .collect();
     all.sort_by(|a, b| a.0.cmp(&b.0));
     all

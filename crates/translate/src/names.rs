@@ -11,7 +11,7 @@ pub fn cluster(fleet: &Fleet, class: ClassIx) -> String {
     fleet.class_name(class)
 }
 
-/// The class whose cluster is so named.
+/// Looks up a class by its cluster name.
 #[must_use]
 pub fn class(fleet: &Fleet, cluster: &str) -> Option<ClassIx> {
     let (service, class) = cluster.split_once('/')?;
@@ -54,10 +54,10 @@ impl EndpointAddressIndex {
                 *own = own.filter(|known| known.at() == i);
             }
         }
-        let certain = |of: BTreeMap<SocketAddr, Option<EndpointIx>>| {
+        let unambiguous = |of: BTreeMap<SocketAddr, Option<EndpointIx>>| {
             of.into_iter().filter_map(|(address, endpoint)| Some((address, endpoint?))).collect()
         };
-        let by_service = by_service.into_iter().map(|(service, of)| (service, certain(of))).collect();
+        let by_service = by_service.into_iter().map(|(service, of)| (service, unambiguous(of))).collect();
         Self { revision: fleet.revision, by_service }
     }
 
@@ -69,8 +69,7 @@ impl EndpointAddressIndex {
     }
 }
 
-/// `locality.region` of a region's endpoints is its whole name, `aws/us-east-1`: the way back is
-/// `fleet.region(&RegionName::new(text)?)`.
+/// `locality.region` for a region: its full name, such as `aws/us-east-1`.
 #[must_use]
 pub fn locality_region(fleet: &Fleet, region: tidegate_domain::RegionIx) -> String {
     fleet.regions[region.at()].name.to_string()

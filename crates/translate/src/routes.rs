@@ -29,7 +29,7 @@ use envoy_types::pb::envoy::extensions::retry::priority::previous_priorities::v3
 use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher, string_matcher::MatchPattern};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{ClassIx, ClassMatch, Fleet, GroupIx, Permitted, Plan, ServiceIx};
-use tidegate_proto::{metadata, refusal as words};
+use tidegate_proto::{metadata, refusal as refusal_header};
 
 /// Reason the edge responds locally: the value of [`refusal::HEADER`](tidegate_proto::refusal::HEADER).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,9 +59,9 @@ impl Refusal {
     }
     /// Response headers for this refusal.
     pub(crate) fn headers(self) -> Vec<HeaderValueOption> {
-        let mut all = vec![header(words::HEADER, self.as_str())];
+        let mut all = vec![header(refusal_header::HEADER, self.as_str())];
         if matches!(self, Self::NoLocation | Self::Shed) {
-            all.push(header("retry-after", words::RETRY_AFTER_SECONDS));
+            all.push(header("retry-after", refusal_header::RETRY_AFTER_SECONDS));
         }
         all
     }
@@ -95,12 +95,12 @@ struct ServiceRouteInputs<'a> {
     service: ServiceIx,
 }
 
-fn virtual_hosts(view: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
-    let service = &view.fleet.services[view.service.at()];
+fn virtual_hosts(inputs: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
+    let service = &inputs.fleet.services[inputs.service.at()];
     let mut by_host: BTreeMap<String, ClassIx> = BTreeMap::new();
     let mut by_header = Vec::new();
     for class in &service.classes {
-        match &view.fleet.classes[class.at()].matched_by {
+        match &inputs.fleet.classes[class.at()].matched_by {
             ClassMatch::Host(host) => {
                 by_host.insert(host.to_ascii_lowercase(), *class);
             }
@@ -113,19 +113,19 @@ fn virtual_hosts(view: &ServiceRouteInputs<'_>) -> Vec<VirtualHost> {
     if !domains.is_empty() {
         let mut routes = Vec::new();
         for (class, _, _) in &by_header {
-            routes.extend(class_routes(view, *class, &claims(&by_header, Some(*class)), ""));
+            routes.extend(class_routes(inputs, *class, &claims(&by_header, Some(*class)), ""));
         }
-        if let Some(class) = names::unmatched(view.fleet, view.service) {
-            routes.extend(class_routes(view, class, &claims(&by_header, None), "unmatched:"));
+        if let Some(class) = names::unmatched(inputs.fleet, inputs.service) {
+            routes.extend(class_routes(inputs, class, &claims(&by_header, None), "unmatched:"));
         }
-        routes.push(no_class(view));
+        routes.push(no_class(inputs));
         all.push(VirtualHost { name: service.name.to_string(), domains, routes, ..VirtualHost::default() });
     }
     for (host, class) in by_host {
         all.push(VirtualHost {
             name: format!("{}@{host}", service.name),
             domains: vec![host],
-            routes: class_routes(view, class, &[], ""),
+            routes: class_routes(inputs, class, &[], ""),
             ..VirtualHost::default()
         });
     }
@@ -143,27 +143,27 @@ fn claims(by_header: &[(ClassIx, &str, &str)], class: Option<ClassIx>) -> Vec<He
 }
 
 /// All routes of one class. `select` holds the header matchers that identify it, and is empty if it has its own host.
-fn class_routes(view: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], tag: &str) -> Vec<Route> {
-    let name = format!("{tag}{}", view.fleet.class_name(class));
-    match serving(view.fleet, view.plan, class, view.group) {
-        RouteOutcome::Routed => routed(view, class, select, &name),
+fn class_routes(inputs: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], tag: &str) -> Vec<Route> {
+    let name = format!("{tag}{}", inputs.fleet.class_name(class));
+    match serving(inputs.fleet, inputs.plan, class, inputs.group) {
+        RouteOutcome::Routed => routed(inputs, class, select, &name),
         RouteOutcome::WrongJurisdiction => {
-            let body = wrong_jurisdiction(view.fleet, class, view.group);
-            vec![refusal(view, Some(class), select, &name, 451, Refusal::Jurisdiction, body)]
+            let body = wrong_jurisdiction(inputs.fleet, class, inputs.group);
+            vec![refusal(inputs, Some(class), select, &name, 451, Refusal::Jurisdiction, body)]
         }
         RouteOutcome::NoLocation => {
             let body = format!(
                 "503: no permitted place can serve class `{}` now. Try again in {} seconds.\n",
-                view.fleet.class_name(class),
-                words::RETRY_AFTER_SECONDS
+                inputs.fleet.class_name(class),
+                refusal_header::RETRY_AFTER_SECONDS
             );
-            vec![refusal(view, Some(class), select, &name, 503, Refusal::NoLocation, body)]
+            vec![refusal(inputs, Some(class), select, &name, 503, Refusal::NoLocation, body)]
         }
     }
 }
 
-fn routed(view: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], name: &str) -> Vec<Route> {
-    let service = &view.fleet.services[view.service.at()];
+fn routed(inputs: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher], name: &str) -> Vec<Route> {
+    let service = &inputs.fleet.services[inputs.service.at()];
     let mut all = Vec::new();
     for (i, route) in service.routes.iter().enumerate() {
         for (kind, retries) in [("safe", Retries::AnyFailure), ("other", Retries::NeverSent)] {
@@ -172,7 +172,7 @@ fn routed(view: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher
                 headers.push(safe_methods());
             }
             let action = RouteAction {
-                cluster_specifier: Some(ClusterSpecifier::Cluster(names::cluster(view.fleet, class))),
+                cluster_specifier: Some(ClusterSpecifier::Cluster(names::cluster(inputs.fleet, class))),
                 // 0 disables the timeout, in Envoy as in Tidegate.
                 timeout: millis(route.timeout.0),
                 // A stream with no timeout may also be idle indefinitely.
@@ -186,8 +186,8 @@ fn routed(view: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher
             all.push(Route {
                 name: format!("{name}#{i}.{kind}"),
                 r#match: matching(&route.prefix, headers),
-                metadata: tidegate([(metadata::CLASS, text(view.fleet.class_name(class)))]),
-                stat_prefix: stat_prefix(view.fleet, class, kind),
+                metadata: tidegate([(metadata::CLASS, text(inputs.fleet.class_name(class)))]),
+                stat_prefix: stat_prefix(inputs.fleet, class, kind),
                 action: Some(Action::Route(action)),
                 ..Route::default()
             });
@@ -195,7 +195,7 @@ fn routed(view: &ServiceRouteInputs<'_>, class: ClassIx, select: &[HeaderMatcher
     }
     if !service.routes.iter().any(|r| r.prefix == "/") {
         let body = "404: no route has this path.\n".to_owned();
-        all.push(refusal(view, Some(class), select, &format!("{name}#none"), 404, Refusal::NoRoute, body));
+        all.push(refusal(inputs, Some(class), select, &format!("{name}#none"), 404, Refusal::NoRoute, body));
     }
     all
 }
@@ -248,14 +248,14 @@ fn retry_policy(route: &tidegate_domain::Route, retries: Retries) -> RetryPolicy
     }
 }
 
-fn no_class(view: &ServiceRouteInputs<'_>) -> Route {
-    let service = &view.fleet.services[view.service.at()];
+fn no_class(inputs: &ServiceRouteInputs<'_>) -> Route {
+    let service = &inputs.fleet.services[inputs.service.at()];
     let body = format!(
         "451: the request does not name exactly one residency class of service `{}`, and none stands in.\n",
         service.name
     );
     let name = format!("{}/none", service.name);
-    refusal(view, None, &[], &name, 451, Refusal::NoClass, body)
+    refusal(inputs, None, &[], &name, 451, Refusal::NoClass, body)
 }
 
 fn wrong_jurisdiction(fleet: &Fleet, class: ClassIx, group: GroupIx) -> String {
@@ -268,20 +268,20 @@ fn wrong_jurisdiction(fleet: &Fleet, class: ClassIx, group: GroupIx) -> String {
 }
 
 fn refusal(
-    view: &ServiceRouteInputs<'_>,
+    inputs: &ServiceRouteInputs<'_>,
     class: Option<ClassIx>,
     select: &[HeaderMatcher],
     name: &str,
     status: u32,
-    why: Refusal,
+    reason: Refusal,
     body: String,
 ) -> Route {
-    let of = class.map(|c| view.fleet.class_name(c));
+    let of = class.map(|c| inputs.fleet.class_name(c));
     Route {
-        name: format!("{name}!{}", why.as_str()),
+        name: format!("{name}!{}", reason.as_str()),
         r#match: matching("/", select.to_vec()),
         metadata: of.and_then(|c| tidegate([(metadata::CLASS, text(c))])),
-        response_headers_to_add: why.headers(),
+        response_headers_to_add: reason.headers(),
         action: Some(Action::DirectResponse(DirectResponseAction {
             status,
             body: inline(body),

@@ -9,7 +9,6 @@ use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, Snapsh
 /// A canary plan for one edge.
 #[derive(Debug, Clone, Copy)]
 pub struct CanaryPlan<'a> {
-    /// The edge's name.
     pub edge: &'a str,
     /// Its client group.
     pub group: &'a str,
@@ -17,7 +16,6 @@ pub struct CanaryPlan<'a> {
     pub variant: &'a str,
     /// The fleet that the plan's indexes refer to.
     pub fleet: &'a Fleet,
-    /// The plan.
     pub plan: &'a Plan,
 }
 
@@ -61,11 +59,8 @@ impl Publisher {
         changed
     }
 
-    /// Publishes a plan to all groups, and the canary `alone` to its edge. If the canary cannot be published, publishes
-    /// without it and returns the reason.
-    ///
-    /// # Errors
-    /// When the main plan cannot be published.
+    /// Publishes a plan to all groups, and `canary` to its edge. If the canary cannot be published, publishes without
+    /// it and returns the reason.
     pub fn publish(
         &mut self,
         engine: &Engine,

@@ -61,11 +61,11 @@ fn socket(endpoint: &LbEndpoint) -> String {
     }
 }
 
-fn drains(of: &LbEndpoint) -> bool {
+fn is_draining(of: &LbEndpoint) -> bool {
     of.health_status == HealthStatus::Draining as i32
 }
 
-/// `P0 aws/eu-central-1 w=6000 DE [127.0.1.1:19000]` per locality, and what is shed.
+/// One line per locality, such as `P0 aws/eu-central-1 w=6000 DE [127.0.1.1:19000]`, then the shed share.
 fn read_assignment(of: &ClusterLoadAssignment) -> Vec<String> {
     let mut lines: Vec<String> = of
         .endpoints
@@ -79,7 +79,7 @@ fn read_assignment(of: &ClusterLoadAssignment) -> Vec<String> {
                 l.load_balancing_weight.map_or(0, |w| w.value),
                 field(l.metadata.as_ref(), "jurisdiction").unwrap_or_default(),
                 hosts.join(" "),
-                if l.lb_endpoints.iter().all(drains) { " draining" } else { "" }
+                if l.lb_endpoints.iter().all(is_draining) { " draining" } else { "" }
             )
         })
         .collect();
@@ -207,9 +207,12 @@ fn refusal_carries_reason_and_retry_after() {
         Some(Action::DirectResponse(d)) => format!("{:?}", d.body),
         _ => String::new(),
     };
-    let law = find("payroll/eu!jurisdiction");
-    assert_eq!(headers(law), ["x-tidegate-refusal: jurisdiction"]);
-    assert!(body(law).contains("class `payroll/eu` may not be served from here (US). Permitted: DE, NL."), "{law:?}");
+    let wrong_country = find("payroll/eu!jurisdiction");
+    assert_eq!(headers(wrong_country), ["x-tidegate-refusal: jurisdiction"]);
+    assert!(
+        body(wrong_country).contains("class `payroll/eu` may not be served from here (US). Permitted: DE, NL."),
+        "{wrong_country:?}"
+    );
     let none = find("payroll/open!no-place");
     assert_eq!(headers(none), ["x-tidegate-refusal: no-place", "retry-after: 5"]);
     assert_eq!(got.clusters.iter().map(|(n, _)| n.as_str()).collect::<Vec<_>>(), ["payroll/us-ca"]);
@@ -294,7 +297,7 @@ fn a_service_without_a_root_route_answers_404_inside_a_class() {
 }
 
 #[test]
-fn metadata_names_place_and_class() {
+fn metadata_names_location_and_class() {
     let got = of(EDGE_DE);
     let host = &got.endpoints[0].1.endpoints[0].lb_endpoints[0];
     let read = |key: &str| field(host.metadata.as_ref(), key).unwrap_or_default();
@@ -310,7 +313,7 @@ fn metadata_names_place_and_class() {
 }
 
 #[test]
-fn cluster_settings_are_the_ones_that_were_measured() {
+fn cluster_settings_match_the_benchmarked_values() {
     let (_, eu) = &of(EDGE_DE).clusters[0];
     let lb = eu.common_lb_config.as_ref().expect("balancing");
     assert_eq!(lb.healthy_panic_threshold.map(|p| p.value), Some(0.0));
@@ -477,7 +480,7 @@ proptest! {
     /// permitted set receives the class. Weights match the plan, nothing is listed twice, and priorities are
     /// contiguous.
     #[test]
-    fn whatever_the_plan_says(plan in any_plan()) {
+    fn no_plan_can_violate_residency(plan in any_plan()) {
         let fleet = fleet();
         let addresses = names::EndpointAddressIndex::of(&fleet, &ResolvedHosts::new());
         for resources in translate(&fleet, &plan).expect("translates") {
@@ -504,14 +507,14 @@ proptest! {
                     let at = fleet.region(&RegionName::new(region).expect("a name")).expect("of the fleet");
                     let planned = split.weights.iter().any(|w| w.region == at)
                         || split.spill.iter().flatten().any(|r| *r == at);
-                    prop_assert_eq!(weight > 0, planned, "{} carries exactly what the plan names", region);
+                    prop_assert_eq!(weight > 0, planned, "{} has weight only if the plan names it", region);
                     prop_assert!(weight > 0 || l.priority == assignment.endpoints.iter().map(|l| l.priority).max().unwrap_or(0));
-                    prop_assert!(weight == 0 || !drained.contains(&l.priority), "they share no priority");
+                    prop_assert!(weight == 0 || !drained.contains(&l.priority), "draining and weighted localities share no priority");
                     if weight == 0 { drained.insert(l.priority); }
                     if l.priority == 0 { first_sum += weight }
                     for host in &l.lb_endpoints {
-                        prop_assert_eq!(drains(host), weight == 0);
-                        prop_assert!(drains(host) || host.health_status == 0, "no other health is sent");
+                        prop_assert_eq!(is_draining(host), weight == 0);
+                        prop_assert!(is_draining(host) || host.health_status == 0, "no other health is sent");
                         let at = socket(host).parse().expect("an address");
                         let known = addresses.endpoint(name, at).expect("known");
                         prop_assert!(!plan.excluded_endpoints.contains(&known));
@@ -533,7 +536,7 @@ proptest! {
 
     /// The same plan gives the same bytes, and weight changes never affect clusters or listeners.
     #[test]
-    fn the_same_again(plan in any_plan()) {
+    fn translation_is_deterministic(plan in any_plan()) {
         let fleet = fleet();
         let once = translate(&fleet, &plan).expect("translates");
         prop_assert_eq!(bytes(&once), bytes(&translate(&fleet, &plan).expect("translates")));

@@ -80,7 +80,7 @@ pub(crate) fn tidegate<const N: usize>(fields: [(&str, Value); N]) -> Option<Met
 /// between instances, so equal content would hash differently and be resent. Clones keep the order, since they keep the
 /// hasher and buckets. With at most four keys there are 24 orders, so a few dozen attempts suffice.
 fn in_order(fields: &BTreeMap<String, Value>) -> HashMap<String, Value> {
-    debug_assert!(fields.len() <= 4, "more fields than orders can be tried");
+    debug_assert!(fields.len() <= 4, "too many fields to find a sorted order by retrying");
     loop {
         let map: HashMap<String, Value> = fields.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
         if map.keys().is_sorted() {

@@ -19,8 +19,8 @@ use std::time::SystemTime;
 
 /// Fixed-point scale for computed shares.
 const SCALE: u64 = 1 << 32;
-/// Parts per million.
-const WHOLE: u64 = 1_000_000;
+/// 100% in parts per million.
+const FULL_PPM: u64 = 1_000_000;
 
 /// A region in one priority, with the endpoints that may be used.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct BalancedLocality {
     pub(crate) priority: u32,
     pub(crate) weight: u32,
     pub(crate) hosts: Vec<Arc<Host>>,
-    /// By host; empty where all are equal.
+    /// Weight per host. Empty if all are equal.
     host_weights: Vec<u32>,
     /// Number of draining endpoints. They are not in `hosts`, so they can never be picked.
     pub(crate) draining: usize,
@@ -90,7 +90,7 @@ impl ClusterRuntime {
 #[derive(Debug, Default)]
 struct EffectiveShares {
     /// (end of its range, locality index)
-    parts: Vec<(u64, usize)>,
+    ranges: Vec<(u64, usize)>,
     total: u64,
     /// Every endpoint is ejected, so ejection is ignored.
     fail_open: bool,
@@ -100,7 +100,7 @@ struct EffectiveShares {
 
 /// Hosts and providers that a request has already tried.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Tried {
+pub(crate) struct TriedUpstreams {
     pub(crate) hosts: Vec<SocketAddr>,
     pub(crate) providers: Vec<Arc<str>>,
 }
@@ -108,7 +108,6 @@ pub(crate) struct Tried {
 /// A locality filter and a host filter.
 type PickFilter<'a> = (&'a dyn Fn(&BalancedLocality) -> bool, &'a dyn Fn(&Host) -> bool);
 
-/// Why there is no endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PickError {
     /// The permitted set is empty.
@@ -125,7 +124,7 @@ pub(crate) struct Cluster {
     pub(crate) shed_ppm: u32,
     overprovisioning: u64,
     pub(crate) runtime: Arc<ClusterRuntime>,
-    live: ArcSwap<EffectiveShares>,
+    shares: ArcSwap<EffectiveShares>,
     /// Number of endpoints in the assignment that the class does not permit. They were dropped.
     pub(crate) forbidden: usize,
     pub(crate) cluster_version: String,
@@ -141,14 +140,14 @@ impl Cluster {
         spec: Arc<ClusterSpec>,
         assignment: &Assignment,
         old: Option<&Cluster>,
-        memory: &SharedHealth,
+        health: &SharedHealth,
         metrics: &Metrics,
         versions: (String, String),
     ) -> Self {
         // An address that moves to another region is another endpoint: its requests are reported there.
         let mut known: BTreeMap<(String, SocketAddr), Arc<Host>> = BTreeMap::new();
-        for place in old.iter().flat_map(|c| &c.localities) {
-            known.extend(place.hosts.iter().map(|h| ((place.region.to_string(), h.address), Arc::clone(h))));
+        for locality in old.iter().flat_map(|c| &c.localities) {
+            known.extend(locality.hosts.iter().map(|h| ((locality.region.to_string(), h.address), Arc::clone(h))));
         }
         let mut forbidden = 0;
         let mut localities = Vec::new();
@@ -158,11 +157,11 @@ impl Cluster {
                 forbidden += of.endpoints.len() + of.draining;
                 continue;
             }
-            let load = metrics.loads.place(&spec.name, &of.region, &of.zone);
-            let make = |a: &SocketAddr| Arc::new(Host::new(*a, memory.address(*a), load.host(*a)));
+            let load = metrics.loads.locality(&spec.name, &of.region, &of.zone);
+            let make = |a: &SocketAddr| Arc::new(Host::new(*a, health.address(*a), load.host(*a)));
             let host = |a: &SocketAddr| Arc::clone(known.entry((of.region.clone(), *a)).or_insert_with(|| make(a)));
             localities.push(BalancedLocality {
-                silence: memory.site(spec.service(), &of.region),
+                silence: health.site(spec.service(), &of.region),
                 region: of.region.as_str().into(),
                 provider: of.provider.as_str().into(),
                 jurisdiction: of.jurisdiction.clone(),
@@ -185,7 +184,7 @@ impl Cluster {
             shed_ppm: assignment.shed_ppm,
             overprovisioning: u64::from(assignment.overprovisioning),
             runtime,
-            live: ArcSwap::default(),
+            shares: ArcSwap::default(),
             forbidden,
             cluster_version,
             assignment_version,
@@ -198,17 +197,17 @@ impl Cluster {
 
     /// Recomputes the shares after a host is ejected or readmitted.
     pub(crate) fn refresh(&self) {
-        self.live.store(Arc::new(self.compute()));
+        self.shares.store(Arc::new(self.compute()));
     }
 
     fn compute(&self) -> EffectiveShares {
         let usable = |p: &BalancedLocality| p.hosts.iter().filter(|h| !h.is_ejected()).count() as u64;
         let level = |good: u64, all: u64| {
-            (good * self.overprovisioning * (WHOLE / 100)).checked_div(all).unwrap_or(0).min(WHOLE)
+            (good * self.overprovisioning * (FULL_PPM / 100)).checked_div(all).unwrap_or(0).min(FULL_PPM)
         };
         let last = self.localities.iter().map(|p| p.priority).max().unwrap_or(0);
         let mut loads = Vec::new();
-        let mut left = WHOLE;
+        let mut left = FULL_PPM;
         for priority in 0..=last {
             let of = || self.localities.iter().filter(|p| p.priority == priority);
             let good = of().map(usable).sum();
@@ -221,52 +220,52 @@ impl Cluster {
             // Use the first priority with any host. Earlier ones may have no permitted host.
             let first = self.localities.iter().filter(|p| !p.hosts.is_empty()).map(|p| p.priority).min();
             if let Some(load) = first.and_then(|p| loads.get_mut(usize::try_from(p).unwrap_or(usize::MAX))) {
-                *load = WHOLE;
+                *load = FULL_PPM;
             }
         }
         let one = loads.iter().filter(|l| **l > 0).count() <= 1;
         let mut live = EffectiveShares { fail_open, ejected: self.ejection_flags(), ..EffectiveShares::default() };
         for (priority, load) in (0_u32..).zip(loads) {
             let weight = |p: &BalancedLocality| {
-                let level = if fail_open { WHOLE } else { level(usable(p), p.hosts.len() as u64) };
+                let level = if fail_open { FULL_PPM } else { level(usable(p), p.hosts.len() as u64) };
                 if p.priority == priority && !p.hosts.is_empty() { u64::from(p.weight) * level } else { 0 }
             };
             let total: u64 = self.localities.iter().map(weight).sum();
             if load == 0 || total == 0 {
                 continue;
             }
-            for (at, place) in self.localities.iter().enumerate() {
+            for (at, locality) in self.localities.iter().enumerate() {
                 // A single priority keeps its exact weights; several are scaled by their loads.
-                let part = match weight(place) {
+                let share = match weight(locality) {
                     0 => continue,
-                    part if one => part,
-                    part => u64::try_from(u128::from(part) * u128::from(load * SCALE / WHOLE) / u128::from(total))
+                    share if one => share,
+                    share => u64::try_from(u128::from(share) * u128::from(load * SCALE / FULL_PPM) / u128::from(total))
                         .unwrap_or(0),
                 };
-                live.total += part;
-                live.parts.push((live.total, at));
+                live.total += share;
+                live.ranges.push((live.total, at));
             }
         }
         live
     }
 
     /// Whether this request is among those to shed.
-    pub(crate) fn sheds(&self) -> bool {
-        self.shed_ppm > 0 && self.runtime.sheds.next_below(WHOLE) < u64::from(self.shed_ppm)
+    pub(crate) fn should_shed(&self) -> bool {
+        self.shed_ppm > 0 && self.runtime.sheds.next_below(FULL_PPM) < u64::from(self.shed_ppm)
     }
 
     /// Picks the locality and endpoint for the next attempt.
-    pub(crate) fn pick(&self, tried: &Tried, now_ms: u64) -> Result<(usize, Arc<Host>), PickError> {
-        let live = self.live.load();
+    pub(crate) fn pick(&self, tried: &TriedUpstreams, now_ms: u64) -> Result<(usize, Arc<Host>), PickError> {
+        let live = self.shares.load();
         if live.total == 0 {
             return Err(PickError::Empty);
         }
         if tried.hosts.is_empty() {
             let at = self.runtime.picks.next_below(live.total);
-            let place = live.parts[live.parts.partition_point(|(end, _)| *end <= at).min(live.parts.len() - 1)].1;
-            let silent = self.localities[place].silence.is_silent(now_ms);
-            if !silent && let Some(host) = self.pick_host(place, &|h| live.fail_open || !h.is_ejected()) {
-                return Ok((place, host));
+            let locality = live.ranges[live.ranges.partition_point(|(end, _)| *end <= at).min(live.ranges.len() - 1)].1;
+            let silent = self.localities[locality].silence.is_silent(now_ms);
+            if !silent && let Some(host) = self.pick_host(locality, &|h| live.fail_open || !h.is_ejected()) {
+                return Ok((locality, host));
             }
         }
         self.pick_fallback(tried, live.fail_open, now_ms)
@@ -274,7 +273,12 @@ impl Cluster {
 
     /// Prefers another provider, then another endpoint, then any. Within each, responsive localities come before silent
     /// ones.
-    fn pick_fallback(&self, tried: &Tried, fail_open: bool, now_ms: u64) -> Result<(usize, Arc<Host>), PickError> {
+    fn pick_fallback(
+        &self,
+        tried: &TriedUpstreams,
+        fail_open: bool,
+        now_ms: u64,
+    ) -> Result<(usize, Arc<Host>), PickError> {
         let fresh = |h: &Host| (fail_open || !h.is_ejected()) && !tried.hosts.contains(&h.address);
         let other = |p: &BalancedLocality| !tried.providers.contains(&p.provider);
         let responsive = |p: &BalancedLocality| !p.silence.is_silent(now_ms);
@@ -287,11 +291,11 @@ impl Cluster {
             (&|_| true, &|_| true),
         ];
         let last = self.localities.iter().map(|p| p.priority).max().unwrap_or(0);
-        for (place_fits, host_fits) in steps {
+        for (locality_fits, host_fits) in steps {
             for priority in 0..=last {
                 let fits = |p: &BalancedLocality| {
                     p.priority == priority
-                        && place_fits(p)
+                        && locality_fits(p)
                         && p.hosts.iter().any(|h| host_fits(h) && self.has_capacity(h))
                 };
                 let total: u64 = self.localities.iter().filter(|p| fits(p)).map(|p| u64::from(p.weight)).sum();
@@ -299,12 +303,12 @@ impl Cluster {
                     continue;
                 }
                 let mut at = random_below(total);
-                for (place, of) in self.localities.iter().enumerate().filter(|(_, p)| fits(p)) {
+                for (locality, of) in self.localities.iter().enumerate().filter(|(_, p)| fits(p)) {
                     let weight = u64::from(of.weight);
                     if at < weight
-                        && let Some(host) = self.pick_host(place, host_fits)
+                        && let Some(host) = self.pick_host(locality, host_fits)
                     {
-                        return Ok((place, host));
+                        return Ok((locality, host));
                     }
                     at = at.saturating_sub(weight);
                 }
@@ -318,10 +322,10 @@ impl Cluster {
     }
 
     /// Picks the less loaded of two eligible hosts, or by weight if the hosts' weights differ.
-    fn pick_host(&self, place: usize, fits: &dyn Fn(&Host) -> bool) -> Option<Arc<Host>> {
-        let hosts = &self.localities[place].hosts;
+    fn pick_host(&self, locality: usize, fits: &dyn Fn(&Host) -> bool) -> Option<Arc<Host>> {
+        let hosts = &self.localities[locality].hosts;
         let fits = |h: &Arc<Host>| fits(h) && self.has_capacity(h);
-        let weighted = || hosts.iter().zip(&self.localities[place].host_weights).filter(|(host, _)| fits(host));
+        let weighted = || hosts.iter().zip(&self.localities[locality].host_weights).filter(|(host, _)| fits(host));
         let total: u64 = weighted().map(|(_, weight)| u64::from(*weight)).sum();
         if total > 0 {
             let (drawn, mut sum) = (random_below(total), 0);
@@ -361,7 +365,7 @@ impl Cluster {
         self.localities.iter().flat_map(|p| &p.hosts).for_each(|host| host.tick(now_ms));
     }
 
-    /// Whether any place of the cluster has this endpoint.
+    /// Whether any locality has this endpoint.
     pub(crate) fn has(&self, address: SocketAddr) -> bool {
         self.localities.iter().flat_map(|p| &p.hosts).any(|h| h.address == address)
     }
@@ -369,7 +373,7 @@ impl Cluster {
     /// Recomputes the shares if the set of ejected hosts has changed. Returns whether it had.
     pub(crate) fn refresh_if_stale(&self) -> bool {
         let out = self.ejection_flags();
-        let stale = self.live.load().ejected != out;
+        let stale = self.shares.load().ejected != out;
         if stale {
             self.refresh();
         }

@@ -130,10 +130,10 @@ impl Health {
         }
         // Each full interval since readmission reduces the ejection count by one.
         let interval = u64::try_from(rules.interval.as_millis()).unwrap_or(u64::MAX).max(1);
-        let forgiven = now_ms.saturating_sub(failures.returned_ms) / interval;
-        failures.ejections = failures.ejections.saturating_sub(u32::try_from(forgiven).unwrap_or(u32::MAX)) + 1;
-        let out = rules.base.saturating_mul(failures.ejections).min(rules.max_duration);
-        let until = now_ms.saturating_add(u64::try_from(out.as_millis()).unwrap_or(u64::MAX));
+        let decay = now_ms.saturating_sub(failures.returned_ms) / interval;
+        failures.ejections = failures.ejections.saturating_sub(u32::try_from(decay).unwrap_or(u32::MAX)) + 1;
+        let duration = rules.base.saturating_mul(failures.ejections).min(rules.max_duration);
+        let until = now_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
         self.ejected_until_ms.store(until.max(1), Ordering::Relaxed);
         (failures.server, failures.gateway) = (0, 0);
         true
@@ -212,7 +212,7 @@ mod tests {
         let (eu, us, open) = (host(), host(), host());
         assert!(!eu.record(Outcome::Gateway, &rules(), 0));
         assert!(!us.record(Outcome::Gateway, &rules(), 0));
-        assert!(open.record(Outcome::Gateway, &rules(), 0), "the third in a row, whichever class met it");
+        assert!(open.record(Outcome::Gateway, &rules(), 0), "the third consecutive failure, across classes");
         assert!(eu.is_ejected() && us.is_ejected() && open.is_ejected());
         for h in [&eu, &us, &open] {
             h.tick(5_000);

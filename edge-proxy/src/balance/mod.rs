@@ -9,7 +9,7 @@ mod sequence;
 mod shared_health;
 mod silence;
 
-pub(crate) use cluster::{Cluster, ClusterRuntime, PickError, Tried};
+pub(crate) use cluster::{Cluster, ClusterRuntime, PickError, TriedUpstreams};
 pub(crate) use host::{Host, Outcome};
 pub(crate) use sequence::Sequence;
 pub(crate) use shared_health::SharedHealth;
@@ -32,7 +32,7 @@ pub(crate) fn random() -> u64 {
     })
 }
 
-/// Below `bound`, which must not be 0.
+/// A random number below `bound`, which must not be 0.
 pub(crate) fn random_below(bound: u64) -> u64 {
     u64::try_from((u128::from(random()) * u128::from(bound)) >> 64).unwrap_or(0)
 }

@@ -29,7 +29,7 @@ impl SharedHealth {
         get_or_create(&self.sites, (service.to_owned(), region.to_owned()))
     }
 
-    /// Forgets what no cluster uses any more.
+    /// Removes entries that no cluster uses.
     pub(crate) fn sweep(&self) {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, known| known.strong_count() > 0);
         self.sites.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, known| known.strong_count() > 0);
@@ -40,12 +40,12 @@ impl SharedHealth {
 fn get_or_create<K: Ord, V: Default>(known: &Mutex<BTreeMap<K, Weak<V>>>, key: K) -> Arc<V> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     let slot = known.entry(key).or_default();
-    if let Some(here) = slot.upgrade() {
-        return here;
+    if let Some(existing) = slot.upgrade() {
+        return existing;
     }
-    let made = Arc::new(V::default());
-    *slot = Arc::downgrade(&made);
-    made
+    let created = Arc::new(V::default());
+    *slot = Arc::downgrade(&created);
+    created
 }
 
 #[cfg(test)]
@@ -54,16 +54,16 @@ mod tests {
 
     #[test]
     fn entries_are_shared_while_used_and_swept_afterwards() {
-        let memory = SharedHealth::default();
+        let health = SharedHealth::default();
         let at = SocketAddr::from(([127, 0, 0, 1], 1));
-        let (one, two) = (memory.address(at), memory.address(at));
+        let (one, two) = (health.address(at), health.address(at));
         assert!(Arc::ptr_eq(&one, &two));
-        let site = memory.site("payroll", "aws/a");
-        assert!(Arc::ptr_eq(&site, &memory.site("payroll", "aws/a")));
-        assert!(!Arc::ptr_eq(&site, &memory.site("other", "aws/a")), "another service may be another program");
+        let site = health.site("payroll", "aws/a");
+        assert!(Arc::ptr_eq(&site, &health.site("payroll", "aws/a")));
+        assert!(!Arc::ptr_eq(&site, &health.site("other", "aws/a")), "services do not share a detector");
         drop((one, two));
-        memory.sweep();
-        assert!(memory.addresses.lock().unwrap().is_empty());
-        assert_eq!(memory.sites.lock().unwrap().len(), 1, "the site is still held");
+        health.sweep();
+        assert!(health.addresses.lock().unwrap().is_empty());
+        assert_eq!(health.sites.lock().unwrap().len(), 1, "the site is still held");
     }
 }

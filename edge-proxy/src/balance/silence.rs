@@ -18,7 +18,7 @@ const SILENCE_MS_MAX: u64 = 1_000;
 pub(crate) struct SilenceDetector {
     waiting: AtomicU32,
     progress_ms: AtomicU64,
-    /// Moving average of the time to an answer.
+    /// Moving average of the response time.
     baseline_us: AtomicU64,
 }
 
@@ -72,7 +72,7 @@ mod tests {
         assert!(!detector.is_silent(1_250));
         assert!(detector.is_silent(1_301));
         (0..3).for_each(|_| detector.end());
-        assert!(!detector.is_silent(90_000), "nobody waits");
+        assert!(!detector.is_silent(90_000), "no request is waiting");
     }
 
     #[test]

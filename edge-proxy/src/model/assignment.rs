@@ -26,7 +26,7 @@ pub(crate) struct Locality {
     pub(crate) jurisdiction: String,
     pub(crate) priority: u32,
     pub(crate) weight: u32,
-    /// By endpoint; empty where all are equal.
+    /// Weight per endpoint. Empty if all are equal.
     pub(crate) host_weights: Vec<u32>,
     /// Endpoints that may receive requests.
     pub(crate) endpoints: Vec<SocketAddr>,
@@ -49,12 +49,14 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
     let of = ClusterLoadAssignment::decode(value)
         .map_err(|e| InvalidResourceError(format!("assignment `{name}`: not a ClusterLoadAssignment: {e}")))?;
     if of.cluster_name != name {
-        return refused(format!("assignment `{name}` calls itself `{}`", of.cluster_name));
+        return refused(format!("assignment `{name}`: the resource is named `{}`", of.cluster_name));
     }
     let mut localities = of
         .endpoints
         .iter()
-        .filter(|l| l.load_balancing_weight.as_ref().is_some_and(|w| w.value > 0) || l.lb_endpoints.iter().any(drains))
+        .filter(|l| {
+            l.load_balancing_weight.as_ref().is_some_and(|w| w.value > 0) || l.lb_endpoints.iter().any(is_draining)
+        })
         .map(|l| locality(name, l))
         .collect::<Result<Vec<_>, _>>()?;
     localities.sort_by_key(|l| l.priority);
@@ -69,8 +71,8 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
     let overprovisioning = policy.overprovisioning_factor.map_or(140, |v| v.value).clamp(100, 10_000);
     let mut shed_ppm = 0_u32;
     for drop in &policy.drop_overloads {
-        let Some(part) = &drop.drop_percentage else { continue };
-        let per = match DenominatorType::try_from(part.denominator) {
+        let Some(share) = &drop.drop_percentage else { continue };
+        let per = match DenominatorType::try_from(share.denominator) {
             Ok(DenominatorType::Hundred) => 10_000,
             Ok(DenominatorType::TenThousand) => 100,
             Ok(DenominatorType::Million) => 1,
@@ -78,17 +80,17 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
         };
         // Envoy accepts only one category. If there are several, apply them in sequence.
         let left = 1_000_000 - shed_ppm;
-        let part = u64::from(part.numerator).saturating_mul(per).min(1_000_000);
-        shed_ppm += u32::try_from(u64::from(left) * part / 1_000_000).unwrap_or(left);
+        let share = u64::from(share.numerator).saturating_mul(per).min(1_000_000);
+        shed_ppm += u32::try_from(u64::from(left) * share / 1_000_000).unwrap_or(left);
     }
     Ok(Assignment { localities, shed_ppm, overprovisioning })
 }
 
 fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidResourceError> {
     let (region, zone) = of.locality.as_ref().map(|l| (l.region.clone(), l.zone.clone())).unwrap_or_default();
-    let place_jurisdiction = text(of.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
+    let locality_jurisdiction = text(of.metadata.as_ref(), metadata::JURISDICTION).unwrap_or_default();
     let mut provider = String::new();
-    let mut jurisdiction = place_jurisdiction.clone();
+    let mut jurisdiction = locality_jurisdiction.clone();
     let mut draining = 0;
     let mut host_weights = Vec::new();
     let mut endpoints = Vec::with_capacity(of.lb_endpoints.len());
@@ -107,7 +109,7 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidRes
         if provider.is_empty() {
             provider = text(endpoint.metadata.as_ref(), metadata::PROVIDER).unwrap_or_default();
         }
-        if drains(endpoint) {
+        if is_draining(endpoint) {
             draining += 1;
             continue;
         }
@@ -115,7 +117,7 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidRes
             && endpoint.health_status != HealthStatus::Healthy as i32
         {
             return refused(format!(
-                "assignment `{name}`: endpoint {address} has a health status, which is not understood"
+                "assignment `{name}`: endpoint {address} has a health status that is not supported"
             ));
         }
         endpoints.push(address);
@@ -141,13 +143,13 @@ fn locality(name: &str, of: &LocalityLbEndpoints) -> Result<Locality, InvalidRes
     })
 }
 
-fn drains(of: &LbEndpoint) -> bool {
+fn is_draining(of: &LbEndpoint) -> bool {
     of.health_status == HealthStatus::Draining as i32
 }
 
 fn endpoint_address(name: &str, of: &LbEndpoint) -> Result<SocketAddr, InvalidResourceError> {
     let Some(HostIdentifier::Endpoint(endpoint)) = &of.host_identifier else {
-        return refused(format!("assignment `{name}`: a named endpoint is not understood"));
+        return refused(format!("assignment `{name}`: named endpoints are not supported"));
     };
     socket_address(endpoint.address.as_ref()).ok_or_else(|| {
         InvalidResourceError(format!("assignment `{name}`: an endpoint's address is not an IP and a port"))

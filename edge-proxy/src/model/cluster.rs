@@ -30,18 +30,19 @@ pub(crate) struct Ejection {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum RetryBudget {
     /// A share of what is in flight, in percent, and never below a floor.
-    Share { percent: f64, floor: u32 },
-    /// A fixed limit.
+    Share {
+        percent: f64,
+        floor: u32,
+    },
     Fixed(u32),
 }
 
-/// A cluster as it was accepted.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ClusterSpec {
     pub(crate) name: String,
     /// `service/class`, for metrics.
     pub(crate) class: String,
-    /// Countries; `None`: anywhere.
+    /// Permitted countries. `None` means anywhere.
     pub(crate) permitted: Option<BTreeSet<String>>,
     pub(crate) connect_timeout: Duration,
     pub(crate) ejection: Option<Ejection>,
@@ -69,15 +70,15 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
     let of =
         Cluster::decode(value).map_err(|e| InvalidResourceError(format!("cluster `{name}`: not a Cluster: {e}")))?;
     if of.name != name {
-        return refused(format!("cluster `{name}` calls itself `{}`", of.name));
+        return refused(format!("cluster `{name}`: the resource is named `{}`", of.name));
     }
     let eds =
         matches!(of.cluster_discovery_type, Some(ClusterDiscoveryType::Type(t)) if t == DiscoveryType::Eds as i32);
     if !eds {
-        return refused(format!("cluster `{name}`: only endpoint discovery (EDS) is understood"));
+        return refused(format!("cluster `{name}`: only endpoint discovery (EDS) is supported"));
     }
     if of.transport_socket.is_some() || !of.transport_socket_matches.is_empty() {
-        return refused(format!("cluster `{name}`: TLS towards endpoints is not understood"));
+        return refused(format!("cluster `{name}`: TLS to endpoints is not supported"));
     }
     let permitted = permitted(name, &of)?;
     let assignment = of.eds_cluster_config.as_ref().map(|e| e.service_name.clone()).filter(|s| !s.is_empty());
@@ -100,7 +101,7 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
 pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<String>>, InvalidResourceError> {
     // A missing field must not mean "anywhere", or losing it would permit every country.
     let Some(value) = field(of.metadata.as_ref(), metadata::PERMITTED) else {
-        return refused(format!("cluster `{name}`: it does not say where its class is permitted (`*` for anywhere)"));
+        return refused(format!("cluster `{name}`: the permitted countries are missing (use `*` for anywhere)"));
     };
     let Some(Kind::ListValue(list)) = &value.kind else {
         return refused(format!("cluster `{name}`: the permitted countries are not a list"));
@@ -109,14 +110,14 @@ pub(super) fn permitted(name: &str, of: &Cluster) -> Result<Option<BTreeSet<Stri
     for value in &list.values {
         match &value.kind {
             Some(Kind::StringValue(country)) => all.insert(country.clone()),
-            _ => return refused(format!("cluster `{name}`: a permitted country is not a text")),
+            _ => return refused(format!("cluster `{name}`: a permitted country is not a string")),
         };
     }
     if !all.contains(metadata::ANYWHERE) {
         return Ok(Some(all));
     }
     if all.len() > 1 {
-        return refused(format!("cluster `{name}`: it is permitted anywhere and in single countries"));
+        return refused(format!("cluster `{name}`: `*` cannot be combined with individual countries"));
     }
     Ok(None)
 }
@@ -155,7 +156,7 @@ fn limits(of: Option<&CircuitBreakers>) -> (u32, u32, RetryBudget) {
         None => RetryBudget::Fixed(value(cluster.and_then(|t| t.max_retries.as_ref()), 3)),
     };
     let requests = value(cluster.and_then(|t| t.max_requests.as_ref()), 1024);
-    // One request at a time on a connection: a limit on connections is one on requests.
+    // A connection carries one request at a time, so a connection limit is also a request limit.
     let host = value(per_host.and_then(|t| t.max_connections.as_ref()), u32::MAX);
     (requests, host, budget)
 }

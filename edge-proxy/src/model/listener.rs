@@ -13,12 +13,11 @@ use prost::{Message, Name};
 use std::net::SocketAddr;
 use tidegate_proto::metadata;
 
-/// A listener as it was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ListenerSpec {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
-    pub(crate) serves: ListenerKind,
+    pub(crate) kind: ListenerKind,
 }
 
 /// The kind of traffic a listener serves.
@@ -33,7 +32,7 @@ pub(crate) enum ListenerKind {
 impl ListenerSpec {
     /// Name of its route configuration, if it serves HTTP.
     pub(crate) fn routes(&self) -> Option<&String> {
-        match &self.serves {
+        match &self.kind {
             ListenerKind::Http(routes) => Some(routes),
             ListenerKind::Tcp { .. } => None,
         }
@@ -41,7 +40,7 @@ impl ListenerSpec {
 
     /// Its epoch, if it is a writer route.
     pub(crate) fn epoch(&self) -> Option<u64> {
-        match self.serves {
+        match self.kind {
             ListenerKind::Http(_) => None,
             ListenerKind::Tcp { epoch, .. } => epoch,
         }
@@ -52,7 +51,7 @@ fn tcp(name: &str, chain: &FilterChain, config: &[u8]) -> Result<ListenerKind, I
     let proxy = TcpProxy::decode(config)
         .map_err(|e| InvalidResourceError(format!("listener `{name}`: not a TcpProxy: {e}")))?;
     let (Some(ClusterSpecifier::Cluster(cluster)), None) = (proxy.cluster_specifier, proxy.tunneling_config) else {
-        return refused(format!("listener `{name}`: only plain TCP to one cluster is understood"));
+        return refused(format!("listener `{name}`: only plain TCP to one cluster is supported"));
     };
     let epoch = text(chain.metadata.as_ref(), metadata::EPOCH).map(|digits| digits.parse()).transpose();
     let epoch = epoch.map_err(|_| InvalidResourceError(format!("listener `{name}`: its epoch is not a number")))?;
@@ -63,36 +62,36 @@ pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Invalid
     let of =
         Listener::decode(value).map_err(|e| InvalidResourceError(format!("listener `{name}`: not a Listener: {e}")))?;
     if of.name != name {
-        return refused(format!("listener `{name}` calls itself `{}`", of.name));
+        return refused(format!("listener `{name}`: the resource is named `{}`", of.name));
     }
     let Some(address) = socket_address(of.address.as_ref()) else {
         return refused(format!("listener `{name}`: its address is not an IP and a port"));
     };
     let [chain] = of.filter_chains.as_slice() else {
-        return refused(format!("listener `{name}`: exactly one filter chain is understood"));
+        return refused(format!("listener `{name}`: exactly one filter chain is required"));
     };
     if chain.transport_socket.is_some() {
-        return refused(format!("listener `{name}`: TLS is not understood"));
+        return refused(format!("listener `{name}`: TLS is not supported"));
     }
     let [filter] = chain.filters.as_slice() else {
-        return refused(format!("listener `{name}`: exactly one network filter is understood"));
+        return refused(format!("listener `{name}`: exactly one network filter is required"));
     };
     let Some(filter::ConfigType::TypedConfig(config)) = &filter.config_type else {
         return refused(format!("listener `{name}`: filter `{}` has no configuration", filter.name));
     };
     if config.type_url == TcpProxy::type_url() {
-        return Ok(ListenerSpec { serves: tcp(name, chain, &config.value)?, name: of.name, address });
+        return Ok(ListenerSpec { kind: tcp(name, chain, &config.value)?, name: of.name, address });
     }
     if config.type_url != HttpConnectionManager::type_url() {
-        return refused(format!("listener `{name}`: filter `{}` is not understood", filter.name));
+        return refused(format!("listener `{name}`: filter `{}` is not supported", filter.name));
     }
     let manager = HttpConnectionManager::decode(config.value.as_slice())
         .map_err(|e| InvalidResourceError(format!("listener `{name}`: not an HttpConnectionManager: {e}")))?;
     let Some(RouteSpecifier::Rds(rds)) = &manager.route_specifier else {
-        return refused(format!("listener `{name}`: only routes by RDS are understood"));
+        return refused(format!("listener `{name}`: only routes from RDS are supported"));
     };
     if let Some(other) = manager.http_filters.iter().find(|f| f.name != "envoy.filters.http.router") {
-        return refused(format!("listener `{name}`: HTTP filter `{}` is not understood", other.name));
+        return refused(format!("listener `{name}`: HTTP filter `{}` is not supported", other.name));
     }
-    Ok(ListenerSpec { name: of.name, address, serves: ListenerKind::Http(rds.route_config_name.clone()) })
+    Ok(ListenerSpec { name: of.name, address, kind: ListenerKind::Http(rds.route_config_name.clone()) })
 }

@@ -31,7 +31,7 @@ pub(crate) fn refused<T>(why: impl Into<String>) -> Result<T, InvalidResourceErr
     Err(InvalidResourceError(why.into()))
 }
 
-/// A protobuf duration; negative ones and absurd ones count as absent.
+/// Converts a protobuf duration. Negative or out-of-range values count as absent.
 pub(crate) fn duration(of: Option<&envoy_types::pb::google::protobuf::Duration>) -> Option<Duration> {
     let of = of?;
     let seconds = u64::try_from(of.seconds).ok().filter(|s| *s < 1_000_000_000)?;

@@ -97,7 +97,7 @@ struct Route {
 pub(crate) trait RequestHeaders {
     /// Tests each value of a header, or of `:method`, `:path` or `:authority`, stopping at the first match. Returns
     /// whether any matched, or `None` if the header is absent.
-    fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
+    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
 }
 
 /// The routes of one listener.
@@ -128,7 +128,7 @@ impl RouteTable {
         };
         let at = self.exact.get(&host).copied().or_else(by_suffix).or(self.any)?;
         let path = path.split(['?', '#']).next().unwrap_or(path);
-        self.hosts[at].iter().find(|r| r.holds(path, request)).map(|r| &r.action)
+        self.hosts[at].iter().find(|r| r.matches(path, request)).map(|r| &r.action)
     }
 
     /// The names of all clusters that a route leads to.
@@ -141,7 +141,7 @@ impl RouteTable {
 }
 
 impl Route {
-    fn holds(&self, path: &str, request: &dyn RequestHeaders) -> bool {
+    fn matches(&self, path: &str, request: &dyn RequestHeaders) -> bool {
         let fits = match (&self.path, self.case_sensitive) {
             (Path::Prefix(prefix), true) => path.starts_with(prefix.as_str()),
             (Path::Exact(whole), true) => path == whole,
@@ -150,22 +150,22 @@ impl Route {
             }
             (Path::Exact(whole), false) => path.eq_ignore_ascii_case(whole),
         };
-        fits && self.matchers.iter().all(|m| m.holds(request))
+        fits && self.matchers.iter().all(|m| m.matches(request))
     }
 }
 
 impl Matcher {
-    fn holds(&self, request: &dyn RequestHeaders) -> bool {
-        let found = request.any_value(&self.name, &mut |value| self.value_holds(value));
+    fn matches(&self, request: &dyn RequestHeaders) -> bool {
+        let found = request.any_value(&self.name, &mut |value| self.value_matches(value));
         match (&self.pattern, found) {
             (Pattern::Present, found) => found.is_some() != self.invert,
-            (_, Some(held)) => held != self.invert,
-            (_, None) if self.missing_is_empty => self.value_holds(b"") != self.invert,
+            (_, Some(matched)) => matched != self.invert,
+            (_, None) if self.missing_is_empty => self.value_matches(b"") != self.invert,
             (_, None) => false,
         }
     }
 
-    fn value_holds(&self, value: &[u8]) -> bool {
+    fn value_matches(&self, value: &[u8]) -> bool {
         let folded;
         let value = if self.ignore_case {
             folded = value.to_ascii_lowercase();
@@ -181,7 +181,7 @@ impl Matcher {
             Pattern::Contains(text) => {
                 text.is_empty() || value.windows(text.len().max(1)).any(|part| part == text.as_bytes())
             }
-            Pattern::OneOf(words) => words.iter().any(|w| value == w.as_bytes()),
+            Pattern::OneOf(alternatives) => alternatives.iter().any(|w| value == w.as_bytes()),
         }
     }
 }
@@ -190,13 +190,13 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
     let of = RouteConfiguration::decode(value)
         .map_err(|e| InvalidResourceError(format!("routes `{name}`: not a RouteConfiguration: {e}")))?;
     if of.name != name {
-        return refused(format!("routes `{name}` call themselves `{}`", of.name));
+        return refused(format!("routes `{name}`: the resource is named `{}`", of.name));
     }
     let mut table = RouteTable { ignore_port: of.ignore_port_in_host_matching, ..RouteTable::default() };
     for (at, host) in of.virtual_hosts.iter().enumerate() {
         if host.matcher.is_some() {
             return refused(format!(
-                "routes `{name}`: host `{}` has a matcher tree, which is not understood",
+                "routes `{name}`: host `{}` has a matcher tree, which is not supported",
                 host.name
             ));
         }
@@ -211,7 +211,7 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
                     twice
                 }
                 wild if wild.contains('*') => {
-                    return refused(format!("routes `{name}`: domain `{wild}` has a wildcard that is not understood"));
+                    return refused(format!("routes `{name}`: domain `{wild}` has an unsupported wildcard"));
                 }
                 _ => table.exact.insert(domain.clone(), at).is_some(),
             };
@@ -231,27 +231,27 @@ fn in_route(table: &str, route: &str, error: &InvalidResourceError) -> InvalidRe
 }
 
 fn route(of: &pb::Route) -> Result<Route, InvalidResourceError> {
-    let Some(matching) = &of.r#match else { return refused("it matches nothing") };
+    let Some(matching) = &of.r#match else { return refused("it has no `match`") };
     let path = match &matching.path_specifier {
         Some(PathSpecifier::Prefix(prefix)) => Path::Prefix(prefix.clone()),
         Some(PathSpecifier::Path(path)) => Path::Exact(path.clone()),
-        _ => return refused("this kind of path match is not understood"),
+        _ => return refused("this kind of path match is not supported"),
     };
-    let strange = matching.runtime_fraction.is_some()
+    let unsupported = matching.runtime_fraction.is_some()
         || matching.grpc.is_some()
         || matching.tls_context.is_some()
         || !matching.query_parameters.is_empty()
         || !matching.dynamic_metadata.is_empty()
         || !matching.cookies.is_empty()
         || !matching.filter_state.is_empty();
-    if strange {
-        return refused("it matches by something else than path and headers");
+    if unsupported {
+        return refused("only path and header matching is supported");
     }
     let class = text(of.metadata.as_ref(), metadata::CLASS);
     let action = match &of.action {
         Some(PbAction::Route(action)) => Action::Forward(Arc::new(forward(action, class)?)),
         Some(PbAction::DirectResponse(direct)) => Action::Direct(Arc::new(direct_response(of, direct, class)?)),
-        _ => return refused("this kind of action is not understood"),
+        _ => return refused("this kind of action is not supported"),
     };
     Ok(Route {
         path,
@@ -267,7 +267,7 @@ fn websocket(of: &UpgradeConfig) -> bool {
 
 fn forward(of: &RouteAction, class: Option<String>) -> Result<Forward, InvalidResourceError> {
     let Some(ClusterSpecifier::Cluster(cluster)) = &of.cluster_specifier else {
-        return refused("only one cluster by name is understood");
+        return refused("only a single named cluster is supported");
     };
     let policy = of.retry_policy.as_ref();
     let timeout = duration(of.timeout.as_ref()).unwrap_or(Duration::from_secs(15));
@@ -290,7 +290,7 @@ fn retry_on(of: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
             "reset" => on.reset = true,
             "gateway-error" => on.gateway_error = true,
             "5xx" => on.any_5xx = true,
-            other => return refused(format!("retries on `{other}` are not understood")),
+            other => return refused(format!("retries on `{other}` are not supported")),
         }
     }
     Ok(on)
@@ -307,7 +307,7 @@ fn direct_response(
         None => bytes::Bytes::new(),
         Some(data_source::Specifier::InlineString(text)) => bytes::Bytes::copy_from_slice(text.as_bytes()),
         Some(data_source::Specifier::InlineBytes(all)) => bytes::Bytes::copy_from_slice(all),
-        Some(_) => return refused("a body from elsewhere is not understood"),
+        Some(_) => return refused("only inline bodies are supported"),
     };
     let pair = |h: &HeaderValueOption| h.header.as_ref().map(|h| (h.key.to_ascii_lowercase(), h.value.clone()));
     let headers: Vec<_> = of.response_headers_to_add.iter().filter_map(pair).collect();
@@ -334,7 +334,7 @@ fn matcher(of: &pb::HeaderMatcher) -> Result<Matcher, InvalidResourceError> {
             ignore_case = matcher.ignore_case;
             string_pattern(matcher)?
         }
-        Some(_) => return refused(format!("the matcher of header `{}` is not understood", of.name)),
+        Some(_) => return refused(format!("the matcher for header `{}` is not supported", of.name)),
     };
     Ok(Matcher {
         name: of.name.to_ascii_lowercase(),
@@ -353,15 +353,15 @@ fn string_pattern(of: &StringMatcher) -> Result<Pattern, InvalidResourceError> {
         Some(MatchPattern::Suffix(text)) => Ok(Pattern::Suffix(fold(text))),
         Some(MatchPattern::Contains(text)) => Ok(Pattern::Contains(fold(text))),
         Some(MatchPattern::SafeRegex(regex)) => {
-            let words: Vec<String> = regex.regex.split('|').map(str::to_owned).collect();
+            let alternatives: Vec<String> = regex.regex.split('|').map(str::to_owned).collect();
             let plain =
                 |w: &String| !w.is_empty() && w.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_/ ".contains(&b));
-            if words.iter().all(plain) {
-                Ok(Pattern::OneOf(words))
+            if alternatives.iter().all(plain) {
+                Ok(Pattern::OneOf(alternatives))
             } else {
-                refused(format!("the expression `{}` is more than a list of words", regex.regex))
+                refused(format!("the regex `{}` is not supported; only alternatives of plain words are", regex.regex))
             }
         }
-        _ => refused("this kind of text match is not understood"),
+        _ => refused("this kind of string match is not supported"),
     }
 }

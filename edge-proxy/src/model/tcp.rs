@@ -14,7 +14,6 @@ use tidegate_proto::metadata;
 /// An IP address or a host name, and a port.
 pub(crate) type HostPort = (String, u16);
 
-/// A TCP cluster as it was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TcpCluster {
     pub(crate) members: Vec<HostPort>,
@@ -26,10 +25,10 @@ pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>
     let is_tcp = |of: &Cluster| text(of.metadata.as_ref(), metadata::PROTOCOL).as_deref() == Some(metadata::TCP);
     let Some(of) = Cluster::decode(value).ok().filter(is_tcp) else { return Ok(None) };
     if of.name != name {
-        return refused(format!("cluster `{name}` calls itself `{}`", of.name));
+        return refused(format!("cluster `{name}`: the resource is named `{}`", of.name));
     }
     if of.transport_socket.is_some() || !of.transport_socket_matches.is_empty() {
-        return refused(format!("cluster `{name}`: TLS towards endpoints is not understood"));
+        return refused(format!("cluster `{name}`: TLS to endpoints is not supported"));
     }
     let (permitted, mut members) = (permitted(name, &of)?, Vec::new());
     for endpoint in of.load_assignment.iter().flat_map(|a| &a.endpoints).flat_map(|l| &l.lb_endpoints) {
@@ -37,9 +36,11 @@ pub(crate) fn tcp_cluster(name: &str, value: &[u8]) -> Result<Option<TcpCluster>
             return refused(format!("cluster `{name}`: an endpoint's address is not a host and a port"));
         };
         let country = text(endpoint.metadata.as_ref(), metadata::JURISDICTION);
-        let country = country.as_deref().unwrap_or("an unknown place");
+        let country = country.as_deref().unwrap_or("an unknown jurisdiction");
         if permitted.as_ref().is_some_and(|set| !set.contains(country)) {
-            return refused(format!("cluster `{name}`: {host}:{port} is in {country}, where this data may not be"));
+            return refused(format!(
+                "cluster `{name}`: {host}:{port} is in {country}, where this data is not permitted"
+            ));
         }
         members.push((host, port));
     }

@@ -31,7 +31,7 @@ const FAILED: u8 = 2;
 /// An attempt in flight.
 pub(super) struct Attempt {
     pub(super) cluster: Arc<Cluster>,
-    pub(super) place: usize,
+    pub(super) locality: usize,
     pub(super) host: Arc<Host>,
     pub(super) timers: AttemptTimers,
     /// The upstream connection, which the timers close on expiry.
@@ -59,19 +59,19 @@ impl Attempt {
     pub(super) fn begin(
         shared: &Shared,
         cluster: Arc<Cluster>,
-        place: usize,
+        locality: usize,
         host: Arc<Host>,
         stream: bool,
         permit: Option<RetryPermit>,
     ) -> Self {
         host.enter();
-        cluster.localities[place].meters.enter(stream);
-        cluster.localities[place].load.begin(&host.load);
+        cluster.localities[locality].meters.enter(stream);
+        cluster.localities[locality].load.begin(&host.load);
         let began_ms = shared.now_ms();
-        cluster.localities[place].silence.begin(began_ms);
+        cluster.localities[locality].silence.begin(began_ms);
         Self {
             cluster,
-            place,
+            locality,
             host,
             timers: AttemptTimers::default(),
             connection: None,
@@ -86,7 +86,7 @@ impl Attempt {
     }
 
     pub(super) fn meters(&self) -> &Arc<RegionMeters> {
-        &self.cluster.localities[self.place].meters
+        &self.cluster.localities[self.locality].meters
     }
 
     /// Records that the request was fully sent, which starts the backend's response time.
@@ -96,7 +96,7 @@ impl Attempt {
 
     pub(super) fn headers_received(&mut self, shared: &Shared) {
         if std::mem::replace(&mut self.waiting, false) {
-            let (detector, now_ms) = (&self.cluster.localities[self.place].silence, shared.now_ms());
+            let (detector, now_ms) = (&self.cluster.localities[self.locality].silence, shared.now_ms());
             let sent_ms = self.sent_ms.filter(|_| shared.stall.counts(self.began_ms, now_ms));
             self.took_ms = sent_ms.map(|sent_ms| now_ms.saturating_sub(sent_ms));
             detector.answered(self.began_ms, now_ms);
@@ -112,7 +112,7 @@ impl Attempt {
     pub(super) fn ended(&self, shared: &Shared, outcome: Outcome) {
         self.result.store(if outcome == Outcome::Good { GOOD } else { FAILED }, Ordering::Relaxed);
         if let (Outcome::Good, Some(took_ms)) = (outcome, self.took_ms) {
-            self.cluster.localities[self.place].load.answered(&self.host.load, took_ms);
+            self.cluster.localities[self.locality].load.answered(&self.host.load, took_ms);
         }
         let Some(rules) = &self.cluster.spec.ejection else { return };
         let now_ms = shared.now_ms();
@@ -120,10 +120,10 @@ impl Attempt {
             return;
         }
         self.meters().ejected();
-        let place = &self.cluster.localities[self.place];
-        let (class, region, endpoint) = (&self.cluster.spec.class, &place.region, self.host.address);
+        let locality = &self.cluster.localities[self.locality];
+        let (class, region, endpoint) = (&self.cluster.spec.class, &locality.region, self.host.address);
         tracing::warn!(%class, %region, %endpoint, "endpoint ejected after consecutive failures");
-        self.meters().set_ejected(place.hosts.iter().filter(|h| h.is_ejected()).count());
+        self.meters().set_ejected(locality.hosts.iter().filter(|h| h.is_ejected()).count());
         self.cluster.refresh();
         shared.on_ejected(endpoint);
     }
@@ -133,10 +133,10 @@ impl Drop for Attempt {
     fn drop(&mut self) {
         self.host.leave();
         if self.waiting {
-            self.cluster.localities[self.place].silence.end();
+            self.cluster.localities[self.locality].silence.end();
         }
         self.meters().leave(self.stream);
         let result = self.result.load(Ordering::Relaxed);
-        self.cluster.localities[self.place].load.end(&self.host.load, (result != 0).then_some(result == GOOD));
+        self.cluster.localities[self.locality].load.end(&self.host.load, (result != 0).then_some(result == GOOD));
     }
 }

@@ -5,7 +5,7 @@
 mod attempt;
 mod request;
 
-use crate::balance::{Cluster, Outcome, PickError, Tried};
+use crate::balance::{Cluster, Outcome, PickError, TriedUpstreams};
 use crate::model::{Action, DirectResponse, Forward};
 use crate::retry::{self, Failure};
 use crate::shared::Shared;
@@ -58,7 +58,7 @@ pub(crate) struct Ctx {
     /// Class label for metrics; shown as `-` if there is none.
     class: Option<String>,
     admitted: Option<InFlightRequest>,
-    tried: Tried,
+    tried: TriedUpstreams,
     retries: u32,
     /// Budget reserved for the next attempt, if that is a retry.
     permit: Option<RetryPermit>,
@@ -67,7 +67,7 @@ pub(crate) struct Ctx {
     attempt: Option<Attempt>,
     deadline: Option<Instant>,
     body_sent: bool,
-    answering: bool,
+    responding: bool,
     /// The response is discarded because another attempt follows.
     retrying: bool,
     /// Status and body to return if no further attempt follows.
@@ -82,11 +82,11 @@ impl ListenerProxy {
         self.shared.table.load().clusters.get(&forward.cluster).map(|slot| slot.load_full())
     }
 
-    fn refuse(&self, class: Option<&str>, reason: &str) {
+    fn count_refusal(&self, class: Option<&str>, reason: &str) {
         self.shared.metrics.refusals.with_label_values(&[class.unwrap_or("-"), reason]).inc();
     }
 
-    async fn refused(
+    async fn send_refusal(
         &self,
         session: &mut Session,
         ctx: &mut Ctx,
@@ -94,7 +94,7 @@ impl ListenerProxy {
         reason: &str,
         body: String,
     ) -> Result<bool> {
-        self.refuse(ctx.class.as_deref(), reason);
+        self.count_refusal(ctx.class.as_deref(), reason);
         let mut headers = vec![(refusal::HEADER, reason)];
         if status == 503 {
             headers.push(RETRY_AFTER);
@@ -106,7 +106,7 @@ impl ListenerProxy {
     async fn direct(&self, session: &mut Session, ctx: &mut Ctx, of: &DirectResponse) -> Result<bool> {
         ctx.class.clone_from(&of.class);
         let reason = of.headers.iter().find(|(key, _)| key == refusal::HEADER).map_or("direct", |(_, value)| value);
-        self.refuse(of.class.as_deref(), reason);
+        self.count_refusal(of.class.as_deref(), reason);
         let headers: Vec<(&str, &str)> = of.headers.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         send_local_response(session, of.status, &headers, of.body.clone()).await?;
         Ok(true)
@@ -115,14 +115,14 @@ impl ListenerProxy {
     async fn forward(&self, session: &mut Session, ctx: &mut Ctx, forward: &Arc<Forward>) -> Result<bool> {
         ctx.class = Some(forward.class.clone());
         let Some(cluster) = self.cluster(forward) else {
-            let body = format!("503: the places of class `{}` are not known yet.\n", forward.class);
-            return self.refused(session, ctx, 503, "no-place", body).await;
+            let body = format!("503: the endpoints of class `{}` are not known yet.\n", forward.class);
+            return self.send_refusal(session, ctx, 503, "no-place", body).await;
         };
-        if cluster.sheds() {
+        if cluster.should_shed() {
             cluster.runtime.dropped.fetch_add(1, Ordering::Relaxed);
             self.shared.metrics.shed.with_label_values(&[&forward.class]).inc();
             let body = "503: shed because the remaining capacity is insufficient. Try again in 5 seconds.\n".to_owned();
-            return self.refused(session, ctx, 503, "shed", body).await;
+            return self.send_refusal(session, ctx, 503, "shed", body).await;
         }
         let before = cluster.runtime.requests.fetch_add(1, Ordering::Relaxed);
         let limit = cluster.spec.requests_max;
@@ -131,7 +131,7 @@ impl ListenerProxy {
         if before >= limit {
             dropped.dropped.fetch_add(1, Ordering::Relaxed);
             let body = "503: too many requests are under way here. Try again in 5 seconds.\n".to_owned();
-            return self.refused(session, ctx, 503, "overflow", body).await;
+            return self.send_refusal(session, ctx, 503, "overflow", body).await;
         }
         ctx.forward = Some(Arc::clone(forward));
         Ok(false)
@@ -149,9 +149,9 @@ impl ListenerProxy {
             attempt.meters().failed();
         }
         ctx.error_response = Some(match failure {
-            Failure::Connect => (503, "503: no backend could be connected to.\n"),
-            Failure::Reset => (502, "502: the backend ended the connection without an answer.\n"),
-            Failure::PerTryTimeout => (504, "504: no answer in time.\n"),
+            Failure::Connect => (503, "503: could not connect to any backend.\n"),
+            Failure::Reset => (502, "502: the backend closed the connection without responding.\n"),
+            Failure::PerTryTimeout => (504, "504: the backend timed out.\n"),
             Failure::Status(_) => (502, "502: the backend failed.\n"),
         });
         let cluster = Arc::clone(&attempt.cluster);
@@ -160,7 +160,7 @@ impl ListenerProxy {
         }
         if let Some(attempt) = ctx.attempt.take() {
             ctx.tried.hosts.push(attempt.host.address);
-            ctx.tried.providers.push(Arc::clone(&attempt.cluster.localities[attempt.place].provider));
+            ctx.tried.providers.push(Arc::clone(&attempt.cluster.localities[attempt.locality].provider));
         }
         true
     }
@@ -218,7 +218,6 @@ impl ListenerProxy {
     }
 }
 
-/// Sends a local response.
 async fn send_local_response(session: &mut Session, status: u16, headers: &[(&str, &str)], body: Bytes) -> Result<()> {
     let mut head = ResponseHeader::build(status, Some(headers.len() + 3))?;
     for (key, value) in headers {
@@ -248,10 +247,12 @@ impl ProxyHttp for ListenerProxy {
         }
         if let Some(why) = request::ambiguity(session) {
             session.set_keepalive(None);
-            return self.refused(session, ctx, 400, "malformed", format!("400: {why}.\n")).await;
+            return self.send_refusal(session, ctx, 400, "malformed", format!("400: {why}.\n")).await;
         }
         if request::normalise_path(session.req_header_mut()).is_err() {
-            return self.refused(session, ctx, 400, "malformed", "400: the path leads above the root.\n".into()).await;
+            return self
+                .send_refusal(session, ctx, 400, "malformed", "400: the path leads above the root.\n".into())
+                .await;
         }
         let routes = self.routes.load();
         let table = self.shared.table.load().routes.get(routes.as_str()).cloned();
@@ -260,15 +261,15 @@ impl ProxyHttp for ListenerProxy {
             .as_ref()
             .and_then(|t| t.find(&request::host(head), head.uri.path(), &request::RequestView(head)).cloned());
         match action {
-            None => self.refused(session, ctx, 404, "no-route", "404: no route has this host.\n".into()).await,
+            None => self.send_refusal(session, ctx, 404, "no-route", "404: no route has this host.\n".into()).await,
             Some(Action::Direct(direct)) => self.direct(session, ctx, &direct).await,
             Some(Action::Forward(forward)) => {
-                if let Some(protocol) = request::settle_upgrade(session.req_header_mut())
+                if let Some(protocol) = request::resolve_upgrade(session.req_header_mut())
                     && !(forward.websocket && protocol.eq_ignore_ascii_case("websocket"))
                 {
                     ctx.class = Some(forward.class.clone());
-                    let body = "403: this path does not change the protocol.\n".to_owned();
-                    return self.refused(session, ctx, 403, "upgrade", body).await;
+                    let body = "403: this path does not allow protocol upgrades.\n".to_owned();
+                    return self.send_refusal(session, ctx, 403, "upgrade", body).await;
                 }
                 self.forward(session, ctx, &forward).await
             }
@@ -283,14 +284,14 @@ impl ProxyHttp for ListenerProxy {
             ctx.error_response = Some((503, "503: the class is no longer served here.\n"));
             return Error::e_explain(ErrorType::HTTPStatus(503), "the cluster is gone");
         };
-        let (place, host) = match cluster.pick(&ctx.tried, self.shared.now_ms()) {
+        let (locality, host) = match cluster.pick(&ctx.tried, self.shared.now_ms()) {
             Ok(picked) => picked,
             Err(none) => {
                 let (reason, message) = match none {
-                    PickError::Empty => ("no-place", "503: no permitted place can serve this class now.\n"),
+                    PickError::Empty => ("no-place", "503: no permitted location can serve this class now.\n"),
                     PickError::Full => ("overflow", "503: every backend is at its limit.\n"),
                 };
-                self.refuse(Some(&forward.class), reason);
+                self.count_refusal(Some(&forward.class), reason);
                 (ctx.error_response, ctx.refusal) = (Some((503, message)), Some(reason));
                 return Error::e_explain(ErrorType::HTTPStatus(503), "no endpoint");
             }
@@ -299,10 +300,10 @@ impl ProxyHttp for ListenerProxy {
         peer.options.custom_l4 = Some(Arc::clone(&cluster.dialer) as _);
         peer.options.idle_timeout = Some(IDLE);
         if ctx.tried.hosts.is_empty() {
-            cluster.localities[place].meters.pick();
+            cluster.localities[locality].meters.pick();
         }
         let stream = forward.timeout.is_none();
-        ctx.attempt = Some(Attempt::begin(&self.shared, cluster, place, host, stream, ctx.permit.take()));
+        ctx.attempt = Some(Attempt::begin(&self.shared, cluster, locality, host, stream, ctx.permit.take()));
         Ok(Box::new(peer))
     }
 
@@ -321,7 +322,7 @@ impl ProxyHttp for ListenerProxy {
             // stopped reading.
             let time = ctx.forward.as_ref().and_then(|f| f.per_try_timeout.or(f.timeout)).unwrap_or(WRITE_MAX);
             if let Some(Err(error)) = attempt.connection.as_deref().map(|c| upstream::bound_writes(c, time)) {
-                tracing::debug!(%error, "the connection has no bound on its writes");
+                tracing::debug!(%error, "could not set the write timeout");
             }
         }
         // With a body, the timers start once all of it has been sent.
@@ -376,7 +377,7 @@ impl ProxyHttp for ListenerProxy {
             ctx.retrying = true;
             return Error::e_explain(ErrorType::HTTPStatus(status), "tried elsewhere").map_err(Error::into_up);
         }
-        ctx.answering = true;
+        ctx.responding = true;
         let empty = session.req_header().method == http::Method::HEAD
             || matches!(status, 101 | 204 | 304)
             || head.headers.get(header::CONTENT_LENGTH).is_some_and(|l| l.as_bytes() == b"0");
@@ -429,12 +430,12 @@ impl ProxyHttp for ListenerProxy {
             return e;
         }
         let late = ctx.attempt.as_ref().and_then(|a| a.timers.expired());
-        if ctx.answering || late == Some(ExpiredTimer::Request) {
+        if ctx.responding || late == Some(ExpiredTimer::Request) {
             if let Some(attempt) = ctx.attempt.take() {
                 attempt.ended(&self.shared, Outcome::Gateway);
                 attempt.meters().failed();
             }
-            ctx.error_response = Some((504, "504: no answer in time.\n"));
+            ctx.error_response = Some((504, "504: the backend timed out.\n"));
             return e;
         }
         let timed_out = late.is_some() || upstream::timed_out(&e);

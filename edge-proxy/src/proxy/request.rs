@@ -16,18 +16,18 @@ pub(super) fn ambiguity(session: &Session) -> Option<&'static str> {
     let head = session.req_header();
     if head.headers.contains_key(header::TRANSFER_ENCODING)
         && let ServerSession::H1(raw) = session.as_downstream()
-        && names_content_length(&raw.get_headers_raw_bytes())
+        && has_content_length(&raw.get_headers_raw_bytes())
     {
         // The parser has already dropped Content-Length, so check the raw headers.
-        return Some("a request has Content-Length or Transfer-Encoding, not both");
+        return Some("a request must not have both Content-Length and Transfer-Encoding");
     }
     if head.headers.get_all(header::HOST).iter().count() > 1 {
-        return Some("a request has one host");
+        return Some("a request must not have more than one Host header");
     }
     None
 }
 
-fn names_content_length(raw: &[u8]) -> bool {
+fn has_content_length(raw: &[u8]) -> bool {
     const NAME: &[u8] = b"content-length";
     raw.split(|b| *b == b'\n').any(|line| {
         line.len() > NAME.len()
@@ -47,15 +47,15 @@ pub(super) fn host(head: &RequestHeader) -> String {
 pub(super) struct RequestView<'a>(pub(super) &'a RequestHeader);
 
 impl RequestHeaders for RequestView<'_> {
-    fn any_value(&self, name: &str, holds: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         match name {
-            ":method" => Some(holds(self.0.method.as_str().as_bytes())),
-            ":path" => Some(holds(self.0.uri.path_and_query().map_or("/", |p| p.as_str()).as_bytes())),
-            ":authority" => Some(holds(host(self.0).as_bytes())),
+            ":method" => Some(predicate(self.0.method.as_str().as_bytes())),
+            ":path" => Some(predicate(self.0.uri.path_and_query().map_or("/", |p| p.as_str()).as_bytes())),
+            ":authority" => Some(predicate(host(self.0).as_bytes())),
             _ => {
                 let mut values = self.0.headers.get_all(name).iter().peekable();
                 values.peek()?;
-                Some(values.any(|v| holds(v.as_bytes())))
+                Some(values.any(|v| predicate(v.as_bytes())))
             }
         }
     }
@@ -90,27 +90,27 @@ fn normal_path(path: &str) -> std::result::Result<Option<String>, PathAboveRootE
     if !path.split('/').any(|s| dots(s).is_some()) {
         return Ok(None);
     }
-    let mut kept: Vec<&str> = Vec::new();
+    let mut resolved: Vec<&str> = Vec::new();
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     for (at, segment) in segments.iter().enumerate() {
         let last = at + 1 == segments.len();
         match dots(segment) {
             Some(2) => {
-                kept.pop().ok_or(PathAboveRootError)?;
+                resolved.pop().ok_or(PathAboveRootError)?;
             }
             Some(_) => {}
-            None => kept.push(segment),
+            None => resolved.push(segment),
         }
         if last && dots(segment).is_some() {
-            kept.push("");
+            resolved.push("");
         }
     }
-    Ok(Some(format!("/{}", kept.join("/"))))
+    Ok(Some(format!("/{}", resolved.join("/"))))
 }
 
 /// The protocol that a request wants to upgrade to. Like Envoy, ignores an upgrade to HTTP/2 or one not listed in the
 /// `Connection` header, and forwards such a request as a normal one.
-pub(super) fn settle_upgrade(head: &mut RequestHeader) -> Option<String> {
+pub(super) fn resolve_upgrade(head: &mut RequestHeader) -> Option<String> {
     let wanted = head.headers.get(header::UPGRADE).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())?;
     let mut options = head.headers.get_all(header::CONNECTION).iter().filter_map(|v| v.to_str().ok());
     let repeated = options.any(|line| line.split(',').any(|o| o.trim().eq_ignore_ascii_case("upgrade")));
@@ -124,9 +124,9 @@ pub(super) fn settle_upgrade(head: &mut RequestHeader) -> Option<String> {
 
 /// Strips internal headers and adds forwarding headers.
 pub(super) fn prepare_upstream_headers(session: &Session, upstream: &mut RequestHeader) -> Result<()> {
-    let inner = |n: &&HeaderName| n.as_str().starts_with("x-tidegate-") || n.as_str().starts_with("x-envoy-");
-    let inside: Vec<HeaderName> = upstream.headers.keys().filter(inner).cloned().collect();
-    for name in inside {
+    let is_internal = |n: &&HeaderName| n.as_str().starts_with("x-tidegate-") || n.as_str().starts_with("x-envoy-");
+    let internal: Vec<HeaderName> = upstream.headers.keys().filter(is_internal).cloned().collect();
+    for name in internal {
         upstream.remove_header(&name);
     }
     if let Some(client) = session.client_addr().and_then(|a| a.as_inet()) {
@@ -168,7 +168,7 @@ mod tests {
             let mut head = RequestHeader::build("GET", b"/", None).unwrap();
             head.insert_header("upgrade", upgrade).unwrap();
             head.insert_header("connection", connection).unwrap();
-            let protocol = settle_upgrade(&mut head);
+            let protocol = resolve_upgrade(&mut head);
             (protocol, head.headers.contains_key("upgrade"))
         };
         assert_eq!(settled("websocket", "keep-alive, Upgrade"), (Some("websocket".into()), true));
@@ -179,8 +179,8 @@ mod tests {
 
     #[test]
     fn content_length_is_detected_in_any_spelling() {
-        assert!(names_content_length(b"POST / HTTP/1.1\r\nCoNtent-LENGTH: 3\r\nTransfer-Encoding: chunked\r\n\r\n"));
-        assert!(names_content_length(b"content-length : 3\n"));
-        assert!(!names_content_length(b"x-content-length: 3\r\ncontent-length-x: 3\r\n"));
+        assert!(has_content_length(b"POST / HTTP/1.1\r\nCoNtent-LENGTH: 3\r\nTransfer-Encoding: chunked\r\n\r\n"));
+        assert!(has_content_length(b"content-length : 3\n"));
+        assert!(!has_content_length(b"x-content-length: 3\r\ncontent-length-x: 3\r\n"));
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Two equally weighted localities at different providers, behind one edge.
-async fn two(first: BackendBehavior) -> (Backend, Backend, Server, tempfile::TempDir, edge_proxy::Edge) {
+async fn two_providers(first: BackendBehavior) -> (Backend, Backend, Server, tempfile::TempDir, edge_proxy::Edge) {
     let (a, b) = (Backend::start(first).await, Backend::start(BackendBehavior::Answer).await);
     let server = Server::start().await;
     server.payroll(&[
@@ -22,7 +22,7 @@ async fn two(first: BackendBehavior) -> (Backend, Backend, Server, tempfile::Tem
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_backend_fails_no_get_and_is_ejected() {
-    let (a, b, _server, _state, edge) = two(BackendBehavior::Answer).await;
+    let (a, b, _server, _state, edge) = two_providers(BackendBehavior::Answer).await;
     for _ in 0..20 {
         assert_eq!(get_eu(&edge).await.status, 200);
     }
@@ -39,23 +39,27 @@ async fn killed_backend_fails_no_get_and_is_ejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_post_that_may_have_been_executed_is_not_sent_again() {
-    for does in [BackendBehavior::Close, BackendBehavior::Status(503)] {
-        let (a, b, _server, _state, edge) = two(does).await;
+    for behavior in [BackendBehavior::Close, BackendBehavior::Status(503)] {
+        let (a, b, _server, _state, edge) = two_providers(behavior).await;
         let mut failed = 0;
         for _ in 0..20 {
             let got = send(public(&edge), "POST", "/x", &[CLAIM], "body").await;
             failed += u64::from(got.status != 200);
         }
         let (at_a, at_b) = (a.posts.load(Ordering::SeqCst), b.posts.load(Ordering::SeqCst));
-        assert!(at_a >= 1, "{does:?}");
-        assert_eq!((at_a, at_a + at_b), (failed, 20), "{does:?}: what A received failed, and went nowhere else");
+        assert!(at_a >= 1, "{behavior:?}");
+        assert_eq!(
+            (at_a, at_a + at_b),
+            (failed, 20),
+            "{behavior:?}: requests that reached A failed and were not retried"
+        );
         assert_eq!(metric(&edge, &["retries_total"]).await, 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_post_goes_elsewhere_when_no_connection_was_made() {
-    let (a, b, _server, _state, edge) = two(BackendBehavior::Answer).await;
+    let (a, b, _server, _state, edge) = two_providers(BackendBehavior::Answer).await;
     a.kill();
     for _ in 0..20 {
         assert_eq!(send(public(&edge), "POST", "/x", &[CLAIM], "body").await.status, 200);
@@ -65,20 +69,20 @@ async fn a_post_goes_elsewhere_when_no_connection_was_made() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hung_failing_and_closing_backends_fail_no_get() {
-    for (does, kind) in [
+    for (behavior, kind) in [
         (BackendBehavior::Hang, "per_try_timeout"),
         (BackendBehavior::Status(503), "status"),
         (BackendBehavior::Close, "reset"),
     ] {
-        let (a, b, _server, _state, edge) = two(does).await;
+        let (a, b, _server, _state, edge) = two_providers(behavior).await;
         let began = Instant::now();
         for _ in 0..40 {
-            assert_eq!(get_eu(&edge).await.status, 200, "{does:?}");
+            assert_eq!(get_eu(&edge).await.status, 200, "{behavior:?}");
         }
         assert_eq!(b.count(), 40);
-        assert!(a.count() <= 3, "{does:?}: {} attempts before it was ejected", a.count());
-        assert_eq!(metric(&edge, &["retries_total", kind]).await, a.count(), "{does:?}");
-        assert!(began.elapsed() < Duration::from_secs(5), "{does:?}");
+        assert!(a.count() <= 3, "{behavior:?}: {} attempts before it was ejected", a.count());
+        assert_eq!(metric(&edge, &["retries_total", kind]).await, a.count(), "{behavior:?}");
+        assert!(began.elapsed() < Duration::from_secs(5), "{behavior:?}");
     }
 }
 
@@ -138,7 +142,7 @@ async fn retry_avoids_the_failed_provider_and_uses_the_spill_ring() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fails_open_when_all_permitted_endpoints_are_ejected() {
-    let (a, b, _server, _state, edge) = two(BackendBehavior::Status(503)).await;
+    let (a, b, _server, _state, edge) = two_providers(BackendBehavior::Status(503)).await;
     b.set_behavior(BackendBehavior::Status(503));
     for _ in 0..20 {
         assert_eq!(get_eu(&edge).await.status, 503);
@@ -153,9 +157,9 @@ async fn fails_open_when_all_permitted_endpoints_are_ejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_upload_ends_at_the_route_timeout() {
     // Connections wait in its accept queue and take only what fits in their buffers.
-    let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stalled = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[mute.local_addr().unwrap()])]);
+    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[stalled.local_addr().unwrap()])]);
     server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { timeout_ms: 1_000, ..of::TIMES }));
     server.publish();
     let state = tempfile::tempdir().unwrap();
@@ -169,7 +173,7 @@ async fn stalled_upload_ends_at_the_route_timeout() {
         );
         writes.write_all(head.as_bytes()).await.unwrap();
         let written = writes.write_all(&vec![b'x'; length]).await;
-        assert!(written.is_err(), "nobody read all of it");
+        assert!(written.is_err(), "the upload must not complete");
     });
     let mut answer = vec![0; 64];
     let read = tokio::time::timeout(SOON, reads.read(&mut answer)).await.expect("an end").unwrap();
@@ -200,7 +204,7 @@ async fn request_timeout_applies_except_to_streams() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_locality_is_skipped_before_its_first_timeout() {
-    let (a, b, server, _state, edge) = two(BackendBehavior::Answer).await;
+    let (a, b, server, _state, edge) = two_providers(BackendBehavior::Answer).await;
     let split = [at("aws/eu-central-1", "DE", 6_000, &[a.address]), at("azure/westeurope", "NL", 4_000, &[b.address])];
     server.set(EU, &of::assignment(EU, &split, 0));
     server.set("public", &of::routes("public", &[EU], &[], of::RouteTimeouts { per_try_ms: 1_000, ..of::TIMES }));
@@ -221,6 +225,6 @@ async fn silent_locality_is_skipped_before_its_first_timeout() {
     assert!(statuses.iter().all(|s| *s == 200), "{statuses:?}");
     // Its share is 108 of 180, all sent before the first one-second timeout.
     let reached = a.count() - before;
-    println!("{reached} of 108 reached the silent place");
+    println!("{reached} of 108 reached the silent locality");
     assert!(reached <= 54, "{reached} of 108 were sent to the silent locality");
 }

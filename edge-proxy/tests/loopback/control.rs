@@ -38,11 +38,11 @@ async fn bad_assignment_does_not_block_other_classes() {
     until("the refusal reaches the server", || async { refusal(&server).is_some() }).await;
     let message = refusal(&server).unwrap();
     assert!(message.contains("assignment `payroll/eu`") && !message.contains("payroll/open"), "{message}");
-    until("the other class is at its new place", || async {
+    until("the other class has moved", || async {
         get(to, "/x", &[CLAIM_OPEN]).await.body.starts_with(&b.address.to_string())
     })
     .await;
-    assert!(get_eu(&edge).await.body.starts_with(&a.address.to_string()), "the last good stays");
+    assert!(get_eu(&edge).await.body.starts_with(&a.address.to_string()), "the last good assignment stays");
     assert_eq!(server.engine.acked_by_all(tag).outstanding, ["edge-1"]);
 
     server.set(EU, &of::assignment(EU, &german(&b), 0));
@@ -59,8 +59,8 @@ async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
     server.set("other", &of::listener("other", "127.0.0.1:0".parse().unwrap()));
     server.set("other", &of::routes("other", &[EU], &[], of::TIMES));
     server.publish();
-    let squatter = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let taken = squatter.local_addr().unwrap();
+    let occupant = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let taken = occupant.local_addr().unwrap();
     let state = tempfile::tempdir().unwrap();
     let args = Args { listen_overrides: vec![("public".into(), taken)], ..args(server.address, state.path()) };
     let edge = Edge::start(&args).await.unwrap();
@@ -73,9 +73,8 @@ async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
     assert_eq!(metric(&edge, &["listeners_unbound "]).await, 1);
     until("the other listener does not wait for it", || async { edge.listeners().contains_key("other") }).await;
     assert_eq!(get(edge.listeners()["other"], "/x", &[CLAIM]).await.status, 200);
-    until("what was sent is in use, and nothing is sent again", || async { server.engine.acked_by_all(1).acked == 1 })
-        .await;
-    drop(squatter);
+    until("the configuration is ACKed", || async { server.engine.acked_by_all(1).acked == 1 }).await;
+    drop(occupant);
     until("it listens", || async { edge.listeners().get("public") == Some(&taken) }).await;
     assert_eq!(get_eu(&edge).await.status, 200);
     until("the bind error is cleared", || async { metric(&edge, &["listeners_unbound "]).await == 0 }).await;
@@ -131,7 +130,7 @@ async fn older_generation_is_rejected_without_accept_older() {
     assert_eq!((a.count(), b.count()), (21, 0));
     // Once it catches up, it is accepted like any other.
     older.publish();
-    until("its state is taken", || async { get_eu(&edge).await.body.starts_with(&b.address.to_string()) }).await;
+    until("its state is accepted", || async { get_eu(&edge).await.body.starts_with(&b.address.to_string()) }).await;
     assert!(edge.shutdown(Duration::from_secs(5)).await);
 
     // The store is deliberately restored from a backup, so the state on disk is newer.
@@ -139,6 +138,7 @@ async fn older_generation_is_rejected_without_accept_older() {
     restored.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
     restored.publish();
     let edge = Edge::start(&Args { accept_older: true, ..args(restored.address, state.path()) }).await.unwrap();
-    until("the older state is taken", || async { get_eu(&edge).await.body.starts_with(&a.address.to_string()) }).await;
+    until("the older state is accepted", || async { get_eu(&edge).await.body.starts_with(&a.address.to_string()) })
+        .await;
     assert_eq!(dump(&edge).await["generation"], 1);
 }

@@ -42,12 +42,12 @@ async fn start(to: SocketAddr) -> (Server, Edge, tempfile::TempDir) {
 async fn session(edge: &Edge, route: &str, listener: &TcpListener) -> (TcpStream, TcpStream) {
     let mut client = TcpStream::connect(edge.listeners()[route]).await.unwrap();
     let mut member = timeout(SOON, listener.accept()).await.expect("the route leads to this member").unwrap().0;
-    carries(&mut client, &mut member).await;
-    carries(&mut member, &mut client).await;
+    assert_relays(&mut client, &mut member).await;
+    assert_relays(&mut member, &mut client).await;
     (client, member)
 }
 
-async fn carries(from: &mut TcpStream, to: &mut TcpStream) {
+async fn assert_relays(from: &mut TcpStream, to: &mut TcpStream) {
     from.write_u8(7).await.unwrap();
     assert_eq!(timeout(SOON, to.read_u8()).await.unwrap().unwrap(), 7);
 }
@@ -67,7 +67,7 @@ async fn writers_are_reset_by_the_time_of_the_ack_and_readers_stay() {
             assert_eq!(without_waiting.map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
         }
     }
-    carries(&mut reader.0, &mut reader.1).await;
+    assert_relays(&mut reader.0, &mut reader.1).await;
     let mut late = TcpStream::connect(edge.listeners()[WRITER]).await.unwrap();
     assert!(timeout(SOON, late.read_u8()).await.expect("a route without members closes new connections").is_err());
 }
@@ -112,5 +112,5 @@ async fn reader_skips_a_dead_standby() {
     for _ in 0..2 {
         session(&edge, READER, &listener).await;
     }
-    carries(&mut before.0, &mut before.1).await;
+    assert_relays(&mut before.0, &mut before.1).await;
 }

@@ -57,11 +57,11 @@ async fn restarted_edge_resumes_from_saved_versions() {
     server.set(EU, &of::assignment(EU, &one(&b), 0));
     server.publish();
     let second = edge(&server, state.path()).await;
-    until("the difference came", || async { dump(&second).await["booted_from_disk"] == false }).await;
+    until("the update arrives", || async { dump(&second).await["booted_from_disk"] == false }).await;
     assert_eq!(metric(&second, &["ads_updates_total", "\"EDS\"", "\"ack\""]).await, 1);
     let clusters = &dump(&second).await["clusters"][EU];
     assert!(clusters["age_seconds"].as_f64().is_some());
-    assert_eq!(metric(&second, &["ads_updates_total", "\"RDS\""]).await, 0, "what it held was not sent again");
+    assert_eq!(metric(&second, &["ads_updates_total", "\"RDS\""]).await, 0, "saved resources were not resent");
     assert_eq!(get_eu(&second).await.status, 200);
     assert_eq!((a.count(), b.count()), (0, 1));
 }
@@ -285,10 +285,10 @@ async fn drained_locality_is_reported_until_its_last_stream_ends() {
     until("the stream is reported", || async { aws().open == 1 }).await;
 
     // First drained (listed last, without a weight), then removed from the table.
-    let carries = at("azure/westeurope", "NL", 10_000, &[b.address]);
+    let active = at("azure/westeurope", "NL", 10_000, &[b.address]);
     let drained = of::TestLocality { priority: 1, ..at("aws/eu-central-1", "DE", 0, &[a.address]) };
-    for places in [vec![carries.clone(), drained], vec![carries]] {
-        server.set(EU, &of::assignment(EU, &places, 0));
+    for localities in [vec![active.clone(), drained], vec![active]] {
+        server.set(EU, &of::assignment(EU, &localities, 0));
         server.publish_and_wait().await;
         let before = server.loads.of("azure/westeurope").issued;
         assert_eq!(get_eu(&edge).await.status, 200);
@@ -305,7 +305,7 @@ async fn drained_locality_is_reported_until_its_last_stream_ends() {
     server.set(EU, &everything);
     server.publish_and_wait().await;
     assert_eq!(get_eu(&edge).await.status, 503);
-    until("what was shed is reported", || async { server.loads.dropped() == 1 }).await;
+    until("the shed request is reported", || async { server.loads.dropped() == 1 }).await;
 }
 
 /// Clients already connected at SIGTERM are served, even if their connections were not yet accepted.
@@ -388,8 +388,8 @@ async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
     let state = tempfile::tempdir().unwrap();
     let EdgeProcess { child: mut idle, public: to, admin } = EdgeProcess::start(&server, state.path()).await;
     // With only idle keep-alive connections, it exits immediately.
-    let mut kept = connect(to).await;
-    assert_eq!(send_on(&mut kept, "GET", "/x", &[CLAIM], "").await.status, 200);
+    let mut keep_alive = connect(to).await;
+    assert_eq!(send_on(&mut keep_alive, "GET", "/x", &[CLAIM], "").await.status, 200);
     let began = std::time::Instant::now();
     signal(&idle, Signal::SIGTERM);
     assert!(tokio::time::timeout(SOON, idle.wait()).await.expect("it exits").unwrap().success());

@@ -23,8 +23,11 @@ async fn split_is_exact_and_reweights_lose_no_request() {
     }
     assert!((694..=706).contains(&a.count()), "{} of 1000 instead of 700", a.count());
     let dumped = dump(&edge).await;
-    let places = &dumped["clusters"][EU]["places"];
-    assert_eq!((places[0]["wanted_bps"].as_u64(), places[0]["picked"].as_u64()), (Some(7_000), Some(a.count())));
+    let localities = &dumped["clusters"][EU]["places"];
+    assert_eq!(
+        (localities[0]["wanted_bps"].as_u64(), localities[0]["picked"].as_u64()),
+        (Some(7_000), Some(a.count()))
+    );
 
     // Forty reweights while eight clients send requests as fast as they can.
     let stop = Arc::new(AtomicBool::new(false));
@@ -128,7 +131,7 @@ async fn echo() -> std::net::SocketAddr {
     tokio::spawn(async move {
         while let Ok((mut socket, _)) = listener.accept().await {
             tokio::spawn(async move {
-                let head = until_blank(&mut socket).await.to_ascii_lowercase();
+                let head = read_head(&mut socket).await.to_ascii_lowercase();
                 let changes = head.contains("upgrade: websocket\r\n") && head.contains("connection: upgrade\r\n");
                 assert!(changes, "{head}");
                 let answer = "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n";
@@ -141,7 +144,7 @@ async fn echo() -> std::net::SocketAddr {
     address
 }
 
-async fn until_blank(from: &mut TcpStream) -> String {
+async fn read_head(from: &mut TcpStream) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(tokio::time::timeout(SOON, from.read_u8()).await.expect("a head").unwrap());
@@ -172,7 +175,7 @@ async fn websocket_opens_only_on_routes_without_a_timeout() {
              Upgrade: {protocol}\r\n\r\n"
         );
         client.write_all(request.as_bytes()).await.unwrap();
-        let head = until_blank(&mut client).await;
+        let head = read_head(&mut client).await;
         (client, head)
     };
     // Pingora 0.9.1 mistakes the end of the empty request for the end of the tunnel if the 101 arrives first. That
@@ -198,9 +201,9 @@ async fn websocket_opens_only_on_routes_without_a_timeout() {
 async fn shed_share_is_exact_and_sets_retry_after() {
     let a = Backend::start(BackendBehavior::Answer).await;
     let server = Server::start().await;
-    let places = [at("aws/eu-central-1", "DE", 10_000, &[a.address])];
-    server.payroll(&places);
-    server.set(EU, &of::assignment(EU, &places, 2_500));
+    let localities = [at("aws/eu-central-1", "DE", 10_000, &[a.address])];
+    server.payroll(&localities);
+    server.set(EU, &of::assignment(EU, &localities, 2_500));
     server.publish();
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;

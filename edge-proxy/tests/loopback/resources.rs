@@ -128,12 +128,16 @@ pub(crate) fn at(
 }
 
 /// An assignment that sheds `shed_bps`.
-pub(crate) fn assignment(name: &str, places: &[TestLocality], shed_bps: u32) -> ClusterLoadAssignment {
-    let endpoints = places.iter().map(|place| {
-        let jurisdiction = || (metadata::JURISDICTION, text(place.jurisdiction));
-        let provider = place.region.split('/').next().unwrap_or_default();
+pub(crate) fn assignment(name: &str, localities: &[TestLocality], shed_bps: u32) -> ClusterLoadAssignment {
+    let endpoints = localities.iter().map(|locality| {
+        let jurisdiction = || (metadata::JURISDICTION, text(locality.jurisdiction));
+        let provider = locality.region.split('/').next().unwrap_or_default();
         let of_endpoint = || {
-            tidegate(vec![jurisdiction(), (metadata::PROVIDER, text(provider)), (metadata::REGION, text(place.region))])
+            tidegate(vec![
+                jurisdiction(),
+                (metadata::PROVIDER, text(provider)),
+                (metadata::REGION, text(locality.region)),
+            ])
         };
         let endpoint = |address: &SocketAddr| LbEndpoint {
             metadata: of_endpoint(),
@@ -141,15 +145,15 @@ pub(crate) fn assignment(name: &str, places: &[TestLocality], shed_bps: u32) -> 
                 address: socket(*address),
                 ..Endpoint::default()
             })),
-            health_status: if place.weight == 0 { HealthStatus::Draining as i32 } else { 0 },
+            health_status: if locality.weight == 0 { HealthStatus::Draining as i32 } else { 0 },
             ..LbEndpoint::default()
         };
         LocalityLbEndpoints {
-            locality: Some(Locality { region: place.region.to_owned(), ..Locality::default() }),
+            locality: Some(Locality { region: locality.region.to_owned(), ..Locality::default() }),
             metadata: tidegate(vec![jurisdiction()]),
-            lb_endpoints: place.endpoints.iter().map(endpoint).collect(),
-            load_balancing_weight: uint(place.weight).filter(|w| w.value > 0),
-            priority: place.priority,
+            lb_endpoints: locality.endpoints.iter().map(endpoint).collect(),
+            load_balancing_weight: uint(locality.weight).filter(|w| w.value > 0),
+            priority: locality.priority,
             ..LocalityLbEndpoints::default()
         }
     });
@@ -322,24 +326,24 @@ pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: Rou
     }
 }
 
-/// Members of a database whose data may be in Germany alone, each with its country.
+/// A database cluster permitted only in Germany. Each member is given with its country.
 pub(crate) fn tcp_cluster(name: &str, members: &[(SocketAddr, &str)]) -> Cluster {
     let endpoint = |(address, country): &(SocketAddr, &str)| LbEndpoint {
         host_identifier: Some(HostIdentifier::Endpoint(Endpoint { address: socket(*address), ..Endpoint::default() })),
         metadata: tidegate(vec![(metadata::JURISDICTION, text(country))]),
         ..LbEndpoint::default()
     };
-    let place = LocalityLbEndpoints { lb_endpoints: members.iter().map(endpoint).collect(), ..Default::default() };
+    let locality = LocalityLbEndpoints { lb_endpoints: members.iter().map(endpoint).collect(), ..Default::default() };
     let permitted = Value { kind: Some(Kind::ListValue(ListValue { values: vec![text("DE")] })) };
     Cluster {
         name: name.to_owned(),
         metadata: tidegate(vec![(metadata::PROTOCOL, text(metadata::TCP)), (metadata::PERMITTED, permitted)]),
-        load_assignment: Some(ClusterLoadAssignment { endpoints: vec![place], ..Default::default() }),
+        load_assignment: Some(ClusterLoadAssignment { endpoints: vec![locality], ..Default::default() }),
         ..Cluster::default()
     }
 }
 
-/// At a free port; with an epoch it is a writer route.
+/// A TCP listener on a free port. With an epoch it is a writer route.
 pub(crate) fn tcp_listener(name: &str, cluster: &str, epoch: Option<u64>) -> Listener {
     let proxy = TcpProxy {
         cluster_specifier: Some(tcp_proxy::ClusterSpecifier::Cluster(cluster.to_owned())),

@@ -64,7 +64,7 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    pub(crate) async fn start(does: BackendBehavior) -> Self {
+    pub(crate) async fn start(behavior: BackendBehavior) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut backend = Self {
@@ -72,10 +72,10 @@ impl Backend {
             gets: Arc::default(),
             posts: Arc::default(),
             last_headers: Arc::default(),
-            behavior: Arc::new(Mutex::new(does)),
+            behavior: Arc::new(Mutex::new(behavior)),
             task: tokio::spawn(async {}),
         };
-        let (gets, posts, does) =
+        let (gets, posts, behavior) =
             (Arc::clone(&backend.gets), Arc::clone(&backend.posts), Arc::clone(&backend.behavior));
         let headers = Arc::clone(&backend.last_headers);
         let accept = async move {
@@ -83,12 +83,12 @@ impl Backend {
             let mut connections = JoinSet::new();
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
-                let (gets, posts, does, headers) = (gets.clone(), posts.clone(), does.clone(), headers.clone());
+                let (gets, posts, behavior, headers) = (gets.clone(), posts.clone(), behavior.clone(), headers.clone());
                 let service = hyper::service::service_fn(move |request: Request<Incoming>| {
                     let count = if request.method() == "POST" { &posts } else { &gets };
                     count.fetch_add(1, Ordering::SeqCst);
                     headers.lock().unwrap().clone_from(request.headers());
-                    serve(request, *does.lock().unwrap(), address)
+                    serve(request, *behavior.lock().unwrap(), address)
                 });
                 connections.spawn(async move {
                     let _ = hyper::server::conn::http1::Builder::new()
@@ -105,8 +105,8 @@ impl Backend {
         self.gets.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_behavior(&self, does: BackendBehavior) {
-        *self.behavior.lock().unwrap() = does;
+    pub(crate) fn set_behavior(&self, behavior: BackendBehavior) {
+        *self.behavior.lock().unwrap() = behavior;
     }
 
     /// Closes the listening socket and every connection.
@@ -123,7 +123,7 @@ impl Drop for Backend {
 
 async fn serve(
     request: Request<Incoming>,
-    does: BackendBehavior,
+    behavior: BackendBehavior,
     me: SocketAddr,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
     let path = request.uri().path().to_owned();
@@ -132,7 +132,7 @@ async fn serve(
         let text = format!("{me} {path} {}", body.len());
         Ok(Response::builder().status(status).body(Full::new(Bytes::from(text))).unwrap())
     };
-    match does {
+    match behavior {
         BackendBehavior::Answer => answer(200),
         BackendBehavior::Status(status) => answer(status),
         BackendBehavior::Hang => std::future::pending().await,
@@ -197,7 +197,7 @@ impl Loads {
 pub(crate) struct Server {
     pub(crate) engine: Engine,
     pub(crate) address: SocketAddr,
-    /// What the edges' load reports said, by region.
+    /// Summed load reports, by region.
     pub(crate) loads: Arc<Loads>,
     tag: AtomicU64,
     resources: Mutex<BTreeMap<(TypeUrl, String), Resource>>,
@@ -266,9 +266,9 @@ impl Server {
     }
 
     /// The default fleet: class eu, permitted in DE and NL, across these localities.
-    pub(crate) fn payroll(&self, places: &[of::TestLocality]) {
+    pub(crate) fn payroll(&self, localities: &[of::TestLocality]) {
         self.set(EU, &of::cluster(EU, &["DE", "NL"]));
-        self.set(EU, &of::assignment(EU, places, 0));
+        self.set(EU, &of::assignment(EU, localities, 0));
         self.set("public", &of::listener("public", "127.0.0.1:9".parse().unwrap()));
         self.set("public", &of::routes("public", &[EU], &["payroll/us"], of::TIMES));
     }
@@ -292,7 +292,7 @@ pub(crate) fn args(server: SocketAddr, state: &Path) -> Args {
     }
 }
 
-/// An edge that serves.
+/// Starts an edge and waits until it serves.
 pub(crate) async fn edge(server: &Server, state: &Path) -> Edge {
     let edge = Edge::start(&args(server.address, state)).await.unwrap();
     until("the edge is ready", || async { get(edge.admin_addr(), "/ready", &[]).await.status == 200 }).await;
@@ -360,7 +360,7 @@ pub(crate) async fn send_on(
     timeout(SOON, sender.ready()).await.expect("never ready").unwrap();
     let response = timeout(SOON, sender.send_request(request)).await.expect("no answer").unwrap();
     let (head, body) = response.into_parts();
-    let body = timeout(SOON, body.collect()).await.expect("no whole answer").unwrap().to_bytes();
+    let body = timeout(SOON, body.collect()).await.expect("incomplete response body").unwrap().to_bytes();
     TestResponse {
         status: head.status.as_u16(),
         headers: head.headers,

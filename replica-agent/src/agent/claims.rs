@@ -25,8 +25,8 @@ impl<C> ClaimThrottle<C> {
     }
 
     /// Records a response and returns the claim to send now, if any.
-    pub(super) fn answered(&mut self, which: Mono) -> Option<(C, Mono)> {
-        (self.in_flight == Some(which)).then(|| self.send())?
+    pub(super) fn on_response(&mut self, sent: Mono) -> Option<(C, Mono)> {
+        (self.in_flight == Some(sent)).then(|| self.send())?
     }
 
     fn send(&mut self) -> Option<(C, Mono)> {
@@ -44,9 +44,9 @@ mod tests {
         let (mut claims, at) = (ClaimThrottle::NONE, |ms| Mono(0) + Millis(ms));
         let sent: Vec<u64> = (0..=1_000).step_by(25).filter_map(|ms| Some(claims.submit(ms, at(ms))?.0)).collect();
         assert_eq!(sent, [0, 400, 800]);
-        assert_eq!(claims.answered(at(400)), None, "a newer claim is in flight");
-        assert_eq!(claims.answered(at(800)), Some((1_000, at(1_000))));
-        assert_eq!(claims.answered(at(1_000)), None);
+        assert_eq!(claims.on_response(at(400)), None, "a newer claim is in flight");
+        assert_eq!(claims.on_response(at(800)), Some((1_000, at(1_000))));
+        assert_eq!(claims.on_response(at(1_000)), None);
         assert!(claims.submit(1_025, at(1_025)).is_some(), "with a fast store, claims are sent immediately");
     }
 }

@@ -1,7 +1,7 @@
 //! Configures PostgreSQL through files in its data directory, mainly `tidegate.conf`, which `postgresql.conf` is made
 //! to include.
 
-use super::seals::write_atomic;
+use super::stamp_file::write_atomic;
 use std::fs;
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};
@@ -94,17 +94,11 @@ impl DataDir {
     }
 
     /// Marks the directory as possibly holding writes that no other member has.
-    ///
-    /// # Errors
-    /// If the marker cannot be written.
     pub fn mark_was_primary(&self) -> io::Result<()> {
         write_atomic(&self.data.join(WAS_PRIMARY), "")
     }
 
-    /// Prepares the directory to start as a primary.
-    ///
-    /// # Errors
-    /// If a write fails or there is no data.
+    /// Prepares the directory to start as a primary. Fails if it contains no database.
     pub fn to_primary(&self) -> io::Result<()> {
         if !self.exists() {
             let shown = self.data.display();
@@ -137,9 +131,6 @@ impl DataDir {
     }
 
     /// Writes `tidegate.conf` and returns whether it changed.
-    ///
-    /// # Errors
-    /// If a write fails.
     pub fn write_config(&self, upstream: Option<&Upstream>, standbys: &str) -> io::Result<bool> {
         if !self.exists() {
             return Ok(false);
@@ -187,10 +178,8 @@ impl DataDir {
     }
 
     /// Makes the next promotion use its epoch as the timeline number, which no other member can take. PostgreSQL picks
-    /// the number after the last history file, so placeholders are written for the gap.
-    ///
-    /// # Errors
-    /// If a write fails or the timeline has already reached the epoch.
+    /// the number after the last history file, so placeholders are written for the gap. Fails if the timeline has
+    /// already reached the epoch.
     pub fn reserve_timelines(&self, now: u32, epoch: Epoch) -> io::Result<()> {
         let next = u32::try_from(epoch.0).map_err(Error::other)?;
         if next <= now {

@@ -3,8 +3,8 @@
 //! Parses the output of `pg_rewind` and `pg_waldump` as printed by PostgreSQL 15.
 
 use super::data_dir::DataDir;
-use super::seals::write_atomic;
 use super::sql::lsn;
+use super::stamp_file::write_atomic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
 use std::path::Path;
@@ -85,7 +85,7 @@ impl DivergenceTally {
 ///
 /// Returns false without writing if the report would be incomplete: the WAL is unreadable, or continues on a timeline
 /// that only this member has.
-pub(super) async fn report(folder: &DataDir, rewind: &str, heartbeat: &str) -> io::Result<bool> {
+pub(super) async fn report(data_dir: &DataDir, rewind: &str, heartbeat: &str) -> io::Result<bool> {
     let fork = || {
         Some(WalPosition {
             lsn: lsn(after(rewind, "diverged at WAL location")?)?,
@@ -95,7 +95,7 @@ pub(super) async fn report(folder: &DataDir, rewind: &str, heartbeat: &str) -> i
     let fork =
         fork().ok_or_else(|| Error::other(format!("pg_rewind did not report the divergence point: {rewind}")))?;
     let (wal, mut dump, mut tally) =
-        (folder.data.join("pg_wal"), folder.program("pg_waldump"), DivergenceTally::default());
+        (data_dir.data.join("pg_wal"), data_dir.program("pg_waldump"), DivergenceTally::default());
     dump.arg("-p").arg(&wal).args(["-t", &fork.timeline.to_string(), "-s", &fork.lsn.to_string()]);
     // Ignore the exit status: `pg_waldump` always fails at the end of the WAL.
     let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -107,17 +107,17 @@ pub(super) async fn report(folder: &DataDir, rewind: &str, heartbeat: &str) -> i
     if tally.end <= fork.lsn || has_later_timeline(&wal, fork.timeline)? {
         return Ok(false);
     }
-    let kept = folder.state.join("diverged").join(format!("{:08X}-{:016X}", fork.timeline, fork.lsn.0));
-    let (to, end, text) = (kept.clone(), tally.end, tally.text(&folder.name, fork));
+    let report_dir = data_dir.state.join("diverged").join(format!("{:08X}-{:016X}", fork.timeline, fork.lsn.0));
+    let (to, end, text) = (report_dir.clone(), tally.end, tally.text(&data_dir.name, fork));
     let save = move || save_segments(&wal, &to, fork, end).and_then(|()| write_atomic(&to.join("report.txt"), &text));
     tokio::task::spawn_blocking(save).await?.map_err(|error| {
         Error::other(format!(
             "cannot write the divergence report to {}, so the rewind was not started: {error}",
-            kept.display()
+            report_dir.display()
         ))
     })?;
     let (bytes, rows) = (end.bytes_since(fork.lsn), tally.all_rows());
-    tracing::warn!(%fork, bytes, rows, kept = %kept.display(), "rewinding writes that only this member has");
+    tracing::warn!(%fork, bytes, rows, kept = %report_dir.display(), "rewinding writes that only this member has");
     Ok(true)
 }
 
@@ -132,9 +132,9 @@ fn save_segments(wal: &Path, to: &Path, fork: WalPosition, end: Lsn) -> io::Resu
     for file in std::fs::read_dir(wal)? {
         let file = file?;
         let (name, size) = (file.file_name().to_string_lossy().into_owned(), file.metadata()?.len());
-        let place =
-            name.strip_prefix(&format!("{:08X}", fork.timeline)).filter(|place| place.len() == 16).map(str::to_owned);
-        if place.is_some() && (segment(fork.lsn, size)..=segment(end, size)).contains(&place) {
+        let suffix =
+            name.strip_prefix(&format!("{:08X}", fork.timeline)).filter(|suffix| suffix.len() == 16).map(str::to_owned);
+        if suffix.is_some() && (segment(fork.lsn, size)..=segment(end, size)).contains(&suffix) {
             std::fs::copy(file.path(), to.join(&name))?;
             std::fs::File::open(to.join(&name))?.sync_all()?;
         }

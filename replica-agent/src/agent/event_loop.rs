@@ -11,7 +11,7 @@ use super::rejoin::RejoinAction;
 use super::{AgentDeps, AgentInput};
 use crate::clock;
 use crate::gate::GateState;
-use crate::watchdog::{WatchdogCommand as ToGuard, WatchdogStatus, reload};
+use crate::watchdog::{WatchdogCommand as ToWatchdog, WatchdogStatus, reload};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(super) struct EventLoop {
     pending: VecDeque<AgentEffect>,
     /// Coordinators waiting for all pending effects to finish.
     waiters: Vec<oneshot::Sender<AgentReport>>,
-    callers: Vec<(ConfirmationRequest, oneshot::Sender<()>)>,
+    hold_requests: Vec<(ConfirmationRequest, oneshot::Sender<()>)>,
     /// The most recently seen record.
     last_record: Option<StoredDatabaseRecord>,
     claims: ClaimThrottle<LeaseClaim>,
@@ -92,7 +92,7 @@ impl EventLoop {
             awaited,
             pending: VecDeque::new(),
             waiters: Vec::new(),
-            callers: Vec::new(),
+            hold_requests: Vec::new(),
             last_record: None,
             claims: ClaimThrottle::NONE,
             read_at: Instant::now(),
@@ -193,7 +193,7 @@ impl EventLoop {
             LinkEvent::Connected(WatchdogStatus::Running) if self.machine.postgres == PostgresRole::Stopped => {
                 self.stop()
             }
-            LinkEvent::Connected(WatchdogStatus::Running) => self.watchdog.send(ToGuard::Allow(self.until)),
+            LinkEvent::Connected(WatchdogStatus::Running) => self.watchdog.send(ToWatchdog::Allow(self.until)),
             LinkEvent::Changed(WatchdogStatus::Running) => {}
             LinkEvent::Connected(WatchdogStatus::Stopped) | LinkEvent::Changed(WatchdogStatus::Stopped) => {
                 self.is_stopping = false;
@@ -216,9 +216,9 @@ impl EventLoop {
                 self.handle(AgentEvent::Heartbeat(observations)).await;
             }
             AgentInput::Event(event) => self.handle(event).await,
-            AgentInput::Command(order, reply) => {
+            AgentInput::Command(command, reply) => {
                 self.waiters.push(reply);
-                match order {
+                match command {
                     AgentCommand::Status | AgentCommand::Checkpoint => self.run_effects().await,
                     AgentCommand::HandOver(stamp) => self.handle(AgentEvent::HandOver(stamp)).await,
                     AgentCommand::Seal(stamp) => self.handle(AgentEvent::Seal(stamp)).await,
@@ -226,13 +226,13 @@ impl EventLoop {
                 }
             }
             AgentInput::HoldRequest(call, reply) => {
-                self.callers.push((call, reply));
+                self.hold_requests.push((call, reply));
                 self.handle(AgentEvent::ConfirmationRequested(call)).await;
             }
             AgentInput::Read(read) => self.on_record_read(read).await,
-            AgentInput::Claimed(sent, answer) => {
-                self.on_claim_result(sent, answer).await;
-                let due = self.claims.answered(sent);
+            AgentInput::Claimed(sent, result) => {
+                self.on_claim_result(sent, result).await;
+                let due = self.claims.on_response(sent);
                 self.claim(due);
             }
             AgentInput::Compared(stamp, action) => self.rejoin(stamp, action),
@@ -240,7 +240,7 @@ impl EventLoop {
                 self.is_preparing = false;
                 match done {
                     Ok(()) if self.machine.postgres == PostgresRole::Stopped => {}
-                    Ok(()) => self.watchdog.send(ToGuard::Start(None)),
+                    Ok(()) => self.watchdog.send(ToWatchdog::Start(None)),
                     Err(error) => {
                         tracing::error!("cannot start PostgreSQL as a standby: {error}");
                         self.handle(AgentEvent::Stopped).await;
@@ -252,20 +252,20 @@ impl EventLoop {
 
     fn claim(&mut self, due: Option<(LeaseClaim, Mono)>) {
         let Some((claim, sent)) = due else { return };
-        let (ledger, known, inputs) = (self.deps.ledger.clone(), self.last_record.clone(), self.inputs.clone());
+        let (records, known, inputs) = (self.deps.records.clone(), self.last_record.clone(), self.inputs.clone());
         self.jobs.spawn(async move {
-            let claimed = ledger.with(move |ledger| ledger.renew(known, &claim)).await;
+            let claimed = records.with(move |records| records.renew(known, &claim)).await;
             let _ = inputs.send(AgentInput::Claimed(sent, claimed)).await;
         });
     }
 
-    async fn on_claim_result(&mut self, sent: Mono, answer: Result<StoredDatabaseRecord, DatabaseRecordError>) {
-        match answer {
+    async fn on_claim_result(&mut self, sent: Mono, result: Result<StoredDatabaseRecord, DatabaseRecordError>) {
+        match result {
             Ok(stored) => {
-                let standing = stored.standing();
+                let summary = stored.summary();
                 self.last_record = Some(stored);
-                if let Some(standing) = standing {
-                    self.handle(AgentEvent::Renewed { sent, summary: standing }).await;
+                if let Some(summary) = summary {
+                    self.handle(AgentEvent::Renewed { sent, summary }).await;
                 }
             }
             Err(DatabaseRecordError::Denied(
@@ -276,7 +276,7 @@ impl EventLoop {
                 let is_starting =
                     matches!(self.machine.postgres, PostgresRole::Primary(_)) && self.machine.lease.is_none();
                 if why == LeaseDeniedError::WalRegressed && is_starting {
-                    if let Err(error) = self.deps.folder.mark(RejoinAction::Copy) {
+                    if let Err(error) = self.deps.data_dir.mark(RejoinAction::Copy) {
                         tracing::error!("cannot mark the data directory as unusable: {error}");
                     }
                     self.stop();
@@ -299,23 +299,23 @@ impl EventLoop {
             Ok(stored) => stored,
             Err(error) => return tracing::warn!("cannot read the record: {error}"),
         };
-        let standing = stored.standing();
-        if let Some((standing, seen)) = standing.zip(seen).filter(|(standing, seen)| !standing.stamp.follows(*seen)) {
+        let summary = stored.summary();
+        if let Some((summary, seen)) = summary.zip(seen).filter(|(summary, seen)| !summary.stamp.follows(*seen)) {
             if !std::mem::replace(&mut self.record_is_stale, true) {
-                let why = LeaseDeniedError::StoreRolledBack(standing.stamp);
+                let why = LeaseDeniedError::StoreRolledBack(summary.stamp);
                 tracing::error!("this member has seen epoch {} and ignores the older record: {why}", seen.epoch);
             }
             return;
         }
         (self.last_record, self.record_is_stale) = (Some(stored), false);
-        let Some(standing) = standing else { return };
-        self.handle(AgentEvent::Recorded(standing)).await;
-        let primary = standing.primary.and_then(|id| self.deps.me.database.member(id));
+        let Some(summary) = summary else { return };
+        self.handle(AgentEvent::Recorded(summary)).await;
+        let primary = summary.primary.and_then(|id| self.deps.me.database.member(id));
         self.gate_state.set_primary_hint(primary.map(|member| format!("{} at {}", member.name, member.writer)));
         // During a switchover, stay with the old primary, which is still sending WAL.
-        if self.is_standby() && !standing.handover {
+        if self.is_standby() && !summary.handover {
             self.write_config();
-            self.compare(standing.stamp);
+            self.compare(summary.stamp);
         }
     }
 
@@ -326,11 +326,11 @@ impl EventLoop {
     fn compare(&mut self, stamp: EpochStamp) {
         let Some(upstream) = self.upstream() else { return };
         if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
-            let (folder, sql, inputs) = (self.deps.folder.clone(), self.deps.sql.clone(), self.inputs.clone());
+            let (data_dir, sql, inputs) = (self.deps.data_dir.clone(), self.deps.sql.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
                 // It may have just been pointed at this primary, and usually follows on its own.
                 sleep(COMPARE_INTERVAL / 2).await;
-                let action = tokio::time::timeout(COMPARE_INTERVAL * 10, folder.compare(&sql, &upstream)).await;
+                let action = tokio::time::timeout(COMPARE_INTERVAL * 10, data_dir.compare(&sql, &upstream)).await;
                 let _ =
                     inputs.send(AgentInput::Compared(stamp, action.ok().flatten().unwrap_or(RejoinAction::Wait))).await;
             });
@@ -342,7 +342,7 @@ impl EventLoop {
         if stamp != self.machine.seen || !self.is_standby() {
             return;
         }
-        match (self.deps.folder.mark(action), action) {
+        match (self.deps.data_dir.mark(action), action) {
             (Err(error), _) => {
                 tracing::error!(?action, "cannot persist this standby's rejoin action: {error}")
             }
@@ -359,16 +359,16 @@ impl EventLoop {
 
     /// The primary to follow, according to the record.
     fn upstream(&self) -> Option<Upstream> {
-        self.deps.me.upstream(self.last_record.as_ref()?.standing()?.primary?)
+        self.deps.me.upstream(self.last_record.as_ref()?.summary()?.primary?)
     }
 
     /// Configures PostgreSQL's upstream and synchronous standbys.
     fn write_config(&mut self) {
-        let (upstream, names) = (self.upstream(), self.deps.me.names(self.sync));
-        let written = self.deps.folder.write_config(upstream.as_ref(), &names);
+        let (upstream, names) = (self.upstream(), self.deps.me.standby_setting(self.sync));
+        let written = self.deps.data_dir.write_config(upstream.as_ref(), &names);
         let again = std::mem::replace(&mut self.config_write_failed, written.is_err());
         match written {
-            Ok(changed) if changed || again => reload(&self.deps.folder.data),
+            Ok(changed) if changed || again => reload(&self.deps.data_dir.data),
             Err(error) if !again => tracing::error!("cannot write PostgreSQL's replication settings: {error}"),
             Ok(_) | Err(_) => {}
         }
@@ -377,9 +377,9 @@ impl EventLoop {
     fn read(&mut self) {
         if self.reading.is_none() {
             (self.reading, self.read_at) = (Some(self.machine.seen), Instant::now());
-            let (ledger, inputs) = (self.deps.ledger.clone(), self.inputs.clone());
+            let (records, inputs) = (self.deps.records.clone(), self.inputs.clone());
             self.jobs.spawn(async move {
-                let read = ledger.with(DatabaseRecordStore::read).await;
+                let read = records.with(DatabaseRecordStore::read).await;
                 // Sending fails only if the loop has ended.
                 let _ = inputs.send(AgentInput::Read(read)).await;
             });
@@ -388,18 +388,18 @@ impl EventLoop {
 
     fn stop(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
-            self.watchdog.send(ToGuard::Stop);
+            self.watchdog.send(ToWatchdog::Stop);
         }
     }
 
     fn shut_down(&mut self) {
         self.is_stopping = true;
-        self.watchdog.send(ToGuard::ShutDown);
+        self.watchdog.send(ToWatchdog::ShutDown);
     }
 
     fn allow(&mut self, until: Mono) {
         self.until = self.until.max(until);
-        self.watchdog.send(ToGuard::Allow(until));
+        self.watchdog.send(ToWatchdog::Allow(until));
     }
 
     /// Executes pending effects in order, then replies to the waiting callers.
@@ -415,19 +415,19 @@ impl EventLoop {
             }
             self.pending.pop_front();
         }
-        let word = self.machine.status(clock::now());
+        let status = self.machine.status(clock::now());
         for waiter in self.waiters.drain(..) {
             // The caller may have stopped waiting.
-            let _ = waiter.send(word);
+            let _ = waiter.send(status);
         }
         // Dropping the senders refuses every hold request that was not confirmed.
-        self.callers.clear();
+        self.hold_requests.clear();
     }
 
     async fn run_one(&mut self, effect: AgentEffect) -> io::Result<()> {
         match effect {
             AgentEffect::Persist(stamp) => {
-                let seals = self.deps.seals.clone();
+                let seals = self.deps.stamp_file.clone();
                 let stored = tokio::task::spawn_blocking(move || seals.persist(stamp)).await;
                 return stored.unwrap_or_else(|error| Err(io::Error::other(error)));
             }
@@ -437,16 +437,16 @@ impl EventLoop {
             AgentEffect::ShutDown => self.shut_down(),
             AgentEffect::Read => self.read(),
             AgentEffect::StartStandby => self.start_standby(),
-            AgentEffect::StartPrimary => match self.deps.folder.to_primary() {
-                Ok(()) => self.watchdog.send(ToGuard::Start(Some(self.until))),
+            AgentEffect::StartPrimary => match self.deps.data_dir.to_primary() {
+                Ok(()) => self.watchdog.send(ToWatchdog::Start(Some(self.until))),
                 Err(error) => {
                     tracing::error!("cannot start PostgreSQL as primary: {error}");
-                    self.later(AgentInput::Event(AgentEvent::Stopped));
+                    self.send_delayed(AgentInput::Event(AgentEvent::Stopped));
                 }
             },
             AgentEffect::Promote => {
-                let (sql, folder, epoch) = (self.deps.sql.clone(), self.deps.folder.clone(), self.machine.seen.epoch);
-                self.promotion = Some(self.jobs.spawn(promote(sql, folder, epoch)));
+                let (sql, data_dir, epoch) = (self.deps.sql.clone(), self.deps.data_dir.clone(), self.machine.seen.epoch);
+                self.promotion = Some(self.jobs.spawn(promote(sql, data_dir, epoch)));
             }
             AgentEffect::WaitFor(sync) => {
                 self.sync = sync;
@@ -460,7 +460,7 @@ impl EventLoop {
             AgentEffect::RequestConfirmation(call, members) => members.iter().for_each(|member| {
                 let (agents, inputs) = (Arc::clone(&self.deps.agents), self.inputs.clone());
                 self.jobs.spawn(async move {
-                    match agents.call(member, call).await {
+                    match agents.request_confirmation(member, call).await {
                         Ok(()) => {
                             let (stamp, sent) = (call.stamp, call.sent);
                             let _ = inputs.send(AgentInput::Event(AgentEvent::Confirmed { from: member, stamp, sent })).await;
@@ -470,8 +470,8 @@ impl EventLoop {
                 });
             }),
             AgentEffect::Confirm(call) => {
-                if let Some(at) = self.callers.iter().position(|(pending_call, _)| *pending_call == call) {
-                    let _ = self.callers.swap_remove(at).1.send(());
+                if let Some(at) = self.hold_requests.iter().position(|(pending_call, _)| *pending_call == call) {
+                    let _ = self.hold_requests.swap_remove(at).1.send(());
                 }
             }
         }
@@ -482,11 +482,11 @@ impl EventLoop {
         if std::mem::replace(&mut self.is_preparing, true) {
             return;
         }
-        let (folder, upstream, inputs) = (self.deps.folder.clone(), self.upstream(), self.inputs.clone());
-        let names = self.deps.me.names(SyncMode { standbys: MemberSet::NONE, ..self.sync });
+        let (data_dir, upstream, inputs) = (self.deps.data_dir.clone(), self.upstream(), self.inputs.clone());
+        let names = self.deps.me.standby_setting(SyncMode { standbys: MemberSet::NONE, ..self.sync });
         self.jobs.spawn(async move {
-            let done = folder.to_standby(upstream.as_ref()).await;
-            let done = done.and_then(|()| folder.write_config(upstream.as_ref(), &names).map(drop));
+            let done = data_dir.to_standby(upstream.as_ref()).await;
+            let done = done.and_then(|()| data_dir.write_config(upstream.as_ref(), &names).map(drop));
             if done.is_err() {
                 sleep(RETRY_DELAY).await;
             }
@@ -494,7 +494,7 @@ impl EventLoop {
         });
     }
 
-    fn later(&mut self, input: AgentInput) {
+    fn send_delayed(&mut self, input: AgentInput) {
         let inputs = self.inputs.clone();
         self.jobs.spawn(async move {
             sleep(RETRY_DELAY).await;

@@ -50,9 +50,9 @@ impl WatchdogLink {
         (Self { commands }, event, task)
     }
 
-    pub(super) fn send(&self, order: WatchdogCommand) {
-        if self.commands.try_send(order).is_err() {
-            tracing::error!(%order, "watchdog command dropped: queue full or closed");
+    pub(super) fn send(&self, command: WatchdogCommand) {
+        if self.commands.try_send(command).is_err() {
+            tracing::error!(%command, "watchdog command dropped: queue full or closed");
         }
     }
 }

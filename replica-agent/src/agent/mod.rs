@@ -1,4 +1,4 @@
-//! The agent: one event loop that owns the `tidegate-promotion` state machine and executes its effects in order.
+//! The agent: one event loop that owns the `tidegate-failover` state machine and executes its effects in order.
 //!
 //! It holds the connections to the watchdog, the store, other agents and PostgreSQL. Apart from keeping a standby
 //! following its primary, it does only what the state machine requests.
@@ -11,14 +11,14 @@ mod heartbeat;
 mod link;
 mod promote;
 mod rejoin;
-mod seals;
 mod service;
 mod sql;
+mod stamp_file;
 
 pub use data_dir::{DataDir, ReplicationLogin, Upstream};
-pub use seals::StampFile;
 pub use service::AgentService;
 pub use sql::{CachedConnection, Sql};
+pub use stamp_file::StampFile;
 
 use crate::clock;
 use crate::gate::GateState;
@@ -67,7 +67,7 @@ impl MemberIdentity {
         format!("{}.{member}", self.database.name)
     }
     /// The `synchronous_standby_names` value for `sync`.
-    fn names(&self, sync: SyncMode) -> String {
+    fn standby_setting(&self, sync: SyncMode) -> String {
         let standbys = self.database.members.iter().filter(|m| sync.standbys.contains(m.id));
         standby_names(sync.quorum, &standbys.map(|m| m.name.as_str()).collect::<Vec<_>>())
     }
@@ -86,14 +86,14 @@ impl MemberIdentity {
 pub struct AgentDeps {
     pub me: Arc<MemberIdentity>,
     /// The database's record in the store.
-    pub ledger: DatabaseRecordStore,
+    pub records: DatabaseRecordStore,
     /// Clients for the other agents.
     pub agents: Arc<Agents>,
-    pub folder: DataDir,
+    pub data_dir: DataDir,
     /// Connection to the local PostgreSQL.
     pub sql: Sql,
     /// The persisted newest stamp.
-    pub seals: StampFile,
+    pub stamp_file: StampFile,
     /// The watchdog's socket.
     pub watchdog: PathBuf,
 }
@@ -129,35 +129,32 @@ pub struct RunningAgent {
 }
 
 /// Starts the agent. It waits for the watchdog, then stays passive until any promise made before the restart has
-/// expired.
-///
-/// # Errors
-/// If the persisted stamp cannot be read.
-pub async fn start(parts: AgentDeps) -> io::Result<RunningAgent> {
-    let seen = parts.seals.read()?;
-    let (watchdog, mut link_events, link_task) = WatchdogLink::open(parts.watchdog.clone());
+/// expired. Fails if the persisted stamp cannot be read.
+pub async fn start(deps: AgentDeps) -> io::Result<RunningAgent> {
+    let seen = deps.stamp_file.read()?;
+    let (watchdog, mut link_events, link_task) = WatchdogLink::open(deps.watchdog.clone());
     let mut tasks = JoinSet::new();
     tasks.spawn(link_task);
-    let runs = loop {
+    let initial_status = loop {
         match link_events.recv().await {
             Some(LinkEvent::Connected(status)) => break status,
             Some(LinkEvent::Changed(_) | LinkEvent::Lost) => {}
             None => return Err(io::Error::other("the watchdog connection ended")),
         }
     };
-    let postgres = match runs {
+    let postgres = match initial_status {
         WatchdogStatus::Stopped => PostgresRole::Stopped,
-        WatchdogStatus::Running if parts.folder.is_standby() => PostgresRole::Standby,
+        WatchdogStatus::Running if deps.data_dir.is_standby() => PostgresRole::Standby,
         WatchdogStatus::Running => PostgresRole::Primary(seen),
     };
-    tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", parts.me.times.promise());
-    let (machine, effects) = Agent::start(parts.me.settings(), seen, postgres, clock::now());
+    tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", deps.me.times.promise());
+    let (machine, effects) = Agent::start(deps.me.settings(), seen, postgres, clock::now());
     let gate_state = Arc::new(GateState::new(machine.clone()));
     let (inputs, input_rx) = mpsc::channel(INPUTS_MAX);
-    let service = AgentService { me: Arc::clone(&parts.me), sql: parts.sql.clone(), inputs: inputs.clone() };
+    let service = AgentService { me: Arc::clone(&deps.me), sql: deps.sql.clone(), inputs: inputs.clone() };
     let awaited = watch::Sender::new(false);
-    tasks.spawn(run_heartbeat(parts.sql.clone(), awaited.subscribe(), inputs.clone()));
-    let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), parts, watchdog, (inputs, awaited));
+    tasks.spawn(run_heartbeat(deps.sql.clone(), awaited.subscribe(), inputs.clone()));
+    let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), deps, watchdog, (inputs, awaited));
     tasks.spawn(event_loop.run(effects, input_rx, link_events));
     Ok(RunningAgent { gate_state, service: DatabaseAgentServer::new(service), tasks })
 }

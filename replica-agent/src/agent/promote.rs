@@ -12,9 +12,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Retries until PostgreSQL accepts writes. All received WAL is replayed first.
-pub(super) async fn promote(sql: Sql, folder: DataDir, epoch: Epoch) {
+pub(super) async fn promote(sql: Sql, data_dir: DataDir, epoch: Epoch) {
     let mut last = None;
-    while let Err(why) = try_promote(&sql, &folder, epoch).await {
+    while let Err(why) = try_promote(&sql, &data_dir, epoch).await {
         if last.as_ref() != Some(&why) {
             tracing::error!(why, "promotion failed; retrying");
         }
@@ -23,10 +23,10 @@ pub(super) async fn promote(sql: Sql, folder: DataDir, epoch: Epoch) {
     }
 }
 
-async fn try_promote(sql: &Sql, folder: &DataDir, epoch: Epoch) -> Result<(), SqlError> {
+async fn try_promote(sql: &Sql, data_dir: &DataDir, epoch: Epoch) -> Result<(), SqlError> {
     let connection = sql.connection().await?;
     if let Some(replica) = connection.replica().await? {
-        let reserved = folder.reserve_timelines(replica.timeline, epoch).and_then(|()| folder.mark_was_primary());
+        let reserved = data_dir.reserve_timelines(replica.timeline, epoch).and_then(|()| data_dir.mark_was_primary());
         reserved.map_err(|error| error.to_string())?;
         tracing::info!(%epoch, from = replica.timeline, "promoting: replaying received WAL");
         connection.query("select pg_promote(false)").await?;

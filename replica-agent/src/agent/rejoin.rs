@@ -5,8 +5,8 @@
 
 use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::diverged;
-use super::seals::write_atomic;
 use super::sql::{Recovery, Sql, lsn};
+use super::stamp_file::write_atomic;
 use crate::clock;
 use crate::watchdog::{LOCK, remove_stale_lock};
 use std::io::{self, Error};
@@ -15,7 +15,7 @@ use tokio::process::Command;
 
 /// Marker in the state directory while the data is unusable: half rewound, half copied, or older than the primary's
 /// retained WAL.
-const UNFIT: &str = "unfit";
+const INCOMPLETE_MARKER: &str = "unfit";
 
 /// Queries the primary's system identifier, newest and oldest WAL segment, segment size, and timeline history.
 const HISTORY: &str = "select system_identifier, newest, (select min(substr(name, 9)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$'), \
@@ -37,35 +37,35 @@ pub(crate) enum RejoinAction {
 
 /// Chooses the action from the primary's response to [`HISTORY`]. Each history line names a timeline and where it ended
 /// (PostgreSQL manual, section 26.3.5).
-fn choose_action(answer: &str, system: u64, has: WalPosition) -> Option<RejoinAction> {
-    let [theirs, newest, oldest, size, history] = answer.splitn(5, '|').collect::<Vec<_>>()[..] else { return None };
+fn choose_action(response: &str, system: u64, position: WalPosition) -> Option<RejoinAction> {
+    let [theirs, newest, oldest, size, history] = response.splitn(5, '|').collect::<Vec<_>>()[..] else { return None };
     if theirs.parse() != Ok(system) {
         // The wrong volume was mounted, which an operator must fix.
         return Some(RejoinAction::Wait);
     }
-    let ended = history.lines().find_map(|line| {
-        let mut text = line.split_whitespace();
-        (text.next()?.parse() == Ok(has.timeline)).then(|| lsn(text.next()?))?
+    let ended = history.lines().find_map(|conn| {
+        let mut text = conn.split_whitespace();
+        (text.next()?.parse() == Ok(position.timeline)).then(|| lsn(text.next()?))?
     });
-    let current = u32::from_str_radix(newest.get(..8)?, 16).ok()? == has.timeline;
+    let current = u32::from_str_radix(newest.get(..8)?, 16).ok()? == position.timeline;
     Some(match ended {
-        _ if !current && ended.is_none_or(|ended| ended < has.lsn) => RejoinAction::Rewind,
-        _ if diverged::segment(has.lsn, size.parse().ok()?)?.as_str() < oldest => RejoinAction::Copy,
+        _ if !current && ended.is_none_or(|ended| ended < position.lsn) => RejoinAction::Rewind,
+        _ if diverged::segment(position.lsn, size.parse().ok()?)?.as_str() < oldest => RejoinAction::Copy,
         _ => RejoinAction::Wait,
     })
 }
 
 impl DataDir {
-    /// Compares the local standby with `leader`. A rewind or copy is chosen only on the primary's own response.
+    /// Compares the local standby with `upstream`. A rewind or copy is chosen only on the primary's own response.
     pub(super) async fn compare(&self, sql: &Sql, upstream: &Upstream) -> Option<RejoinAction> {
-        let line = sql.connect().await.ok()?;
-        match line.recovery().await.ok()? {
+        let conn = sql.connect().await.ok()?;
+        match conn.recovery().await.ok()? {
             Recovery::Streaming => Some(RejoinAction::Streaming),
             Recovery::Replaying => None,
             Recovery::Starved => {
-                let replica = line.replica().await.ok()??;
-                let has = WalPosition { timeline: replica.timeline, lsn: replica.replayed? };
-                choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, has)
+                let replica = conn.replica().await.ok()??;
+                let position = WalPosition { timeline: replica.timeline, lsn: replica.replayed? };
+                choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, position)
             }
         }
     }
@@ -76,22 +76,19 @@ impl DataDir {
             RejoinAction::Streaming => remove(&self.data.join(WAS_PRIMARY)),
             RejoinAction::Wait => Ok(()),
             RejoinAction::Rewind => self.mark_was_primary(),
-            RejoinAction::Copy => write_atomic(&self.state.join(UNFIT), ""),
+            RejoinAction::Copy => write_atomic(&self.state.join(INCOMPLETE_MARKER), ""),
         }
     }
 
     pub(super) fn ensure_complete(&self) -> io::Result<()> {
-        if self.exists() && !self.state.join(UNFIT).exists() {
+        if self.exists() && !self.state.join(INCOMPLETE_MARKER).exists() {
             return Ok(());
         }
         Err(Error::other("the local data is incomplete, and there is no primary yet to copy it from"))
     }
 
-    /// Prepares the directory to start as a standby of `leader`, if one is known. This may require copying the whole
-    /// database.
-    ///
-    /// # Errors
-    /// Returns a message for the operator. The call may be retried.
+    /// Prepares the directory to start as a standby of `upstream`, if one is known. This may require copying the whole
+    /// database. Safe to retry after an error.
     pub async fn to_standby(&self, upstream: Option<&Upstream>) -> io::Result<()> {
         match upstream {
             Some(upstream) if self.ensure_complete().is_err() => self.copy(upstream).await?,
@@ -161,9 +158,9 @@ impl DataDir {
     /// Completes crash recovery, which `pg_rewind` requires.
     async fn recover(&self) -> io::Result<()> {
         let control = run(self.program("pg_controldata").arg(&self.data)).await?.stdout;
-        if control.lines().any(|line| line.starts_with("Database cluster state:") && line.contains("shut down")) {
+        if control.lines().any(|conn| conn.starts_with("Database cluster state:") && conn.contains("shut down")) {
             // `pg_rewind` 15 uses the checkpoint's timeline, and so misses one started by an unfinished promotion.
-            let timeline = |key| control.lines().find_map(|line| line.strip_prefix(key)?.trim().parse::<u32>().ok());
+            let timeline = |key| control.lines().find_map(|conn| conn.strip_prefix(key)?.trim().parse::<u32>().ok());
             if timeline("Min recovery ending loc's timeline:") > timeline("Latest checkpoint's TimeLineID:") {
                 return Err(Error::other("its newest timeline has no checkpoint"));
             }
@@ -178,7 +175,7 @@ impl DataDir {
     fn clear_markers(&self) -> io::Result<()> {
         // A marker here was copied from the primary.
         remove(&self.data.join(WAS_PRIMARY))?;
-        remove(&self.state.join(UNFIT))
+        remove(&self.state.join(INCOMPLETE_MARKER))
     }
 
     /// Runs statements on the primary through `psql`, so that the password file and `sslmode` behave as they do for the
@@ -218,9 +215,9 @@ mod tests {
 
     #[test]
     fn primary_history_determines_rejoin_action() {
-        let answer =
+        let response =
             "7|000000040000000000000009|0000000000000003|16777216|1\t0/4000100\tno target\n\n3\t0/5000000\tno target\n";
-        let of = |system, timeline, at| choose_action(answer, system, WalPosition { timeline, lsn: Lsn(at) });
+        let of = |system, timeline, at| choose_action(response, system, WalPosition { timeline, lsn: Lsn(at) });
         assert_eq!(of(7, 1, 0x400_0100), Some(RejoinAction::Wait), "exactly at the fork");
         assert_eq!(of(7, 1, 0x400_0108), Some(RejoinAction::Rewind));
         assert_eq!(of(7, 2, 0x400_0000), Some(RejoinAction::Rewind), "a timeline that never served");

@@ -19,16 +19,16 @@ pub struct AgentService {
 }
 
 fn peer_identity<T>(request: &Request<T>) -> Option<String> {
-    request.extensions().get::<Peer>().and_then(|peer| peer.who.as_ref()).map(ToString::to_string)
+    request.extensions().get::<Peer>().and_then(|peer| peer.component.as_ref()).map(ToString::to_string)
 }
 
 impl AgentService {
     async fn submit<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> AgentInput) -> Result<T, Status> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let busy = |_| Status::unavailable("the agent is busy or shutting down");
         self.inputs.try_send(input(reply)).map_err(busy)?;
         // A dropped reply means that the request failed or was refused.
-        answer.await.map_err(|_| Status::failed_precondition("no"))
+        response.await.map_err(|_| Status::failed_precondition("no"))
     }
 }
 
@@ -36,13 +36,13 @@ impl AgentService {
 impl DatabaseAgent for AgentService {
     async fn ask(&self, request: Request<AgentAsked>) -> Result<Response<AgentTold>, Status> {
         expect(peer_identity(&request).as_deref(), ComponentRole::Server, None).map_err(Status::permission_denied)?;
-        let order = decode_command(request.into_inner(), self.me.address()).map_err(Status::invalid_argument)?;
-        if order == AgentCommand::Checkpoint {
+        let command = decode_command(request.into_inner(), self.me.address()).map_err(Status::invalid_argument)?;
+        if command == AgentCommand::Checkpoint {
             let written = async { self.sql.connect().await?.execute("checkpoint").await };
             written.await.map_err(Status::unavailable)?;
         }
-        let status = self.submit(|reply| AgentInput::Command(order, reply)).await?;
-        let replica = match order {
+        let status = self.submit(|reply| AgentInput::Command(command, reply)).await?;
+        let replica = match command {
             _ if status.primary => Ok(None),
             // Only positions reported under a fence are used for decisions, so only those need to be settled.
             AgentCommand::Seal(_) | AgentCommand::HandOver(_) => self.sql.settled().await,

@@ -72,7 +72,7 @@ pub struct Sql {
     /// Number of standbys that a write should wait for.
     pub quorum: u8,
     /// The idle connection left by the last query.
-    pub spare: CachedConnection,
+    pub cached: CachedConnection,
 }
 
 /// A cached connection. Reconnecting forks a process with cold caches, and during a failover writers wait for several
@@ -135,7 +135,8 @@ impl Sql {
 
     /// Takes the cached connection or opens a new one. Callers return it only if all its queries completed.
     pub(super) async fn connection(&self) -> Result<SqlConnection, SqlError> {
-        match self.spare.swap(None).filter(|conn| !conn.client.is_closed() && !conn.timed_out.load(Ordering::Relaxed)) {
+        match self.cached.swap(None).filter(|conn| !conn.client.is_closed() && !conn.timed_out.load(Ordering::Relaxed))
+        {
             Some(conn) => Ok(conn),
             None => self.connect().await,
         }
@@ -145,7 +146,7 @@ impl Sql {
     pub(super) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
         let conn = self.connection().await?;
         let replica = conn.replica().await?;
-        self.spare.swap(Some(conn));
+        self.cached.swap(Some(conn));
         Ok(replica)
     }
 
@@ -175,7 +176,7 @@ impl Sql {
             let recovery = conn.recovery().await?;
             let next = conn.replica().await?;
             if recovery == Recovery::Starved {
-                self.spare.swap(Some(conn));
+                self.cached.swap(Some(conn));
                 return Ok(next);
             }
             equal = if next == last { equal + 1 } else { 0 };
@@ -185,7 +186,7 @@ impl Sql {
             }
             sleep(READING_INTERVAL).await;
         }
-        self.spare.swap(Some(conn));
+        self.cached.swap(Some(conn));
         // A restarted standby knows how much WAL it has only after replaying it. Reporting too little could elect
         // another member.
         Ok(last.filter(|replica| replica.received >= replica.replayed))
@@ -242,12 +243,12 @@ pub(super) fn lsn(text: &str) -> Option<Lsn> {
 impl SqlConnection {
     /// Runs a statement and returns its first row.
     pub(super) async fn query(&self, statement: &str) -> Result<Option<SimpleQueryRow>, SqlError> {
-        let answer = timeout(QUERY_TIMEOUT, self.client.simple_query(statement)).await;
-        self.timed_out.fetch_or(answer.is_err(), Ordering::Relaxed);
-        let answer = answer
+        let response = timeout(QUERY_TIMEOUT, self.client.simple_query(statement)).await;
+        self.timed_out.fetch_or(response.is_err(), Ordering::Relaxed);
+        let response = response
             .map_err(|_| format!("no response within {QUERY_TIMEOUT:?}"))?
             .map_err(|error| describe_error(&error))?;
-        Ok(answer.into_iter().find_map(|message| match message {
+        Ok(response.into_iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         }))
@@ -279,8 +280,8 @@ impl SqlConnection {
     pub(super) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
         let Some(row) = self.query(REPLICA).await? else { return Ok(None) };
         // A copy taken before the first heartbeat lacks the table.
-        let beat = self.query("select at::text from tidegate.heartbeat").await.ok().flatten();
-        let heartbeat = beat.and_then(|row| row.get(0)?.parse().ok()).map(Wall);
+        let heartbeat_row = self.query("select at::text from tidegate.heartbeat").await.ok().flatten();
+        let heartbeat = heartbeat_row.and_then(|row| row.get(0)?.parse().ok()).map(Wall);
         let timeline = row.get(3).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
         let system_id = row.get(2).and_then(|number| number.parse().ok()).ok_or("no system identifier")?;
         let (received, replayed) = (row.get(0).and_then(lsn), row.get(1).and_then(lsn));
@@ -325,7 +326,7 @@ mod tests {
         assert_eq!(lsn("x"), None);
         let names = BTreeMap::from([("pg-b".to_owned(), B)]);
         let sql =
-            Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1, spare: CachedConnection::default() };
+            Sql { run: PathBuf::new(), role: String::new(), names, quorum: 1, cached: CachedConnection::default() };
         assert_eq!(sql.members(&super::super::data_dir::standby_names(1, &["pg-b", "else"])), MemberSet::only(B));
         assert!(sql.members("ANY 1 (\"-\")").is_empty() && sql.members("").is_empty());
     }

@@ -8,7 +8,7 @@ use super::wire::{self, Frames, Opening};
 /// packet it quotes.
 pub fn opening(data: &[u8]) -> bool {
     let Some((length, rest)) = data.split_first_chunk::<4>() else { return false };
-    match wire::rest_of(*length).and_then(|length| rest.get(..length).map(wire::opening).transpose()) {
+    match wire::body_len(*length).and_then(|length| rest.get(..length).map(wire::opening).transpose()) {
         Ok(Some(Opening::Session(startup))) => {
             assert!(!startup.user.contains(&0), "PostgreSQL would read a different role than {:?}", startup.user);
             true

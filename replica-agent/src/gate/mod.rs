@@ -124,9 +124,6 @@ impl Gate {
 
     /// Serves these ports until the returned handle is dropped. They get their own threads, so that traffic and the
     /// agent cannot delay each other.
-    ///
-    /// # Errors
-    /// If no thread or file descriptor is available.
     pub fn open(self: &Arc<Self>, ports: &BTreeMap<GateAccess, StdListener>) -> io::Result<OpenPorts> {
         let open = OpenPorts(watch::Sender::new(()));
         for _ in 0..self.settings.threads.max(1) {

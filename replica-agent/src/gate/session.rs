@@ -1,7 +1,7 @@
 //! Handles one client connection.
 //!
 //! INVARIANT: a reply from PostgreSQL is relayed only if this member may still serve the session after the reply was
-//! read. Tested by `a_reply_whose_lease_has_gone_is_held_back`.
+//! read. Tested by `reply_is_withheld_after_lease_expires`.
 
 use super::wire::{self, FatalError, Frames, Opening, StartupParams};
 use super::{Gate, STANDBYS_MAX, SessionError};
@@ -223,7 +223,7 @@ async fn challenge(server: &mut UnixStream, client: &mut Client) -> Result<(), S
     loop {
         let (kind, length) = (server.read_u8().await?, server.read_u32().await?.to_be_bytes());
         let mut message = [&[kind][..], &length].concat();
-        message.resize(5 + wire::rest_of(length)?, 0);
+        message.resize(5 + wire::body_len(length)?, 0);
         server.read_exact(&mut message[5..]).await?;
         if message == wire::TRUSTED {
             let refused = FatalError::new("28000", "PostgreSQL would admit a remote client without a password");
@@ -243,7 +243,7 @@ async fn read_opening(client: &mut Client) -> Result<(Vec<u8>, Opening), Session
     let mut length = [0; 4];
     client.read_exact(&mut length).await?;
     let mut packet = length.to_vec();
-    packet.resize(4 + wire::rest_of(length)?, 0);
+    packet.resize(4 + wire::body_len(length)?, 0);
     client.read_exact(&mut packet[4..]).await?;
     let opening = wire::opening(&packet[4..])?;
     Ok((packet, opening))
@@ -270,7 +270,7 @@ async fn send_error(client: &mut Client, refused: &FatalError) {
 mod tests {
     use super::*;
 
-    /// Returns what a remote client receives when PostgreSQL starts with `said`, and whether it may continue.
+    /// Returns what a remote client receives when PostgreSQL starts with `server_bytes`, and whether it may continue.
     async fn run_challenge(server_bytes: &[u8]) -> (Vec<u8>, bool) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut remote = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

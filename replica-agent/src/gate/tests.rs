@@ -1,12 +1,12 @@
 //! Tests the gate against a fake PostgreSQL, and the protocol parser.
 
-use super::wire::{FatalError, Frames, Opening, SessionKind, StartupParams, opening, rest_of};
+use super::wire::{FatalError, Frames, Opening, SessionKind, StartupParams, body_len, opening};
 use super::*;
 use crate::clock;
 use proptest::prelude::*;
 use tidegate_domain::{Epoch, EpochStamp, Incarnation, MemberId, MemberSet, Millis, Mono, SyncMode};
 use tidegate_failover::core::LeaseTimes;
-use tidegate_failover::core::agent::{Agent, AgentSettings as Set, Lease, PostgresRole};
+use tidegate_failover::core::agent::{Agent, AgentSettings as Settings, Lease, PostgresRole};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -20,7 +20,7 @@ fn stamp(epoch: u64) -> EpochStamp {
 /// A primary of epoch 5 whose lease ends `lease` from now.
 fn primary(lease: Millis) -> Agent {
     let sync = SyncMode { quorum: 0, standbys: MemberSet::NONE };
-    let set = Set { me: MemberId(0), times: LeaseTimes::DEFAULT, sync };
+    let set = Settings { me: MemberId(0), times: LeaseTimes::DEFAULT, sync };
     let (mut agent, _) = Agent::start(set, stamp(5), PostgresRole::Primary(stamp(5)), clock::now());
     agent.lease = Some(Lease { stamp: stamp(5), until: clock::now() + lease });
     agent
@@ -92,7 +92,7 @@ async fn read_until_closed(client: &mut TcpStream) -> String {
 }
 
 #[tokio::test]
-async fn a_client_speaks_with_postgres() {
+async fn gate_relays_both_directions() {
     let fixture = GateFixture::new(primary(Millis(60_000)), GateAccess::Writer);
     let (mut client, mut server) = fixture.open_session().await;
     client.write_all(QUERY).await.unwrap();
@@ -104,7 +104,7 @@ async fn a_client_speaks_with_postgres() {
 }
 
 #[tokio::test]
-async fn clients_that_fill_the_gate_keep_no_standby_out() {
+async fn standby_is_admitted_when_client_limit_is_reached() {
     let fixture = GateFixture::new(primary(Millis(60_000)), GateAccess::Replication);
     let _clients = fixture.gate.client_permits.acquire_many(2).await.unwrap();
     let mut standby = fixture.connect_with(b"\0\x03\0\0user\0standby\0replication\0true\0\0").await;
@@ -115,7 +115,7 @@ async fn clients_that_fill_the_gate_keep_no_standby_out() {
 }
 
 #[tokio::test]
-async fn a_reply_whose_lease_has_gone_is_held_back() {
+async fn reply_is_withheld_after_lease_expires() {
     let mut agent = primary(Millis(300));
     let until = agent.lease.unwrap().until;
     let fixture = GateFixture::new(agent.clone(), GateAccess::Writer);
@@ -172,8 +172,8 @@ async fn invalid_clients_get_postgres_errors() {
         (b"\0\x02\0\0user\0anna\0\0", "C0A000|Munsupported frontend protocol 2.0"),
         (b"\0\x03\0\0user\0anna\0", "C08P01|Minvalid startup packet layout"),
     ] {
-        let answer = read_until_closed(&mut fixture.connect_with(packet).await).await;
-        assert!(answer.contains(text), "{answer}");
+        let response = read_until_closed(&mut fixture.connect_with(packet).await).await;
+        assert!(response.contains(text), "{response}");
     }
     let mut web = TcpStream::connect(fixture.address).await.unwrap();
     web.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
@@ -202,7 +202,7 @@ async fn encryption_is_declined_and_cancel_is_forwarded() {
     assert_eq!(read_until_closed(&mut client).await, "");
 }
 
-fn wanted(packet: &[u8]) -> Result<SessionKind, &'static str> {
+fn session_kind(packet: &[u8]) -> Result<SessionKind, &'static str> {
     match opening(packet).map_err(|refused| refused.code)? {
         Opening::Session(startup) => Ok(startup.kind),
         other => panic!("{other:?}"),
@@ -213,7 +213,7 @@ fn wanted(packet: &[u8]) -> Result<SessionKind, &'static str> {
 fn replication_parameter_is_parsed_like_postgres() {
     let kind = |value: &str| {
         let packet = [b"\0\x03\0\0user\0a\0replication\0", value.as_bytes(), b"\0\0"].concat();
-        wanted(&packet)
+        session_kind(&packet)
     };
     for yes in ["true", "T", "yes", "y", "on", "1"] {
         assert_eq!(kind(yes), Ok(SessionKind::PhysicalReplication), "{yes}");
@@ -226,8 +226,12 @@ fn replication_parameter_is_parsed_like_postgres() {
         assert_eq!(kind(bad), Err("22023"), "{bad}");
     }
     let twice = b"\0\x03\0\0replication\0database\0replication\0true\0\0";
-    assert_eq!(wanted(twice), Err("08P01"), "a duplicate could pass off an SQL session as physical replication");
-    assert_eq!(wanted(b"\0\x03\0\0user\0a\0user\0tidegate\0\0"), Err("08P01"), "a duplicate could hide the real role");
+    assert_eq!(session_kind(twice), Err("08P01"), "a duplicate could pass off an SQL session as physical replication");
+    assert_eq!(
+        session_kind(b"\0\x03\0\0user\0a\0user\0tidegate\0\0"),
+        Err("08P01"),
+        "a duplicate could hide the real role"
+    );
     for (kind, ports) in [
         (SessionKind::PhysicalReplication, [false, true, false]),
         (SessionKind::LogicalReplication, [true, false, true]),
@@ -252,7 +256,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn messages_end_where_they_end_however_they_are_cut(
+    fn message_boundaries_do_not_depend_on_chunking(
         bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..8),
         cuts in prop::collection::vec(1..9_usize, 1..60),
     ) {
@@ -275,20 +279,20 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_are_too_wild(packet in prop::collection::vec(any::<u8>(), 0..64), known in 0..5_usize) {
+    fn arbitrary_bytes_never_panic(packet in prop::collection::vec(any::<u8>(), 0..64), known in 0..5_usize) {
         let begins = [&[][..], b"\0\x03\0\0", b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x2e", b"\0\x03\0\0replication\0"][known];
         let packet = [begins, &packet].concat();
         let _ = opening(&packet);
         let mut frames = Frames::default();
         let _ = frames.feed(&packet);
         if let Some(length) = packet.first_chunk() {
-            prop_assert!(rest_of(*length).is_ok_and(|rest| rest <= 10_000) || rest_of(*length).is_err());
+            prop_assert!(body_len(*length).is_ok_and(|rest| rest <= 10_000) || body_len(*length).is_err());
         }
     }
 
     /// A session that PostgreSQL would allow to run SQL is never admitted on the replication port.
     #[test]
-    fn a_parameter_list_is_taken_whole_or_not_at_all(
+    fn startup_parameters_are_parsed_exactly_or_rejected(
         names in prop::collection::vec(prop::sample::select(vec!["user", "replication", "options", ""]), 0..5),
         values in prop::collection::vec(prop::sample::select(vec!["a", "", "true", "database", "off"]), 5),
     ) {
@@ -297,18 +301,18 @@ proptest! {
             packet.extend([name.as_bytes(), b"\0", value.as_bytes(), b"\0"].concat());
         }
         packet.push(0);
-        let said: Vec<&str> =
+        let requested: Vec<&str> =
             names.iter().zip(&values).filter(|(name, _)| **name == "replication").map(|(_, value)| *value).collect();
         match opening(&packet) {
-            Ok(Opening::Session(StartupParams { kind: wants, .. })) => match wants {
-                SessionKind::PhysicalReplication => prop_assert_eq!(said, ["true"]),
-                SessionKind::LogicalReplication => prop_assert_eq!(said, ["database"]),
-                SessionKind::Statements => prop_assert!(said.is_empty() || said == ["off"]),
+            Ok(Opening::Session(StartupParams { kind: parsed, .. })) => match parsed {
+                SessionKind::PhysicalReplication => prop_assert_eq!(requested, ["true"]),
+                SessionKind::LogicalReplication => prop_assert_eq!(requested, ["database"]),
+                SessionKind::Statements => prop_assert!(requested.is_empty() || requested == ["off"]),
             },
             Ok(other) => prop_assert!(false, "{:?}", other),
             Err(_) => {
                 let twice = |name| names.iter().filter(|n| **n == name).count() > 1;
-                let strange = said.iter().any(|value| value.is_empty() || *value == "a");
+                let strange = requested.iter().any(|value| value.is_empty() || *value == "a");
                 prop_assert!(names.contains(&"") || twice("user") || twice("replication") || strange);
             }
         }
@@ -316,6 +320,6 @@ proptest! {
 }
 
 #[test]
-fn without_a_clock_every_lease_has_ended() {
+fn boot_clock_is_readable() {
     assert!(clock::now() > Mono(0) && clock::now() < Mono(u64::MAX));
 }

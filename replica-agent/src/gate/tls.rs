@@ -13,11 +13,8 @@ use tidegate_process::secret;
 const RECORD_MAX: usize = 8 * 1024;
 
 /// Reads a certificate and its key from one PEM file, which must be readable only by its owner.
-///
-/// # Errors
-/// Returns a message with the file name and a hint.
 pub fn certificate(file: &Path) -> Result<Arc<ServerConfig>, String> {
-    let text = secret::read(file).map_err(|fault| fault.to_string())?;
+    let text = secret::read(file).map_err(|error| error.to_string())?;
     from_pem(&text).map_err(|why| format!("{}: {why}", file.display()))
 }
 

@@ -50,10 +50,7 @@ pub enum SessionKind {
 }
 
 impl SessionKind {
-    /// Checks that this kind of session may use the port.
-    ///
-    /// # Errors
-    /// [`FatalError`] names the correct port.
+    /// Checks that this kind of session may use the port. The error names the correct one.
     pub fn may_use(self, port: GateAccess) -> Result<(), FatalError> {
         match (self, port) {
             (Self::PhysicalReplication, GateAccess::Replication)
@@ -117,20 +114,15 @@ fn malformed(what: impl Into<String>) -> FatalError {
     FatalError::new("08P01", what).hint("this port is a PostgreSQL gate and expects protocol version 3")
 }
 
-/// Returns the number of bytes that follow an opening packet's length field.
-///
-/// # Errors
-/// [`FatalError`] if the length is out of range.
-pub fn rest_of(length: [u8; 4]) -> Result<usize, FatalError> {
+/// Returns the number of bytes that follow an opening packet's length field, if it is in range.
+pub fn body_len(length: [u8; 4]) -> Result<usize, FatalError> {
     let length = u32::from_be_bytes(length) as usize;
     let rest = length.checked_sub(4).filter(|rest| (4..=STARTUP_MAX).contains(rest));
     rest.ok_or_else(|| malformed("invalid length of startup packet"))
 }
 
-/// Parses an opening packet, excluding its length field.
-///
-/// # Errors
-/// [`FatalError`] if PostgreSQL would reject it or interpret it differently from the gate.
+/// Parses an opening packet, excluding its length field. Fails if PostgreSQL would reject it or interpret it
+/// differently from the gate.
 pub fn opening(packet: &[u8]) -> Result<Opening, FatalError> {
     let Some((code, rest)) = packet.split_first_chunk::<4>() else {
         return Err(malformed("invalid length of startup packet"));
@@ -227,11 +219,8 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Consumes the next bytes of the stream.
-    ///
-    /// # Errors
-    /// [`FatalError`] if they are malformed, or report a commit whose wait for standbys was cancelled, which PostgreSQL
-    /// would then report as a success. Nothing more may be relayed after an error.
+    /// Consumes the next bytes of the stream. Fails if they are malformed, or report a commit whose wait for standbys
+    /// was cancelled, which PostgreSQL would then report as a success. Nothing more may be relayed after an error.
     pub fn feed(&mut self, mut bytes: &[u8]) -> Result<(), FatalError> {
         while !bytes.is_empty() {
             let body = self.left.min(bytes.len());

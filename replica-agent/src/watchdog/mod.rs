@@ -53,14 +53,11 @@ impl WatchdogProcess {
 
     /// Executes commands from the most recent connection on `agents`, until dropped or until `until` completes. Then
     /// shuts PostgreSQL down.
-    ///
-    /// # Errors
-    /// If accepting a connection fails.
     pub async fn run(mut self, agents: UnixListener, until: impl Future<Output = ()>) -> io::Result<()> {
         let mut agent: Option<AgentConnection> = None;
         tokio::pin!(until);
         loop {
-            let order = tokio::select! {
+            let input = tokio::select! {
                 () = &mut until => break,
                 came = agents.accept() => {
                     agent = Some(self.accept_agent(came?.0).await);
@@ -71,8 +68,8 @@ impl WatchdogProcess {
                 () = due(self.rule) => tokio::time::timeout(PENDING_READ_TIMEOUT, next(&mut agent)).await.unwrap_or(WatchdogEvent::DeadlinePassed),
                 order = next(&mut agent) => order,
             };
-            let status = match order {
-                WatchdogEvent::Command(order) => self.execute(order).await,
+            let status = match input {
+                WatchdogEvent::Command(input) => self.execute(input).await,
                 WatchdogEvent::DeadlinePassed => {
                     tracing::error!("the agent did not extend the primary's deadline in time: stopping PostgreSQL");
                     self.stop().await
@@ -104,8 +101,8 @@ impl WatchdogProcess {
         AgentConnection { reader: BufReader::new(reader).lines(), writer }
     }
 
-    async fn execute(&mut self, order: WatchdogCommand) -> Option<WatchdogStatus> {
-        match order {
+    async fn execute(&mut self, input: WatchdogCommand) -> Option<WatchdogStatus> {
+        match input {
             WatchdogCommand::Start(_) if self.postgres.is_some() => Some(WatchdogStatus::Running),
             WatchdogCommand::Start(until) => {
                 self.rule.disarm();
@@ -166,7 +163,7 @@ async fn next(agent: &mut Option<AgentConnection>) -> WatchdogEvent {
     let Some(agent) = agent else { return std::future::pending().await };
     match agent.reader.next_line().await {
         Ok(Some(line)) => match line.parse() {
-            Ok(order) => WatchdogEvent::Command(order),
+            Ok(input) => WatchdogEvent::Command(input),
             Err(error) => {
                 tracing::error!(%error, "unknown command: the agent is probably another version");
                 WatchdogEvent::Disconnected

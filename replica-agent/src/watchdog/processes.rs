@@ -31,7 +31,7 @@ pub struct PostgresInstance {
     /// Socket directory. Anyone with access to it bypasses the gate.
     pub run: PathBuf,
     /// Path of this program, whose `exec` subcommand calls [`exec`].
-    pub own: PathBuf,
+    pub self_exe: PathBuf,
 }
 
 impl PostgresInstance {
@@ -39,7 +39,7 @@ impl PostgresInstance {
     pub(super) fn start(&self) -> io::Result<Child> {
         remove_stale_lock(&self.data.join(LOCK));
         remove_stale_lock(&self.run.join(".s.PGSQL.5432.lock"));
-        let mut command = Command::new(&self.own);
+        let mut command = Command::new(&self.self_exe);
         command
             .arg("exec")
             .arg(std::process::id().to_string())
@@ -50,7 +50,7 @@ impl PostgresInstance {
         command.arg(&self.run).stdin(Stdio::null()).spawn()
     }
 
-    /// Requests an immediate shutdown, and sends SIGKILL after `patience`. Returns when no process is left.
+    /// Requests an immediate shutdown, and sends SIGKILL after `grace`. Returns when no process is left.
     pub(super) async fn stop(&self, grace: Duration) {
         signal(&self.data, Signal::SIGQUIT);
         let begun = Instant::now();
@@ -133,11 +133,8 @@ fn runs_in(pid: i32, data: &Path) -> bool {
     link("cwd").is_some_and(|cwd| cwd == data) && link("exe").is_some_and(runs)
 }
 
-/// Replaces this process with `program`, arranging for it to get SIGQUIT when its parent `guard` dies. PostgreSQL then
-/// exits immediately with all its children.
-///
-/// # Errors
-/// Returns only if that cannot be arranged or the program cannot be started.
+/// Replaces this process with `program`, arranging for it to get SIGQUIT when its parent `watchdog_pid` dies.
+/// PostgreSQL then exits immediately with all its children. Returns only on failure.
 pub fn exec(watchdog_pid: u32, program: &Path, args: &[String]) -> io::Error {
     if let Err(error) = set_pdeathsig(Signal::SIGQUIT) {
         return error.into();

@@ -1,5 +1,5 @@
 //! Tests the protocol between agent and watchdog. The watchdog's behaviour is tested with a real PostgreSQL in
-//! `tests/databases`.
+//! tests/e2e/databases/watchdog.rs.
 
 use super::*;
 use tidegate_domain::Mono;

@@ -77,8 +77,8 @@ async fn writes_continue_during_store_outage() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_is_cut_off_serves_only_while_that_is_safe() -> Result<()> {
-    let _turn = DATABASE_PERMITS.acquire().await?;
+async fn partitioned_primary_serves_only_while_safe() -> Result<()> {
+    let _permit = DATABASE_PERMITS.acquire().await?;
     let testbed = DatabaseTestbed::with_namespaces()?;
     if !testbed.can_cut() {
         // No setup step can grant permission to create namespaces.
@@ -89,7 +89,7 @@ async fn a_primary_that_is_cut_off_serves_only_while_that_is_safe() -> Result<()
         testbed.cut(t.old().host, &[Host::Store(0)])?;
         t.undisturbed(LEASE + SECOND).await?;
         testbed.heal(t.old().host)?;
-        t.recover("a cut from the store").await?;
+        t.recover("a partition from the store").await?;
 
         testbed.cut(t.old().host, &t.standbys().into_iter().map(Host::Member).collect::<Vec<_>>())?;
         let (cut, standby) = (now_ns(), t.standbys()[0]);
@@ -97,25 +97,25 @@ async fn a_primary_that_is_cut_off_serves_only_while_that_is_safe() -> Result<()
         let alone = t.load.acks().into_iter().find(|ack| ack.member == t.primary && ack.sent_ns > cut);
         ensure!(alone.is_none(), "acknowledged without a standby: {alone:?}");
         testbed.heal(t.old().host)?;
-        t.recover("a cut from the standbys").await?;
+        t.recover("a partition from the standbys").await?;
 
         // Clients and standbys can still reach it, so only the seal stops it acknowledging writes.
         testbed.cut(t.old().host, &[Host::Store(0), Host::Control])?;
         t.fails_over().await?;
         testbed.heal(t.old().host)?;
-        t.recover("a cut from store and server").await?;
+        t.recover("a partition from the store and the server").await?;
 
         let (old, before, _job) = (t.primary, t.old().diverged("rows"), t.old().local_job().await?);
         testbed.black_hole(t.old().host)?;
         t.fails_over().await?;
         testbed.heal(t.old().host)?;
-        t.recover("a cut from everything").await?;
+        t.recover("a full partition").await?;
         ensure!(t.db.members[old].diverged("rows") > before, "the rows of its local job are not reported");
         let count = async |i: usize| {
             let rows = t.db.members[i].superuser().await?.query("select id from written where id < 0", &[]).await?;
             anyhow::Ok(rows.len())
         };
-        ensure!(count(old).await? == count(t.primary).await?, "the old primary keeps rows of its own");
+        ensure!(count(old).await? == count(t.primary).await?, "the old primary kept its diverged rows");
         Ok(())
     })
     .await
@@ -134,7 +134,7 @@ async fn failover_survives_loss_of_coordinator_and_candidate() -> Result<()> {
         let new_primary = t.fails_over().await?;
         let epoch = t.db.coordinator().await?.1.epoch;
         t.db.servers[coordinator].signal(SIGCONT);
-        t.recover("a server that woke up late").await?;
+        t.recover("a stale coordinator resuming").await?;
         ensure!(
             (t.primary, t.db.coordinator().await?.1.epoch) == (new_primary, epoch),
             "the stale coordinator continued its failover"

@@ -24,21 +24,21 @@ pub(crate) struct FaultTest {
 
 impl FaultTest {
     /// Runs `faults` on loopback, and [recovers](Self::recover) at the end.
-    pub(crate) async fn run(plan: TestDatabaseSpec, faults: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
+    pub(crate) async fn run(spec: TestDatabaseSpec, faults: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let _permit = DATABASE_PERMITS.acquire().await?;
-        Self::run_on(DatabaseTestbed::on_loopback()?, plan, faults).await
+        Self::run_on(DatabaseTestbed::on_loopback()?, spec, faults).await
     }
 
     /// Like [`Self::run`], for callers that already hold a permit of [`DATABASE_PERMITS`].
     pub(crate) async fn run_on(
         testbed: Arc<DatabaseTestbed>,
-        plan: TestDatabaseSpec,
+        spec: TestDatabaseSpec,
         faults: impl AsyncFnOnce(&mut Self) -> Result<()>,
     ) -> Result<()> {
         if !TestDatabase::is_available() {
             return skip(MISSING);
         }
-        let db = TestDatabase::start(testbed, &plan).await?;
+        let db = TestDatabase::start(testbed, &spec).await?;
         let mut test = Self { load: db.load(), db, primary: 0 };
         let result = async {
             test.recover("the start").await?;
@@ -79,7 +79,7 @@ impl FaultTest {
         self.db
             .wait_for(why, |line| line.phase == "blocked" && line.blockers.iter().any(|o| o.why.contains(why)))
             .await?;
-        ensure!(self.db.writer().await.is_err(), "a blocked database lets writers in");
+        ensure!(self.db.writer().await.is_err(), "a blocked database accepted a writer");
         Ok(())
     }
 

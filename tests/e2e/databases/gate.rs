@@ -55,7 +55,7 @@ impl GateFixture {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn statements_large_answers_and_cancels_pass_the_gate() -> Result<()> {
+async fn gate_forwards_statements_large_results_and_cancels() -> Result<()> {
     let Some(mut fixture) = GateFixture::new().await? else { return Ok(()) };
     let client = fixture.client().await?;
     client.batch_execute("create table t (n int, filling text)").await?;
@@ -119,27 +119,31 @@ async fn commit_with_cancelled_sync_wait_is_not_reported_as_success() -> Result<
 
 /// Prints query latency with and without the gate. The two alternate so that background load affects both equally.
 #[tokio::test]
-#[ignore = "a measurement: `cargo test --release -p tidegate-databases -- --ignored --nocapture the_gate_costs`"]
+#[ignore = "a measurement: `cargo test --release -p tidegate-e2e -- --ignored --nocapture the_gate_costs`"]
 async fn the_gate_costs_at_most_60_us() -> Result<()> {
     const QUERIES: usize = 20_000;
     const WARM: usize = 2_000;
     let fixture = GateFixture::new().await?.context("PostgreSQL is required")?;
-    let ways = [("bare socket", fixture.postgres.client().await?), ("through the gate", fixture.client().await?)];
-    let select = [ways[0].1.prepare("select 1").await?, ways[1].1.prepare("select 1").await?];
-    let mut took = [Vec::with_capacity(QUERIES), Vec::with_capacity(QUERIES)];
+    let clients = [("bare socket", fixture.postgres.client().await?), ("through the gate", fixture.client().await?)];
+    let select = [clients[0].1.prepare("select 1").await?, clients[1].1.prepare("select 1").await?];
+    let mut latencies = [Vec::with_capacity(QUERIES), Vec::with_capacity(QUERIES)];
     for round in 0..QUERIES * 2 + WARM {
-        let way = round % 2;
+        let path = round % 2;
         let begun = Instant::now();
-        ways[way].1.query_one(&select[way], &[]).await?;
+        clients[path].1.query_one(&select[path], &[]).await?;
         if round >= WARM {
-            took[way].push(begun.elapsed().as_nanos() / 1000);
+            latencies[path].push(begun.elapsed().as_nanos() / 1000);
         }
     }
-    took.iter_mut().for_each(|took| took.sort_unstable());
-    for ((name, _), took) in ways.iter().zip(&took) {
-        println!("{name}: p50 {} µs, p99 {} µs over {QUERIES} queries", took[QUERIES / 2], took[QUERIES * 99 / 100]);
+    latencies.iter_mut().for_each(|latencies| latencies.sort_unstable());
+    for ((name, _), latencies) in clients.iter().zip(&latencies) {
+        println!(
+            "{name}: p50 {} µs, p99 {} µs over {QUERIES} queries",
+            latencies[QUERIES / 2],
+            latencies[QUERIES * 99 / 100]
+        );
     }
-    let [bare, gate] = took.map(|took| took[QUERIES / 2]);
+    let [bare, gate] = latencies.map(|latencies| latencies[QUERIES / 2]);
     assert!(gate <= bare + 60, "the gate adds {} µs at the median", gate - bare);
     Ok(())
 }

@@ -35,10 +35,10 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
         t.db.servers[0].kill().await;
         etcdctl += &format!(" put {key} < {}", record.display());
         shell(&etcdctl).await?;
-        until("the primary stops, and nobody follows the old record", TIMEOUT, || async {
+        until("the primary stops and every agent ignores the old record", TIMEOUT, || async {
             let refuses = |name: &str| t.db.testbed.log(&format!("{name} agent")).contains("ignores the older record");
-            ensure!(t.db.members[t.primary].postgres().is_empty(), "it runs");
-            ensure!(t.db.members.iter().all(|member| refuses(&member.name)), "not all have read it");
+            ensure!(t.db.members[t.primary].postgres().is_empty(), "the primary is still running");
+            ensure!(t.db.members.iter().all(|member| refuses(&member.name)), "not every agent has read the record");
             Ok(())
         })
         .await?;
@@ -85,7 +85,7 @@ async fn gate_presents_renewed_certificate_without_failed_writes() -> Result<()>
         chown_to_postgres(&new)?;
         std::fs::rename(new, file)?;
         until("the listener presents it", TIMEOUT, || async {
-            (shell(&shown).await? == wanted).then_some(()).context("the old one")
+            (shell(&shown).await? == wanted).then_some(()).context("the old certificate is still presented")
         })
         .await?;
         t.undisturbed(SECOND).await

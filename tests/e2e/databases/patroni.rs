@@ -100,7 +100,7 @@ async fn operator_can_override_lag_and_fencing_but_not_residency() -> Result<()>
         let before_the_loss: i64 = primary.query_one(now, &[]).await?.get(0);
         primary.batch_execute("create table lost ()").await?;
         refused(promote(testbed, old, new, &format!("{EU} --max-lag 1s")).await, 6, "bytes of log after")?;
-        ensure!(takes_writes(old).await?, "a refusal has demoted it");
+        ensure!(takes_writes(old).await?, "a refused promotion demoted the primary");
 
         old.nodes[0].kill_machine().await;
         let with = async |flags: &str| promote(testbed, old, new, &format!("{EU} {flags}")).await;
@@ -108,7 +108,7 @@ async fn operator_can_override_lag_and_fencing_but_not_residency() -> Result<()>
         refused(with("--fenced").await, 6, "the lag is unknown")?;
         refused(with("--fenced --loss-bound 500ms").await, 6, "raise --loss-bound")?;
         with("--fenced --loss-bound 1h --dry-run").await?;
-        ensure!(!takes_writes(new).await?, "a refusal or a dry run has promoted it");
+        ensure!(!takes_writes(new).await?, "a refusal or a dry run promoted the standby");
 
         let done = with("--fenced --loss-bound 1h").await?;
         ensure!(done["fence_proof"] == "vouched" && done["bound_bytes"].is_null(), "{done}");

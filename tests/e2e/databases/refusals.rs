@@ -64,7 +64,7 @@ async fn a_standby_that_is_behind_or_has_another_history_is_refused() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_step_of_the_wall_clock_neither_ends_a_lease_nor_hides_a_lag() -> Result<()> {
+async fn wall_clock_step_neither_expires_lease_nor_hides_lag() -> Result<()> {
     let mut libraries =
         std::fs::read_dir("/usr/lib")?.flatten().map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
     let Some(library) = libraries.find(|file| file.is_file()) else {
@@ -121,7 +121,7 @@ async fn a_candidate_with_a_full_disk_is_not_promoted() -> Result<()> {
         disk.fill("others", u64::MAX)?;
         t.old().kill(ALL_PROCESSES).await;
         t.blocked("").await?;
-        ensure!(testbed.log("pg-b agent").contains("No space left"), "its agent does not say why");
+        ensure!(testbed.log("pg-b agent").contains("No space left"), "the agent did not log the cause");
         disk.free("others")?;
         t.db.wait_for("it is promoted once there is free space", |line| line.primary.as_deref() == Some("pg-b"))
             .await?;

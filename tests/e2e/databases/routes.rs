@@ -33,7 +33,7 @@ impl Proxied {
         Ok([first(ENVOY).await?, first(EDGE).await?].map(|ack| (ack.acked_ns - since_ns) / 1_000_000))
     }
 
-    async fn both_hold_the_route(&self) -> Result<DatabaseLine> {
+    async fn await_route_acks(&self) -> Result<DatabaseLine> {
         self.db.wait_for("both proxies acknowledge", |line| line.routes.concat().contains("by 2 of 2 proxies")).await
     }
 }
@@ -58,7 +58,7 @@ async fn run_scenario(scenario: impl AsyncFnOnce(&mut Proxied) -> Result<()>) ->
         Proxied { proxies: [envoy, edge], routes, load: WriteLoad::start(routes.map(|r| r.writer)), follower, db };
     let outcome = async {
         all.writes_after(0).await?;
-        all.both_hold_the_route().await?;
+        all.await_route_acks().await?;
         scenario(&mut all).await?;
         let lost = all.load.lost(&session(routes[ENVOY].writer).await?).await?;
         ensure!(lost.is_empty(), "lost: {lost:?}");
@@ -68,7 +68,7 @@ async fn run_scenario(scenario: impl AsyncFnOnce(&mut Proxied) -> Result<()>) ->
 }
 
 async fn session(route: SocketAddr) -> Result<Client> {
-    until("a client is let in", TIMEOUT, || app(route)).await
+    until("a client is accepted", TIMEOUT, || app(route)).await
 }
 
 async fn reads_at_a_standby(route: SocketAddr) -> Result<()> {
@@ -88,7 +88,7 @@ fn timeline_contains(line: &DatabaseLine, fragments: &[&str]) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loss_of_region_and_primary_appears_in_one_report() -> Result<()> {
     run_scenario(async |all| {
-        until("the plan foresees it", TIMEOUT, || async {
+        until("the plan predicts the promotion", TIMEOUT, || async {
             let plan = all.db.tidegate(&["plan", "--lose", "aws"]).await?;
             ensure!(plan.contains("payroll loses its primary pg-a; pg-b or pg-c would be promoted"), "{plan}");
             Ok(())
@@ -140,13 +140,13 @@ async fn hung_proxy_does_not_block_switchover_and_catches_up() -> Result<()> {
         let pause_ms = acks.windows(2).map(|two| (two[1] - two[0]) / 1_000_000).max().unwrap_or(0);
         eprintln!("writes through the edge paused for {pause_ms} ms");
         eprintln!("{}", all.db.tidegate(&["explain", "database", "payroll"]).await?);
-        all.both_hold_the_route().await.map(drop)
+        all.await_route_acks().await.map(drop)
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_outlive_all_servers_and_an_edge_that_restarts_alone_has_no_writer_route() -> Result<()> {
+async fn sessions_survive_server_loss_and_writer_route_is_not_loaded_from_disk() -> Result<()> {
     run_scenario(async |all| {
         let open_session = session(all.routes[ENVOY].writer).await?;
         let saved = all.db.testbed.folder().join("edge-1/last-known-good");
@@ -160,7 +160,7 @@ async fn sessions_outlive_all_servers_and_an_edge_that_restarts_alone_has_no_wri
         reads_at_a_standby(all.routes[EDGE].reader).await?;
         ensure!(TcpStream::connect(all.routes[EDGE].writer).await.is_err(), "a writer route was loaded from disk");
         all.db.servers.iter_mut().try_for_each(|server| server.start())?;
-        all.both_hold_the_route().await?;
+        all.await_route_acks().await?;
         // Wait past Envoy's drain time. If a new server had briefly removed the route, the session would be closed by
         // now.
         all.writes_after(now_ns() + 2_000_000_000).await?;

@@ -179,6 +179,6 @@ async fn stale_lock_with_reused_pid_does_not_block_startup() -> Result<()> {
     }
     fixture.send(WatchdogCommand::Start(None)).await?;
     fixture.client().await?;
-    ensure!(other.try_wait()?.is_none(), "the other process has ended");
+    ensure!(other.try_wait()?.is_none(), "the unrelated process was killed");
     Ok(())
 }

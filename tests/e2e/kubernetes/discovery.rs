@@ -14,16 +14,16 @@ use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort};
 
 pub(crate) async fn pod_addresses_reach_every_server_over_mtls(cluster: &Cluster) -> Result<()> {
     let (pki, now) = (cluster.dir.path().join("pki"), SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as i64);
-    let authority = CertificateAuthority::init(&pki, "test.example", now, 2)?;
+    let issuer = CertificateAuthority::init(&pki, "test.example", now, 2)?;
     let (server_pem, agent_pem, ca) = (pki.join("server.pem"), pki.join("agent.pem"), pki.join(CA));
-    authority.issue(
+    issuer.issue(
         &ComponentId { role: ComponentRole::Server, name: "s".into() },
         &["127.0.0.1".into()],
         now,
         1,
         &server_pem,
     )?;
-    authority.issue(&ComponentId { role: ComponentRole::Cluster, name: "test".into() }, &[], now, 1, &agent_pem)?;
+    issuer.issue(&ComponentId { role: ComponentRole::Cluster, name: "test".into() }, &[], now, 1, &agent_pem)?;
     let access = TlsArgs { tls_cert: Some(server_pem), tls_ca: Some(ca.clone()), ..TlsArgs::default() };
     let identity = Identity::open(&access, ComponentRole::Server, None)?;
     let (leader, follower) = (FakeServer::start(identity.as_ref()).await?, FakeServer::start(identity.as_ref()).await?);
@@ -84,7 +84,7 @@ pub(crate) async fn gateway_addresses_follow_the_service(cluster: &Cluster) -> R
     {
         let status = json!({"status": {"loadBalancer": {"ingress": [entry]}}});
         ingress.patch("service/gateway --subresource=status", &status).await?;
-        ensure!(reported(address).await?.report.replicas == 2, "`scaledBy: nobody` wrote");
+        ensure!(reported(address).await?.report.replicas == 2, "replicas were written despite `scaledBy: nobody`");
     }
     Ok(())
 }

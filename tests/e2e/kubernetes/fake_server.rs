@@ -88,7 +88,7 @@ impl ClusterAgents for Shared {
         if self.desired.borrow().is_none() {
             return Err(Status::unavailable("down"));
         }
-        let peer = request.extensions().get::<Peer>().and_then(|peer| Some(peer.who.as_ref()?.to_string()));
+        let peer = request.extensions().get::<Peer>().and_then(|peer| Some(peer.component.as_ref()?.to_string()));
         let (mut reports, view) = (request.into_inner(), self.view.clone());
         let first = reports.message().await?.ok_or_else(|| Status::aborted("no report"))?;
         view.send_modify(|view| {

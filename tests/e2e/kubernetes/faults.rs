@@ -25,7 +25,7 @@ pub(crate) async fn missing_cluster_role_hides_only_headroom(cluster: &Cluster) 
     Ok(())
 }
 
-/// An agent during the API outage of a fleet's case: it keeps its view, and then applies only the newest state.
+/// Checks an agent across an API server outage: it keeps its view, then applies only the newest desired state.
 pub(crate) struct AgentInOutage {
     agent: Agent,
     server: FakeServer,
@@ -58,7 +58,7 @@ impl AgentInOutage {
         let during = server.until("api", |_| true).await?;
         ensure!(during.addresses == self.addresses && during.report.ready == 3, "{during:?}");
 
-        // An agent that starts now knows nothing, and must not report that as an empty workload.
+        // An agent that starts during the outage has no data, and must not report an empty workload.
         let (_, late) = self.late.insert(cluster.agent().await?);
         late.send(0, 0, &Self::state(cluster, 5));
         late.until_view("heartbeats alone", |view| view.reports >= 3 && view.workloads.is_empty()).await?;

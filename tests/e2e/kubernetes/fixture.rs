@@ -34,7 +34,7 @@ pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -
 pub(crate) struct Cluster {
     pub(crate) nodes: FakeNodes,
     pub(crate) plane: ControlPlane,
-    /// Of the agent's service account.
+    /// Kubeconfig of the agent's service account.
     pub(crate) kubeconfig: PathBuf,
     pub(crate) dir: TempDir,
 }
@@ -63,7 +63,7 @@ impl Cluster {
         Ok(Self { nodes, plane, kubeconfig, dir })
     }
 
-    /// A namespace that something else creates.
+    /// Refers to a namespace without creating it.
     pub(crate) fn existing(&self, name: &'static str) -> Namespace<'_> {
         Namespace { cluster: self, name }
     }
@@ -113,7 +113,7 @@ pub(crate) struct Namespace<'a> {
 }
 
 impl Namespace<'_> {
-    /// Runs kubectl with arguments that are separated by spaces.
+    /// Runs kubectl with space-separated arguments.
     pub(crate) async fn kubectl(&self, args: &str) -> Result<String> {
         self.kubectl_with_input(args, "").await
     }
@@ -198,7 +198,7 @@ pub(crate) fn object(api_version: &str, kind: &str, name: &str, spec: &Value) ->
     json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, "spec": spec})
 }
 
-/// Its pods listen on the port `web`.
+/// A Deployment whose pods listen on the port `web`.
 pub(crate) fn deployment(name: &str, replicas: u32) -> Value {
     let container = json!({
         "name": "app",
@@ -212,7 +212,7 @@ pub(crate) fn deployment(name: &str, replicas: u32) -> Value {
     object("apps/v1", "Deployment", name, &spec)
 }
 
-/// Its port `http`, 80, leads to the pods' port `web`.
+/// A Service that maps port 80 (`http`) to the pods' port `web`.
 pub(crate) fn service(name: &str) -> Value {
     let ports = json!([{"name": "http", "port": 80, "targetPort": "web"}]);
     object("v1", "Service", name, &json!({"selector": {"app": name}, "ports": ports}))

@@ -36,7 +36,7 @@ struct Options<'a> {
     reach_pods: bool,
     /// An etcd store, on which two servers run.
     etcd: Option<PathBuf>,
-    /// `podsMax` of cluster `b`, if it is to be scarce.
+    /// `podsMax` of cluster `b`, to limit its capacity.
     pods_max_b: Option<u32>,
     workloads: &'a [Spec],
 }
@@ -44,26 +44,26 @@ struct Options<'a> {
 struct Fleet {
     agents: Vec<Process>,
     kubeconfigs: [PathBuf; 2],
-    /// They outlive their cases: endpoints that die would count against the region of all others.
+    /// Gateways outlive their cases, because dead endpoints would count against the region that all cases share.
     gateways: RefCell<Vec<Rc<dyn Any>>>,
     _proxy: Process,
     /// The proxy's listener and admin addresses.
     listener: SocketAddr,
     admin: SocketAddr,
-    /// The API of the server that is read.
+    /// API address of the server that the test queries.
     api: SocketAddr,
     http: reqwest::Client,
-    stand: Testbed,
+    testbed: Testbed,
 }
 
 impl Options<'_> {
     fn configure(&self, dir: &Path, at: &Addresses) -> Result<()> {
-        // The listed service stays, with the same tolerance for a busy machine as the others.
+        // Keep the static service, with the same tolerance for a busy host as the others.
         let shop = std::fs::read_to_string(dir.join("service.yaml"))?;
         let shop = shop.replace("250ms", "2s").replace("unhealthyAfter: 2", &format!("unhealthyAfter: {TOLERANT}"));
         std::fs::write(dir.join("service.yaml"), shop)?;
-        let places = std::fs::read_to_string(dir.join("places.yaml"))?;
-        std::fs::write(dir.join("places.yaml"), places.replace("  settle:", "  reportFresh: 10s\n  settle:"))?;
+        let locations = std::fs::read_to_string(dir.join("places.yaml"))?;
+        std::fs::write(dir.join("places.yaml"), locations.replace("  settle:", "  reportFresh: 10s\n  settle:"))?;
         let reach = if self.reach_pods { "pods" } else { "gateway" };
         for ((name, region), pods_max) in NAMES.iter().zip(REGIONS).zip([100, self.pods_max_b.unwrap_or(100)]) {
             let spec = format!("{{ region: {region}, podsMax: {pods_max}, reach: {reach} }}");
@@ -76,37 +76,37 @@ impl Options<'_> {
 
 impl Fleet {
     async fn start(clusters: [&Cluster; 2], options: Options<'_>) -> Result<Self> {
-        // First, because an agent is slow to retry a list that was denied.
+        // Create namespaces first, because an agent is slow to retry a denied list.
         let specs = || options.workloads.iter();
         futures::try_join!(
             clusters[A].namespaces(specs().map(|spec| spec.name)),
             clusters[B].namespaces(specs().filter(|spec| spec.namespace_in_b).map(|spec| spec.name)),
         )?;
-        let mut stand =
+        let mut testbed =
             Testbed::edited(options.tls, options.etcd.clone(), |dir, at| options.configure(dir, at)).await?;
         if options.etcd.is_some() {
-            stand.add_server(2)?;
+            testbed.add_server(2)?;
         }
         for name in NAMES.iter().filter(|_| options.tls) {
-            pki::pki(&stand.file(""), &["issue", "cluster", name])?;
+            pki::pki(&testbed.file(""), &["issue", "cluster", name])?;
         }
         let kubeconfigs = clusters.map(|cluster| cluster.kubeconfig.clone());
-        let agents = vec![agent(&stand, A, &kubeconfigs[A])?, agent(&stand, B, &kubeconfigs[B])?];
-        let (api, http) = (stand.api, stand.api_client(TIMEOUT)?);
+        let agents = vec![agent(&testbed, A, &kubeconfigs[A])?, agent(&testbed, B, &kubeconfigs[B])?];
+        let (api, http) = (testbed.api, testbed.api_client(TIMEOUT)?);
         let planned = eventually(async || {
-            let status: Status = serde_json::from_str(&stand.get_with(&http, api, "/v1/status").await?)?;
+            let status: Status = serde_json::from_str(&testbed.get_with(&http, api, "/v1/status").await?)?;
             ensure!(status.decision.is_some() && status.vantages_eligible == status.vantages_configured, "{status:?}");
             Ok(())
         });
-        planned.await.with_context(|| stand.server.printed())?;
+        planned.await.with_context(|| testbed.server.printed())?;
         let (_proxy, listener, admin) = if options.reach_pods {
-            let (process, admin) = stand.envoy().await?.context("no Envoy")?;
-            (process, stand.at.listener, admin)
+            let (process, admin) = testbed.envoy().await?.context("no Envoy")?;
+            (process, testbed.at.listener, admin)
         } else {
-            let edge = stand.edge().await?;
+            let edge = testbed.edge().await?;
             (edge.process, edge.listener, edge.admin)
         };
-        Ok(Self { agents, kubeconfigs, gateways: RefCell::default(), _proxy, listener, admin, api, http, stand })
+        Ok(Self { agents, kubeconfigs, gateways: RefCell::default(), _proxy, listener, admin, api, http, testbed })
     }
 
     fn workload(&self, spec: Spec) -> Workload<'_> {
@@ -120,12 +120,12 @@ impl Fleet {
     }
 
     fn restart_agent(&mut self, cluster: usize) -> Result<()> {
-        self.agents[cluster] = agent(&self.stand, cluster, &self.kubeconfigs[cluster])?;
+        self.agents[cluster] = agent(&self.testbed, cluster, &self.kubeconfigs[cluster])?;
         Ok(())
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        Ok(serde_json::from_str(&self.stand.get_with(&self.http, self.api, path).await?)?)
+        Ok(serde_json::from_str(&self.testbed.get_with(&self.http, self.api, path).await?)?)
     }
 
     async fn status(&self) -> Result<Status> {
@@ -133,20 +133,20 @@ impl Fleet {
     }
 
     async fn journal(&self, query: &str) -> Result<Vec<EventLine>> {
-        let lines = self.stand.get_with(&self.http, self.api, &format!("/v1/events?{query}")).await?;
+        let lines = self.testbed.get_with(&self.http, self.api, &format!("/v1/events?{query}")).await?;
         lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
     }
 
-    /// The checker has refused no plan, and every decision replays.
+    /// Checks that no plan was refused and that every decision replays.
     async fn check_journal(&self) -> Result<()> {
         let refused = self.journal("from=0").await?.into_iter().find(|entry| entry.text.contains("plan was refused"));
         ensure!(refused.is_none(), "{refused:?}");
-        self.stand.verify_records()
+        self.testbed.verify_records()
     }
 
     /// Runs `tidegate` until it succeeds. Arguments are separated by spaces.
     async fn tidegate(&self, args: &str) -> Result<String> {
-        eventually(async || self.stand.tidegate(&args.split(' ').collect::<Vec<_>>())).await
+        eventually(async || self.testbed.tidegate(&args.split(' ').collect::<Vec<_>>())).await
     }
 
     async fn until_cluster(&self, cluster: usize, state: &str) -> Result<ClusterLine> {
@@ -187,13 +187,13 @@ impl Fleet {
     }
 }
 
-fn agent(stand: &Testbed, cluster: usize, kubeconfig: &Path) -> Result<Process> {
+fn agent(testbed: &Testbed, cluster: usize, kubeconfig: &Path) -> Result<Process> {
     let name = NAMES[cluster];
-    let mut args = pki::flags(&stand.file(""), name);
+    let mut args = pki::flags(&testbed.file(""), name);
     let scheme = if args.is_empty() { "http" } else { "https" };
-    args.extend(stand.all_xds().iter().map(|xds| format!("--server={scheme}://{xds}")));
+    args.extend(testbed.all_xds().iter().map(|xds| format!("--server={scheme}://{xds}")));
     args.extend([format!("--cluster={name}"), format!("--kubeconfig={}", kubeconfig.display())]);
-    Process::start(&program("cluster-agent")?, &args, &stand.file(&format!("agent-{name}.log")))
+    Process::start(&program("cluster-agent")?, &args, &testbed.file(&format!("agent-{name}.log")))
 }
 
 /// The cases that touch only their own service share one fleet, which uses mTLS.

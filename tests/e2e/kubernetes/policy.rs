@@ -1,4 +1,4 @@
-//! The shipped admission policy and RBAC, tried with the agent's own account.
+//! Tests the shipped admission policy and RBAC with the agent's own account.
 
 use crate::kubernetes::fixture::{Cluster, deployment, eventually};
 use anyhow::{Result, ensure};

@@ -19,7 +19,7 @@ pub(crate) async fn only_the_newest_leader_is_obeyed(cluster: &Cluster) -> Resul
     ensure!(written["annotations"]["tidegate/term"] == "7" && written["annotations"]["tidegate/generation"] == "3");
     ensure!(written["managedFields"].to_string().contains(r#""manager":"tidegate""#), "{written}");
 
-    // With only a deposed leader left, the last state still raises a count, but lowers none.
+    // With only a deposed leader connected, the agent still scales up to the last desired state, but never down.
     old.send(6, 9, &want(0));
     new.go_down();
     old.until_problem("api", Kind::WriteRefused, "the connected leader has an older term").await?;

@@ -22,9 +22,6 @@ pub struct Backend {
 
 impl Backend {
     /// Listens on `address`. Use port 0 for a free port, or the previous address to restart a backend.
-    ///
-    /// # Errors
-    /// If the address cannot be bound.
     pub async fn start(region: &str, address: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -40,7 +37,7 @@ impl Backend {
                 let (hold, fail) = (Arc::clone(&hold), Arc::clone(&fail));
                 open.spawn(async move {
                     // A client disconnect affects only its own connection.
-                    let _ = answer(stream, &region, &count, (&hold, &fail)).await;
+                    let _ = serve_connection(stream, &region, &count, (&hold, &fail)).await;
                 });
                 while open.try_join_next().is_some() {}
             }
@@ -71,21 +68,21 @@ impl Drop for Backend {
     }
 }
 
-async fn answer(
+async fn serve_connection(
     mut stream: TcpStream,
     region: &str,
     served: &AtomicU64,
     (hanging, failing): (&AtomicBool, &AtomicBool),
 ) -> Result<()> {
     let mut buffer = Vec::new();
-    let mut part = [0_u8; 4096];
+    let mut chunk = [0_u8; 4096];
     loop {
         while !buffer.windows(4).any(|w| w == b"\r\n\r\n") {
-            let n = stream.read(&mut part).await?;
+            let n = stream.read(&mut chunk).await?;
             if n == 0 || buffer.len() > 65_536 {
                 return Ok(());
             }
-            buffer.extend_from_slice(&part[..n]);
+            buffer.extend_from_slice(&chunk[..n]);
         }
         let health = buffer.starts_with(b"GET /healthz");
         buffer.clear();

@@ -38,26 +38,17 @@ impl DerefMut for LockedTestEtcd {
 
 impl TestEtcd {
     /// Starts the cluster. Returns `None` if etcd is missing and not required.
-    ///
-    /// # Errors
-    /// If it fails to start.
     pub async fn start() -> Result<Option<LockedTestEtcd>> {
         let machine = HOST_LOCK.read().await;
         Ok(Self::with(None, None).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
     }
     /// Like [`Self::start`], but leaves the first member stopped.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn with_first_stopped() -> Result<Option<LockedTestEtcd>> {
         let machine = HOST_LOCK.read().await;
         Ok(Self::with(None, Some(0)).await?.map(|remote| LockedTestEtcd { remote, _machine: machine }))
     }
     /// Starts the cluster without taking the host lock, for callers that already hold it or are about to start a
     /// testbed.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_unlocked(tls: Option<&EtcdTls>) -> Result<Option<Self>> {
         Self::with(tls, None).await
     }
@@ -83,35 +74,23 @@ impl TestEtcd {
     }
 
     /// Opens a store under `prefix`. It uses member 0 as long as that responds.
-    ///
-    /// # Errors
-    /// If it cannot be opened.
     pub fn open(&self, prefix: &str) -> Result<Arc<tidegate_store_etcd::Etcd>> {
         self.open_at(prefix, 0)
     }
     /// Opens a store that tries member `i` first.
-    ///
-    /// # Errors
-    /// If it cannot be opened.
     pub fn open_at(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
-        let mut place: EtcdLocation = self.etcd.store_url(prefix).parse()?;
-        place.members.rotate_left(i);
-        Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
+        let mut location: EtcdLocation = self.etcd.store_url(prefix).parse()?;
+        location.members.rotate_left(i);
+        Ok(Arc::new(tidegate_store_etcd::Etcd::open(location)?))
     }
     /// Opens a store that knows only member `i`, and so is cut off whenever that member is.
-    ///
-    /// # Errors
-    /// If it cannot be opened.
     pub fn open_alone(&self, prefix: &str, i: usize) -> Result<Arc<tidegate_store_etcd::Etcd>> {
-        let mut place: EtcdLocation = self.etcd.store_url(prefix).parse()?;
-        place.members = vec![place.members.swap_remove(i)];
-        Ok(Arc::new(tidegate_store_etcd::Etcd::open(place)?))
+        let mut location: EtcdLocation = self.etcd.store_url(prefix).parse()?;
+        location.members = vec![location.members.swap_remove(i)];
+        Ok(Arc::new(tidegate_store_etcd::Etcd::open(location)?))
     }
 
     /// An etcd client for member `i` only.
-    ///
-    /// # Errors
-    /// If its address is invalid.
     pub async fn client(&self, i: usize) -> Result<etcd_client::Client> {
         Ok(etcd_client::Client::connect([self.etcd.clients()[i].to_string()], None).await?)
     }

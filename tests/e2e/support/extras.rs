@@ -61,9 +61,6 @@ pub struct Edge {
 
 impl Edge {
     /// Restarts the edge with the same addresses and on-disk state.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn restart(&mut self) -> Result<()> {
         self.process = Process::start(&program("edge-proxy")?, &self.args, &self.process.log)?;
         Ok(())
@@ -72,17 +69,11 @@ impl Edge {
 
 impl Testbed {
     /// Starts an edge on its own listener and waits until it serves.
-    ///
-    /// # Errors
-    /// If it fails to start.
     pub async fn edge(&self) -> Result<Edge> {
         self.edge_as("edge-1").await
     }
 
     /// Like [`Self::edge`], with the given node name.
-    ///
-    /// # Errors
-    /// As [`Self::edge`].
     pub async fn edge_as(&self, node: &str) -> Result<Edge> {
         let (listener, admin) = (free(LISTEN_IP)?, free(LISTEN_IP)?);
         let home = self.file("");
@@ -104,10 +95,7 @@ impl Testbed {
         Ok(edge)
     }
 
-    /// Starts prober `i` again.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Restarts prober `i`.
     pub fn restart_prober(&mut self, i: usize) -> Result<()> {
         self.probers[i] = self.prober_process(i, None, &[])?;
         Ok(())
@@ -115,9 +103,6 @@ impl Testbed {
 
     /// Restarts prober `i` with its wall clock `ms` milliseconds ahead. Returns false if libfaketime is missing and not
     /// required.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn restart_prober_ahead(&mut self, i: usize, ms: u32) -> Result<bool> {
         let folders = fs::read_dir("/usr/lib")?.filter_map(|f| Some(f.ok()?.path()));
         let Some(library) = folders.map(|f| f.join("faketime/libfaketimeMT.so.1")).find(|f| f.is_file()) else {
@@ -137,9 +122,6 @@ impl Testbed {
 
     /// Restarts prober `i` with its own target list, in which the targets at `dead` point to a closed port, so that it
     /// reports them down.
-    ///
-    /// # Errors
-    /// If the revision cannot be read or the prober cannot be started.
     pub async fn make_prober_lie(&mut self, i: usize, dead: &[SocketAddr]) -> Result<()> {
         let decision = self.status().await?.decision.context("no decision yet")?;
         let detail: DecisionDetail = serde_json::from_str(&self.get(&format!("/v1/decisions/{}", decision.id)).await?)?;
@@ -184,17 +166,11 @@ impl Testbed {
     }
 
     /// `/v1/verdicts`.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn verdicts(&self) -> Result<Verdicts> {
         Ok(serde_json::from_str(&self.get("/v1/verdicts").await?)?)
     }
 
     /// The verdict on `kind name`.
-    ///
-    /// # Errors
-    /// When there is none.
     pub async fn verdict(&self, kind: &str, name: &str) -> Result<String> {
         let verdicts = self.verdicts().await?.verdicts;
         let found = verdicts.into_iter().find(|v| v.kind == kind && v.name == name);
@@ -202,9 +178,6 @@ impl Testbed {
     }
 
     /// Checks that every decision replays to identical bytes and that the journal's hash chain is intact.
-    ///
-    /// # Errors
-    /// If either check fails.
     pub fn verify_records(&self) -> Result<()> {
         let replayed = self.tidegate(&["replay", "all"])?;
         ensure!(replayed.lines().count() > 0 && replayed.lines().all(|l| l.starts_with("+ ok")), "{replayed}");
@@ -214,9 +187,6 @@ impl Testbed {
 }
 
 /// Waits until the proxy at `listener` serves the test class.
-///
-/// # Errors
-/// On timeout.
 pub async fn await_serving(listener: SocketAddr) -> Result<()> {
     let client = client()?;
     until("the proxy answers for the class", TIMEOUT, || async {

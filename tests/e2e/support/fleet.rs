@@ -39,7 +39,7 @@ pub fn vantages(wide: bool) -> &'static [(&'static str, &'static str)] {
     }
 }
 
-const PLACES: &str = r#"
+const LOCATIONS: &str = r#"
 apiVersion: tidegate/v1
 kind: Provider
 name: one
@@ -87,26 +87,26 @@ impl Addresses {
     /// All documents, as (file, text).
     #[must_use]
     pub fn documents(&self) -> Vec<(String, String)> {
-        let mut places = PLACES.trim_start().to_owned();
-        places += &region("one/a", "DE", "$0.20", false);
-        places += &region("two/b", "NL", "$0.30", false);
-        places += &region("outside/x", "DE", "", true);
+        let mut locations = LOCATIONS.trim_start().to_owned();
+        locations += &region("one/a", "DE", "$0.20", false);
+        locations += &region("two/b", "NL", "$0.30", false);
+        locations += &region("outside/x", "DE", "", true);
         if self.wide() {
-            places += "apiVersion: tidegate/v1\nkind: Provider\nname: three\nspec: {}\n---\n";
-            places += &region("three/c", "NL", "$0.40", false);
+            locations += "apiVersion: tidegate/v1\nkind: Provider\nname: three\nspec: {}\n---\n";
+            locations += &region("three/c", "NL", "$0.40", false);
         }
         for ((name, at), gossip) in vantages(self.wide()).iter().zip(&self.gossip) {
-            places += &format!(
+            locations += &format!(
                 "apiVersion: tidegate/v1\nkind: Vantage\nname: {name}\nspec: {{ region: {at}, gossip: \"{gossip}\" }}\n---\n"
             );
         }
         for (i, address) in self.references.iter().enumerate() {
-            places += &format!(
+            locations += &format!(
                 "apiVersion: tidegate/v1\nkind: Reference\nname: ref-{i}\nspec: {{ address: \"{address}\", network: net-{i} }}\n---\n"
             );
         }
-        places += "apiVersion: tidegate/v1\nkind: Rules\nname: rules\nspec:\n  settle: 500ms\n  minResidency: 1s\n  upAfter: 1500ms\n";
-        vec![("places.yaml".to_owned(), places), ("service.yaml".to_owned(), self.service())]
+        locations += "apiVersion: tidegate/v1\nkind: Rules\nname: rules\nspec:\n  settle: 500ms\n  minResidency: 1s\n  upAfter: 1500ms\n";
+        vec![("places.yaml".to_owned(), locations), ("service.yaml".to_owned(), self.service())]
     }
 
     fn service(&self) -> String {

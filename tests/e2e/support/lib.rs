@@ -27,10 +27,7 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Polls `condition` until it succeeds, for at most `limit`.
-///
-/// # Errors
-/// On timeout, returns `what` and the last error.
+/// Polls `condition` until it succeeds. After `limit`, fails with `what` and the last error.
 pub async fn until<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -51,19 +48,16 @@ pub fn real_dependencies_required() -> bool {
     std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }
 
-/// Reports that a test is skipped because `want` is missing.
-///
-/// # Errors
-/// Fails with `want` if real dependencies are required.
-pub fn skip(want: &str) -> Result<()> {
-    skip_if_allowed(want, !real_dependencies_required())
+/// Reports that a test is skipped because `want` is missing, or fails if real dependencies are required.
+pub fn skip(missing: &str) -> Result<()> {
+    skip_if_allowed(missing, !real_dependencies_required())
 }
 
-fn skip_if_allowed(want: &str, allowed: bool) -> Result<()> {
+fn skip_if_allowed(missing: &str, allowed: bool) -> Result<()> {
     if !allowed {
-        bail!("{want}; tests may not be skipped when TIDEGATE_REAL_PARTS=required");
+        bail!("{missing}; tests may not be skipped when TIDEGATE_REAL_PARTS=required");
     }
-    eprintln!("skipped: {want}");
+    eprintln!("skipped: {missing}");
     Ok(())
 }
 

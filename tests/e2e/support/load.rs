@@ -18,9 +18,6 @@ pub struct Load {
 
 impl Load {
     /// Sends a GET every 10 ms to the proxy at `listener`.
-    ///
-    /// # Errors
-    /// If the client cannot be built.
     pub fn start(listener: SocketAddr) -> Result<Self> {
         let request = client()?.get(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
         Ok(Self::repeat(request, Duration::from_millis(10)))
@@ -52,9 +49,6 @@ impl Load {
     }
 
     /// Stops the load and returns the numbers sent and failed.
-    ///
-    /// # Errors
-    /// If the load task panicked.
     pub async fn end(self) -> Result<(u64, u64)> {
         self.stop.store(true, Ordering::Relaxed);
         let counts = (self.sent, self.failed);

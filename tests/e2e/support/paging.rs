@@ -37,10 +37,7 @@ fn installed(program: &str) -> Result<Option<PathBuf>> {
     Ok(found)
 }
 
-/// A file of `deploy/`.
-///
-/// # Errors
-/// When there is no such file.
+/// Path of a file in `deploy/`.
 pub fn shipped(name: &str) -> Result<PathBuf> {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../deploy")
@@ -51,9 +48,6 @@ pub fn shipped(name: &str) -> Result<PathBuf> {
 
 impl OnCall {
     /// Starts the receiver and Alertmanager. Returns `None` if Alertmanager is missing and not required.
-    ///
-    /// # Errors
-    /// If it fails to start.
     pub async fn start() -> Result<Option<Self>> {
         let Some(program) = installed("prometheus-alertmanager")? else { return Ok(None) };
         let (dir, listener, received) =
@@ -78,9 +72,6 @@ impl OnCall {
     }
 
     /// Restarts Alertmanager with the same address and data.
-    ///
-    /// # Errors
-    /// If it fails to start.
     pub async fn restart(&mut self) -> Result<()> {
         let program = installed("prometheus-alertmanager")?.context("Alertmanager is no longer installed")?;
         self.alertmanager = alertmanager(&program, self.dir.path(), self.address)?;
@@ -89,9 +80,6 @@ impl OnCall {
 
     /// Starts a Prometheus with the shipped rules that scrapes the server at `api`. Returns `None` if it is not
     /// installed.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn prometheus(&self, api: SocketAddr) -> Result<Option<Process>> {
         let Some(program) = installed("prometheus")? else { return Ok(None) };
         let (dir, at) = (self.dir.path(), free(LISTEN_IP)?);
@@ -112,24 +100,18 @@ impl OnCall {
     }
 
     /// The alerts that Alertmanager holds, briefly including resolved ones.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn alerts(&self) -> Result<Vec<Value>> {
         self.get("alerts").await
     }
 
     /// The alerts by group. Each group is sent as one notification.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn groups(&self) -> Result<Vec<Value>> {
         self.get("alerts/groups").await
     }
 
     async fn get(&self, what: &str) -> Result<Vec<Value>> {
-        let answer = client()?.get(format!("http://{}/api/v2/{what}", self.address)).send().await?;
-        Ok(serde_json::from_str(&answer.error_for_status()?.text().await?)?)
+        let response = client()?.get(format!("http://{}/api/v2/{what}", self.address)).send().await?;
+        Ok(serde_json::from_str(&response.error_for_status()?.text().await?)?)
     }
 
     /// Every alert delivered to `path`, in order and as it was sent.

@@ -39,9 +39,6 @@ pub(crate) fn trust(dir: &Path) -> Option<(&'static str, PathBuf)> {
 }
 
 /// Runs `tidegate pki` in `dir`.
-///
-/// # Errors
-/// Returns its error output if it fails.
 pub fn pki(dir: &Path, args: &[&str]) -> Result<String> {
     let out = Command::new(program("tidegate")?).arg("pki").args(args).current_dir(dir).output()?;
     ensure!(out.status.success(), "pki {}: {}", args.join(" "), String::from_utf8_lossy(&out.stderr));
@@ -71,7 +68,7 @@ pub(crate) fn add_server(dir: &Path, name: &str) -> Result<()> {
 /// Makes an HTTP client trust the testbed's CA, if there is one.
 pub(crate) fn trusting(client: reqwest::ClientBuilder, dir: &Path) -> Result<reqwest::ClientBuilder> {
     let access = TlsArgs { tls_ca: trust(dir).map(|(_, file)| file), ..TlsArgs::default() };
-    Ok(match Identity::of_anybody(&access)? {
+    Ok(match Identity::open_any_role(&access)? {
         Some(identity) => client.tls_backend_preconfigured(identity.http_client()?),
         None => client,
     })
@@ -79,23 +76,20 @@ pub(crate) fn trusting(client: reqwest::ClientBuilder, dir: &Path) -> Result<req
 
 impl Testbed {
     /// Runs `tidegate pki` and waits until all servers, the probers and `edges` have loaded the new files.
-    ///
-    /// # Errors
-    /// On timeout, names the component that has not.
     pub async fn change_certificates(&self, edges: &[&Process], args: &[&str]) -> Result<()> {
         let others = self.others.iter().map(|other| &other.process);
-        let parts = [&self.server].into_iter().chain(others).chain(&self.probers).chain(edges.iter().copied());
-        let parts: Vec<&Process> = parts.collect();
-        let count = |part: &Process| part.printed().matches(LOADED_MESSAGE).count();
-        let before: Vec<usize> = parts.iter().map(|part| count(part)).collect();
+        let processes = [&self.server].into_iter().chain(others).chain(&self.probers).chain(edges.iter().copied());
+        let processes: Vec<&Process> = processes.collect();
+        let count = |process: &Process| process.printed().matches(LOADED_MESSAGE).count();
+        let before: Vec<usize> = processes.iter().map(|process| count(process)).collect();
         pki(self.file("").as_path(), args)?;
-        for (part, before) in parts.iter().zip(before) {
+        for (process, before) in processes.iter().zip(before) {
             until("new certificates are loaded", TIMEOUT, || async {
-                ensure!(count(part) > before, "{} has not", part.log.display());
+                ensure!(count(process) > before, "{} has not loaded them", process.log.display());
                 Ok(())
             })
             .await
-            .with_context(|| part.printed())?;
+            .with_context(|| process.printed())?;
         }
         Ok(())
     }

@@ -9,9 +9,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 /// Path of a built workspace program or tool.
-///
-/// # Errors
-/// If it is not built. The error says what to run.
 pub fn program(name: &str) -> Result<PathBuf> {
     let exe = std::env::current_exe()?;
     let dir = exe.parent().and_then(Path::parent).context("the test binary is not in target/*/deps")?;
@@ -40,17 +37,11 @@ pub struct Process {
 
 impl Process {
     /// Starts `program`; output goes to `log`.
-    ///
-    /// # Errors
-    /// When it cannot be started.
     pub fn start(program: &Path, args: &[String], log: &Path) -> Result<Self> {
         Self::start_with(program, args, &[], log)
     }
 
     /// Like [`Self::start`], with additional environment variables.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub fn start_with(program: &Path, args: &[String], env: &[(String, String)], log: &Path) -> Result<Self> {
         let out = File::options().create(true).append(true).open(log)?;
         let child = Command::new(program)
@@ -69,17 +60,11 @@ impl Process {
     }
 
     /// Sends a signal.
-    ///
-    /// # Errors
-    /// When the process has ended.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         Ok(kill(self.pid(), signal)?)
     }
 
     /// Sends SIGKILL and waits for the process to exit.
-    ///
-    /// # Errors
-    /// If killing or waiting fails.
     pub fn sigkill(&mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
@@ -87,17 +72,11 @@ impl Process {
     }
 
     /// The exit status, if the process has exited.
-    ///
-    /// # Errors
-    /// If the status cannot be read.
     pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
-    /// Waits for the process to exit.
-    ///
-    /// # Errors
-    /// If it is still running after `limit`.
+    /// Waits up to `limit` for the process to exit.
     pub async fn wait_for_exit(&mut self, limit: Duration) -> Result<ExitStatus> {
         let log = self.log.clone();
         crate::until(&format!("the exit of {}", log.display()), limit, || {

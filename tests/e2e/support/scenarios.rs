@@ -12,9 +12,7 @@ use std::time::Duration;
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs `demo --headless` with additional arguments, keeping raw files in `dir/runs`. Returns its JSON and its output.
-///
-/// # Errors
-/// If it exceeds `limit` or an invariant is violated.
+/// Fails after `limit` or on an invariant violation.
 pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, String)> {
     let text = |name: &str| dir.join(name).display().to_string();
     let files = ["--json", &text("demo.json"), "--runs", &text("runs")].map(str::to_owned);
@@ -34,10 +32,7 @@ pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, 
     Ok((json(&dir.join("demo.json"))?, demo.printed()))
 }
 
-/// Recomputes the summary of a [`demo`] run in `dir` from its raw files.
-///
-/// # Errors
-/// If they show a violation.
+/// Recomputes the summary of a [`demo`] run in `dir` from its raw files. Fails if they show a violation.
 pub async fn verify(dir: &Path) -> Result<Value> {
     let text = |name: &str| dir.join(name).display().to_string();
     let args = ["verify-run", &text("runs"), "--json", &text("again.json")].map(str::to_owned);

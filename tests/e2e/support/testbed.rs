@@ -18,7 +18,7 @@ pub use tidegate_harness::ports::reserve as free;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 /// Testbeds hold this for reading. A test that needs the host to itself takes it for writing; see
-/// [`crate::extras::alone`].
+/// [`crate::extras::exclusive_host`].
 pub(crate) static HOST_LOCK: RwLock<()> = RwLock::const_new(());
 
 /// Listen address of servers, edges and metrics. 127.0.0.1 is avoided because outgoing connections use it, and one
@@ -89,57 +89,36 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
 
 impl Testbed {
     /// Starts the backends, references, server and probers, and waits until a plan is committed and all probers vote.
-    ///
-    /// # Errors
-    /// If a component does not start in time. The error includes its log.
     pub async fn start() -> Result<Self> {
         Self::with((false, false), None, None).await
     }
 
     /// Like [`Self::start`], with mutual TLS between all components.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn with_tls() -> Result<Self> {
         Self::with((false, true), None, None).await
     }
 
     /// Like [`Self::with_tls`], with the store at `store`.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn with_tls_on(store: &Path) -> Result<Self> {
         Self::with((false, true), Some(store.to_owned()), None).await
     }
 
     /// Starts the wide fleet, with a third provider and two vantages per location.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn wide() -> Result<Self> {
         Self::with((true, false), None, None).await
     }
 
-    /// The small fleet with its store in `store`.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
+    /// Starts the small fleet with its store at `store`.
     pub async fn on_store(store: &Path) -> Result<Self> {
         Self::with((false, false), Some(store.to_owned()), None).await
     }
 
     /// Like [`Self::on_store`], using another version's programs from the directory `programs`.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn on_store_with_programs(store: &Path, programs: Option<PathBuf>) -> Result<Self> {
         Self::with((false, false), Some(store.to_owned()), programs).await
     }
 
     /// Starts the small fleet after `edit` has changed its configuration directory. Does not wait for a healthy plan.
-    ///
-    /// # Errors
-    /// If `edit` fails or the server does not start.
     pub async fn edited(
         tls: bool,
         store: Option<PathBuf>,
@@ -165,15 +144,15 @@ impl Testbed {
         let (one, two) = (backends("one/a", 61, 2).await?, backends("two/b", 62, 2).await?);
         let three = if wide { backends("three/c", 67, 2).await? } else { Vec::new() };
         let references = backends("reference", 63, 3).await?;
-        let places = if wide { &[64, 64, 65, 65, 68, 68, 66, 66][..] } else { &[64, 65, 66, 66] };
-        let gossip = (1..).zip(places).map(|(i, c)| free(ip(*c, i))).collect::<Result<_>>()?;
+        let subnets = if wide { &[64, 64, 65, 65, 68, 68, 66, 66][..] } else { &[64, 65, 66, 66] };
+        let gossip = (1..).zip(subnets).map(|(i, c)| free(ip(*c, i))).collect::<Result<_>>()?;
         let of = |list: &[Backend]| list.iter().map(|b| b.address).collect::<Vec<_>>();
         let listener = free(LISTEN_IP)?;
         let references_at = of(&references);
         let (one_at, two_at, three_at) = (of(&one), of(&two), of(&three));
         let at = Addresses { one: one_at, two: two_at, three: three_at, gossip, references: references_at, listener };
         let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
-        let prober_metrics = places.iter().map(|_| free(LISTEN_IP)).collect::<Result<_>>()?;
+        let prober_metrics = subnets.iter().map(|_| free(LISTEN_IP)).collect::<Result<_>>()?;
         fs::create_dir_all(dir.path().join("fleet"))?;
         for (name, text) in at.documents() {
             fs::write(dir.path().join("fleet").join(name), text)?;
@@ -217,9 +196,6 @@ impl Testbed {
     }
 
     /// Waits until every vantage votes and everything is healthy.
-    ///
-    /// # Errors
-    /// On timeout.
     pub async fn await_healthy(&self) -> Result<()> {
         until("every vantage votes and everything is healthy", TIMEOUT, || async {
             let status = self.status().await?;
@@ -266,9 +242,6 @@ impl Testbed {
     }
 
     /// Starts prober `i` as if on a new host: with a join token, but no state or keyring.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn new_prober(&self, i: usize, home: &str, token: &str) -> Result<Process> {
         let dir = self.dir.path().join(home);
         fs::create_dir_all(&dir)?;
@@ -312,10 +285,7 @@ impl Testbed {
         program_of(self.programs.as_deref(), name)
     }
 
-    /// Starts the server again on the same store, addresses and configuration.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Restarts the server with the same store, addresses and configuration.
     pub fn restart_server(&mut self) -> Result<()> {
         let addresses = [self.api, self.xds, self.gossip];
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
@@ -323,10 +293,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// A second server on the same store, at other addresses.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Starts a second server on the same store, at other addresses.
     pub fn second_server(&self) -> Result<Process> {
         let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
@@ -334,9 +301,6 @@ impl Testbed {
     }
 
     /// Starts server `number` on the shared store.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn add_server(&mut self, number: usize) -> Result<()> {
         let (api, xds, gossip) = (free(LISTEN_IP)?, free(LISTEN_IP)?, free(LISTEN_IP)?);
         let name = format!("server-{number}");
@@ -347,10 +311,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Starts `others[index]` again, with the same API and xDS addresses.
-    ///
-    /// # Errors
-    /// If it cannot be started.
+    /// Restarts `others[index]` with the same API and xDS addresses.
     pub fn restart_other(&mut self, index: usize) -> Result<()> {
         let addresses = [self.others[index].api, self.others[index].xds, free(LISTEN_IP)?];
         let (program, at) = (self.program("xds-server")?, [self.dir.path(), &self.store]);
@@ -368,10 +329,7 @@ impl Testbed {
         [self.xds].into_iter().chain(self.others.iter().map(|o| o.xds)).collect()
     }
 
-    /// A server with an empty store, at exactly these addresses: API, xDS, gossip.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Starts a server with an empty store at these addresses: API, xDS, gossip.
     pub fn other_server(&self, name: &str, addresses: [SocketAddr; 3]) -> Result<Process> {
         let (program, store) = (self.program("xds-server")?, self.dir.path().join(name));
         Self::server_process(&program, [self.dir.path(), &store], "server-1", addresses, &[])
@@ -383,10 +341,7 @@ impl Testbed {
         &self.store
     }
 
-    /// Starts a real Envoy with our bootstrap. Returns `None` if Envoy is not installed.
-    ///
-    /// # Errors
-    /// If it fails to start, or is missing but required.
+    /// Starts a real Envoy with our bootstrap. Returns `None` if Envoy is missing and not required.
     pub async fn envoy(&self) -> Result<Option<(Process, SocketAddr)>> {
         let Some(envoy) = envoy() else {
             return crate::skip(crate::NO_ENVOY).map(|()| None);
@@ -425,18 +380,12 @@ impl Testbed {
         self.dir.path().join(name)
     }
 
-    /// Runs `tidegate` with the admin's token.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Runs `tidegate` with the admin token.
     pub fn cli(&self, args: &[&str]) -> Result<Output> {
         self.cli_as("token-admin", args)
     }
 
     /// Runs `tidegate` with another token.
-    ///
-    /// # Errors
-    /// When it cannot be started.
     pub fn cli_as(&self, token: &str, args: &[&str]) -> Result<Output> {
         let scheme = pki::scheme(self.dir.path());
         let servers =
@@ -451,10 +400,7 @@ impl Testbed {
         Ok(out)
     }
 
-    /// Runs `tidegate` and returns its standard output.
-    ///
-    /// # Errors
-    /// If it exits with a non-zero code.
+    /// Runs `tidegate` and returns its standard output. Fails on a non-zero exit code.
     pub fn tidegate(&self, args: &[&str]) -> Result<String> {
         let out = self.cli(args)?;
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
@@ -462,34 +408,22 @@ impl Testbed {
         Ok(text)
     }
 
-    /// GETs an API path with the admin token.
-    ///
-    /// # Errors
-    /// If the status is not 200.
+    /// GETs an API path with the admin token. Fails on an error status.
     pub async fn get(&self, path: &str) -> Result<String> {
         self.get_at(self.api, path).await
     }
 
     /// Like [`Self::get`], from the server at `api`.
-    ///
-    /// # Errors
-    /// If the status is not 200.
     pub async fn get_at(&self, api: SocketAddr, path: &str) -> Result<String> {
         self.get_with(&self.api_client(Duration::from_secs(5))?, api, path).await
     }
 
-    /// A client that trusts the present CA and reuses connections, for a test that polls often.
-    ///
-    /// # Errors
-    /// If the CA cannot be read.
+    /// A client that trusts the current CA and reuses connections, for tests that poll often.
     pub fn api_client(&self, timeout: Duration) -> Result<reqwest::Client> {
         Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.dir.path())?.build()?)
     }
 
-    /// [`Self::get_at`] with an existing client.
-    ///
-    /// # Errors
-    /// If the status is not 200.
+    /// Like [`Self::get_at`], with an existing client.
     pub async fn get_with(&self, client: &reqwest::Client, api: SocketAddr, path: &str) -> Result<String> {
         let token = fs::read_to_string(self.file("token-admin"))?;
         let dir = self.dir.path();
@@ -498,33 +432,21 @@ impl Testbed {
     }
 
     /// `/v1/status`.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn status(&self) -> Result<Status> {
         Ok(serde_json::from_str(&self.get("/v1/status").await?)?)
     }
 
     /// `/v1/splits`.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn splits(&self) -> Result<Splits> {
         Ok(serde_json::from_str(&self.get("/v1/splits").await?)?)
     }
 
     /// `/v1/edges`.
-    ///
-    /// # Errors
-    /// If the request fails.
     pub async fn edges(&self) -> Result<Edges> {
         Ok(serde_json::from_str(&self.get("/v1/edges").await?)?)
     }
 
-    /// Share of class `eu` at `region` in basis points, by the committed plan.
-    ///
-    /// # Errors
-    /// When the plan cannot be read.
+    /// Share of class `eu` at `region` in the committed plan, in basis points.
     pub async fn share(&self, region: &str) -> Result<u16> {
         let splits = self.splits().await?;
         let split = splits.splits.iter().find(|s| s.class == "shop/eu").context("no split")?;
@@ -532,23 +454,17 @@ impl Testbed {
     }
 
     /// Sends one request through the edge and returns its status and body.
-    ///
-    /// # Errors
-    /// If there is no response.
     pub async fn request(&self, class: &str) -> Result<(u16, String)> {
         let request = client()?
             .get(format!("http://{}/x", self.at.listener))
             .header("host", "shop.test")
             .header("x-class", class);
-        let answer = request.send().await?;
-        Ok((answer.status().as_u16(), answer.text().await?))
+        let response = request.send().await?;
+        Ok((response.status().as_u16(), response.text().await?))
     }
 }
 
 /// An HTTP client without a pool, so that every request opens a new connection.
-///
-/// # Errors
-/// If it cannot be built.
 pub fn client() -> Result<reqwest::Client> {
     Ok(client_builder().build()?)
 }

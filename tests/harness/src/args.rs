@@ -40,8 +40,7 @@ enum Subcommands {
         name: String,
         /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills
         /// per loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`:
-        /// instance kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per timed row
-        /// (3).
+        /// instance kills (20); other faults and Patroni get a fraction of that. `kubernetes`: samples per row (3).
         #[arg(long)]
         runs: Option<u32>,
         /// Keep each run's raw files in a subdirectory of this one, for `verify-run`.
@@ -174,7 +173,7 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     let done = runtime.block_on(async {
-        let parts = matches!(
+        let is_helper = matches!(
             cli.verb,
             Subcommands::Backend { .. }
                 | Subcommands::Load { .. }
@@ -184,7 +183,7 @@ pub fn main() -> ExitCode {
         tokio::select! {
             // Ctrl-C reaches the whole process group at once. Helper processes ignore it so that the harness can stop
             // them in order.
-            stop = interrupted(), if !parts => match crate::demo::STAY_RESULT.get() {
+            stop = interrupted(), if !is_helper => match crate::demo::STAY_RESULT.get() {
                 Some(held) => Ok(*held),
                 None => Err(anyhow::anyhow!("interrupted ({stop}); shutting everything down")),
             },
@@ -222,7 +221,7 @@ async fn run(verb: Subcommands) -> anyhow::Result<bool> {
                 "detection" => 12,
                 _ => 20,
             });
-            let (keep, parts) = (runs_dir, part);
+            let (keep, is_helper) = (runs_dir, part);
             crate::bench::bench(BenchOptions {
                 name,
                 runs,
@@ -230,7 +229,7 @@ async fn run(verb: Subcommands) -> anyhow::Result<bool> {
                 targets,
                 plots,
                 keep,
-                parts,
+                parts: is_helper,
                 failure_mode,
                 scale_down,
             })

@@ -77,8 +77,8 @@ pub(crate) struct BackendSpec {
 impl BackendSpec {
     /// Whether `class` may be served here. A request of unknown class is permitted only where every class is.
     pub(crate) fn permits(&self, class: &str) -> bool {
-        let holds = |set: &BTreeSet<String>| set.is_empty() || set.contains(&self.jurisdiction);
-        self.classes.get(class).map_or_else(|| self.classes.values().all(holds), holds)
+        let allows = |set: &BTreeSet<String>| set.is_empty() || set.contains(&self.jurisdiction);
+        self.classes.get(class).map_or_else(|| self.classes.values().all(allows), allows)
     }
 }
 
@@ -101,7 +101,7 @@ struct BackendState {
     tidegate_workers: WorkerPool,
     baseline_workers: WorkerPool,
     connections: BTreeMap<String, AtomicU64>,
-    health_seen: BTreeMap<String, AtomicU64>,
+    health_checks: BTreeMap<String, AtomicU64>,
 }
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -160,7 +160,7 @@ pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
         tidegate_workers: worker_pool(),
         baseline_workers: worker_pool(),
         connections: counters(),
-        health_seen: counters(),
+        health_checks: counters(),
         spec,
     });
     let mut tasks = tokio::task::JoinSet::new();
@@ -212,7 +212,7 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
     let (class, id, proxy) = (header(CLASS_HEADER), header(ID_HEADER), header(PROXY_HEADER));
     let method = request.method().clone();
     if proxy.is_empty() && method == Method::GET && !matches!(path.as_str(), "/" | "/slow" | "/stream") {
-        if let Some(n) = shared.health_seen.get(endpoint) {
+        if let Some(n) = shared.health_checks.get(endpoint) {
             n.fetch_add(1, Ordering::Relaxed);
         }
         let known = *shared.health.lock().unwrap_or_else(std::sync::PoisonError::into_inner) == path;
@@ -221,7 +221,7 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
             (false, true) => StatusCode::OK,
             (false, false) => StatusCode::NOT_FOUND,
         };
-        return plain(status, endpoint, "");
+        return text_response(status, endpoint, "");
     }
     let record = |status: StatusCode, forbidden: bool| {
         shared.lines.write(&BackendLine::Request(ServedRequest {
@@ -242,13 +242,13 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
     }
     let finish = |status: StatusCode, text: &'static str| {
         record(status, false);
-        plain(status, endpoint, text)
+        text_response(status, endpoint, text)
     };
     if request.into_body().collect().await.is_err() {
-        return plain(StatusCode::BAD_REQUEST, endpoint, "body cut short\n");
+        return text_response(StatusCode::BAD_REQUEST, endpoint, "body cut short\n");
     }
     if !permitted {
-        return plain(StatusCode::MISDIRECTED_REQUEST, endpoint, "this class may not be here\n");
+        return text_response(StatusCode::MISDIRECTED_REQUEST, endpoint, "this class may not be here\n");
     }
     if returns_errors || shared.shallow.load(Ordering::Relaxed) {
         return finish(StatusCode::SERVICE_UNAVAILABLE, "erring\n");
@@ -257,7 +257,7 @@ async fn handle_request(request: Request<Incoming>, endpoint: &str, shared: &Bac
         // Record first: this future is dropped if the proxy abandons the request.
         record(status, false);
         tokio::time::sleep(wait).await;
-        return plain(status, endpoint, "gray\n");
+        return text_response(status, endpoint, "gray\n");
     }
     if path == "/stream" {
         record(StatusCode::OK, false);
@@ -311,7 +311,7 @@ async fn work(shared: &BackendState, proxy: &str) -> bool {
     true
 }
 
-fn plain(status: StatusCode, endpoint: &str, text: &'static str) -> Response<Body> {
+fn text_response(status: StatusCode, endpoint: &str, text: &'static str) -> Response<Body> {
     let mut response = Response::new(Full::new(Bytes::from_static(text.as_bytes())).boxed_unsync());
     *response.status_mut() = status;
     set_endpoint_header(&mut response, endpoint);
@@ -347,7 +347,7 @@ async fn count_connections(shared: Arc<BackendState>) {
 
 fn write_counts(shared: &BackendState, last: &mut BTreeMap<String, (u64, u64)>) {
     for (endpoint, n) in &shared.connections {
-        let seen = shared.health_seen.get(endpoint).map_or(0, |h| h.load(Ordering::Relaxed));
+        let seen = shared.health_checks.get(endpoint).map_or(0, |h| h.load(Ordering::Relaxed));
         let now = (n.load(Ordering::Relaxed), seen);
         // Health checks arrive constantly, so write a line only for new connections.
         if last.get(endpoint).is_none_or(|l| l.0 != now.0) {
@@ -365,8 +365,8 @@ async fn serve_commands(listener: UnixListener, shared: Arc<BackendState>) {
         let (read, mut write) = socket.into_split();
         let mut lines = BufReader::new(read).lines();
         while let Ok(Some(command)) = lines.next_line().await {
-            let answer = apply_command(&shared, command.trim());
-            if write.write_all(answer.as_bytes()).await.is_err() {
+            let reply = apply_command(&shared, command.trim());
+            if write.write_all(reply.as_bytes()).await.is_err() {
                 break;
             }
         }
@@ -389,15 +389,15 @@ fn apply_command(shared: &BackendState, command: &str) -> &'static str {
 /// Sends a command to a running backend and waits for the reply.
 pub(crate) async fn send_command(control: &Path, text: &str) -> anyhow::Result<()> {
     let timeout = Duration::from_secs(2);
-    let talk = async {
+    let exchange = async {
         let socket = UnixStream::connect(control).await?;
         let (read, mut write) = socket.into_split();
         write.write_all(format!("{text}\n").as_bytes()).await?;
-        let answer = BufReader::new(read).lines().next_line().await?;
-        anyhow::ensure!(answer.as_deref() == Some("done"), "{} answered {answer:?} to `{text}`", control.display());
+        let reply = BufReader::new(read).lines().next_line().await?;
+        anyhow::ensure!(reply.as_deref() == Some("done"), "{} answered {reply:?} to `{text}`", control.display());
         Ok(())
     };
-    tokio::time::timeout(timeout, talk).await.map_err(|_| anyhow::anyhow!("{}: no answer", control.display()))?
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| anyhow::anyhow!("{}: no answer", control.display()))?
 }
 
 #[cfg(test)]

@@ -33,7 +33,6 @@ const COMPARABLE_PROXIES: [&str; 2] = ["envoy", "edge"];
 const BENCH_SCENARIOS: [&str; 6] =
     ["operator-drain", "forbidden-cheapest", "gray", "shallow-check", "two-providers", "control-plane-death"];
 
-/// Options of a benchmark run.
 #[derive(Debug, Clone)]
 pub(crate) struct BenchOptions {
     /// `failover`, `stories`, `outlive`, `promotion`, `detection` or `kubernetes`.
@@ -182,19 +181,23 @@ impl BenchRunner {
         let mut deployment = TestDeployment::open(deployment, fleet_dir::example()?, &self.timeline).await?;
         anyhow::ensure!(deployment.envoy.is_some(), "Envoy not found: run `cargo xtask setup` or set TIDEGATE_ENVOY");
         deployment.write_metadata(&selected.iter().map(|s| s.name).collect::<Vec<_>>())?;
-        self.machine.get_or_insert_with(|| this_machine(load, deployment.network.name()));
-        let mut player = ScenarioRunner::new(deployment, &self.timeline).await?;
+        self.machine.get_or_insert_with(|| host_info(load, deployment.network.name()));
+        let mut runner = ScenarioRunner::new(deployment, &self.timeline).await?;
         for scenario in selected {
-            player.run(scenario).await;
+            runner.run(scenario).await;
         }
-        player.deployment.close().await;
+        runner.deployment.close().await;
         let found = RunRecords::read(&dir)?.summarise();
-        anyhow::ensure!(found.faults.is_empty(), "the run's files are inconsistent: {}", found.faults.join("; "));
+        anyhow::ensure!(
+            found.inconsistencies.is_empty(),
+            "the run's files are inconsistent: {}",
+            found.inconsistencies.join("; ")
+        );
         for row in &found.scenarios {
             anyhow::ensure!(row.skipped.is_none(), "{} cannot run on this host, so nothing was measured", row.name);
-            for broken in &row.violations {
+            for violation in &row.violations {
                 self.invariants_held = false;
-                self.timeline.log(Icon::Failed, &format!("{}: {broken}", row.name));
+                self.timeline.log(Icon::Failed, &format!("{}: {violation}", row.name));
             }
         }
         if !self.keep {
@@ -293,9 +296,9 @@ fn measure_scenarios(rows: &[ScenarioRow]) -> Vec<BenchRow> {
 
 /// Rows for a degraded region that passes health checks. A missing value counts as infinite.
 fn measure_degraded(name: &str, of: &[Measures]) -> Vec<BenchRow> {
-    let max_row = |what: &str, unit: &str, get: &dyn Fn(&DegradedMeasures) -> Option<f64>| {
+    let max_row = |metric: &str, unit: &str, get: &dyn Fn(&DegradedMeasures) -> Option<f64>| {
         let value = |m: &Measures| m.degraded.as_ref().and_then(get).unwrap_or(f64::from(u32::MAX));
-        row(format!("{name}.{what}.max"), of.iter().map(value).collect(), unit, None)
+        row(format!("{name}.{metric}.max"), of.iter().map(value).collect(), unit, None)
     };
     vec![
         max_row("weight_falls_ms", "ms", &|a| a.weight_falls_ms.map(|ms| ms as f64)),
@@ -309,21 +312,21 @@ fn measure_degraded(name: &str, of: &[Measures]) -> Vec<BenchRow> {
 }
 
 /// Maximum over all runs. A missing value counts as infinite.
-fn worst(name: &str, what: &str, of: &[&ScenarioRow], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
+fn worst(name: &str, metric: &str, of: &[&ScenarioRow], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
     let samples = of.iter().map(|r| get(&r.measures).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
-    row(format!("{name}.{what}.max"), samples, "ms", None)
+    row(format!("{name}.{metric}.max"), samples, "ms", None)
 }
 
 /// Compares the comparable Tidegate proxies with the baseline over all runs, each as a percentage of the requests it
 /// received and was permitted to serve.
 fn compare_with_baseline(
     name: &str,
-    what: &str,
+    metric: &str,
     of: &[&ScenarioRow],
     get: impl Fn(&ProxyCount) -> (u64, u64),
 ) -> BenchRow {
-    let counts = |m: &Measures, who: &[&str]| {
-        let found: Vec<(u64, u64)> = who.iter().filter_map(|p| m.by_proxy.get(*p)).map(&get).collect();
+    let counts = |m: &Measures, proxies: &[&str]| {
+        let found: Vec<(u64, u64)> = proxies.iter().filter_map(|p| m.by_proxy.get(*p)).map(&get).collect();
         found.into_iter().fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1))
     };
     let all = of.iter().map(|r| counts(&r.measures, &COMPARABLE_PROXIES));
@@ -331,7 +334,7 @@ fn compare_with_baseline(
     let all = of.iter().filter_map(|r| r.baseline.as_ref()).map(|m| counts(m, &[BASELINE_PROXY]));
     let theirs = all.fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
     let peer = (theirs.1 > 0).then(|| percent(theirs.0, theirs.1));
-    let mut r = row(format!("{name}.{what}"), vec![percent(temp_dir.0, temp_dir.1)], "%", peer);
+    let mut r = row(format!("{name}.{metric}"), vec![percent(temp_dir.0, temp_dir.1)], "%", peer);
     r.samples = of.len() as u64;
     r
 }
@@ -388,12 +391,12 @@ fn check_targets(mut rows: Vec<BenchRow>, targets: &BTreeMap<String, f64>) -> Ve
 fn read_targets(path: &Path, section: &str) -> anyhow::Result<BTreeMap<String, f64>> {
     let text = std::fs::read_to_string(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))?;
     let mut out = BTreeMap::new();
-    let mut here = false;
+    let mut in_section = false;
     for (n, line) in text.lines().enumerate() {
         let line = line.split('#').next().unwrap_or("").trim();
         if let Some(name) = line.strip_prefix('[').and_then(|l| l.strip_suffix(']')) {
-            here = name.trim().trim_matches('"') == section;
-        } else if here && !line.is_empty() {
+            in_section = name.trim().trim_matches('"') == section;
+        } else if in_section && !line.is_empty() {
             let bad = || anyhow::anyhow!("{} line {}: `{line}` is not `\"key\" = number`", path.display(), n + 1);
             let (key, value) = line.split_once('=').ok_or_else(bad)?;
             let value = value.trim().replace('_', "").parse().map_err(|_| bad())?;
@@ -427,7 +430,7 @@ impl StealTime {
     }
 }
 
-fn this_machine(load: f64, network: &str) -> BenchHost {
+fn host_info(load: f64, network: &str) -> BenchHost {
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu.lines().find_map(|l| l.strip_prefix("model name")).and_then(|l| l.split_once(':'));
     BenchHost {

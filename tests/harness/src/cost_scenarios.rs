@@ -111,7 +111,7 @@ fn scenario(name: &'static str) -> DemoScenario {
         ),
         PAYROLL_KUBERNETES => (payroll::HEADLINE, payroll::steps()),
         _ => (
-            "us-east-1 dies with the database's primary, while Azure's price spikes and Belgium costs $0 and 0 g",
+            "us-east-1 fails and takes the database primary with it, while Azure's price spikes and Belgium is free and carbon-free",
             vec![
                 Cost(CostStep::Show("plan --price azure=3x --lose aws/us-east-1")),
                 Cost(CostStep::AzurePrice(3)),
@@ -152,9 +152,9 @@ pub(crate) async fn run<'a>(
             PAYROLL => (AMERICA.map(|name| Region { name, jurisdiction: "US" }), "payroll/us-ca"),
             _ => (payroll::DATABASE_REGIONS, "payroll/us"),
         };
-        let plan = TestDatabaseSpec { regions: regions.to_vec(), ..TestDatabaseSpec::default() };
-        let made = db.insert(TestDatabase::start_unmanaged(DatabaseTestbed::on_loopback()?, &plan, class).await?);
-        shipped.server_flags.extend(made.coordinator_flags());
+        let spec = TestDatabaseSpec { regions: regions.to_vec(), ..TestDatabaseSpec::default() };
+        let started = db.insert(TestDatabase::start_unmanaged(DatabaseTestbed::on_loopback()?, &spec, class).await?);
+        shipped.server_flags.extend(started.coordinator_flags());
         timeline.log(
             Icon::Note,
             "Belgium's $0 and 0 g are set in the configuration; a feed reporting them would be rejected as implausible",
@@ -194,7 +194,7 @@ pub(crate) async fn run<'a>(
     Ok(runner)
 }
 
-/// Whether us-east-1 dies in this scenario, with the primary of a database.
+/// Whether the scenario has a database whose primary fails with us-east-1.
 pub(crate) fn has_database(name: &str) -> bool {
     [PAYROLL, PAYROLL_KUBERNETES].contains(&name)
 }
@@ -223,13 +223,13 @@ fn fleet(name: &str) -> Result<FleetConfig> {
     fleet.regions[pool.at()].cost_per_million = PicoDollars::DOLLAR.mul_div(25, 100);
     if name == STORM {
         fleet.regions[pool.at()].capacity = MilliRps(180_000);
-        let like = fleet.endpoints.iter().find(|e| e.region == pool).context("the pool is empty")?.clone();
+        let template = fleet.endpoints.iter().find(|e| e.region == pool).context("the pool is empty")?.clone();
         fleet.endpoints.retain(|e| e.region != pool);
         for n in 0..10 {
             fleet.endpoints.push(Endpoint {
                 name: Name::new(&format!("spot-{n}"))?,
-                port: like.port + n,
-                ..like.clone()
+                port: template.port + n,
+                ..template.clone()
             });
         }
         shipped.machines = Some(POOL);

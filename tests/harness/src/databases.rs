@@ -39,10 +39,7 @@ pub const DATABASE: &str = "payroll";
 /// Timeout for operations that take seconds on an idle host.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Polls `condition` until it succeeds, for at most `limit`.
-///
-/// # Errors
-/// On timeout, returns `what` and the last error.
+/// Polls `condition` until it succeeds. After `limit`, fails with `what` and the last error.
 pub async fn until<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -57,22 +54,16 @@ where
     }
 }
 
-/// Reports that a test is skipped because `want` is missing.
-///
-/// # Errors
-/// Fails with `want` if real dependencies are required.
-pub fn skip(want: &str) -> Result<()> {
+/// Reports that a test is skipped because `want` is missing, or fails if real dependencies are required.
+pub fn skip(missing: &str) -> Result<()> {
     if crate::real_dependencies_required() {
-        bail!("{want}");
+        bail!("{missing}");
     }
-    eprintln!("LEFT OUT: {want}");
+    eprintln!("LEFT OUT: {missing}");
     Ok(())
 }
 
-/// Runs a command to completion and returns its standard output.
-///
-/// # Errors
-/// If the command fails, returns its exit status and all its output.
+/// Runs a command and returns its standard output. On failure, the error has its exit status and all its output.
 pub async fn output(command: &mut Command) -> Result<String> {
     let shown = format!("{:?}", command.as_std());
     let done = timeout(TIMEOUT * 2, command.kill_on_drop(true).output()).await.context(shown.clone())?;
@@ -83,9 +74,9 @@ pub async fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Issues a certificate and key from the testbed's CA into `file`.
-async fn certificate(testbed: &DatabaseTestbed, part: &str, name: &str, host: Host, file: &Path) -> Result<()> {
+async fn certificate(testbed: &DatabaseTestbed, role: &str, name: &str, host: Host, file: &Path) -> Result<()> {
     let mut command = Command::new(testbed.program("tidegate")?);
-    command.args(["pki", "issue", part, name, "--san", &testbed.ip(host).to_string(), "--dir"]).arg(testbed.folder());
+    command.args(["pki", "issue", role, name, "--san", &testbed.ip(host).to_string(), "--dir"]).arg(testbed.folder());
     output(command.arg("--out").arg(file)).await?;
     postgres::chown_to_postgres(file)
 }

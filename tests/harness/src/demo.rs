@@ -17,7 +17,6 @@ use crate::topology::ControlPlane;
 use std::path::{Path, PathBuf};
 use tidegate_domain::PicoDollars;
 
-/// Options of the `demo` subcommand.
 #[derive(Debug, Clone)]
 pub(crate) struct DemoOptions {
     pub deployment: DeploymentOptions,
@@ -33,7 +32,7 @@ pub(crate) struct DemoOptions {
     pub keep_runs: bool,
 }
 
-/// Set once the demo is only being kept up by `--stay`, to whether its scenarios passed. Ctrl-C is then a normal exit.
+/// Whether the scenarios passed. Set once only `--stay` keeps the demo running; Ctrl-C is then a normal exit.
 pub(crate) static STAY_RESULT: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
 
 /// The scenarios selected by `options`.
@@ -42,9 +41,9 @@ fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> anyhow::R
     if options.deployment.links.is_some() {
         all.insert(0, scenarios::far());
     }
-    if let Some(way) = options.failure_mode {
+    if let Some(mode) = options.failure_mode {
         for scenario in all.iter_mut().filter(|s| s.name == scenarios::DEAD_CLOUD) {
-            *scenario = scenarios::dead_cloud(way, true);
+            *scenario = scenarios::dead_cloud(mode, true);
         }
     }
     if options.scenarios.is_empty() {
@@ -117,14 +116,14 @@ async fn run_traffic_scenarios(
     timeline.title("Tidegate", "three clouds, nine regions, real proxies, real load");
     timeline.log(Icon::Note, "demo settings: plaintext between components, and a dwell time of 20 s");
     // Each kind of control plane gets its own deployment.
-    let mut parts = vec![ControlPlane::Single, ControlPlane::EachProvider];
-    parts.retain(|part| wanted.iter().any(|s| s.control() == *part));
-    let last = parts.pop().ok_or_else(|| anyhow::anyhow!("no scenario selected"))?;
-    for part in parts.clone() {
-        let runner = run_on_deployment(options, part, options.deployment.runs.clone(), timeline).await?;
+    let mut planes = vec![ControlPlane::Single, ControlPlane::EachProvider];
+    planes.retain(|plane| wanted.iter().any(|s| s.control() == *plane));
+    let last = planes.pop().ok_or_else(|| anyhow::anyhow!("no scenario selected"))?;
+    for plane in planes.clone() {
+        let runner = run_on_deployment(options, plane, options.deployment.runs.clone(), timeline).await?;
         runner.deployment.close().await;
     }
-    let runs = if parts.is_empty() {
+    let runs = if planes.is_empty() {
         options.deployment.runs.clone()
     } else {
         options.deployment.runs.join(SEVERAL_SERVERS_DIR)
@@ -268,7 +267,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
     for table in [table, database_table(&json.scenarios)].iter().filter(|table| !table.is_empty()) {
         timeline.always(&format!("\n{table}"));
     }
-    for fault in &json.faults {
+    for fault in &json.inconsistencies {
         timeline.always(&format!("  {} inconsistent run files: {fault}", timeline.paint("31", "!")));
     }
     for row in &json.scenarios {
@@ -282,8 +281,8 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
     for row in &json.scenarios {
         let ours = row.measures.degraded.as_ref().map(|a| ("ours", a));
         let baseline = row.baseline.as_ref().and_then(|m| m.degraded.as_ref()).map(|a| ("static Envoy", a));
-        for (who, degraded) in ours.into_iter().chain(baseline) {
-            timeline.always(&format!("  {} · {who}: {}", row.name, degraded_line(degraded)));
+        for (label, degraded) in ours.into_iter().chain(baseline) {
+            timeline.always(&format!("  {} · {label}: {}", row.name, degraded_line(degraded)));
         }
     }
     for row in &json.scenarios {
@@ -366,9 +365,9 @@ fn servers_line(s: &ServerMeasures) -> String {
         Some(ms) => format!("another server took over from {} after {ms} ms", s.leader),
         None => format!("{} stayed leader throughout", s.leader),
     };
-    if let Some(way) = &s.way {
+    if let Some(mode) = &s.failure_mode {
         let with = if s.store_leader_died { ", including the etcd leader" } else { "" };
-        text += &format!("; {way}{with}; that provider had served {} % of requests", s.dead_share_bps / 100);
+        text += &format!("; {mode}{with}; that provider had served {} % of requests", s.dead_share_bps / 100);
     }
     text + &format!("; {} resources changed at subscribers", s.changed_resources)
 }
@@ -399,7 +398,7 @@ fn degraded_line(a: &DegradedMeasures) -> String {
     format!(
         "{} starts losing weight after {}, reaches zero after {}; in {}.{} s, {} of {} GETs and {} of {} POSTs failed ({all:.2} % overall); \
         {} requests reached it after 15 s; its p99 {} → {}; weight restored {} after the repair, dropped again {} times",
-        a.place,
+        a.region,
         s(a.weight_falls_ms),
         s(a.weight_gone_ms),
         a.window_ms / 1000,
@@ -444,8 +443,8 @@ fn cells(row: &ScenarioRow) -> Vec<String> {
 async fn stay(runner: &ScenarioRunner<'_>, timeline: &Timeline) {
     let deployment = &runner.deployment;
     let bin = deployment.paths.bin.join("tidegate");
-    let far = deployment.topology.servers.iter().any(|s| !s.api.ip().is_loopback());
-    let tidegate = format!("{}{}", bin.display(), if far { " --insecure-plaintext" } else { "" });
+    let remote = deployment.topology.servers.iter().any(|s| !s.api.ip().is_loopback());
+    let tidegate = format!("{}{}", bin.display(), if remote { " --insecure-plaintext" } else { "" });
     let apis: Vec<String> = deployment.topology.servers.iter().map(|s| format!("http://{}", s.api)).collect();
     timeline.always(&format!(
         "\nEverything stays up until Ctrl-C. In another terminal:\n\n  \

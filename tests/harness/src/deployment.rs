@@ -12,7 +12,7 @@ use crate::fleet_dir::{self, FleetConfig};
 use crate::ledger::{Slot, home};
 use crate::load::{LoadSpec, LoadTarget};
 use crate::network::{Interconnect, Network, Site, is_within};
-use crate::process::{ChildProcess, ProcessSpec, accepts, until};
+use crate::process::{ChildProcess, ProcessSpec, until, wait_for_listener};
 use crate::programs::{self, Paths, Secrets};
 use crate::raw::{AttemptCounts, AttemptsLine, LineWriter};
 use crate::relay::{Delays, LatencyMatrix};
@@ -155,7 +155,7 @@ impl TestDeployment {
         // Sites do not depend on the kind of network; only addresses do.
         let draft = lay_out(&shipped.fleet, &Network::Loopback { slot: slot.number }, &layout)?;
         let sites: Vec<Site> = draft.sites().into_iter().collect();
-        let joined = match &options.links {
+        let interconnect = match &options.links {
             Some(links) => Interconnect::Relay {
                 delays: links.delays(&sites, &draft, &shipped.fleet)?,
                 loss_bps: links.loss_bps,
@@ -164,7 +164,7 @@ impl TestDeployment {
             None if options.loopback => Interconnect::Loopback,
             None => Interconnect::Bridge,
         };
-        let (network, why) = Network::open(&slot, &sites, joined)?;
+        let (network, why) = Network::open(&slot, &sites, interconnect)?;
         let topology = lay_out(&shipped.fleet, &network, &layout)?;
         for (site, octets) in topology.sites() {
             network.assign_addresses(&site, &octets)?;
@@ -302,7 +302,7 @@ impl TestDeployment {
                 _ => self.start(&programs::edge(&self.paths, &self.topology, &proxy)?)?,
             }
             let what = format!("{} on {}", proxy.name, proxy.address);
-            if let Err(e) = accepts(&what, proxy.address, Duration::from_secs(60)).await {
+            if let Err(e) = wait_for_listener(&what, proxy.address, Duration::from_secs(60)).await {
                 anyhow::bail!("{e}\n{}", self.log_tail(&proxy.name));
             }
         }
@@ -316,7 +316,7 @@ impl TestDeployment {
         let id = base_id + u32::from(self.slot.number) * 10;
         self.start(&ProcessSpec {
             name: proxy.name.clone(),
-            place: proxy.name.clone(),
+            site: proxy.name.clone(),
             program: envoy.to_path_buf(),
             args: envoy::arguments(bootstrap, id),
             env: Vec::new(),
@@ -331,7 +331,7 @@ impl TestDeployment {
             "envoy" => self.options.control && self.envoy.is_some(),
             _ => self.options.control && self.options.edges,
         };
-        let has_demand = |p: &&Proxy| !self.topology.parts(p).is_empty();
+        let has_demand = |p: &&Proxy| !self.topology.class_shares(p).is_empty();
         self.topology.proxies.iter().filter(enabled).filter(has_demand).cloned().collect()
     }
 
@@ -350,7 +350,7 @@ impl TestDeployment {
 
     /// Writes the run's metadata. Call before the first scenario.
     pub(crate) fn write_metadata(&mut self, scenarios: &[&str]) -> anyhow::Result<()> {
-        let facts = RunMetadata {
+        let metadata = RunMetadata {
             version: 2,
             envoy_version: self.envoy.as_deref().and_then(envoy::version).unwrap_or_default(),
             topology: self.topology.clone(),
@@ -358,14 +358,14 @@ impl TestDeployment {
             subscribers: if self.options.control { self.subscribers() } else { 0 },
             scenarios: scenarios.iter().map(|s| (*s).to_owned()).collect(),
         };
-        std::fs::write(self.options.runs.join(RUN_FILE), serde_json::to_vec_pretty(&facts)?)?;
+        std::fs::write(self.options.runs.join(RUN_FILE), serde_json::to_vec_pretty(&metadata)?)?;
         Ok(())
     }
 
     async fn start_load(&mut self) -> anyhow::Result<()> {
         let streams = self.fleet.services[0].routes.iter().any(|route| route.prefix == "/stream");
         let targets = self.proxies().into_iter().map(|p| {
-            let parts = self.topology.parts(&p);
+            let parts = self.topology.class_shares(&p);
             // Use the least restricted class, so that residency rules never end the stream.
             let widest = parts.iter().filter(|x| !x.refused).max_by_key(|x| {
                 self.topology.class(&x.class).map_or(0, |c| if c.permitted.is_empty() { 99 } else { c.permitted.len() })
@@ -414,11 +414,11 @@ impl TestDeployment {
         Ok(())
     }
 
-    fn start_helper(&mut self, name: &str, place: &str, args: &[&str]) -> anyhow::Result<()> {
+    fn start_helper(&mut self, name: &str, location: &str, args: &[&str]) -> anyhow::Result<()> {
         let program = std::env::current_exe()?;
         self.start(&ProcessSpec {
             name: name.to_owned(),
-            place: place.to_owned(),
+            site: location.to_owned(),
             program,
             args: args.iter().map(|a| (*a).to_owned()).collect(),
             env: Vec::new(),
@@ -429,18 +429,18 @@ impl TestDeployment {
     fn start_helper_with_spec<T: serde::Serialize>(
         &mut self,
         name: &str,
-        place: &str,
+        location: &str,
         verb: &str,
         spec: &T,
     ) -> anyhow::Result<()> {
         let path = self.paths.file(&format!("{}.json", name.replace(['/', ' '], "-")));
         std::fs::write(&path, serde_json::to_vec_pretty(spec)?)?;
-        self.start_helper(name, place, &[verb, &path.display().to_string()])
+        self.start_helper(name, location, &[verb, &path.display().to_string()])
     }
 
-    fn start(&mut self, recipe: &ProcessSpec) -> anyhow::Result<()> {
-        let running = recipe.start(&self.network, &self.slot)?;
-        self.running.insert(recipe.name.clone(), running);
+    fn start(&mut self, process_spec: &ProcessSpec) -> anyhow::Result<()> {
+        let running = process_spec.start(&self.network, &self.slot)?;
+        self.running.insert(process_spec.name.clone(), running);
         Ok(())
     }
 
@@ -465,8 +465,8 @@ impl TestDeployment {
     }
 
     /// Names of the processes at `place`.
-    pub(crate) fn processes_at(&self, place: &str) -> Vec<String> {
-        self.running.values().filter(|r| is_within(&r.spec.place, place)).map(|r| r.spec.name.clone()).collect()
+    pub(crate) fn processes_at(&self, location: &str) -> Vec<String> {
+        self.running.values().filter(|r| is_within(&r.spec.site, location)).map(|r| r.spec.name.clone()).collect()
     }
     pub(crate) fn signal(&self, name: &str, signal: Signal) {
         if let Some(running) = self.running.get(name) {
@@ -492,10 +492,10 @@ impl TestDeployment {
     /// meanwhile.
     pub(crate) fn replace(&mut self, name: &str, grace: Duration) -> anyhow::Result<()> {
         let Some(mut old) = self.running.remove(name) else { return Ok(()) };
-        let recipe = old.spec.clone();
+        let process_spec = old.spec.clone();
         old.signal(Signal::SIGTERM);
         self.tasks.spawn(async move { old.stop(grace).await });
-        self.start(&recipe)
+        self.start(&process_spec)
     }
     /// Sends SIGTERM to all of `names` and waits for them to exit.
     pub(crate) async fn stop(&mut self, names: &[String], grace: Duration) {
@@ -511,15 +511,15 @@ impl TestDeployment {
     /// Restarts processes that were killed or have exited.
     pub(crate) fn restart(&mut self, names: &[String]) -> anyhow::Result<()> {
         for name in names {
-            if let Some(recipe) = self.running.get(name).map(|r| r.spec.clone()) {
-                self.start(&recipe)?;
+            if let Some(process_spec) = self.running.get(name).map(|r| r.spec.clone()) {
+                self.start(&process_spec)?;
             }
         }
         Ok(())
     }
     /// Sends a command to every backend of a provider or region.
-    pub(crate) async fn send_command(&self, place: &str, text: &str) -> anyhow::Result<()> {
-        for region in self.topology.regions.iter().filter(|r| r.provider == place || r.name == place) {
+    pub(crate) async fn send_command(&self, location: &str, text: &str) -> anyhow::Result<()> {
+        for region in self.topology.regions.iter().filter(|r| r.provider == location || r.name == location) {
             backend::send_command(&self.control_socket(&region.name), text).await?;
         }
         Ok(())
@@ -589,8 +589,8 @@ pub(crate) async fn read_attempts(
     let mut counts = counts.lock().await;
     let envoy = !proxy.name.starts_with("edge");
     let path = if envoy { "clusters" } else { "metrics" };
-    let Ok(answer) = http.get(format!("http://{}/{path}", proxy.admin)).send().await else { return };
-    let Ok(text) = answer.text().await else { return };
+    let Ok(response) = http.get(format!("http://{}/{path}", proxy.admin)).send().await else { return };
+    let Ok(text) = response.text().await else { return };
     let t_ns = crate::clock::now_ns();
     let tries = if envoy { counts.read(&text, topology) } else { programs::edge_attempts(&text, topology) };
     for (provider, AttemptCounts { tries, begun }) in tries {

@@ -14,10 +14,8 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts `mebibytes` at `at`. Returns `None` if this host does not allow it.
-    ///
-    /// # Errors
-    /// If running as root with real dependencies required, and mounting fails for a reason other than permissions.
+    /// Mounts `mebibytes` at `at`. Returns `None` if this host does not allow it. As root with real dependencies
+    /// required, any failure other than missing permissions is an error.
     pub fn mount(at: &Path, mebibytes: u32) -> Result<Option<Self>> {
         fs::create_dir_all(at)?;
         let root = nix::unistd::geteuid().is_root();
@@ -40,9 +38,6 @@ impl SmallDisk {
     }
 
     /// Writes until the disk is full or `limit` bytes are written. Returns the number written.
-    ///
-    /// # Errors
-    /// If writing fails for a reason other than a full disk.
     pub fn fill(&self, name: &str, limit: u64) -> Result<u64> {
         let mut file = fs::File::create(self.at.join(name))?;
         let mut written = 0;
@@ -59,9 +54,6 @@ impl SmallDisk {
     }
 
     /// Removes what [`Self::fill`] wrote.
-    ///
-    /// # Errors
-    /// When there is no such file.
     pub fn free(&self, name: &str) -> Result<()> {
         Ok(fs::remove_file(self.at.join(name))?)
     }

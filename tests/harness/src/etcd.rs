@@ -37,16 +37,16 @@ pub struct EtcdTls {
 #[derive(Debug)]
 struct Member {
     client: SocketAddr,
-    recipe: ProcessSpec,
+    spec: ProcessSpec,
     running: Option<ChildProcess>,
 }
 
 /// A cluster whose members can be killed, paused and started individually. Dropping it stops them all.
 ///
 /// ```no_run
-/// # async fn story(dir: &std::path::Path) -> anyhow::Result<()> {
+/// # async fn example(dir: &std::path::Path) -> anyhow::Result<()> {
 /// let mut etcd = tidegate_harness::etcd::Etcd::on_loopback(dir, 3, None).await?;
-/// let store = etcd.place("/tidegate"); // for `xds-server --store`
+/// let store = etcd.store_url("/tidegate"); // for `xds-server --store`
 /// let leader = etcd.leader().await?;
 /// etcd.kill(leader).await;
 /// etcd.start(leader)?;
@@ -64,17 +64,11 @@ pub struct Etcd {
 impl Etcd {
     /// Starts `members` on separate loopback addresses, with data and logs in `dir`. Waits for a leader, unless TLS is
     /// enabled.
-    ///
-    /// # Errors
-    /// If `etcd` is not on PATH or a member fails to start.
     pub async fn on_loopback(dir: &Path, members: u8, tls: Option<&EtcdTls>) -> Result<Self> {
         Self::started(dir, members, tls, None).await
     }
 
-    /// Like [`Self::on_loopback`], but leaves member `away` stopped.
-    ///
-    /// # Errors
-    /// As [`Self::on_loopback`].
+    /// Like [`Self::on_loopback`], but does not start member `stopped`.
     pub async fn with_one_stopped(dir: &Path, members: u8, stopped: usize) -> Result<Self> {
         Self::started(dir, members, None, Some(stopped)).await
     }
@@ -82,10 +76,10 @@ impl Etcd {
     async fn started(dir: &Path, members: u8, tls: Option<&EtcdTls>, stopped: Option<usize>) -> Result<Self> {
         let slot = Arc::new(Slot::take(&home())?);
         let network = Network::Loopback { slot: slot.number };
-        let places: Vec<(String, Ipv4Addr)> =
+        let sites: Vec<(String, Ipv4Addr)> =
             (1..=members).map(|i| (format!("member-{i}"), network.address(i))).collect();
-        let mut etcd = Self::at(&network, slot, &places, dir, tls)?;
-        for i in (0..places.len()).filter(|i| Some(*i) != stopped) {
+        let mut etcd = Self::at(&network, slot, &sites, dir, tls)?;
+        for i in (0..sites.len()).filter(|i| Some(*i) != stopped) {
             etcd.start(i)?;
         }
         if !etcd.uses_tls {
@@ -98,20 +92,20 @@ impl Etcd {
     pub(crate) fn at(
         network: &Network,
         slot: Arc<Slot>,
-        places: &[(String, Ipv4Addr)],
+        sites: &[(String, Ipv4Addr)],
         dir: &Path,
         tls: Option<&EtcdTls>,
     ) -> Result<Self> {
         let program = on_path("etcd").context("no `etcd` on PATH: run `cargo xtask setup`")?;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut addresses = Vec::new();
-        for (_, ip) in places {
+        for (_, ip) in sites {
             addresses.push((listen_address(network, *ip, CLIENT_PORT)?, listen_address(network, *ip, PEER_PORT)?));
         }
         let peers: Vec<String> =
             addresses.iter().enumerate().map(|(i, (_, peer))| format!("m{i}=http://{peer}")).collect();
         let mut members = Vec::new();
-        for (i, ((place, _), (client, peer))) in places.iter().zip(&addresses).enumerate() {
+        for (i, ((place, _), (client, peer))) in sites.iter().zip(&addresses).enumerate() {
             let mut args = vec![
                 format!("--name=m{i}"),
                 format!("--data-dir={}", dir.join(format!("etcd-{i}")).display()),
@@ -127,15 +121,15 @@ impl Etcd {
                 args.push(format!("--key-file={}", key.display()));
                 args.push("--client-cert-auth".to_owned());
             }
-            let recipe = ProcessSpec {
+            let spec = ProcessSpec {
                 name: format!("etcd {place}"),
-                place: place.clone(),
+                site: place.clone(),
                 program: program.clone(),
                 args,
                 env: Vec::new(),
                 log: dir.join(format!("etcd-{i}.log")),
             };
-            members.push(Member { client: *client, recipe, running: None });
+            members.push(Member { client: *client, spec, running: None });
         }
         crate::install_crypto();
         let http = reqwest::Client::builder().timeout(Duration::from_secs(1)).no_proxy().build()?;
@@ -160,13 +154,11 @@ impl Etcd {
     }
     /// The members' process specifications, for a deployment that starts and stops them along with their sites.
     pub(crate) fn process_specs(&self) -> Vec<ProcessSpec> {
-        self.members.iter().map(|m| m.recipe.clone()).collect()
+        self.members.iter().map(|m| m.spec.clone()).collect()
     }
 
-    /// Waits until a majority agrees on a leader and returns its index.
-    ///
-    /// # Errors
-    /// On timeout, or if TLS is enabled, since the query presents no client certificate.
+    /// Waits until a majority agrees on a leader and returns its index. Fails if TLS is enabled, since the query
+    /// presents no client certificate.
     pub async fn leader(&self) -> Result<usize> {
         ensure!(!self.uses_tls, "cannot query the leader when TLS is enabled");
         until("etcd has a leader", ELECTION_TIMEOUT, || async {
@@ -220,16 +212,13 @@ impl Etcd {
         }
     }
     /// Starts member `i`, reusing its data if it ran before.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn start(&mut self, i: usize) -> Result<()> {
         self.start_on(&Network::Loopback { slot: self.slot.number }, i)
     }
     /// Like [`Self::start`], but in the given network.
     pub(crate) fn start_on(&mut self, network: &Network, i: usize) -> Result<()> {
         let member = &mut self.members[i];
-        member.running = Some(member.recipe.start(network, &self.slot)?);
+        member.running = Some(member.spec.start(network, &self.slot)?);
         Ok(())
     }
     /// Pauses member `i` with SIGSTOP. Its connections stay open but get no response.

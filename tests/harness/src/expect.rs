@@ -28,58 +28,60 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
     if row.skipped.is_some() {
         return out;
     }
-    let mut zero = |value: u64, what: &str| {
+    let mut expect_zero = |value: u64, what: &str| {
         if value > 0 {
             out.push(format!("{value} {what}"));
         }
     };
     // The runner having waited for these is not proof: they must appear in the server's recorded events.
-    zero(u64::from(row.is_outage() && m.fault_to_verdict_ms.is_none()), "verdict is missing from the server's events");
-    zero(
+    expect_zero(
+        u64::from(row.is_outage() && m.fault_to_verdict_ms.is_none()),
+        "verdict is missing from the server's events",
+    );
+    expect_zero(
         u64::from(row.is_outage() && m.fault_to_all_acked_ms.is_none()),
         "acknowledgement by all proxies is missing from the record",
     );
-    zero(m.forbidden_requests, "requests reached a region forbidden for their class");
-    zero(m.double_posts, "POSTs were executed twice");
+    expect_zero(m.forbidden_requests, "requests reached a region forbidden for their class");
+    expect_zero(m.double_posts, "POSTs were executed twice");
     let failed = m.failed_get + m.failed_post;
     if row.name != "all-down" {
         // Counted from when new weights apply. In `all-down` the old weights are kept, whatever load they cause.
-        zero(m.over_limit_ms, "ms during which our weights put a region over its limit");
+        expect_zero(m.over_limit_ms, "ms during which our weights put a region over its limit");
     }
     if !matches!(row.name.as_str(), "capacity-cascade" | "two-providers" | "control-plane-death") {
-        zero(m.shed, "requests were shed despite sufficient capacity");
+        expect_zero(m.shed, "requests were shed despite sufficient capacity");
     }
     match row.name.as_str() {
         // Only weights change in these scenarios, so clients must not notice.
         "operator-drain" | "recovery" | "forbidden-cheapest" | PODS_MOVE => {
-            zero(failed, "requests failed while only weights moved");
-            zero(m.failed_in_flight, "in-flight requests failed while only weights moved");
-            zero(m.reached_drained, "requests reached a drained region after it was reported empty");
-            zero(m.idle_forbidden_s, "seconds in which Belgium served nothing of its own class");
+            expect_zero(failed, "requests failed while only weights moved");
+            expect_zero(m.failed_in_flight, "in-flight requests failed while only weights moved");
+            expect_zero(m.reached_drained, "requests reached a drained region after it was reported empty");
+            expect_zero(m.idle_forbidden_s, "seconds in which Belgium served nothing of its own class");
         }
-        "all-down" => zero(failed, "requests failed although every backend was healthy"),
+        "all-down" => expect_zero(failed, "requests failed although every backend was healthy"),
         "machine-stall" => {
-            zero(failed, "requests failed that were due after the whole host resumed");
-            zero(m.endpoints_not_back, "endpoints received no traffic after the pause");
+            expect_zero(failed, "requests failed that were due after the whole host resumed");
+            expect_zero(m.endpoints_not_back, "endpoints received no traffic after the pause");
         }
         "capacity-cascade" => {
-            zero(m.shed_high, "requests of the highest class were shed");
-            zero(m.failed_high_get, "GETs of the highest class failed");
-            zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
+            expect_zero(m.shed_high, "requests of the highest class were shed");
+            expect_zero(m.failed_high_get, "GETs of the highest class failed");
+            expect_zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
             if m.shed == 0 {
                 out.push(
-                    "nothing was shed although the surviving regions lacked capacity: the test proves nothing"
-                        .to_owned(),
+                    "nothing was shed although the surviving regions lacked capacity, so the run is invalid".to_owned(),
                 );
             }
         }
         "two-providers" => {
-            zero(m.shed_high, "requests of the highest class were shed");
-            zero(m.failed_high_get, "GETs of the highest class failed");
-            zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
+            expect_zero(m.shed_high, "requests of the highest class were shed");
+            expect_zero(m.failed_high_get, "GETs of the highest class failed");
+            expect_zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
         }
         "control-plane-death" => {
-            zero(m.empty_or_older, "empty or outdated responses were sent by the restarted server");
+            expect_zero(m.empty_or_older, "empty or outdated responses were sent by the restarted server");
         }
         _ => {}
     }
@@ -151,26 +153,26 @@ fn degraded(row: &ScenarioRow) -> Vec<String> {
     };
     let mut out = Vec::new();
     match a.weight_falls_ms {
-        None => out.push(format!("the weight of {} did not fall", a.place)),
+        None => out.push(format!("the weight of {} did not fall", a.region)),
         Some(ms) if ms > WEIGHT_DROP_DEADLINE_MS => {
-            out.push(format!("the weight of {} fell after {ms} ms, not within 10 s", a.place))
+            out.push(format!("the weight of {} fell after {ms} ms, not within 10 s", a.region))
         }
         Some(_) => {}
     }
     if a.weight_gone_ms.is_none() {
-        out.push(format!("the weight of {} never reached zero", a.place));
+        out.push(format!("the weight of {} never reached zero", a.region));
     }
     if a.reached_after_15s > 0 {
-        out.push(format!("{} requests reached {} later than 15 s after the fault", a.reached_after_15s, a.place));
+        out.push(format!("{} requests reached {} later than 15 s after the fault", a.reached_after_15s, a.region));
     }
     if a.errors_there == 0 {
-        out.push(format!("{} returned no errors: the fault had no effect", a.place));
+        out.push(format!("{} returned no errors: the fault had no effect", a.region));
     }
     if a.back_after_repair_ms.is_none() {
-        out.push(format!("{} did not get its weight back", a.place));
+        out.push(format!("{} did not get its weight back", a.region));
     }
     if a.falls_after_repair > 0 {
-        out.push(format!("the weight of {} fell {} times after the repair: it flaps", a.place, a.falls_after_repair));
+        out.push(format!("the weight of {} fell {} times after the repair: it flaps", a.region, a.falls_after_repair));
     }
     out
 }

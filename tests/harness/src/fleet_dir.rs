@@ -127,15 +127,15 @@ pub(crate) fn permit_everywhere(fleet: &mut Fleet) {
 }
 
 /// Sets the health check path of every service.
-pub(crate) fn set_health_path(fleet: &mut Fleet, wrong: &str) {
+pub(crate) fn set_health_path(fleet: &mut Fleet, new_path: &str) {
     for service in &mut fleet.services {
         if let CheckKind::Http { path, .. } = &mut service.check.kind {
-            wrong.clone_into(path);
+            new_path.clone_into(path);
         }
     }
 }
 
-/// Adds a domain to the service under load. With `forgets`, it replaces the domains that clients use.
+/// Adds a domain to the service under load. With `replace`, it replaces the domains that clients use.
 pub(crate) fn add_domain(fleet: &mut Fleet, name: &str, replace: bool) {
     let Some(service) = fleet.services.first_mut() else { return };
     if replace {

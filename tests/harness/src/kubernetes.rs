@@ -38,10 +38,7 @@ pub(crate) fn program(name: &str) -> Result<PathBuf> {
     pinned.or_else(|| crate::network::on_path(name)).with_context(|| format!("no `{name}`: run `cargo xtask setup`"))
 }
 
-/// Whether a control plane can be started. A test returns early if not.
-///
-/// # Panics
-/// If it cannot, and `TIDEGATE_REAL_PARTS=required` forbids skipping.
+/// Whether a control plane can be started. Panics if it cannot and `TIDEGATE_REAL_PARTS=required` forbids skipping.
 #[must_use]
 pub fn is_installed() -> bool {
     let found = program("kube-apiserver").and_then(|_| program("etcd"));

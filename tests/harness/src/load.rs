@@ -73,10 +73,10 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
     let mut commands = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(command)) = commands.next_line().await {
         let tokens: Vec<&str> = command.split_whitespace().collect();
-        if let ["rate", who, n] = tokens[..]
+        if let ["rate", target_name, n] = tokens[..]
             && let Ok(rate) = n.parse::<u64>()
         {
-            for (name, pace) in paces.iter().filter(|(name, _)| who == "all" || who == name.as_str()) {
+            for (name, pace) in paces.iter().filter(|(name, _)| target_name == "all" || target_name == name.as_str()) {
                 eprintln!("{name}: {rate} requests/s");
                 pace.send_replace(rate);
             }
@@ -120,11 +120,11 @@ async fn arrivals(target: LoadTarget, offset: Duration, mut pace: watch::Receive
             continue;
         }
         let due = schedule.take();
-        let part = schedule.class(&due).clone();
+        let share = schedule.class(&due).clone();
         let t_sched_ns = now_ns().saturating_sub(u64::try_from(late.as_nanos()).unwrap_or(0));
         let (http, target, lines) = (http.clone(), Arc::clone(&target), Arc::clone(&lines));
         tokio::spawn(async move {
-            let line = send_request(&http, &target, &due, &part, t_sched_ns).await;
+            let line = send_request(&http, &target, &due, &share, t_sched_ns).await;
             lines.write(&LoadLine::Request(line));
         });
     }
@@ -134,7 +134,7 @@ async fn send_request(
     http: &Http,
     target: &LoadTarget,
     due: &ScheduledRequest,
-    part: &ClassShare,
+    share: &ClassShare,
     t_sched_ns: u64,
 ) -> SentRequest {
     let id = format!("{}-{}", target.name, due.number);
@@ -143,7 +143,7 @@ async fn send_request(
         proxy: target.name.clone(),
         t_sched_ns,
         t_done_ns: 0,
-        class: part.class.clone(),
+        class: share.class.clone(),
         method: method.to_string(),
         id: id.clone(),
         slow: due.slow,
@@ -155,7 +155,7 @@ async fn send_request(
     };
     let path = if due.slow { "/slow" } else { "/" };
     let body = if due.post { Bytes::from(format!("{{\"pay\":\"{id}\"}}")) } else { Bytes::new() };
-    let request = request(target, method, path, &part.class, &id, body);
+    let request = request(target, method, path, &share.class, &id, body);
     let exchange = async {
         let response = http.request(request).await.map_err(|e| format!("{e:?}"))?;
         let (head, body) = response.into_parts();
@@ -175,7 +175,7 @@ async fn send_request(
         }
     }
     sent.t_done_ns = now_ns();
-    sent.outcome = classify(sent.status, &sent.error, &sent.refusal, part.refused);
+    sent.outcome = classify(sent.status, &sent.error, &sent.refusal, share.refused);
     sent
 }
 

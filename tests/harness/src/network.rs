@@ -101,24 +101,24 @@ impl Network {
     }
     /// Starts or stops dropping all packets that enter or leave the sites of `place`. Traffic within a site is
     /// unaffected. With one site per region, the provider's regions are also cut off from each other.
-    pub(crate) fn drop_packets(&self, place: &str, on: bool) -> anyhow::Result<()> {
-        self.set_filter(place, &["drop".to_owned()], on)
+    pub(crate) fn drop_packets(&self, location: &str, on: bool) -> anyhow::Result<()> {
+        self.set_filter(location, &["drop".to_owned()], on)
     }
     /// Starts or stops resetting TCP connections between the sites of `place` and other sites, if either end uses one
     /// of `ports`.
-    pub(crate) fn reset_connections(&self, place: &str, ports: &[u16], on: bool) -> anyhow::Result<()> {
+    pub(crate) fn reset_connections(&self, location: &str, ports: &[u16], on: bool) -> anyhow::Result<()> {
         let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
         let reset = ["dport", "sport"].map(|end| format!("tcp {end} {{ {ports} }} reject with tcp reset"));
-        self.set_filter(place, &reset, on)
+        self.set_filter(location, &reset, on)
     }
     /// Drops only the packets between the sites of `place` and these addresses. Undo with [`Self::drop_packets`].
-    pub(crate) fn drop_between(&self, place: &str, others: &[Ipv4Addr]) -> anyhow::Result<()> {
+    pub(crate) fn drop_between(&self, location: &str, others: &[Ipv4Addr]) -> anyhow::Result<()> {
         let others = others.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
         let drop = ["saddr", "daddr"].map(|end| format!("ip {end} {{ {others} }} drop"));
-        self.set_filter(place, &drop, true)
+        self.set_filter(location, &drop, true)
     }
-    /// Installs or removes the nftables rules `how` for packets that enter or leave the sites of `place`.
-    fn set_filter(&self, place: &str, matchers: &[String], on: bool) -> anyhow::Result<()> {
+    /// Installs or removes the nftables rules `matchers` for packets that enter or leave the sites of `place`.
+    fn set_filter(&self, location: &str, matchers: &[String], on: bool) -> anyhow::Result<()> {
         let Self::Namespaces { slot, sites, .. } = self else {
             anyhow::bail!("packets cannot be dropped or rejected on loopback")
         };
@@ -132,7 +132,7 @@ impl Network {
         } else {
             "delete table inet stage\n".to_owned()
         };
-        for site in sites.iter().filter(|s| is_within(s, place)) {
+        for site in sites.iter().filter(|s| is_within(s, location)) {
             let mut command = Command::new("ip");
             command.args(["netns", "exec", &namespace(*slot, site), "nft", "-f", "-"]);
             run_with_input(command, &rules)?;
@@ -142,8 +142,8 @@ impl Network {
 }
 
 /// Whether `site` is `place` or one of its regions.
-pub(crate) fn is_within(site: &str, place: &str) -> bool {
-    site.strip_prefix(place).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+pub(crate) fn is_within(site: &str, location: &str) -> bool {
+    site.strip_prefix(location).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn namespace_address(slot: u8, last: u8) -> Ipv4Addr {
@@ -170,14 +170,14 @@ fn bridge(slot: &Slot, sites: &[Site]) -> anyhow::Result<()> {
         join_bridge(slot, site, &format!("port{i}"))?;
     }
     // Interface through which the harness and the user's terminal reach the network.
-    let here = format!("tg{n}-host");
-    slot.link(&here);
+    let host_link = format!("tg{n}-host");
+    slot.link(&host_link);
     batch(
         None,
         &[
-            format!("link add {here} type veth peer name host netns {bridge}"),
-            format!("addr add {}/24 dev {here}", namespace_address(n, HOST)),
-            format!("link set {here} up"),
+            format!("link add {host_link} type veth peer name host netns {bridge}"),
+            format!("addr add {}/24 dev {host_link}", namespace_address(n, HOST)),
+            format!("link set {host_link} up"),
         ],
     )?;
     batch(Some(&bridge), &["link set host master br0".into(), "link set host up".into()])
@@ -223,25 +223,28 @@ const HOST: u8 = 1;
 /// Builds a relayed network. The harness is the last site and has no added latency.
 fn relayed(slot: &Slot, sites: &[Site], delays: Delays, seed: u64) -> anyhow::Result<Relay> {
     let n = slot.number;
-    let here = format!("tg{n}-host");
-    let wire = |(i, (_, octets)): (usize, &Site)| RelayPort {
+    let host_link = format!("tg{n}-host");
+    let port = |(i, (_, octets)): (usize, &Site)| RelayPort {
         device: format!("tg{n}r{i}"),
         addresses: octets.iter().map(|l| namespace_address(n, *l)).collect(),
     };
-    let mut wires: Vec<RelayPort> = sites.iter().enumerate().map(wire).collect();
-    wires.push(RelayPort { device: here.clone(), addresses: vec![namespace_address(n, HOST)] });
+    let mut ports: Vec<RelayPort> = sites.iter().enumerate().map(port).collect();
+    ports.push(RelayPort { device: host_link.clone(), addresses: vec![namespace_address(n, HOST)] });
     // The devices disappear when the relay closes its descriptors.
-    let relay = Relay::open(&wires, delays, seed)?;
-    for ((site, _), wire) in sites.iter().zip(&wires) {
+    let relay = Relay::open(&ports, delays, seed)?;
+    for ((site, _), port) in sites.iter().zip(&ports) {
         let own = create_namespace(slot, site)?;
-        let device = &wire.device;
+        let device = &port.device;
         batch(None, &[format!("link set {device} netns {own}")])?;
         batch(
             Some(&own),
             &["link set lo up".into(), format!("link set {device} name eth0"), "link set eth0 up".into()],
         )?;
     }
-    batch(None, &[format!("addr add {}/24 dev {here}", namespace_address(n, HOST)), format!("link set {here} up")])?;
+    batch(
+        None,
+        &[format!("addr add {}/24 dev {host_link}", namespace_address(n, HOST)), format!("link set {host_link} up")],
+    )?;
     Ok(relay)
 }
 

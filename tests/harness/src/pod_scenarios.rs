@@ -14,9 +14,9 @@ pub(crate) const RECEIVER: &str = "gcp/europe-west4";
 /// A step that concerns clusters. Counts are read from Kubernetes, not from Tidegate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PodStep {
-    /// Claims that, soon, a Deployment has a number of pods in this range and all of them are ready.
+    /// Asserts that a Deployment soon has a number of pods in this range, all of them ready.
     Has { cluster: &'static str, deployment: &'static str, pods: std::ops::RangeInclusive<usize> },
-    /// Claims that a Deployment has no pod and has not been changed since it was created with none.
+    /// Asserts that a Deployment has never been scaled up from zero.
     NeverScaled { cluster: &'static str, deployment: &'static str },
     /// Runs kubectl with these arguments on every running cluster, and prints the commands and their output.
     Kubectl(&'static str),

@@ -12,14 +12,11 @@ use std::sync::{Mutex, PoisonError};
 const PORTS: Range<u16> = 12_000..20_000;
 
 /// Reserves a port that is free for both TCP and UDP on `ip`.
-///
-/// # Errors
-/// If no port is free, or the directory of the locks cannot be created.
 pub fn reserve(ip: IpAddr) -> Result<SocketAddr> {
     static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
     let dir = std::env::temp_dir().join(format!("tidegate-ports-{}", nix::unistd::geteuid()));
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    // Each process starts elsewhere, so that it rarely gets a port whose last user is still shutting down.
+    // Each process starts at a different offset, so it rarely gets a port whose last user is still shutting down.
     let start = std::process::id() as usize * 61 % PORTS.len();
     for port in PORTS.cycle().skip(start).take(PORTS.len()) {
         let (address, lock) = (SocketAddr::new(ip, port), File::create(dir.join(port.to_string()))?);

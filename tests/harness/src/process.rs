@@ -20,7 +20,7 @@ pub(crate) struct ProcessSpec {
     /// For example `backend aws/us-east-1`.
     pub name: String,
     /// Site on the network.
-    pub place: String,
+    pub site: String,
     pub program: PathBuf,
     pub args: Vec<String>,
     /// Variables added to the harness's environment.
@@ -45,7 +45,7 @@ impl ProcessSpec {
         if on_path("setpriv").is_some() {
             argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
         }
-        argv.extend(network.prefix(&self.place));
+        argv.extend(network.prefix(&self.site));
         argv.push(self.program.display().to_string());
         argv.extend(self.args.iter().cloned());
         let mut command = Command::new(&argv[0]);
@@ -117,7 +117,7 @@ fn last_lines(path: &Path, n: usize) -> String {
     lines[lines.len().saturating_sub(n)..].join("\n")
 }
 
-/// Polls `ask` until it returns a value, for at most `bound`.
+/// Calls `poll` until it returns a value, for at most `bound`.
 pub(crate) async fn until<T, F, Fut>(what: &str, bound: Duration, mut poll: F) -> anyhow::Result<T>
 where
     F: FnMut() -> Fut,
@@ -136,7 +136,7 @@ where
 }
 
 /// Waits until a connection opens.
-pub(crate) async fn accepts(what: &str, address: SocketAddr, bound: Duration) -> anyhow::Result<()> {
+pub(crate) async fn wait_for_listener(what: &str, address: SocketAddr, bound: Duration) -> anyhow::Result<()> {
     let poll = || async move {
         let one = tokio::time::timeout(Duration::from_millis(500), tokio::net::TcpStream::connect(address)).await;
         matches!(one, Ok(Ok(_))).then_some(())

@@ -34,10 +34,10 @@ impl Paths {
     }
 }
 
-fn process_spec(paths: &Paths, name: &str, place: &str, program: PathBuf, args: &[(&str, String)]) -> ProcessSpec {
+fn process_spec(paths: &Paths, name: &str, location: &str, program: PathBuf, args: &[(&str, String)]) -> ProcessSpec {
     ProcessSpec {
         name: name.to_owned(),
-        place: place.to_owned(),
+        site: location.to_owned(),
         program,
         args: args.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.clone()]).collect(),
         env: vec![("NO_COLOR".to_owned(), "1".to_owned())],
@@ -63,11 +63,11 @@ pub(crate) fn server(
     paths: &Paths,
     secrets: &Secrets,
     at: &ServerAddresses,
-    place: Option<String>,
+    location: Option<String>,
 ) -> anyhow::Result<ProcessSpec> {
     let args = [
         ("--config", paths.file("fleet").display().to_string()),
-        ("--store", place.unwrap_or_else(|| paths.file("store").display().to_string())),
+        ("--store", location.unwrap_or_else(|| paths.file("store").display().to_string())),
         ("--tokens", secrets.tokens.display().to_string()),
         ("--keyring", secrets.keyring.display().to_string()),
         ("--api", at.api.to_string()),
@@ -75,7 +75,7 @@ pub(crate) fn server(
         ("--gossip", at.gossip.to_string()),
         ("--name", at.name.clone()),
     ];
-    let mut spec = process_spec(paths, &at.name, &at.place, paths.program("xds-server")?, &args);
+    let mut spec = process_spec(paths, &at.name, &at.site, paths.program("xds-server")?, &args);
     spec.args.push("--insecure-plaintext".to_owned());
     Ok(spec)
 }
@@ -94,7 +94,7 @@ pub(crate) fn prober(
         ("--keyring", secrets.keyring.display().to_string()),
         ("--state-dir", paths.file(&format!("prober-{}", v.name)).display().to_string()),
     ];
-    let mut spec = process_spec(paths, &format!("prober {}", v.name), &v.place, paths.program("health-prober")?, &args);
+    let mut spec = process_spec(paths, &format!("prober {}", v.name), &v.site, paths.program("health-prober")?, &args);
     spec.args.extend(servers(topology));
     Ok(spec)
 }

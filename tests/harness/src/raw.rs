@@ -216,7 +216,8 @@ pub(crate) struct DomainCheck {
     pub t_ns: u64,
     pub proxy: String,
     /// Whether the proxy recognised the domain.
-    pub knows: bool,
+    #[serde(rename = "knows")]
+    pub recognised: bool,
 }
 
 /// A line of `subscribers.jsonl`: one response received by a synthetic subscriber.

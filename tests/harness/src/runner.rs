@@ -94,11 +94,11 @@ impl<'a> ScenarioRunner<'a> {
         self.marks.write(&Mark { t_ns, scenario: self.scenario.clone(), what });
     }
     /// Records an assertion as a mark, for the summary to pick up.
-    pub(crate) fn claim(&self, text: &str, held: bool) {
+    pub(crate) fn check(&self, text: &str, held: bool) {
         self.timeline.log(if held { Icon::Passed } else { Icon::Failed }, text);
         self.mark(MarkKind::Claim { text: text.to_owned(), held });
     }
-    fn say(&self, icon: Icon, text: &str) {
+    fn log(&self, icon: Icon, text: &str) {
         self.timeline.log(icon, text);
     }
 
@@ -117,22 +117,22 @@ impl<'a> ScenarioRunner<'a> {
         self.zero_ns = now_ns();
         self.mark(MarkKind::Begin);
         if let Some(fault) = not_restored(&reset_result) {
-            self.claim(&fault, false);
+            self.check(&fault, false);
         }
         if let Some(why) = self.skip_reason(scenario) {
-            self.say(Icon::Note, &format!("skipped: {why}"));
+            self.log(Icon::Note, &format!("skipped: {why}"));
             self.mark(MarkKind::Skipped { why });
             self.mark(MarkKind::End);
             return;
         }
         for step in &scenario.steps {
             if let Err(e) = self.step(step).await {
-                self.claim(&format!("{step:?}: {e:#}"), false);
+                self.check(&format!("{step:?}: {e:#}"), false);
                 break;
             }
         }
         for exit in self.deployment.unexpected_exits(&self.killed) {
-            self.claim(&exit, false);
+            self.check(&exit, false);
         }
         if let Some(recorder) = self.weight_recorder.take() {
             recorder.abort();
@@ -141,8 +141,8 @@ impl<'a> ScenarioRunner<'a> {
     }
 
     fn skip_reason(&self, scenario: &DemoScenario) -> Option<String> {
-        let holed = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::BlackHoled, _)));
-        if holed && self.deployment.network.name() == "loopback" {
+        let black_holes = scenario.steps.iter().any(|s| matches!(s, Step::Fault(FailureMode::BlackHoled, _)));
+        if black_holes && self.deployment.network.name() == "loopback" {
             return Some("packets cannot be dropped on loopback".to_owned());
         }
         // In this mode a failing server and store respond with TCP resets.
@@ -170,7 +170,7 @@ impl<'a> ScenarioRunner<'a> {
         self.scenario = base_name(&self.scenario).to_owned();
         let all = match self.deployment.server.decisions().await {
             Ok(all) => all,
-            Err(e) => return self.claim(&format!("the decisions can be read: {e:#}"), false),
+            Err(e) => return self.check(&format!("the decisions can be read: {e:#}"), false),
         };
         let (mut same, mut other) = (0_u64, Vec::new());
         for decision in &all {
@@ -181,9 +181,9 @@ impl<'a> ScenarioRunner<'a> {
             }
         }
         if other.is_empty() {
-            self.claim(&format!("replaying {same} recorded decisions gives identical bytes"), same > 0);
+            self.check(&format!("replaying {same} recorded decisions gives identical bytes"), same > 0);
         } else {
-            self.claim(&format!("replay differs for: {}", other.join(", ")), false);
+            self.check(&format!("replay differs for: {}", other.join(", ")), false);
         }
     }
 
@@ -205,7 +205,7 @@ impl<'a> ScenarioRunner<'a> {
         }
         "between".clone_into(&mut self.scenario);
         self.timeline.zero(now_ns());
-        self.say(Icon::Act, "restoring the initial state");
+        self.log(Icon::Act, "restoring the initial state");
         self.repair().await?;
         if self.demand_percent != 100 {
             self.demand(100).await?;
@@ -235,14 +235,14 @@ impl<'a> ScenarioRunner<'a> {
             Step::Repair => self.repair().await?,
             Step::SharesBack(bound) => {
                 let back = self.await_original_shares(*bound).await;
-                self.claim("every region carries its share again", back.is_ok());
+                self.check("every region has its original share again", back.is_ok());
             }
-            Step::Drain(place) => self.drain(place).await?,
-            Step::DrainDone(place, bound) => self.drain_done(place, *bound).await?,
-            Step::Restore(place) => {
-                self.mark(MarkKind::Refilling { provider: provider_of(place).to_owned() });
-                self.deployment.server.restore(place, "demo: maintenance is over").await?;
-                self.say(Icon::Act, &format!("{place} is restored by the operator"));
+            Step::Drain(location) => self.drain(location).await?,
+            Step::DrainDone(location, bound) => self.drain_done(location, *bound).await?,
+            Step::Restore(location) => {
+                self.mark(MarkKind::Refilling { provider: provider_of(location).to_owned() });
+                self.deployment.server.restore(location, "demo: maintenance is over").await?;
+                self.log(Icon::Act, &format!("{location} is restored by the operator"));
             }
             Step::Cheapest { region, unrestricted } => self.make_cheapest(region, *unrestricted).await?,
             Step::RestoreConfig => self.restore_config().await?,
@@ -275,15 +275,15 @@ impl<'a> ScenarioRunner<'a> {
             Step::SharesSame => {
                 let now = self.splits().await;
                 let same = now == self.before && !now.is_empty() && !self.moved;
-                self.claim("no weight has moved", same);
+                self.check("no weight has moved", same);
             }
             Step::CarriesWithin { class, region, bound } => {
                 let what = format!("{region} serves {class}");
                 let found =
                     until(&what, *bound, || async { (self.share(class, region).await > 0).then_some(()) }).await;
-                self.claim(&format!("without the rule, {what}, which exercises the counter"), found.is_ok());
+                self.check(&format!("without the rule, {what}, which exercises the counter"), found.is_ok());
             }
-            Step::Carries { class, region, something } => self.carries(class, region, *something).await,
+            Step::Carries { class, region, expected } => self.carries(class, region, *expected).await,
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl<'a> ScenarioRunner<'a> {
     /// Starts the scenario's clock without injecting a fault.
     fn act(&mut self, text: &str) {
         self.start_clock();
-        self.say(Icon::Act, text);
+        self.log(Icon::Act, text);
         self.mark_at(self.zero_ns, MarkKind::Fault { providers: Vec::new() });
     }
 
@@ -367,11 +367,11 @@ impl<'a> ScenarioRunner<'a> {
         splits.iter().filter(of).filter_map(|s| s.shares.get(region)).sum()
     }
 
-    async fn carries(&self, class: &str, region: &str, something: bool) {
+    async fn carries(&self, class: &str, region: &str, expected: bool) {
         let share = self.share(class, region).await;
         let text =
-            if something { format!("{region} serves {class}") } else { format!("{region} serves no {class} traffic") };
-        self.claim(&text, (share > 0) == something);
+            if expected { format!("{region} serves {class}") } else { format!("{region} serves no {class} traffic") };
+        self.check(&text, (share > 0) == expected);
     }
 }
 

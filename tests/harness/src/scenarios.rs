@@ -70,11 +70,11 @@ pub(crate) enum Step {
     DrainDone(&'static str, Duration),
     /// An operator's restore.
     Restore(&'static str),
-    /// Sets a region's cost to zero. `lawless` also removes all residency restrictions.
+    /// Sets a region's cost to zero. `unrestricted` also removes all residency restrictions.
     Cheapest { region: &'static str, unrestricted: bool },
     /// Restores the initial configuration.
     RestoreConfig,
-    /// Adds a domain to the service with `tidegate config apply`. `forgets` also removes the domain that clients use.
+    /// Adds a domain to the service with `tidegate config apply`. `replace` also removes the domain that clients use.
     Apply { replace: bool },
     /// Changes the health check path of all services.
     HealthPath(&'static str),
@@ -101,7 +101,7 @@ pub(crate) enum Step {
     /// Checks that the shares have not changed since `Before`.
     SharesSame,
     /// Checks whether a region serves any traffic of a class.
-    Carries { class: &'static str, region: &'static str, something: bool },
+    Carries { class: &'static str, region: &'static str, expected: bool },
     /// Waits until a region serves some traffic of a class.
     CarriesWithin { class: &'static str, region: &'static str, bound: Duration },
 }
@@ -227,10 +227,10 @@ fn drain() -> DemoScenario {
 
 fn forbidden() -> DemoScenario {
     const BELGIUM: &str = "gcp/europe-west1";
-    let carries = |class, something| Step::Carries { class, region: BELGIUM, something };
+    let carries = |class, expected| Step::Carries { class, region: BELGIUM, expected };
     let steps = vec![
         Step::Before,
-        Step::Act("Belgium costs nothing from now on"),
+        Step::Act("Belgium's price is set to $0"),
         Step::Cheapest { region: BELGIUM, unrestricted: false },
         // Longer than the demo's dwell time, so any cost-driven move would have happened.
         Step::Watch(s(23)),
@@ -255,9 +255,8 @@ fn forbidden() -> DemoScenario {
     }
 }
 
-/// All scenarios, in running order.
-///
-/// If packets cannot be dropped (`undroppable`), the short demo uses a hung provider instead of a black-holed one.
+/// All scenarios, in running order. With `cannot_drop_packets`, the short demo uses a hung provider instead of a
+/// black-holed one.
 pub(crate) fn all(cannot_drop_packets: bool) -> Vec<DemoScenario> {
     let scenario = |name, headline, short, steps| DemoScenario { name, headline, short, steps };
     let mut out = outages();

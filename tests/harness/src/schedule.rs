@@ -8,7 +8,8 @@ pub(crate) struct ClassShare {
     /// Value of the class header.
     pub class: String,
     /// Relative weight.
-    pub part: u64,
+    #[serde(rename = "part")]
+    pub weight: u64,
     /// This proxy answers the class with 451. Such requests are still sent, and counted separately.
     pub refused: bool,
 }
@@ -66,10 +67,10 @@ impl Schedule {
     }
     /// The next request.
     pub(crate) fn take(&mut self) -> ScheduledRequest {
-        let total: i64 = self.parts.iter().map(|p| i64::try_from(p.part).unwrap_or(0)).sum();
+        let total: i64 = self.parts.iter().map(|p| i64::try_from(p.weight).unwrap_or(0)).sum();
         let mut best = 0;
-        for (i, part) in self.parts.iter().enumerate() {
-            self.credit[i] += i64::try_from(part.part).unwrap_or(0);
+        for (i, weight) in self.parts.iter().enumerate() {
+            self.credit[i] += i64::try_from(weight.weight).unwrap_or(0);
             if self.credit[i] > self.credit[best] {
                 best = i;
             }
@@ -96,8 +97,8 @@ mod tests {
     use super::*;
 
     fn parts() -> Vec<ClassShare> {
-        let part = |class: &str, part| ClassShare { class: class.into(), part, refused: false };
-        vec![part("eu", 45), part("us", 20), part("apac", 15), part("open", 20)]
+        let weight = |class: &str, weight| ClassShare { class: class.into(), weight, refused: false };
+        vec![weight("eu", 45), weight("us", 20), weight("apac", 15), weight("open", 20)]
     }
 
     #[test]

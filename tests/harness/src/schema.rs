@@ -19,7 +19,8 @@ pub(crate) struct DemoJson {
     pub scenarios: Vec<ScenarioRow>,
     /// Inconsistencies found in the run's files.
     #[serde(default)]
-    pub faults: Vec<String>,
+    #[serde(rename = "faults")]
+    pub inconsistencies: Vec<String>,
 }
 
 /// Results of one scenario.
@@ -220,7 +221,8 @@ pub(crate) struct EvictionMeasures {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ServerMeasures {
     /// The provider's failure mode (`refused`, `hung`, `black-holed`, `erring`), or null if none failed.
-    pub way: Option<String>,
+    #[serde(rename = "way")]
+    pub failure_mode: Option<String>,
     /// The leader when the scenario's clock started.
     #[serde(rename = "driver")]
     pub leader: String,
@@ -250,7 +252,8 @@ pub(crate) struct ServerMeasures {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DegradedMeasures {
     /// For example `aws/eu-central-1`.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub region: String,
     /// Weight before the fault in basis points, summed over all classes and client groups.
     pub weight_before_bps: u64,
     /// From the fault until its weight first drops. Null for an unsteered proxy.
@@ -415,7 +418,7 @@ mod tests {
             envoy_version: "1.40.0".into(),
             network: "loopback".into(),
             scenarios: vec![row],
-            faults: Vec::new(),
+            inconsistencies: Vec::new(),
         };
         let text = serde_json::to_string_pretty(&json).expect("json");
         let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/demo.json");

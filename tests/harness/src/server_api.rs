@@ -62,8 +62,8 @@ impl ApiClient {
         &self.bases[self.selected.load(Ordering::Relaxed)]
     }
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        let answer = self.http.get(format!("{}{path}", self.base())).bearer_auth(&self.token).send().await?;
-        read(path, answer).await
+        let response = self.http.get(format!("{}{path}", self.base())).bearer_auth(&self.token).send().await?;
+        read(path, response).await
     }
     async fn post<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B) -> anyhow::Result<T> {
         let request = self.http.post(format!("{}{path}", self.base())).bearer_auth(&self.token);
@@ -106,9 +106,9 @@ impl ApiClient {
         let all: Verdicts = self.get("/v1/verdicts").await?;
         Ok(all.verdicts.iter().filter(|v| v.kind == "endpoint" && v.health == "down").count())
     }
-    pub(crate) async fn drain(&self, place: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
+    pub(crate) async fn drain(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let request = DrainRequest {
-            location: place.to_owned(),
+            location: location.to_owned(),
             service: None,
             for_ms: None,
             grace_ms: Some(2_000),
@@ -120,9 +120,9 @@ impl ApiClient {
     pub(crate) async fn drains(&self) -> anyhow::Result<Vec<DrainState>> {
         Ok(self.get::<Drains>("/v1/drains").await?.drains)
     }
-    pub(crate) async fn restore(&self, place: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
+    pub(crate) async fn restore(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let request =
-            RestoreRequest { location: place.to_owned(), service: None, reason: reason.to_owned(), dry_run: false };
+            RestoreRequest { location: location.to_owned(), service: None, reason: reason.to_owned(), dry_run: false };
         self.post("/v1/restores", &request).await
     }
     /// Submits a complete configuration.
@@ -162,8 +162,8 @@ impl ApiClient {
         let mut next = 0_u64;
         loop {
             let url = format!("{}/v1/events?follow=true&from={next}", self.base());
-            if let Ok(answer) = http.get(&url).bearer_auth(&self.token).send().await {
-                let (mut bytes, mut rest) = (answer.bytes_stream(), Vec::<u8>::new());
+            if let Ok(response) = http.get(&url).bearer_auth(&self.token).send().await {
+                let (mut bytes, mut rest) = (response.bytes_stream(), Vec::<u8>::new());
                 while let Some(Ok(chunk)) = bytes.next().await {
                     rest.extend_from_slice(&chunk);
                     while let Some(end) = rest.iter().position(|b| *b == b'\n') {
@@ -180,9 +180,9 @@ impl ApiClient {
     }
 }
 
-async fn read<T: DeserializeOwned>(path: &str, answer: reqwest::Response) -> anyhow::Result<T> {
-    let status = answer.status();
-    let body = answer.bytes().await?;
+async fn read<T: DeserializeOwned>(path: &str, response: reqwest::Response) -> anyhow::Result<T> {
+    let status = response.status();
+    let body = response.bytes().await?;
     if !status.is_success() {
         let excerpt = String::from_utf8_lossy(&body).chars().take(600).collect::<String>();
         anyhow::bail!("{path}: {status}: {excerpt}");
@@ -249,9 +249,9 @@ impl EventLog {
 
 /// Parses the server name and term from a leader election event.
 fn parse_leader(event: &EventLine) -> Option<(String, u64)> {
-    let (who, rest) = event.text.split_once(" became leader in term ").filter(|_| event.kind == "server")?;
+    let (name, rest) = event.text.split_once(" became leader in term ").filter(|_| event.kind == "server")?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
-    Some((who.to_owned(), digits.parse().ok()?))
+    Some((name.to_owned(), digits.parse().ok()?))
 }
 
 fn is_unhealthy_verdict(event: &EventLine) -> bool {

@@ -65,8 +65,8 @@ async fn all(spec: SubscriberSpec, bytes: Arc<ByteCounters>, lines: Arc<LineWrit
     let connecting = Arc::new(Semaphore::new(MAX_CONNECTING));
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..spec.count {
-        let Ok(place) = Arc::clone(&connecting).acquire_owned().await else { return };
-        tasks.spawn(subscriber(config(&spec, number, &bytes), Arc::clone(&lines), place));
+        let Ok(entry) = Arc::clone(&connecting).acquire_owned().await else { return };
+        tasks.spawn(subscriber(config(&spec, number, &bytes), Arc::clone(&lines), entry));
     }
     while tasks.join_next().await.is_some() {}
 }
@@ -98,7 +98,7 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> Cl
     }
 }
 
-/// Holds the `coming` permit until the first response arrives.
+/// Holds the `connecting` permit until the first response arrives.
 async fn subscriber(config: ClientConfig, lines: Arc<LineWriter>, connecting: OwnedSemaphorePermit) {
     let name = config.node.id.clone();
     let (mut connecting, mut at) = (Some(connecting), String::new());
@@ -154,7 +154,7 @@ fn received(node: &str, server: &str, update: &Update) -> ReceivedResponse {
     let eds = update.token.type_url == TypeUrl::Eds;
     let empty = update.added.iter().filter(|r| {
         let value = ClusterLoadAssignment::decode(r.value.clone());
-        !value.is_ok_and(|a| a.endpoints.iter().any(|place| !place.lb_endpoints.is_empty()))
+        !value.is_ok_and(|a| a.endpoints.iter().any(|entry| !entry.lb_endpoints.is_empty()))
     });
     ReceivedResponse {
         t_ns: now_ns(),

@@ -75,7 +75,7 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
             envoy_version: String::new(),
             network: "loopback".to_owned(),
             scenarios: Vec::new(),
-            faults: Vec::new(),
+            inconsistencies: Vec::new(),
         }
     };
     for part in parts {
@@ -86,7 +86,7 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
         all.envoy_version = part.envoy_version;
         all.ok &= part.ok;
         all.scenarios.extend(part.scenarios);
-        all.faults.extend(part.faults);
+        all.inconsistencies.extend(part.inconsistencies);
     }
     all.ok &= databases.iter().all(|row| row.violations.is_empty());
     all.scenarios.extend(databases.into_iter().chain(skipped));
@@ -192,13 +192,13 @@ impl RunRecords {
         for row in &mut scenarios {
             row.violations.extend(expect::violations(row));
         }
-        let faults = self.inconsistencies();
+        let inconsistencies = self.inconsistencies();
         DemoJson {
-            ok: faults.is_empty() && scenarios.iter().all(|s| s.violations.is_empty()),
+            ok: inconsistencies.is_empty() && scenarios.iter().all(|s| s.violations.is_empty()),
             envoy_version: self.metadata.envoy_version.clone(),
             network: self.metadata.topology.network.clone(),
             scenarios,
-            faults,
+            inconsistencies,
         }
     }
 
@@ -251,15 +251,15 @@ impl RunRecords {
         self.count_high(&mut m, scenario, includes);
         // Requests in flight at the fault are attributed to the fault.
         m.server_dead_alone = scenario.dead_alone().map(|(a, b)| {
-            self.part(includes, |s| {
+            self.count_requests(includes, |s| {
                 s.t_sched_ns >= a && s.t_sched_ns < b && (s.t_done_ns < b || scenario.fault.is_none())
             })
         });
         m.server_dead_and_fault = scenario.dead_and_fault().map(|(a, b)| {
             let killed = scenario.server_killed.unwrap_or(a);
-            self.part(includes, |s| s.t_sched_ns >= killed && s.t_sched_ns < b && s.t_done_ns >= a)
+            self.count_requests(includes, |s| s.t_sched_ns >= killed && s.t_sched_ns < b && s.t_done_ns >= a)
         });
-        m.failed_in_flight = self.part(includes, |s| scenario.in_flight_at_fault(s)).failed;
+        m.failed_in_flight = self.count_requests(includes, |s| scenario.in_flight_at_fault(s)).failed;
         if !is_baseline {
             (m.cost, m.storm) = (self.cost(scenario), self.storm(scenario));
             m.database = self.database.as_ref().and_then(|row| row.measures.database.clone());
@@ -270,7 +270,7 @@ impl RunRecords {
         m.servers = self.servers(scenario).filter(|_| !is_baseline);
         m.degraded = self.degraded(scenario, includes, !is_baseline);
         m.rollout = self.rollout(scenario).filter(|_| !is_baseline);
-        m.endpoints_not_back = self.not_back(scenario, includes);
+        m.endpoints_not_back = self.endpoints_not_back(scenario, includes);
         self.count_served(&mut m, from, to, includes);
         m.over_limit_ms = if is_baseline { 0 } else { self.over_limit_ms(scenario) };
         self.count_attempts(&mut m, scenario, includes);
@@ -347,7 +347,7 @@ impl RunRecords {
     }
 
     /// Counts the requests scheduled in one part of a scenario.
-    fn part(&self, includes: impl Fn(&str) -> bool, within: impl Fn(&SentRequest) -> bool) -> ProxyCount {
+    fn count_requests(&self, includes: impl Fn(&str) -> bool, within: impl Fn(&SentRequest) -> bool) -> ProxyCount {
         let mut out = ProxyCount::default();
         for sent in self.sent.iter().filter(|s| includes(&s.proxy) && within(s)) {
             out.requests += 1;
@@ -359,7 +359,7 @@ impl RunRecords {
 
     /// Counts endpoints that carried load at the fault but none at the end, meaning they were ejected permanently.
     /// Endpoints with too little traffic to tell are ignored.
-    fn not_back(&self, scenario: &ScenarioSpan, includes: impl Fn(&str) -> bool) -> u64 {
+    fn endpoints_not_back(&self, scenario: &ScenarioSpan, includes: impl Fn(&str) -> bool) -> u64 {
         let (fault, to) = scenario.span();
         let served = |from: u64, to: u64| {
             let mut of: BTreeMap<&str, u64> = BTreeMap::new();

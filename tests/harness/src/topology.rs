@@ -57,7 +57,8 @@ pub(crate) struct Vantage {
     /// For example `aws-1`.
     pub name: String,
     /// Its site: the provider, or the region with emulated latency.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub site: String,
     pub gossip: SocketAddr,
 }
 
@@ -74,7 +75,8 @@ pub(crate) struct ServerAddresses {
     /// `server-1`, or for example `server-aws` with one per provider.
     pub name: String,
     /// Its site.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub site: String,
     /// Operator API.
     pub api: SocketAddr,
     /// ADS, and all other gRPC.
@@ -210,7 +212,7 @@ pub(crate) fn lay_out(fleet: &Fleet, network: &Network, layout: &Layout) -> anyh
     let vantages = fleet.vantages.iter().enumerate();
     let vantages = vantages.map(|(i, v)| Vantage {
         name: v.name.to_string(),
-        place: by.site(&fleet.regions[v.region.at()]),
+        site: by.site(&fleet.regions[v.region.at()]),
         gossip: at(last::VANTAGES, i, 7946),
     });
     let references = fleet.references.iter().enumerate();
@@ -246,9 +248,9 @@ fn servers(
     control: ControlPlane,
     at: impl Fn(u8, usize, u16) -> SocketAddr,
 ) -> Vec<ServerAddresses> {
-    let server = |name: String, place: &str, (base, i): (u8, usize)| ServerAddresses {
+    let server = |name: String, site: &str, (base, i): (u8, usize)| ServerAddresses {
         name,
-        place: place.to_owned(),
+        site: site.to_owned(),
         api: at(base, i, 8600),
         ads: at(base, i, 18000),
         gossip: at(base, i, 7946),
@@ -325,9 +327,9 @@ impl Topology {
     /// All sites of the network.
     pub(crate) fn sites(&self) -> BTreeMap<String, Vec<u8>> {
         let mut out: BTreeMap<String, Vec<u8>> = BTreeMap::new();
-        let mut put = |place: &str, address: SocketAddr| {
+        let mut put = |site: &str, address: SocketAddr| {
             let std::net::IpAddr::V4(ip) = address.ip() else { return };
-            let octets = out.entry(place.to_owned()).or_default();
+            let octets = out.entry(site.to_owned()).or_default();
             if !octets.contains(&ip.octets()[3]) {
                 octets.push(ip.octets()[3]);
             }
@@ -335,9 +337,9 @@ impl Topology {
         for region in &self.regions {
             region.endpoints.values().for_each(|a| put(&region.site, *a));
         }
-        self.vantages.iter().for_each(|v| put(&v.place, v.gossip));
+        self.vantages.iter().for_each(|v| put(&v.site, v.gossip));
         self.proxies.iter().for_each(|p| put(&p.name, p.address));
-        self.servers.iter().for_each(|s| put(&s.place, s.api));
+        self.servers.iter().for_each(|s| put(&s.site, s.api));
         self.references.values().for_each(|a| put(OUTSIDE, *a));
         out
     }
@@ -353,17 +355,17 @@ impl Topology {
     }
     /// One proxy's class mix, proportional to its group's declared demand. Classes forbidden there get one request in
     /// forty, to exercise their rejection.
-    pub(crate) fn parts(&self, proxy: &Proxy) -> Vec<ClassShare> {
+    pub(crate) fn class_shares(&self, proxy: &Proxy) -> Vec<ClassShare> {
         let demand = |c: &Class| c.demand.get(&proxy.group).copied().unwrap_or(0);
         let allowed = |c: &&Class| c.is_permitted_in(&proxy.jurisdiction);
         let total: u64 = self.classes.iter().filter(allowed).map(demand).sum();
         let mut parts = Vec::new();
         for class in &self.classes {
             let refused = !class.is_permitted_in(&proxy.jurisdiction);
-            let part = if refused { (total / 40).max(1) } else { demand(class) };
+            let weight = if refused { (total / 40).max(1) } else { demand(class) };
             // The baseline does not enforce jurisdictions, so sending it forbidden classes measures nothing.
-            if part > 0 && !(refused && proxy.name == "anchor") {
-                parts.push(ClassShare { class: class.name.clone(), part, refused });
+            if weight > 0 && !(refused && proxy.name == "anchor") {
+                parts.push(ClassShare { class: class.name.clone(), weight, refused });
             }
         }
         parts

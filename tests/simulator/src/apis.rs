@@ -56,11 +56,11 @@ impl ApiChecker {
         for provider in &found {
             let after = |t: &ApiOutage| if self.found.contains(provider) { t.clear_time } else { LAG };
             let own = self.outages.iter_mut().filter(|t| t.provider == *provider);
-            let mut so = own.filter(|t| (t.from..t.to + after(t)).contains(&now)).peekable();
-            if so.peek().is_none() && self.false_positives.insert(*provider) {
+            let mut matching = own.filter(|t| (t.from..t.to + after(t)).contains(&now)).peekable();
+            if matching.peek().is_none() && self.false_positives.insert(*provider) {
                 self.wrong += 1;
             }
-            so.for_each(|outage| outage.found = outage.found.or(Some(now)));
+            matching.for_each(|outage| outage.found = outage.found.or(Some(now)));
         }
         self.found = found;
     }

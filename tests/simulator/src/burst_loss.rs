@@ -18,7 +18,7 @@ struct Period {
 #[derive(Debug, Clone, Copy)]
 struct BurstModel {
     /// The long-run fraction of time in the bad state, derived from the mean loss.
-    part: f64,
+    bad_fraction: f64,
     /// Mean burst length in nanoseconds.
     lasts: f64,
     loss: Share,
@@ -41,9 +41,10 @@ impl BurstLoss {
     /// Models links from `senders` hosts to `ends` hosts, which include the senders.
     pub(crate) fn new(bursts: Bursts, senders: usize, ends: usize) -> Self {
         // The pass rates of a link and its two hosts must multiply to one minus the mean loss.
-        let through = 1.0 - bursts.mean.part();
-        let (lasts, loss, of_hosts) = (bursts.lasts.0 as f64, bursts.loss, bursts.hosts.part());
-        let model = |share: f64| BurstModel { part: (1.0 - through.powf(share)) / loss.part(), lasts, loss };
+        let through = 1.0 - bursts.mean.fraction();
+        let (lasts, loss, of_hosts) = (bursts.lasts.0 as f64, bursts.loss, bursts.hosts.fraction());
+        let model =
+            |share: f64| BurstModel { bad_fraction: (1.0 - through.powf(share)) / loss.fraction(), lasts, loss };
         Self {
             link: model(1.0 - of_hosts),
             host: model(of_hosts / 2.0),
@@ -66,15 +67,16 @@ impl BurstLoss {
 
 impl BurstModel {
     fn drops(&self, period: &mut Option<Period>, now: Nanos, rng: &mut StdRng, count: &mut u64) -> bool {
-        let &Self { part, lasts, loss } = self;
-        if part <= 0.0 {
+        let &Self { bad_fraction, lasts, loss } = self;
+        if bad_fraction <= 0.0 {
             return false;
         }
         // Start in the stationary distribution. This initial period ends at once and flips the state.
-        let period = period.get_or_insert_with(|| Period { bad: rng.random::<f64>() >= part, ..Period::default() });
+        let period =
+            period.get_or_insert_with(|| Period { bad: rng.random::<f64>() >= bad_fraction, ..Period::default() });
         while period.until <= now {
             let bad = !period.bad;
-            let mean = if bad { lasts } else { lasts * (1.0 - part) / part };
+            let mean = if bad { lasts } else { lasts * (1.0 - bad_fraction) / bad_fraction };
             *period = Period { bad, until: period.until.max(1) + exponential(rng, mean), dropped: false };
         }
         let lost = period.bad && loss.hits(rng);
@@ -92,7 +94,7 @@ pub(crate) fn exponential(rng: &mut StdRng, mean: f64) -> Nanos {
 
 impl Share {
     /// From 0 to 1.
-    fn part(self) -> f64 {
+    fn fraction(self) -> f64 {
         f64::from(self.0) / f64::from(Self::ALL)
     }
     /// Returns true with this probability.

@@ -23,9 +23,6 @@ pub struct PublicationStamp {
 
 /// I2: generations and terms never decrease, each server start has its own term, and a new plan is decided in that
 /// term.
-///
-/// # Errors
-/// If any of these is violated.
 pub fn monotonic(last: Option<PublicationStamp>, next: PublicationStamp) -> Result<(), String> {
     let PublicationStamp { generation, term, decided, start } = next;
     let what = format!("I2: generation {generation}, decided under term {decided}, was published under term {term}");
@@ -38,9 +35,6 @@ pub fn monotonic(last: Option<PublicationStamp>, next: PublicationStamp) -> Resu
 }
 
 /// I6: no weight or spill outside the permitted regions, and no route for a group in the wrong jurisdiction.
-///
-/// # Errors
-/// Returns the first violation.
 pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     for split in &plan.splits {
         for region in split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied()) {
@@ -54,9 +48,6 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
 }
 
 /// I14: a class that is routed at a group never loses its routes.
-///
-/// # Errors
-/// Returns the first violation.
 pub fn routes_stay(fleet: &Fleet, before: &Plan, after: &Plan) -> Result<(), String> {
     for old in before.splits.iter().filter(|s| matches!(s.serving, Serving::Routed { .. })) {
         let new = after.split(old.class, old.group);
@@ -161,9 +152,6 @@ impl Evidence<'_> {
 /// I15: every Down verdict meets the quorum rule, recomputed from the reports: a quorum of the region's probers, with
 /// half of the whole fleet reporting. With up to nine vantages these are the same rule. Regions and endpoints are also
 /// down if their provider or region is, and an endpoint is down if it or its service there fails the edges' requests.
-///
-/// # Errors
-/// If the reports do not support the verdict.
 pub fn meets_quorum(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) -> Result<(), String> {
     if verdict.health != Health::Down {
         return Ok(());
@@ -194,9 +182,6 @@ fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<usize> {
 }
 
 /// I11: the published plan is the committed plan.
-///
-/// # Errors
-/// If they differ.
 pub fn is_committed(committed: Option<&CommittedPlan>, generation: u64, plan: &Plan) -> Result<(), String> {
     match committed {
         Some(c) if c.generation == generation && c.plan == *plan => Ok(()),
@@ -206,9 +191,6 @@ pub fn is_committed(committed: Option<&CommittedPlan>, generation: u64, plan: &P
 
 /// I12: the journal is one chain up to `end`, and `run` replays every decision to the recorded bytes. Returns the
 /// number of decisions.
-///
-/// # Errors
-/// Returns the first violation.
 pub fn replays(
     entries: &[Entry],
     end: ChainLink,

@@ -87,10 +87,7 @@ fn is_death(f: &PlannedFault) -> bool {
     f.fault.what == FaultKind::Crash && matches!(f.target, FaultTarget::Vantage(_))
 }
 
-/// Checks that some seed can exercise every expectation.
-///
-/// # Errors
-/// Names the expectation and the missing fault.
+/// Checks that some seed can exercise every expectation. The error names the missing fault.
 pub fn check_coverage(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
     let (spec, file) = (&scenario.spec, scenario.file.display());
     let (expect, end) = (&spec.expect, spec.lasts.0);
@@ -122,28 +119,28 @@ pub fn check_coverage(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
 }
 
 /// How often each expectation was exercised in one run, by its key in the file. Pure counters are omitted.
-pub(crate) fn times(expect: &Expect, watch: &Monitor, bytes: &BandwidthMeter) -> Vec<(&'static str, u64)> {
+pub(crate) fn exercise_counts(expect: &Expect, monitor: &Monitor, bytes: &BandwidthMeter) -> Vec<(&'static str, u64)> {
     let of = |key: &str| -> Vec<Detection> {
         match key {
-            "verdictWithin" | "verdictP99" => watch.losses(),
-            "movedWithin" => watch.lasted(),
-            "memberDownWithin" | "allSeeP99" => watch.deaths(),
-            "apiToldWithin" => watch.apis.outages(),
-            "convergedWithin" => watch.healed(),
-            "wellAgainWithin" => watch.recovery.returns(),
-            "carriesAgainWithin" => watch.recovery.loads(),
-            _ => watch.reductions.lasted(key),
+            "verdictWithin" | "verdictP99" => monitor.losses(),
+            "movedWithin" => monitor.lasted(),
+            "memberDownWithin" | "allSeeP99" => monitor.deaths(),
+            "apiToldWithin" => monitor.apis.outages(),
+            "convergedWithin" => monitor.healed(),
+            "wellAgainWithin" => monitor.recovery.returns(),
+            "carriesAgainWithin" => monitor.recovery.loads(),
+            _ => monitor.reductions.lasted(key),
         }
     };
-    let judged = |(key, limit, applies, ..): &Need| {
+    let exercised = |(key, limit, applies, ..): &Need| {
         let limit: Nanos = limit(expect)?.0;
         let due = |l: &&Detection| l.lasted >= limit || (*applies == After && l.found.is_some());
         Some((*key, of(key).iter().filter(due).count() as u64))
     };
     let steady = expect.steady_bytes.map(|_| ("steadyBytes", u64::from(bytes.steady().is_some())));
     let after = expect.loss_bytes.map(|_| ("lossBytes", u64::from(bytes.after_loss().is_some())));
-    let leaderless = expect.leader_within.map(|_| ("drivenWithin", u64::from(watch.terms.was_idle())));
-    NEEDS.iter().filter_map(judged).chain(steady).chain(after).chain(leaderless).collect()
+    let leaderless = expect.leader_within.map(|_| ("drivenWithin", u64::from(monitor.terms.was_idle())));
+    NEEDS.iter().filter_map(exercised).chain(steady).chain(after).chain(leaderless).collect()
 }
 
 #[cfg(test)]
@@ -210,13 +207,13 @@ spec:
         check_coverage(&scenario, &candidate.fleet).unwrap();
         let outcome = run::run(&scenario, &candidate, 1, false).unwrap();
         assert_eq!((outcome.broken.as_slice(), outcome.exercised.as_slice()), (&[][..], &[("verdictWithin", 0)][..]));
-        let message = run::over_all(&scenario, std::slice::from_ref(&outcome));
+        let message = run::aggregate_failures(&scenario, std::slice::from_ref(&outcome));
         assert!(
             message.len() == 1 && message[0].what.starts_with("`verdictWithin` was exercised 0 times"),
             "{message:?}"
         );
         // Another seed exercised it.
         let other = run::Outcome { exercised: vec![("verdictWithin", 1)], ..outcome.clone() };
-        assert_eq!(run::over_all(&scenario, &[outcome, other]), vec![]);
+        assert_eq!(run::aggregate_failures(&scenario, &[outcome, other]), vec![]);
     }
 }

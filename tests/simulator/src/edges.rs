@@ -109,11 +109,11 @@ impl RequestHistory {
         let mut sums = Counts::new();
         // Try every window that ends now, since the server's may have begun later.
         for (_, counts) in self.seconds.iter().rev() {
-            for (place, (issued, errors)) in counts {
-                let sum = sums.entry(*place).or_default();
+            for (key, (issued, errors)) in counts {
+                let sum = sums.entry(*key).or_default();
                 *sum = (sum.0 + issued, sum.1 + errors);
                 if sum.1 >= ERRORS_MIN && sum.1 * 2 >= sum.0 {
-                    self.failed.insert(*place, now);
+                    self.failed.insert(*key, now);
                 }
             }
         }
@@ -121,14 +121,14 @@ impl RequestHistory {
 
     /// Services in regions, and endpoints, that edges have reason to avoid.
     pub(crate) fn failing(&self, now: Nanos) -> BTreeSet<LoadKey> {
-        self.failed.iter().filter(|(_, at)| *at + AVOIDED_FOR >= now).map(|(place, _)| *place).collect()
+        self.failed.iter().filter(|(_, at)| *at + AVOIDED_FOR >= now).map(|(key, _)| *key).collect()
     }
 }
 
 impl World {
     /// The plan that an edge uses.
     fn used_by(&self, edge: usize) -> Option<Arc<Plan>> {
-        if self.several() {
+        if self.is_clustered() {
             Some(Arc::clone(&self.subscribers[edge].uses.as_ref()?.plan))
         } else {
             self.monitor.plan.clone()
@@ -141,7 +141,7 @@ impl World {
             return;
         }
         let fleet = Arc::clone(&self.fleet);
-        let (first, several) = (self.server_at(), self.several());
+        let (first, several) = (self.server_at(), self.is_clustered());
         let incarnation = self.incarnation(first);
         let mut edges = std::mem::take(&mut self.edges.all);
         // Edges are on the larger side of a partition.
@@ -224,19 +224,19 @@ impl World {
         let service = fleet.classes[split.class.at()].service.at();
         let none = Vec::new();
         let there = self.edges.by_region.get(&(service, region)).unwrap_or(&none);
-        let mut in_turn: Vec<(EndpointIx, u32, u64, u64)> = there
+        let mut rotation: Vec<(EndpointIx, u32, u64, u64)> = there
             .iter()
             .filter(|e| !plan.excluded_endpoints.contains(e) && !edge.ejected.contains_key(e))
             .map(|e| (*e, self.fails(fleet, *e, split), 0, self.answers_in(fleet, *e)))
             .collect();
         let mut rows: BTreeMap<EndpointIx, EndpointLoad> = BTreeMap::new();
-        let mut turn = 0;
+        let mut next = 0;
         for _ in 0..requests {
-            if in_turn.is_empty() {
+            if rotation.is_empty() {
                 break;
             }
-            turn = (turn + 1) % in_turn.len();
-            let (endpoint, part, in_a_row, answers_in) = &mut in_turn[turn];
+            next = (next + 1) % rotation.len();
+            let (endpoint, part, in_a_row, answers_in) = &mut rotation[next];
             let (endpoint, took) = (*endpoint, Millis(0));
             let row = rows.entry(endpoint).or_insert(EndpointLoad { endpoint, issued: 0, errors: 0, timed: 0, took });
             row.issued += 1;
@@ -249,7 +249,7 @@ impl World {
             *in_a_row += 1;
             if *in_a_row >= EJECTED_AFTER {
                 edge.ejected.insert(endpoint, now + EJECTED_FOR);
-                in_turn.swap_remove(turn);
+                rotation.swap_remove(next);
             }
         }
         let sum = |of: fn(&EndpointLoad) -> u64| rows.values().map(of).sum();
@@ -264,12 +264,12 @@ impl World {
 
     fn fails(&self, fleet: &Fleet, endpoint: EndpointIx, split: &ClassSplit) -> u32 {
         let region = fleet.endpoints[endpoint.at()].region;
-        let fuller = |fault: usize| {
+        let gained_traffic = |fault: usize| {
             let then = self.edges.followed.get(&fault);
             let share = |plan: &Plan| plan.split(split.class, split.group).map(|s| s.share(region));
             then.is_some_and(|then| self.monitor.plan.as_ref().is_some_and(|now| share(now) > share(then)))
         };
-        faults::failing(&self.faults, fleet, endpoint, split.group, fuller)
+        faults::failing(&self.faults, fleet, endpoint, split.group, gained_traffic)
     }
 }
 
@@ -291,8 +291,8 @@ spec:
 ";
 
     /// Requests and errors per region for one second of traffic at `at` ms, without reporting to the server.
-    fn counted(what: &str, whom: &str, at: u64) -> BTreeMap<String, (u64, u64)> {
-        let text = SCENARIO.replace("WHAT", what).replace("WHOM", whom);
+    fn counted(what: &str, target: &str, at: u64) -> BTreeMap<String, (u64, u64)> {
+        let text = SCENARIO.replace("WHAT", what).replace("WHOM", target);
         let scenario = Scenario::parse(&text, Path::new("errs.yaml")).unwrap();
         let candidate = crate::run::fleet(&scenario).unwrap();
         let mut world = World::new(&scenario, candidate, 1, false).unwrap();
@@ -303,11 +303,11 @@ spec:
         for edge in &mut edges {
             let group = edge.group;
             for split in plan.splits.iter().filter(|s| s.group == group) {
-                for place in
+                for key in
                     world.sent(&fleet, &plan, split, edge, &mut Counts::new()).into_iter().flat_map(|c| c.regions)
                 {
-                    let sum = sums.entry(place.region).or_default();
-                    *sum = (sum.0 + place.issued, sum.1 + place.errors);
+                    let sum = sums.entry(key.region).or_default();
+                    *sum = (sum.0 + key.issued, sum.1 + key.errors);
                 }
             }
         }

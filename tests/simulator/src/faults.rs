@@ -67,7 +67,7 @@ pub(crate) struct PlannedFault {
     /// The source, for a path fault.
     pub(crate) side: Option<PathSource>,
     /// The smaller side of a split.
-    pub(crate) part: Vec<RegionIx>,
+    pub(crate) minority: Vec<RegionIx>,
     /// Whether every server is on that side or in an affected region.
     pub(crate) with_server: bool,
     pub(crate) begins: Nanos,
@@ -84,9 +84,9 @@ impl PlannedFault {
     }
 
     /// Whether the fault affects a region or the paths from it.
-    pub(crate) fn touches(&self, fleet: &Fleet, place: RegionIx) -> bool {
-        let beside = self.side.is_some_and(|s| s.has_region(fleet, place));
-        beside || self.part.contains(&place) || self.target.has_region(fleet, place)
+    pub(crate) fn touches(&self, fleet: &Fleet, location: RegionIx) -> bool {
+        let beside = self.side.is_some_and(|s| s.has_region(fleet, location));
+        beside || self.minority.contains(&location) || self.target.has_region(fleet, location)
     }
 }
 
@@ -104,15 +104,15 @@ pub(crate) fn plan(
     servers: &[RegionIx],
     rng: &mut StdRng,
 ) -> Result<Vec<PlannedFault>> {
-    let by_place: Vec<(String, &Fault)> = scenario.spec.faults_with_position().collect();
-    let (named, drawn) = by_place.split_at(scenario.spec.faults.len());
+    let positioned: Vec<(String, &Fault)> = scenario.spec.faults_with_position().collect();
+    let (named, drawn) = positioned.split_at(scenario.spec.faults.len());
     let mut faults = named.to_vec();
     for _ in 0..scenario.spec.random.as_ref().map_or(0, |r| r.count) {
         faults.push(drawn[rng.random_range(0..drawn.len())].clone());
     }
-    let all = faults.into_iter().map(|(place, fault)| {
+    let all = faults.into_iter().map(|(location, fault)| {
         let only = scenario.spec.gossip_only;
-        planned(fault, only, fleet, servers, rng).with_context(|| place.clone())
+        planned(fault, only, fleet, servers, rng).with_context(|| location.clone())
     });
     let mut all = all.collect::<Result<Vec<PlannedFault>>>()?;
     all.sort_by_key(|f| f.begins);
@@ -123,9 +123,9 @@ pub(crate) fn plan(
 pub(crate) fn longest(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<PlannedFault>> {
     // The target is random, but its kind is not.
     let (mut rng, servers) = (StdRng::seed_from_u64(0), server_regions(scenario, fleet)?);
-    let longest = |(place, fault): (String, &Fault)| {
+    let longest = |(location, fault): (String, &Fault)| {
         let only = scenario.spec.gossip_only;
-        let mut planned = planned(fault, only, fleet, &servers, &mut rng).with_context(|| place)?;
+        let mut planned = planned(fault, only, fleet, &servers, &mut rng).with_context(|| location)?;
         (planned.begins, planned.ends) = (fault.at.from, fault.at.from + fault.lasts.to);
         Ok(planned)
     };
@@ -150,9 +150,9 @@ fn planned(
             fault.what,
             FaultKind::Slow | FaultKind::Errors | FaultKind::Lies | FaultKind::Follows | FaultKind::Api
         );
-        ensure!(fits && !kind, "of a scenario with `gossipOnly`, which has neither a server nor targets");
+        ensure!(fits && !kind, "not possible with `gossipOnly`, which has neither a server nor targets");
     }
-    let part =
+    let minority =
         if fault.what == FaultKind::Split { partition_side(fault, target, fleet, servers, rng)? } else { Vec::new() };
     let hows = [FailureMode::Refuse, FailureMode::Hang, FailureMode::BlackHole, FailureMode::Err];
     let how = if fault.how == FailureMode::Any { hows[rng.random_range(0..hows.len())] } else { fault.how };
@@ -165,12 +165,13 @@ fn planned(
         PathSource::named(fleet, name).with_context(unknown)
     });
     let (side, fault) = (side.transpose()?, fault.clone());
-    let mut planned = PlannedFault { fault, target, how, side, part, with_server: false, begins, ends, active: false };
-    planned.with_server = servers.iter().all(|place| planned.touches(fleet, *place));
+    let mut planned =
+        PlannedFault { fault, target, how, side, minority, with_server: false, begins, ends, active: false };
+    planned.with_server = servers.iter().all(|location| planned.touches(fleet, *location));
     Ok(planned)
 }
 
-/// The region of `whom` plus others drawn from those with vantages.
+/// The target's region plus others drawn from those with vantages.
 fn partition_side(
     fault: &Fault,
     target: FaultTarget,
@@ -189,11 +190,11 @@ fn partition_side(
         .collect();
     let wanted = fault.regions as usize;
     ensure!(wanted <= others.len(), "regions: {wanted} is all there are with vantages: the other side would be empty");
-    let mut part = vec![first];
-    while part.len() < wanted {
-        part.push(others.swap_remove(rng.random_range(0..others.len())));
+    let mut minority = vec![first];
+    while minority.len() < wanted {
+        minority.push(others.swap_remove(rng.random_range(0..others.len())));
     }
-    Ok(part)
+    Ok(minority)
 }
 
 /// `server-2` is the second.
@@ -258,11 +259,11 @@ fn fits(fault: &Fault, found: FaultTarget, fleet: &Fleet) -> Result<()> {
     let (of, what) = (&fault.of, fault.what);
     let server = matches!(found, FaultTarget::Server | FaultTarget::OneServer(_) | FaultTarget::Leader);
     let process = server || matches!(found, FaultTarget::Vantage(_) | FaultTarget::Everything);
-    let place = matches!(found, FaultTarget::Provider(_) | FaultTarget::Region(_));
+    let location = matches!(found, FaultTarget::Provider(_) | FaultTarget::Region(_));
     let fits = match what {
         FaultKind::Down | FaultKind::Cut if found == FaultTarget::LeaderProvider => true,
         FaultKind::Down | FaultKind::Slow | FaultKind::Errors | FaultKind::Lies => {
-            place || matches!(found, FaultTarget::Endpoint(_) | FaultTarget::Service(..))
+            location || matches!(found, FaultTarget::Endpoint(_) | FaultTarget::Service(..))
         }
         FaultKind::Crash
         | FaultKind::Pause
@@ -271,7 +272,7 @@ fn fits(fault: &Fault, found: FaultTarget, fleet: &Fleet) -> Result<()> {
         | FaultKind::GossipCut
         | FaultKind::Lossy
         | FaultKind::Clock => process,
-        FaultKind::Cut | FaultKind::Path | FaultKind::Follows => place,
+        FaultKind::Cut | FaultKind::Path | FaultKind::Follows => location,
         FaultKind::Split => matches!(found, FaultTarget::Region(_) | FaultTarget::Server | FaultTarget::OneServer(_)),
         FaultKind::Api => matches!(found, FaultTarget::Provider(_)),
         FaultKind::StoreAway => server,
@@ -322,8 +323,8 @@ impl FaultTarget {
             Self::OneServer(one) => server == Some(one),
             Self::Everything => true,
             Self::Provider(_) | Self::Region(_) | Self::LeaderProvider => {
-                let place = server.map_or_else(|| fleet.vantages[process].region, |server| servers[server]);
-                self.has_region(fleet, place)
+                let location = server.map_or_else(|| fleet.vantages[process].region, |server| servers[server]);
+                self.has_region(fleet, location)
             }
             Self::Endpoint(_) | Self::Service(..) => false,
         }
@@ -365,7 +366,7 @@ pub(crate) enum HostState {
 }
 
 /// The state of other hosts in a region, such as store members.
-pub(crate) fn host_state(faults: &[PlannedFault], fleet: &Fleet, place: RegionIx) -> HostState {
+pub(crate) fn host_state(faults: &[PlannedFault], fleet: &Fleet, location: RegionIx) -> HostState {
     let of = |f: &PlannedFault| match (f.fault.what, f.how) {
         (FaultKind::Down, FailureMode::Refuse) => HostState::Gone,
         (FaultKind::Crash, _) if f.target == FaultTarget::Everything => HostState::Gone,
@@ -373,14 +374,14 @@ pub(crate) fn host_state(faults: &[PlannedFault], fleet: &Fleet, place: RegionIx
         (FaultKind::Pause, _) if f.target == FaultTarget::Everything => HostState::Frozen,
         _ => HostState::Runs,
     };
-    let here = faults.iter().filter(|f| f.active && f.target.has_region(fleet, place));
+    let here = faults.iter().filter(|f| f.active && f.target.has_region(fleet, location));
     here.map(of).find(|m| *m != HostState::Runs).unwrap_or(HostState::Runs)
 }
 
 /// How a backend handles a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Backend {
-    /// Answers `times` slower than normal, with an error in `errs` of a million requests.
+    /// Answers `times` slower than normal, with an error in `error_ppm` of a million requests.
     Serves {
         times: u32,
         error_ppm: u32,
@@ -439,26 +440,26 @@ pub(crate) fn failing(
     group: GroupIx,
     fuller: impl Fn(usize) -> bool,
 ) -> u32 {
-    let mut part = 0;
+    let mut minority = 0;
     for (i, f) in faults.iter().enumerate().filter(|(_, f)| f.active) {
         let here = f.target.has_endpoint(fleet, endpoint);
-        part = part.max(match f.fault.what {
+        minority = minority.max(match f.fault.what {
             FaultKind::Down | FaultKind::Cut if here => Share::ALL,
             // Edges are on the larger side.
-            FaultKind::Split if f.part.contains(&fleet.endpoints[endpoint.at()].region) => Share::ALL,
+            FaultKind::Split if f.minority.contains(&fleet.endpoints[endpoint.at()].region) => Share::ALL,
             FaultKind::Path if here && f.side == Some(PathSource::Group(group)) => Share::ALL,
             FaultKind::Errors | FaultKind::Lies if here => f.fault.share.0,
             FaultKind::Follows if here || fuller(i) => f.fault.share.0,
             _ => 0,
         });
     }
-    part
+    minority
 }
 
 /// Whether the endpoint serves no outside clients, for any reason. An endpoint that only a server on the smaller side
 /// of a partition cannot reach is not down.
 pub(crate) fn is_down(faults: &[PlannedFault], fleet: &Fleet, endpoint: EndpointIx) -> bool {
     let dead = |f: &PlannedFault| matches!(f.fault.what, FaultKind::Down | FaultKind::Cut);
-    let partitioned = |f: &PlannedFault| !f.with_server && f.part.contains(&fleet.endpoints[endpoint.at()].region);
+    let partitioned = |f: &PlannedFault| !f.with_server && f.minority.contains(&fleet.endpoints[endpoint.at()].region);
     faults.iter().any(|f| f.active && (partitioned(f) || dead(f) && f.target.has_endpoint(fleet, endpoint)))
 }

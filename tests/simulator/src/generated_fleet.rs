@@ -59,9 +59,6 @@ impl FleetSize {
     }
 
     /// The configuration, as (path, text) pairs.
-    ///
-    /// # Errors
-    /// If a number is out of range.
     pub fn documents(self) -> Result<Vec<(String, String)>> {
         self.check()?;
         let all = [
@@ -87,8 +84,9 @@ impl FleetSize {
         document(&mut out, "Area", "america", "{ rings: [[america], [europe]] }")?;
         for i in 0..self.providers * self.regions_each {
             let (p, r) = self.region(i);
-            let (law, area) = if r % 2 == 1 { ("DE", "europe") } else { ("US", "america") };
-            let spec = format!("{{ jurisdiction: {law}, area: {area}, capacity: 1000 rps, costPerMillion: $0.30 }}");
+            let (jurisdiction, area) = if r % 2 == 1 { ("DE", "europe") } else { ("US", "america") };
+            let spec =
+                format!("{{ jurisdiction: {jurisdiction}, area: {area}, capacity: 1000 rps, costPerMillion: $0.30 }}");
             document(&mut out, "Region", &format!("p{p}/r{r}"), &spec)?;
         }
         document(&mut out, "Region", "outside/hub", "{ jurisdiction: DE, area: europe, vantageOnly: true }")?;
@@ -165,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_described_fleet_is_as_large_as_it_says_and_passes_every_check() {
+    fn generated_fleet_has_requested_size_and_is_valid() {
         let of = FleetSize {
             providers: 5,
             regions_each: 4,

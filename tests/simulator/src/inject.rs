@@ -26,11 +26,11 @@ impl World {
         self.trace.event(self.now, if begins { "begin" } else { "end" }, i, &[]);
         let fleet = Arc::clone(&self.fleet);
         self.trace.note(self.now, || {
-            let label = if begins { "FAULT" } else { "MENDED" };
+            let label = if begins { "FAULT" } else { "REPAIRED" };
             format!("{label} {:?} of {} ({how:?})", fault.what, target.name(&fleet))
         });
-        let places = self.server_regions.clone();
-        for process in (0..self.processes.len()).filter(|p| target.has_process(&fleet, &places, *p)) {
+        let regions_of_servers = self.server_regions.clone();
+        for process in (0..self.processes.len()).filter(|p| target.has_process(&fleet, &regions_of_servers, *p)) {
             self.apply_to_process(process, &planned, begins)?;
         }
         for region in (0..fleet.regions.len()).map(RegionIx::from) {
@@ -42,7 +42,7 @@ impl World {
                 self.faults.iter().filter(here).filter(|f| f.fault.what == FaultKind::Cut || black_hole(f)).collect();
             let both = shut.iter().any(|f| !f.fault.one_way);
             self.network.cut[region.at()] = CutDirections { out: !shut.is_empty(), into: both };
-            let partitioned = |f: &PlannedFault| f.active && f.part.contains(&region);
+            let partitioned = |f: &PlannedFault| f.active && f.minority.contains(&region);
             self.network.partition[region.at()] = self.faults.iter().position(partitioned).map_or(0, |i| i + 1);
         }
         self.sever(&fleet);
@@ -72,7 +72,7 @@ impl World {
         let fleet = Arc::clone(&self.fleet);
         let planned = &mut self.faults[i];
         planned.target = target;
-        planned.with_server = self.server_regions.iter().all(|place| planned.touches(&fleet, *place));
+        planned.with_server = self.server_regions.iter().all(|region| planned.touches(&fleet, *region));
         self.monitor.lose(planned);
     }
 
@@ -95,7 +95,7 @@ impl World {
     fn impair_store(&mut self, planned: &PlannedFault, begins: bool) {
         if planned.target == FaultTarget::Server {
             self.store.fault = match (planned.fault.what, begins) {
-                (FaultKind::StoreAway, true) if !self.several() => StoreFault::Unavailable,
+                (FaultKind::StoreAway, true) if !self.is_clustered() => StoreFault::Unavailable,
                 (FaultKind::StoreFull, true) => StoreFault::Full,
                 (FaultKind::StoreAway | FaultKind::StoreFull, false) => StoreFault::None,
                 _ => self.store.fault,
@@ -113,14 +113,14 @@ impl World {
             let shut = |f: &PlannedFault| {
                 if f.how == FailureMode::Hang { server::StoreBlock::Responses } else { server::StoreBlock::Both }
             };
-            of.io.shut = away.next().map(shut);
+            of.io.blocked = away.next().map(shut);
         }
     }
 
     /// Applies a fault to one process.
     fn apply_to_process(&mut self, process: usize, planned: &PlannedFault, begins: bool) -> Result<()> {
         let PlannedFault { fault, how, target, .. } = planned;
-        let hindered = &mut self.network.impairments[process];
+        let impairment = &mut self.network.impairments[process];
         match fault.what {
             FaultKind::Crash if begins => self.kill(process),
             FaultKind::Down if begins && *how == FailureMode::Refuse => self.kill(process),
@@ -133,10 +133,10 @@ impl World {
             FaultKind::Pause if self.processes[process].pause_at.take().is_some() => {}
             FaultKind::Pause => self.resume(process)?,
             FaultKind::Down if *how == FailureMode::Hang => self.resume(process)?,
-            FaultKind::Mute => hindered.mute = begins,
-            FaultKind::Deaf => hindered.deaf = begins,
-            FaultKind::GossipCut => hindered.gossip_cut = begins,
-            FaultKind::Lossy => hindered.loss = if begins { fault.share } else { Share(0) },
+            FaultKind::Mute => impairment.mute = begins,
+            FaultKind::Deaf => impairment.deaf = begins,
+            FaultKind::GossipCut => impairment.gossip_cut = begins,
+            FaultKind::Lossy => impairment.loss = if begins { fault.share } else { Share(0) },
             FaultKind::Clock => {
                 let clock = &mut self.processes[process].clock;
                 let ms = i64::try_from(fault.step.0 / MILLI).unwrap_or(0);
@@ -161,7 +161,7 @@ impl World {
         };
         let dead =
             |f: &PlannedFault| f.active && kills(f) && f.target.has_process(&self.fleet, &self.server_regions, process);
-        if self.several() && process >= self.server_at() && self.faults.iter().any(dead) {
+        if self.is_clustered() && process >= self.server_at() && self.faults.iter().any(dead) {
             return Ok(());
         }
         self.start(process)
@@ -170,7 +170,7 @@ impl World {
     /// Pauses a process. With several servers, the seed decides whether it pauses at once or just before its next store
     /// call, which then arrives late.
     fn halt(&mut self, process: usize) {
-        let waits = self.several() && process >= self.server_at();
+        let waits = self.is_clustered() && process >= self.server_at();
         let drawn = if waits { self.rng.random_range(0..3) } else { 0 };
         let of = &mut self.processes[process];
         match [None, Some(PausePoint::AnyWrite), Some(PausePoint::DecisionWrite)][drawn] {

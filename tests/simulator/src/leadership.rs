@@ -38,7 +38,7 @@ pub(crate) struct LeadershipChecker {
     /// Whether the last gap is still open.
     idle: bool,
     /// For testing the checkers: servers trust stale state.
-    pub(crate) credulous: bool,
+    pub(crate) trusts_stale_state: bool,
 }
 
 impl LeadershipChecker {
@@ -111,13 +111,13 @@ impl World {
         let (leads, acts) = (leader.is_some(), sees_probers && able.contains(&true));
         let since = std::mem::replace(&mut self.monitor.terms.observed_at, self.now);
         if !acts {
-            self.monitor.excuse(self.now - since, self.now);
+            self.monitor.exclude_leaderless_time(self.now - since, self.now);
         }
         self.monitor.terms.observe(&able, leads, self.now);
     }
 
     /// Checks that a server publishes exactly the plan stored under that generation.
-    pub(crate) fn published_among(&mut self, server: usize, plan: &Arc<Plan>, generation: u64) {
+    pub(crate) fn check_shared_publication(&mut self, server: usize, plan: &Arc<Plan>, generation: u64) {
         let stored = self.store.plans.get(&generation).cloned();
         if let Err(violation) = check::is_committed(stored.as_deref(), generation, plan) {
             self.monitor.violation(self.now, &violation);

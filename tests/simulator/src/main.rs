@@ -44,7 +44,7 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 const DATABASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/databases");
 
 /// The scenarios in a folder, by name.
-fn shipped(folder: &'static str) -> Result<Vec<PathBuf>> {
+fn built_in(folder: &'static str) -> Result<Vec<PathBuf>> {
     let mut all: Vec<PathBuf> = std::fs::read_dir(folder)
         .context(folder)?
         .filter_map(|e| e.ok().map(|e| e.path()))
@@ -58,7 +58,7 @@ fn shipped(folder: &'static str) -> Result<Vec<PathBuf>> {
 fn chosen(name: &str) -> Result<Vec<PathBuf>> {
     if name == "all" {
         let mut all = Vec::new();
-        for file in shipped(SHIPPED)? {
+        for file in built_in(SHIPPED)? {
             if !Scenario::read(&file)?.spec.alone {
                 all.push(file);
             }
@@ -70,7 +70,7 @@ fn chosen(name: &str) -> Result<Vec<PathBuf>> {
     match [of_file, &by_name(SHIPPED), &by_name(DATABASES)].into_iter().find(|p| p.is_file()) {
         Some(path) => Ok(vec![path.to_path_buf()]),
         None => {
-            let names: Vec<String> = [shipped(SHIPPED)?, shipped(DATABASES)?]
+            let names: Vec<String> = [built_in(SHIPPED)?, built_in(DATABASES)?]
                 .iter()
                 .flatten()
                 .filter_map(|p| Some(p.file_stem()?.to_string_lossy().into_owned()))
@@ -122,8 +122,8 @@ fn print_results(
         |seed: u64| format!("again: cargo xtask simulate --scenario {named} --seeds {seed}..{} --trace", seed + 1);
     for broken in outcomes.iter().filter(|o| !o.broken.is_empty()).take(DETAILED_FAILURES) {
         writeln!(out, "  seed {} of `{}`:", broken.seed, scenario.name)?;
-        for fault in &broken.broken {
-            writeln!(out, "    {fault}")?;
+        for failure in &broken.broken {
+            writeln!(out, "    {failure}")?;
         }
         writeln!(out, "    {}", again(broken.seed))?;
     }
@@ -132,9 +132,9 @@ fn print_results(
     if !rest.is_empty() {
         writeln!(out, "  and seeds {}", rest.join(", "))?;
     }
-    for fault in over_all {
-        writeln!(out, "  all seeds of `{}` together: {}", scenario.name, fault.what)?;
-        if let Some(seed) = fault.worst {
+    for failure in over_all {
+        writeln!(out, "  all seeds of `{}` together: {}", scenario.name, failure.what)?;
+        if let Some(seed) = failure.worst {
             writeln!(out, "    {}", again(seed))?;
         }
     }
@@ -202,7 +202,7 @@ fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
         return run_database(cli, &scenario, out, held);
     }
     let (began, n) = (Instant::now(), files.len() as u64);
-    let (all, mut unplayed) = (seed_range(cli.seeds.as_ref(), n), Vec::new());
+    let (all, mut skipped) = (seed_range(cli.seeds.as_ref(), n), Vec::new());
     let (mut node_seconds, mut faults, mut verdicts, mut replayed) = (0, 0, 0, 0);
     let (mut stalls, mut bad_hosts, mut bad_links) = (0, 0, 0);
     for (i, file) in files.iter().enumerate() {
@@ -212,7 +212,7 @@ fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
         let named = if cli.scenario == "all" { scenario.name.clone() } else { cli.scenario.clone() };
         let seeds = if cli.trace { vec![all.start] } else { seeds_for(&all, i as u64, n) };
         if seeds.is_empty() {
-            unplayed.push(scenario.name);
+            skipped.push(scenario.name);
             continue;
         }
         writeln!(out, "{}: the network: {}", scenario.name, model::network(&scenario, &candidate.fleet)?)?;
@@ -221,7 +221,7 @@ fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
         } else {
             run::run_all(&scenario, &candidate, &seeds)?
         };
-        let over_all = run::over_all(&scenario, &outcomes);
+        let over_all = run::aggregate_failures(&scenario, &outcomes);
         *held &= holds(&over_all, &outcomes);
         for o in outcomes.iter().filter(|_| cli.trace) {
             writeln!(out, "{LEGEND}\n")?;
@@ -247,20 +247,20 @@ fn run_files(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
          injected, {bad_links} of links beside them, {verdicts} verdicts checked, {replayed} decisions replayed, in {} s: {}",
         node_seconds / 3600,
         began.elapsed().as_secs(),
-        match (*held, unplayed.is_empty()) {
+        match (*held, skipped.is_empty()) {
             (false, _) => "BROKEN",
             (true, true) => "everything held",
             (true, false) => "the scenarios that ran held",
         }
     )?;
-    if let Some(message) = skipped_message(&unplayed, &all, n) {
+    if let Some(message) = skipped_message(&skipped, &all, n) {
         writeln!(out, "{message}")?;
     }
     Ok(())
 }
 
 fn list(out: &mut impl Write) -> Result<()> {
-    for file in shipped(SHIPPED)? {
+    for file in built_in(SHIPPED)? {
         let scenario = Scenario::read(&file)?;
         let alone = if scenario.spec.alone { " (runs only when named, not with `all`)" } else { "" };
         writeln!(out, "{:<22} {}{alone}", scenario.name, scenario.spec.about)?;
@@ -268,7 +268,7 @@ fn list(out: &mut impl Write) -> Result<()> {
     for scenario in kubernetes::SCENARIOS {
         writeln!(out, "{:<22} {} (runs only when named, not with `all`)", scenario.name, scenario.about)?;
     }
-    for file in shipped(DATABASES)? {
+    for file in built_in(DATABASES)? {
         if let Some(scenario) = databases::Scenario::read(&file)? {
             writeln!(out, "{:<22} {} (runs only when named, not with `all`)", scenario.name, scenario.about())?;
         }
@@ -325,7 +325,7 @@ mod tests {
         let seed = |seed: u64, ms: u64| Outcome { seed, losses: vec![lost(ms); 6], ..Outcome::default() };
         let broken = Outcome { broken: vec!["1.000 s: panicked".to_owned()], ..seed(5, 900) };
         let outcomes = [seed(3, 900), seed(4, 5_200), broken, seed(6, 5_100)];
-        let over_all = run::over_all(&scenario, &outcomes);
+        let over_all = run::aggregate_failures(&scenario, &outcomes);
         assert!(!holds(&over_all, &outcomes[..2]) && !holds(&[], &outcomes));
         let mut out = Vec::new();
         print_results(&mut out, &scenario, "my.yaml", (&over_all, &outcomes)).unwrap();

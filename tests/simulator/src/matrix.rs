@@ -12,9 +12,6 @@ use tidegate_domain::Fleet;
 const MS_MAX: f64 = 10_000.0;
 
 /// One-way latency (half the round trip) by pair of regions, smaller index first.
-///
-/// # Errors
-/// Names the file, row and column of an invalid cell, or the missing location.
 pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMap<(usize, usize), Nanos>> {
     let path = folder.join(&of.matrix);
     let shown = path.display();
@@ -40,15 +37,15 @@ pub(crate) fn read(of: &Latency, fleet: &Fleet, folder: &Path) -> Result<BTreeMa
     let mut names: Vec<&str> = head[1..].to_vec();
     let mut known = std::collections::BTreeSet::new();
     names.retain(|name| known.insert(*name));
-    let place = |r: usize| {
+    let location = |r: usize| {
         let region = fleet.regions[r].name.to_string();
         let assigned = of.deal.then(|| names[r * names.len() / regions].to_owned());
-        assigned.or_else(|| of.places.get(&region).cloned()).unwrap_or(region)
+        assigned.or_else(|| of.locations.get(&region).cloned()).unwrap_or(region)
     };
     let mut out = BTreeMap::new();
     for a in 0..regions {
         for b in a..regions {
-            let (from, to) = (place(a), place(b));
+            let (from, to) = (location(a), location(b));
             let ms = trips.get(&(from.as_str(), to.as_str())).or_else(|| trips.get(&(to.as_str(), from.as_str())));
             let ms = ms.with_context(|| {
                 format!(

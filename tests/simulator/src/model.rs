@@ -8,9 +8,6 @@ use anyhow::Result;
 use tidegate_domain::Fleet;
 
 /// Describes latency, jitter, loss, duplicates, reordering and stalls.
-///
-/// # Errors
-/// If the latency matrix cannot be read.
 pub fn network(scenario: &Scenario, fleet: &Fleet) -> Result<String> {
     let spec = &scenario.spec.network;
     let latency = match &spec.latency {

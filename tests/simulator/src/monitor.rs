@@ -41,11 +41,11 @@ pub(crate) struct RecentFlag {
     ceased: Option<Nanos>,
 }
 impl RecentFlag {
-    pub(crate) fn set(&mut self, so: bool, now: Nanos) {
-        if self.active && !so {
+    pub(crate) fn set(&mut self, active: bool, now: Nanos) {
+        if self.active && !active {
             self.ceased = Some(now);
         }
-        self.active = so;
+        self.active = active;
     }
     /// Whether it holds now or did recently.
     pub(crate) fn was(self, now: Nanos) -> bool {
@@ -109,7 +109,7 @@ pub(crate) struct ServerRecord {
     /// The probers that it considers cut off.
     cut_off: Vec<CutOffProber>,
     /// The latest report per vantage, and an undo log of the reports they replaced, newest last.
-    seen: Vec<Option<VantageReport>>,
+    reports: Vec<Option<VantageReport>>,
     undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
 }
 
@@ -215,7 +215,7 @@ impl Monitor {
             let by = (0..members).filter(|p| !touched(*p)).collect();
             Death { process, from: f.begins, to, by, seen: BTreeMap::new() }
         };
-        let record = |_| ServerRecord { seen: vec![None; fleet.vantages.len()], ..ServerRecord::default() };
+        let record = |_| ServerRecord { reports: vec![None; fleet.vantages.len()], ..ServerRecord::default() };
         Self {
             expect: scenario.spec.expect.clone(),
             settled,
@@ -285,11 +285,11 @@ impl Monitor {
             truth.bad.set(down || all.iter().any(degraded), now);
             truth.dead.set(down || all.iter().any(half), now);
         }
-        let of_places = |f: &PlannedFault| {
+        let affects_network = |f: &PlannedFault| {
             matches!(f.fault.what, FaultKind::Cut | FaultKind::Split | FaultKind::Path | FaultKind::Api)
         };
         self.recovery.faults_changed(fleet, &self.regions, (all, self.plan.as_deref()), now);
-        self.touched |= self.truth.iter().any(|t| t.bad.active) || all.iter().any(|f| f.active && of_places(f));
+        self.touched |= self.truth.iter().any(|t| t.bad.active) || all.iter().any(|f| f.active && affects_network(f));
         if let Some(plan) = self.plan.clone() {
             self.reductions.observe(fleet, &plan, now);
         }
@@ -339,7 +339,7 @@ impl Monitor {
     /// Resets a server's record when it restarts.
     pub(crate) fn server_started(&mut self, server: usize) {
         if let Some(record) = self.servers.get_mut(server) {
-            *record = ServerRecord { seen: vec![None; record.seen.len()], ..ServerRecord::default() };
+            *record = ServerRecord { reports: vec![None; record.reports.len()], ..ServerRecord::default() };
         }
     }
 
@@ -353,15 +353,15 @@ impl Monitor {
             sequence: report.sequence,
             revision,
             arrived,
-            local_health: report.own,
+            local_health: report.local_health,
             targets: report.targets.clone(),
             rtt: report.rtt.clone(),
             causes: report.causes.clone(),
         };
         let newer = |held: &VantageReport| (held.incarnation, held.sequence) < (new.incarnation, new.sequence);
         let (within, record) = (self.reported_within(), &mut self.servers[server]);
-        if record.seen[v].as_ref().is_none_or(newer) {
-            record.undo.push_back((arrived, v, record.seen[v].replace(new)));
+        if record.reports[v].as_ref().is_none_or(newer) {
+            record.undo.push_back((arrived, v, record.reports[v].replace(new)));
         }
         while record.undo.front().is_some_and(|(at, ..)| *at + within < arrived) {
             record.undo.pop_front();
@@ -384,11 +384,11 @@ impl Monitor {
             check::meets_quorum(fleet, verdict, Evidence { reports, now, failing: &failing, cut_off })
         };
         let stale = |r: &VantageReport| Mono((r.arrived + fleet.rules.report_max_age).0 + 1);
-        let held = record.seen.iter().chain(record.undo.iter().map(|(_, _, before)| before)).flatten();
+        let held = record.reports.iter().chain(record.undo.iter().map(|(_, _, before)| before)).flatten();
         let since = Mono(reported.0.saturating_sub(self.reported_within().0 * MILLI));
         let mut moments: BTreeSet<Mono> = held.map(stale).chain(record.undo.iter().map(|(at, ..)| *at)).collect();
         moments.extend([since, reported]);
-        let mut reports = record.seen.clone();
+        let mut reports = record.reports.clone();
         let mut undo = record.undo.iter().rev().peekable();
         let mut result = Ok(());
         for at in moments.range(since..=reported).rev() {
@@ -474,9 +474,9 @@ impl Monitor {
     }
 
     /// Excludes time in which no server could act from the outages' reaction times.
-    pub(crate) fn excuse(&mut self, nobody: Nanos, now: Nanos) {
+    pub(crate) fn exclude_leaderless_time(&mut self, idle: Nanos, now: Nanos) {
         for loss in self.losses.iter_mut().filter(|l| l.moved.is_none() && (l.from..=l.to).contains(&now)) {
-            loss.unserved += nobody.min(now - loss.from);
+            loss.unserved += idle.min(now - loss.from);
         }
     }
 
@@ -573,7 +573,7 @@ impl Monitor {
             late(
                 e.moved_within.map(|l| l.0).filter(had_time),
                 served,
-                "with a server that could act its weight was gone after",
+                "counting only time with an active server, its weight was removed after",
             );
         }
         if let Some(limit) = e.member_down_within {
@@ -617,7 +617,7 @@ fn is_open(fleet: &Fleet, state: &PlannerState, class: ClassIx, group: GroupIx, 
 impl World {
     /// Records that member `by` saw another come up or go down.
     pub(crate) fn member(&mut self, by: usize, name: &Name, up: bool) {
-        let of = self.process_called(name);
+        let of = self.process_named(name);
         self.trace.event(self.now, if up { "up" } else { "gone" }, by, name.as_str().as_bytes());
         if up {
             return;
@@ -633,7 +633,7 @@ impl World {
         }
     }
 
-    fn process_called(&self, name: &Name) -> usize {
+    fn process_named(&self, name: &Name) -> usize {
         let vantage = self.fleet.vantages.iter().position(|v| v.name == *name);
         let number = || name.as_str().strip_prefix("server-")?.parse::<usize>().ok()?.checked_sub(1);
         vantage.unwrap_or_else(|| self.server_at() + number().unwrap_or(0))
@@ -715,28 +715,28 @@ impl World {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
         self.monitor.mark_moved(&fleet, now);
         self.recover();
-        let mut probers: String = (0..fleet.vantages.len()).map(|p| self.sign(p)).collect();
-        if self.several() {
+        let mut probers: String = (0..fleet.vantages.len()).map(|p| self.process_symbol(p)).collect();
+        if self.is_clustered() {
             probers.push(' ');
-            probers.extend((self.server_at()..self.processes.len()).map(|p| self.sign(p)));
+            probers.extend((self.server_at()..self.processes.len()).map(|p| self.process_symbol(p)));
         }
-        let regions: String = (0..fleet.regions.len()).map(|r| self.region_sign(RegionIx::from(r))).collect();
+        let regions: String = (0..fleet.regions.len()).map(|r| self.region_symbol(RegionIx::from(r))).collect();
         let generation = self.monitor.published.map_or(0, |p| p.generation);
         let store = format!("{:?}", self.store.fault).to_lowercase().replace("none", "well");
         self.trace.line(|| format!("t={:>4} {probers} {regions} gen={generation} store={store}", now / SECOND));
     }
 
-    fn sign(&self, process: usize) -> char {
-        let (of, hindered) = (&self.processes[process], self.network.impairments[process]);
+    fn process_symbol(&self, process: usize) -> char {
+        let (of, impairment) = (&self.processes[process], self.network.impairments[process]);
         let server = process.checked_sub(self.server_at());
-        let place = server.map_or_else(|| self.fleet.vantages[process].region, |server| self.server_regions[server]);
+        let region = server.map_or_else(|| self.fleet.vantages[process].region, |server| self.server_regions[server]);
         if of.node.is_none() {
             'x'
         } else if of.paused > 0 {
             'p'
-        } else if hindered.mute || hindered.deaf || hindered.gossip_cut || self.network.is_cut(place) {
+        } else if impairment.mute || impairment.deaf || impairment.gossip_cut || self.network.is_cut(region) {
             'm'
-        } else if hindered.loss.0 > 0 {
+        } else if impairment.loss.0 > 0 {
             's'
         } else if server.is_some_and(|server| self.servers[server].controller.is_leader()) {
             'D'
@@ -745,7 +745,7 @@ impl World {
         }
     }
 
-    fn region_sign(&self, region: RegionIx) -> String {
+    fn region_symbol(&self, region: RegionIx) -> String {
         let result = match self.monitor.servers[self.leader()].verdicts.get(&Subject::Region(region)) {
             Some(Health::Healthy) => '.',
             Some(Health::Down) => 'D',

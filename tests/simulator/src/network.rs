@@ -55,7 +55,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// `places` gives each process's region.
+    /// `regions` gives each process's region.
     pub(crate) fn new(spec: &Spec, fleet: &Fleet, regions: Vec<RegionIx>, folder: &Path, seed: u64) -> Result<Self> {
         let mut rng = StdRng::seed_from_u64(seed);
         let matrix = spec.latency.as_ref().map(|l| matrix::read(l, fleet, folder)).transpose()?;

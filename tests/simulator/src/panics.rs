@@ -6,8 +6,8 @@ use std::sync::Once;
 
 static HOOK: Once = Once::new();
 thread_local! {
-    static LISTENS: Cell<bool> = const { Cell::new(false) };
-    static SAID: RefCell<String> = const { RefCell::new(String::new()) };
+    static CAPTURING: Cell<bool> = const { Cell::new(false) };
+    static MESSAGE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Runs `run` and returns its result, or the panic's location and message. After a panic, callers must only use the
@@ -15,15 +15,15 @@ thread_local! {
 pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(|| {
         let others = take_hook();
-        set_hook(Box::new(move |panic| match LISTENS.get() {
-            true => SAID.set(panic.to_string().replace('\n', " ")),
+        set_hook(Box::new(move |panic| match CAPTURING.get() {
+            true => MESSAGE.set(panic.to_string().replace('\n', " ")),
             false => others(panic),
         }));
     });
-    let outer = LISTENS.replace(true);
+    let outer = CAPTURING.replace(true);
     let ended = catch_unwind(AssertUnwindSafe(run));
-    LISTENS.set(outer);
-    ended.map_err(|_| SAID.take())
+    CAPTURING.set(outer);
+    ended.map_err(|_| MESSAGE.take())
 }
 
 #[cfg(test)]
@@ -31,11 +31,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_says_where_it_was_and_why() {
+    fn panic_message_has_location_and_cause() {
         assert_eq!(catch_panic(|| 7), Ok(7));
         let message = catch_panic(|| assert_eq!(1, 2, "no {}", "such")).unwrap_err();
         assert!(
-            message.starts_with("panicked at ") && message.contains("caught.rs:") && message.contains("no such"),
+            message.starts_with("panicked at ") && message.contains("panics.rs:") && message.contains("no such"),
             "{message}"
         );
     }

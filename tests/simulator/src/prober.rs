@@ -8,8 +8,8 @@ use tidegate_domain::{Fleet, Mono, VantageIx};
 /// Creates a prober with the list that a server would send it.
 pub(crate) fn new_prober(fleet: &Fleet, vantage: VantageIx, now: Mono) -> Result<Prober> {
     let (regions, apis) = tidegate_planner::health::probe_assignments(fleet, vantage);
-    let mine = Assignment { regions, apis };
-    let list = ProbeList::try_from(&build_target_list(fleet, &mine, &[], &Default::default()))?;
+    let assignment = Assignment { regions, apis };
+    let list = ProbeList::try_from(&build_target_list(fleet, &assignment, &[], &Default::default()))?;
     let mut prober = Prober::new(Tuning::default());
     // The first tick repeats any immediate effects.
     let _ = prober.handle(Event::List(Arc::new(list)), now);

@@ -12,16 +12,16 @@ const ELECTION: Range<Nanos> = SECOND..2 * SECOND;
 #[derive(Debug)]
 pub(crate) struct Quorum {
     /// Each member's region.
-    pub(crate) places: Vec<RegionIx>,
+    pub(crate) regions: Vec<RegionIx>,
     leader: Option<usize>,
     /// The next leader and when it takes over.
     next: Option<(Nanos, usize)>,
 }
 
 impl Quorum {
-    pub(crate) fn new(places: Vec<RegionIx>, rng: &mut StdRng) -> Self {
-        let leader = Some(rng.random_range(0..places.len()));
-        Self { places, leader, next: None }
+    pub(crate) fn new(regions: Vec<RegionIx>, rng: &mut StdRng) -> Self {
+        let leader = Some(rng.random_range(0..regions.len()));
+        Self { regions, leader, next: None }
     }
 
     /// The leader's region, if there is a leader.
@@ -29,18 +29,20 @@ impl Quorum {
         if let Some((_, next)) = self.next.take_if(|(at, _)| *at <= now) {
             self.leader = Some(next);
         }
-        self.leader.map(|leader| self.places[leader])
+        self.leader.map(|leader| self.regions[leader])
     }
 
-    /// Re-evaluates leadership after a change. `way` says whether the members in two regions are alive and connected.
+    /// Re-evaluates leadership after a change. `connected` says whether the members in two regions are alive and
+    /// connected.
     pub(crate) fn reevaluate(&mut self, now: Nanos, rng: &mut StdRng, connected: impl Fn(RegionIx, RegionIx) -> bool) {
         self.leader(now);
-        let places = &self.places;
-        let has_majority = |m: &usize| places.iter().filter(|p| connected(places[*m], **p)).count() * 2 > places.len();
+        let regions = &self.regions;
+        let has_majority =
+            |m: &usize| regions.iter().filter(|p| connected(regions[*m], **p)).count() * 2 > regions.len();
         if self.leader.iter().chain(self.next.iter().map(|(_, next)| next)).any(has_majority) {
             return;
         }
-        let able: Vec<usize> = (0..places.len()).filter(has_majority).collect();
+        let able: Vec<usize> = (0..regions.len()).filter(has_majority).collect();
         self.leader = None;
         self.next =
             (!able.is_empty()).then(|| (now + rng.random_range(ELECTION), able[rng.random_range(0..able.len())]));
@@ -58,7 +60,7 @@ mod tests {
         let mut quorum = Quorum::new([0, 1, 2].map(RegionIx).to_vec(), &mut rng);
         let first = quorum.leader(0).unwrap();
         let without = |lost: Vec<RegionIx>| move |a: RegionIx, b: RegionIx| !lost.contains(&a) && !lost.contains(&b);
-        let others: Vec<RegionIx> = quorum.places.iter().copied().filter(|p| *p != first).collect();
+        let others: Vec<RegionIx> = quorum.regions.iter().copied().filter(|p| *p != first).collect();
         quorum.reevaluate(SECOND, &mut rng, without(vec![others[0]]));
         assert_eq!(quorum.leader(SECOND), Some(first), "it still has a majority");
         quorum.reevaluate(2 * SECOND, &mut rng, without(vec![first]));

@@ -82,7 +82,7 @@ pub(crate) struct RecoveryChecker {
 
 /// Whether a fault affects part of a provider or the paths to it.
 fn affects(f: &PlannedFault, fleet: &Fleet, provider: ProviderIx) -> bool {
-    let of_places = matches!(
+    let affects_locations = matches!(
         f.fault.what,
         FaultKind::Down
             | FaultKind::Slow
@@ -100,7 +100,7 @@ fn affects(f: &PlannedFault, fleet: &Fleet, provider: ProviderIx) -> bool {
     };
     let here = || (0..fleet.regions.len()).map(RegionIx::from).any(|r| own(r) && f.touches(fleet, r));
     // A fault that follows the traffic can affect any provider.
-    f.fault.what == FaultKind::Follows || of_places && (endpoint || here())
+    f.fault.what == FaultKind::Follows || affects_locations && (endpoint || here())
 }
 
 /// Whether the fault can trip passive health checks, which outlast the probers' findings.
@@ -124,10 +124,10 @@ fn provider(fleet: &Fleet, subject: Subject) -> ProviderIx {
 
 impl RecoveryChecker {
     pub(crate) fn new(fleet: &Fleet, servers: usize, settled: Nanos, end: Nanos) -> Self {
-        let place = ProviderRecovery { healthy_since: Some(settled), passive_failures: 0 };
+        let recovery = ProviderRecovery { healthy_since: Some(settled), passive_failures: 0 };
         Self {
             end,
-            providers: vec![place; fleet.providers.len()],
+            providers: vec![recovery; fleet.providers.len()],
             observers_healthy_since: Some(settled),
             verdicts: vec![BTreeMap::new(); servers],
             returns: Vec::new(),
@@ -136,18 +136,18 @@ impl RecoveryChecker {
     }
 
     /// Since when a provider and its observers have been fault-free.
-    fn clear(&self, provider: ProviderIx) -> Option<Nanos> {
+    fn clear_since(&self, provider: ProviderIx) -> Option<Nanos> {
         Some(self.providers[provider.at()].healthy_since?.max(self.observers_healthy_since?))
     }
 
     /// Since when all providers and observers have been fault-free.
-    fn calm(&self) -> Option<Nanos> {
-        let all = (0..self.providers.len()).map(|p| self.clear(p.into()));
+    fn all_clear_since(&self) -> Option<Nanos> {
+        let all = (0..self.providers.len()).map(|p| self.clear_since(p.into()));
         all.collect::<Option<Vec<Nanos>>>()?.into_iter().max()
     }
 
     /// How long an unhealthy verdict may outlast its fault, or persist on a healthy subject.
-    fn time(&self, fleet: &Fleet, provider: ProviderIx) -> Nanos {
+    fn grace(&self, fleet: &Fleet, provider: ProviderIx) -> Nanos {
         let check = |s: &tidegate_domain::Service| s.check.interval.0 * RESULTS + s.check.timeout.0;
         let probed = fleet.services.iter().map(check).max().unwrap_or(0) + fleet.rules.up_after.0;
         let ejection = match self.providers[provider.at()].passive_failures {
@@ -165,25 +165,25 @@ impl RecoveryChecker {
         (all, plan): (&[PlannedFault], Option<&Plan>),
         now: Nanos,
     ) {
-        let before: Vec<Option<Nanos>> = (0..self.providers.len()).map(|p| self.clear(p.into())).collect();
+        let before: Vec<Option<Nanos>> = (0..self.providers.len()).map(|p| self.clear_since(p.into())).collect();
         let lasts = |f: &PlannedFault| f.begins <= now && (f.ends > now || f.ends == f.begins);
-        let hindered = |p: usize| all.iter().any(|f| lasts(f) && impairs(f, fleet, servers, p));
+        let impaired = |p: usize| all.iter().any(|f| lasts(f) && impairs(f, fleet, servers, p));
         let probers = fleet.vantages.len();
         let store = |f: &PlannedFault| {
             matches!(f.fault.what, FaultKind::StoreAway | FaultKind::StoreFull | FaultKind::StoreStall)
         };
-        let blind = (0..probers).filter(|p| hindered(*p)).count() > 1
-            || (probers..probers + servers.len()).any(hindered)
+        let blind = (0..probers).filter(|p| impaired(*p)).count() > 1
+            || (probers..probers + servers.len()).any(impaired)
             || all.iter().any(|f| f.active && store(f));
         self.observers_healthy_since = if blind { None } else { self.observers_healthy_since.or(Some(now)) };
-        for (p, place) in self.providers.iter_mut().enumerate() {
+        for (p, recovery) in self.providers.iter_mut().enumerate() {
             let own = || all.iter().filter(|f| f.begins <= now && affects(f, fleet, p.into()));
-            place.healthy_since = if own().any(|f| f.active) { None } else { place.healthy_since.or(Some(now)) };
-            place.passive_failures =
+            recovery.healthy_since = if own().any(|f| f.active) { None } else { recovery.healthy_since.or(Some(now)) };
+            recovery.passive_failures =
                 own().filter(|f| trips_passive_checks(f)).map(|f| 1 + (f.ends - f.begins) / PASSIVE_EJECTION).sum();
         }
         for (p, before) in before.into_iter().enumerate() {
-            let clear = self.clear(p.into());
+            let clear = self.clear_since(p.into());
             if clear == before {
                 continue;
             }
@@ -220,7 +220,7 @@ impl RecoveryChecker {
 
     /// Updates traffic recovery after a plan is published or time passes.
     pub(crate) fn observe_plan(&mut self, fleet: &Fleet, plan: &Plan, now: Nanos) {
-        let calm = self.calm();
+        let calm = self.all_clear_since();
         for load in self.loads.values_mut().filter(|l| !l.again) {
             let carries = carried(fleet, plan, load.target, None);
             load.left |= carries < load.before;
@@ -253,15 +253,15 @@ impl RecoveryChecker {
                 .and_modify(|s| *s = if s.health == health { *s } else { new })
                 .or_insert(new);
             let provider = provider(fleet, subject);
-            let late = |since: Nanos| since + self.time(fleet, provider) <= now;
+            let late = |since: Nanos| since + self.grace(fleet, provider) <= now;
             let persists = !seen.wrong && health != Health::Unknown && late(seen.since);
-            if persists && self.clear(provider).is_some_and(late) {
+            if persists && self.clear_since(provider).is_some_and(late) {
                 self.verdicts[server].insert(subject, UnhealthyVerdict { wrong: true, ..seen });
                 wrong.push(subject);
             }
         }
         if is_leader {
-            self.come_back(fleet, server, now);
+            self.mark_recovered(fleet, server, now);
         }
         wrong
     }
@@ -272,7 +272,7 @@ impl RecoveryChecker {
     }
 
     /// Marks providers as recovered once the leader has no unhealthy verdict on them.
-    fn come_back(&mut self, fleet: &Fleet, server: usize, now: Nanos) {
+    fn mark_recovered(&mut self, fleet: &Fleet, server: usize, now: Nanos) {
         let seen = &self.verdicts[server];
         for back in self.returns.iter_mut().filter(|r| r.to == self.end && r.healthy_at.is_none()) {
             match seen.iter().find(|(subject, _)| provider(fleet, **subject) == back.provider) {
@@ -432,9 +432,9 @@ spec:
     #[test]
     fn unrestored_weight_is_reported() {
         let scenario = scenario(DOWN, "carriesAgainWithin: 80s");
-        let played = |min_residency: u64| {
+        let played = |min_dwell: u64| {
             let mut candidate = run::fleet(&scenario).unwrap();
-            Arc::make_mut(&mut candidate.fleet).rules.min_dwell = Millis(min_residency);
+            Arc::make_mut(&mut candidate.fleet).rules.min_dwell = Millis(min_dwell);
             run::run(&scenario, &candidate, 1, false).unwrap()
         };
         let soon = played(30_000);

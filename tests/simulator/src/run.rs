@@ -19,7 +19,6 @@ use tidegate_controller::policy::Bundle;
 /// The result of one seed.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// The seed.
     pub seed: u64,
     /// SHA-256 over all events in order. Equal for two runs of one seed.
     pub hash: [u8; 32],
@@ -93,9 +92,6 @@ impl Outcome {
 }
 
 /// Loads a scenario's fleet and compiles its policy.
-///
-/// # Errors
-/// If the configuration or policy is invalid.
 pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
     let loaded = match &scenario.spec.fleet {
         Some(FleetSource::Directory(dir)) => tidegate_config::load_dir(&scenario.folder.join(dir)),
@@ -111,10 +107,7 @@ pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
 }
 
-/// Runs one seed. A panic or runtime error is reported in the outcome.
-///
-/// # Errors
-/// If the scenario does not fit its fleet.
+/// Runs one seed. A panic or runtime error is reported in the outcome; `Err` means the scenario does not fit its fleet.
 pub fn run(scenario: &Scenario, candidate: &Candidate, seed: u64, dense: bool) -> Result<Outcome> {
     let context = || format!("{}: seed {seed}", scenario.file.display());
     let broken = |what: String| Outcome { seed, broken: vec![what], ..Outcome::default() };
@@ -149,7 +142,7 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
     });
     broken.extend(bandwidth_violations(scenario, world));
     let injected = world.faults.iter().filter(|f| f.begins <= scenario.spec.lasts.0).count() as u64;
-    let (watch, bursts) = (&world.monitor, world.network.bursts.as_ref());
+    let (monitor, bursts) = (&world.monitor, world.network.bursts.as_ref());
     Outcome {
         seed,
         events: world.trace.events,
@@ -158,27 +151,27 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
         stalls: world.stalled,
         host_bursts: bursts.map_or(0, |w| w.host_bursts),
         link_bursts: bursts.map_or(0, |w| w.link_bursts),
-        verdicts: watch.verdicts,
+        verdicts: monitor.verdicts,
         replayed,
-        moves: watch.moves,
-        false_at_start: watch.false_at_start,
-        false_verdicts: watch.false_verdicts,
-        gray_downs: watch.gray_downs,
-        false_findings: watch.findings.wrong,
-        false_member_downs: watch.false_member_downs,
+        moves: monitor.moves,
+        false_at_start: monitor.false_at_start,
+        false_verdicts: monitor.false_verdicts,
+        gray_downs: monitor.gray_downs,
+        false_findings: monitor.findings.wrong,
+        false_member_downs: monitor.false_member_downs,
         renewals,
-        losses: watch.losses(),
-        reductions: watch.reductions.times(),
-        apis: watch.apis.outages(),
-        leader_changes: watch.terms.changes(),
-        late_writes: watch.terms.late,
-        deaths: watch.deaths(),
-        recoveries: watch.recovery.returns(),
-        refilled: watch.recovery.loads(),
-        convergences: watch.heals.iter().map(|(healed, met)| met.map(|at| at - healed)).collect(),
+        losses: monitor.losses(),
+        reductions: monitor.reductions.times(),
+        apis: monitor.apis.outages(),
+        leader_changes: monitor.terms.changes(),
+        late_writes: monitor.terms.late,
+        deaths: monitor.deaths(),
+        recoveries: monitor.recovery.returns(),
+        refilled: monitor.recovery.loads(),
+        convergences: monitor.heals.iter().map(|(healed, met)| met.map(|at| at - healed)).collect(),
         steady: world.bytes.steady(),
         after_loss: world.bytes.after_loss(),
-        exercised: coverage::times(&scenario.spec.expect, watch, &world.bytes),
+        exercised: coverage::exercise_counts(&scenario.spec.expect, monitor, &world.bytes),
         broken,
         hash: world.trace.hash(),
         lines: world.trace.lines(),
@@ -192,8 +185,8 @@ fn bandwidth_violations(scenario: &Scenario, world: &World) -> Vec<String> {
         (expect.steady_bytes, world.bytes.steady(), "outside of faults"),
         (expect.loss_bytes, world.bytes.after_loss(), "in the 10 s after a loss"),
     ];
-    let over = |(limit, pace, when): (Option<u64>, Option<ByteRate>, &str)| {
-        let (limit, most) = (limit?, pace?.most);
+    let over = |(limit, rate, when): (Option<u64>, Option<ByteRate>, &str)| {
+        let (limit, most) = (limit?, rate?.most);
         (most > limit).then(|| format!("a member sent {most} B/s {when}, expected at most {limit}"))
     };
     limits.into_iter().filter_map(over).collect()
@@ -202,7 +195,6 @@ fn bandwidth_violations(scenario: &Scenario, world: &World) -> Vec<String> {
 /// An expectation over all seeds that was not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AggregateFailure {
-    /// The message.
     pub what: String,
     /// The worst seed, if one stands out.
     pub worst: Option<u64>,
@@ -210,7 +202,7 @@ pub struct AggregateFailure {
 
 /// Returns the unmet expectations over all seeds, including those that no seed exercised.
 #[must_use]
-pub fn over_all(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<AggregateFailure> {
+pub fn aggregate_failures(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<AggregateFailure> {
     let expect = &scenario.spec.expect;
     let late = |limit: Option<Nanos>, of: fn(&Outcome) -> &Vec<Detection>, what: &str| {
         let limit = limit?;
@@ -248,9 +240,6 @@ pub(crate) fn moment(at: Nanos) -> String {
 }
 
 /// Runs these seeds on all cores and returns the outcomes in seed order.
-///
-/// # Errors
-/// If one cannot run.
 pub fn run_all(scenario: &Scenario, candidate: &Candidate, seeds: &[u64]) -> Result<Vec<Outcome>> {
     on_all_cores(seeds, |seed| run(scenario, candidate, seed, false)).into_iter().collect()
 }
@@ -327,12 +316,12 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
         "partitions healed, until membership converged",
         outcomes.iter().flat_map(|o| o.convergences.iter().flatten()).copied().collect(),
     );
-    paces(
+    byte_rates(
         &mut out,
         "sent by a member outside of faults",
         &outcomes.iter().filter_map(|o| o.steady).collect::<Vec<_>>(),
     );
-    paces(
+    byte_rates(
         &mut out,
         "sent by a member in the 10 s after a loss",
         &outcomes.iter().filter_map(|o| o.after_loss).collect::<Vec<_>>(),
@@ -348,7 +337,7 @@ fn times(out: &mut String, what: &str, mut all: Vec<Nanos>) {
     }
 }
 
-fn paces(out: &mut String, what: &str, all: &[ByteRate]) {
+fn byte_rates(out: &mut String, what: &str, all: &[ByteRate]) {
     if let Some(most) = all.iter().map(|p| p.most).max() {
         let mean = all.iter().map(|p| p.mean).sum::<u64>() / all.len() as u64;
         *out += &format!("\n    {what}: {mean} B/s on average, at most {most} B/s");

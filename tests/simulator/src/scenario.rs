@@ -136,7 +136,8 @@ pub struct Latency {
     pub matrix: PathBuf,
     /// Maps fleet regions to matrix locations. Other regions use their own name.
     #[serde(default)]
-    pub places: std::collections::BTreeMap<String, String>,
+    #[serde(rename = "places")]
+    pub locations: std::collections::BTreeMap<String, String>,
     /// Assign matrix locations to regions evenly over its rows, instead of by name.
     #[serde(default)]
     pub deal: bool,
@@ -171,7 +172,7 @@ pub struct Stalls {
 
 /// An injected fault.
 #[derive(Debug, Clone, Deserialize)]
-#[serde(from = "keys::Written")]
+#[serde(from = "keys::RawFault")]
 pub struct Fault {
     /// Time after the start of the run.
     pub at: Span,
@@ -321,7 +322,8 @@ pub struct Random {
     #[serde(deserialize_with = "whole")]
     pub count: u32,
     /// The faults to draw from. Each is timed independently.
-    pub among: Vec<Fault>,
+    #[serde(rename = "among")]
+    pub choices: Vec<Fault>,
 }
 
 /// Expected results. Omitted keys are not checked, but invariants always are.
@@ -435,14 +437,14 @@ impl Spec {
         ensure!(!several || self.server.is_none(), "spec.servers: write `server` for one, or `servers` for several");
         ensure!(
             !several || (2..=SERVERS_MAX).contains(&servers.len()),
-            "spec.servers: 2 to {SERVERS_MAX} places; one alone is `server`"
+            "spec.servers: list 2 to {SERVERS_MAX} regions; use `server` for a single one"
         );
         ensure!(
             several || members.is_empty(),
-            "spec.members: of the etcd that several `servers` share: name these too"
+            "spec.members: lists the members of a shared etcd, so it needs `servers`"
         );
         ensure!(several || self.expect.leader_within.is_none(), "spec.expect.drivenWithin: needs several `servers`");
-        ensure!(!several || !self.gossip_only, "spec.gossipOnly: no server means no `servers`; take them out");
+        ensure!(!several || !self.gossip_only, "spec.gossipOnly: there are no servers in this mode; remove `servers`");
         Ok(())
     }
 
@@ -451,50 +453,44 @@ impl Spec {
         let position =
             |list: &str, i: usize, f: &Fault| format!("{list}, number {} (`what: {}`)", i + 1, f.what.keyword());
         let named = self.faults.iter().enumerate().map(move |(i, f)| (position("spec.faults", i, f), f));
-        let drawn = self.random.iter().flat_map(|r| &r.among).enumerate();
+        let drawn = self.random.iter().flat_map(|r| &r.choices).enumerate();
         named.chain(drawn.map(move |(i, f)| (position("spec.random.among", i, f), f)))
     }
 }
 
 impl Scenario {
-    /// Reads a scenario file.
-    ///
-    /// # Errors
-    /// If it is unreadable or invalid. The error names the file, line and problem.
+    /// Reads and validates a scenario file.
     pub fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         Self::parse(&text, path)
     }
 
     /// Parses the text of the file at `path`.
-    ///
-    /// # Errors
-    /// If it is invalid.
     pub fn parse(text: &str, path: &Path) -> Result<Self> {
         let at = || path.display().to_string();
         let mut read: Self = serde_saphyr::from_str(text).map_err(|e| anyhow::anyhow!("{}: {e}", at()))?;
         ensure!(read.api_version == "tidegate/v1", "{}: apiVersion: write `tidegate/v1`", at());
         ensure!(read.kind == "Scenario", "{}: kind: write `Scenario`", at());
         let spec = &read.spec;
-        ensure!(spec.lasts.0 > 0, "{}: spec.lasts: a run without time shows nothing", at());
+        ensure!(spec.lasts.0 > 0, "{}: spec.lasts: must be above zero", at());
         ensure!(!spec.expect.is_empty(), "{}: spec.expect: name at least one expectation", at());
         ensure!(
             spec.expect.gray_downs.is_none() || spec.expect.false_verdicts.is_some(),
-            "{}: spec.expect.grayDowns: it only lets so many of the `falseVerdicts` through: write that too",
+            "{}: spec.expect.grayDowns: only applies together with `falseVerdicts`; add that too",
             at()
         );
         spec.check_servers().with_context(at)?;
         if let Some(bursts) = &spec.network.bursts {
             let sound = bursts.mean < bursts.loss && bursts.lasts.0 > 0;
-            ensure!(sound, "{}: spec.network.bursts: `mean` is below `loss`, and `lasts` above zero", at());
+            ensure!(sound, "{}: spec.network.bursts: `mean` must be below `loss`, and `lasts` above zero", at());
         }
         ensure!(
             !spec.gossip_only || (spec.server.is_none() && !spec.expect.needs_server()),
-            "{}: spec.gossipOnly: no server means no verdicts and no moves; take `server` and what is expected of them out",
+            "{}: spec.gossipOnly: no server means no verdicts and no moves; remove `server` and those expectations",
             at()
         );
         if let Some(latency) = &spec.network.latency {
-            let one = latency.places.is_empty() || !latency.deal;
+            let one = latency.locations.is_empty() || !latency.deal;
             ensure!(one, "{}: spec.network.latency: write `places` or `deal: true`, not both", at());
         }
         for (position, fault) in spec.faults_with_position() {
@@ -502,19 +498,23 @@ impl Scenario {
             fault
                 .check()
                 .and_then(|()| {
-                    ensure!(begins, "at: it would begin after the run has ended, which `lasts` {}", spec.lasts);
+                    ensure!(begins, "at: the fault would begin after the run ends at {}", spec.lasts);
                     Ok(())
                 })
                 .with_context(|| format!("{}: {position}", at()))?;
             let alone = fault.what == FaultKind::StoreAway && fault.how != FailureMode::Any && spec.servers.is_empty();
-            ensure!(!alone, "{}: {position}: how: the store of the only server has no ways to lose: take it out", at());
+            ensure!(
+                !alone,
+                "{}: {position}: how: only applies to a store shared by several `servers`; remove it",
+                at()
+            );
             if let Some((line, what)) = fault.inapplicable_key() {
                 bail!("{}:{line}: {position}: {what}", at());
             }
         }
         if let Some(random) = &spec.random {
-            ensure!(!random.among.is_empty(), "{}: spec.random.among: name at least one fault to draw", at());
-            ensure!(random.count > 0, "{}: spec.random.count: none of them would be drawn: write 1 or more", at());
+            ensure!(!random.choices.is_empty(), "{}: spec.random.among: name at least one fault to draw", at());
+            ensure!(random.count > 0, "{}: spec.random.count: write 1 or more", at());
         }
         read.folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
         read.file = path.to_path_buf();
@@ -525,7 +525,7 @@ impl Scenario {
 impl Fault {
     fn check(&self) -> Result<()> {
         let needs_end = !matches!(self.what, FaultKind::Clock | FaultKind::Crash);
-        ensure!(!needs_end || self.lasts.to > 0, "lasts: say for how long");
+        ensure!(!needs_end || self.lasts.to > 0, "lasts: a duration is required");
         match self.what {
             FaultKind::Slow => ensure!(self.times > 1, "times: write 2 or more"),
             FaultKind::Lies => {
@@ -535,12 +535,15 @@ impl Fault {
                 ensure!(self.share.0 > 0, "share: write more than `0 %`");
             }
             FaultKind::Path => {
-                ensure!(self.from.is_some(), "from: say whose path is broken: a provider, a region or a client group")
+                ensure!(
+                    self.from.is_some(),
+                    "from: name the source of the path: a provider, a region or a client group"
+                )
             }
             FaultKind::Clock => {
-                ensure!(self.step.0 > 0 || self.drift.0 > 0, "step: say how far, or as `drift` how fast it goes wrong");
+                ensure!(self.step.0 > 0 || self.drift.0 > 0, "step: a `clock` fault needs `step` or `drift`");
                 let ends = self.lasts.to == 0 || self.drift.0 > 0;
-                ensure!(ends, "lasts: only a `drift` ends; a clock that was set stays so: take it out");
+                ensure!(ends, "lasts: only applies to `drift`, since a step is permanent; remove it");
             }
             FaultKind::Split => ensure!(self.regions > 0, "regions: say how many are on the smaller side"),
             _ => {}

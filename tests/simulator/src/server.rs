@@ -41,7 +41,7 @@ impl Server {
 pub(crate) enum StoreWork {
     /// Loads all state at startup.
     Load,
-    /// Polls for other servers' writes. With `anew`, does so even as leader, since it may just have lost its term.
+    /// Polls for other servers' writes. With `reload`, does so even as leader, since it may just have lost its term.
     Poll { reload: bool },
     /// Writes the control loop's decisions.
     Write {
@@ -152,7 +152,7 @@ pub(crate) struct ServerIo {
     pub(crate) connected: bool,
     /// Raised after a write with an unknown outcome, so that writes with a lower fence can no longer succeed.
     pub(crate) fence: u64,
-    pub(crate) shut: Option<StoreBlock>,
+    pub(crate) blocked: Option<StoreBlock>,
     /// The plan offered to its subscribers.
     pub(crate) published: Option<Offer>,
     /// Whether other servers serve a newer plan, and what its subscribers need to know about that.
@@ -177,7 +177,7 @@ impl ServerIo {
 
     /// Resets the state when the process ends. Requests already sent may still execute.
     pub(crate) fn end(&mut self) {
-        let Self { numbers, polls, member, fence, shut, .. } = *self;
-        *self = Self { numbers, polls, member, fence, shut, ..Self::default() };
+        let Self { numbers, polls, member, fence, blocked, .. } = *self;
+        *self = Self { numbers, polls, member, fence, blocked, ..Self::default() };
     }
 }

@@ -3,7 +3,7 @@
 //! The timeouts mirror `crates/store-etcd` and the polling mirrors `xds-server`. Production code issues the requests
 //! and interprets the responses.
 
-use crate::check::terms::{StoreWrite, newest_alone_writes};
+use crate::check::terms::{StoreWrite, only_newest_term_writes};
 use crate::faults::{self, HostState};
 use crate::scenario::FaultKind;
 use crate::server::{Call, StoreBlock, StoreWork};
@@ -51,7 +51,7 @@ pub(crate) enum PausePoint {
 pub(crate) enum ServerIoEvent {
     /// The store answered request number `step` of a call.
     Answered { call: u64, step: usize, answer: StoreOpResult },
-    /// This member timed out. With `doubt`, it may have executed the request.
+    /// This member timed out, and may have executed the request if `maybe_executed` is set.
     Missed { call: u64, step: usize, member: usize, maybe_executed: bool },
     /// Send this request now: the process was paused before sending it, or the store rejected its fence.
     Unsent { call: u64, step: usize },
@@ -88,17 +88,17 @@ pub(crate) struct StoreCallRequest {
 
 impl World {
     /// Whether several servers share the store.
-    pub(crate) fn several(&self) -> bool {
+    pub(crate) fn is_clustered(&self) -> bool {
         self.quorum.is_some()
     }
 
     /// The region of a store member, with `number` wrapping around.
     fn member_at(&self, number: usize) -> Option<RegionIx> {
-        self.quorum.as_ref().map(|q| q.places[number % q.places.len()])
+        self.quorum.as_ref().map(|q| q.regions[number % q.regions.len()])
     }
 
     /// Starts one of several servers, which first loads the stored state.
-    pub(crate) fn begin_among(&mut self, server: usize) -> Result<()> {
+    pub(crate) fn start_clustered(&mut self, server: usize) -> Result<()> {
         let name = format!("server-{}", server + 1);
         let api = format!("http://{name}:8400");
         let of = &mut self.servers[server];
@@ -109,13 +109,13 @@ impl World {
     }
 
     /// Turns a controller's effect into store work.
-    pub(crate) fn effect_among(&mut self, server: usize, effect: Effect) -> Result<()> {
+    pub(crate) fn clustered_effect(&mut self, server: usize, effect: Effect) -> Result<()> {
         let work = match effect {
             Effect::Persist { number, end_revision, puts, blobs, safety, term } => {
                 StoreWork::Write { number, end_revision, puts, blobs, safety, term }
             }
             Effect::ReadHead { number } => StoreWork::Head { number },
-            Effect::Campaign { seen, me } => StoreWork::Lead { seen, me },
+            Effect::Campaign { claim, me } => StoreWork::Lead { seen: claim, me },
             Effect::Heartbeat { number, row } => StoreWork::Heartbeat { number, row },
             Effect::Follow => {
                 self.servers[server].io.reload = true;
@@ -217,7 +217,7 @@ impl World {
         let mut inputs = match polled {
             Ok(inputs) => inputs,
             Err(_) if away => Vec::new(),
-            Err(words) => vec![Input::StoreHealth(StoreState::Unavailable { message: words })],
+            Err(reason) => vec![Input::StoreHealth(StoreState::Unavailable { message: reason })],
         };
         if away && !io.unavailable {
             inputs.push(Input::StoreHealth(StoreState::Healthy));
@@ -308,25 +308,25 @@ impl World {
             self.processes[process].held.push(ProcessEvent::Io(ServerIoEvent::Unsent { call: number, step }));
             return Ok(());
         }
-        let (member, connected, shut) = (io.member, io.connected, io.shut);
+        let (member, connected, shut) = (io.member, io.connected, io.blocked);
         let (fence, term) = (io.fence, call.work.term());
-        let Some(place) = self.member_at(member) else { return Ok(()) };
+        let Some(region) = self.member_at(member) else { return Ok(()) };
         let writes = matches!(op, StoreOp::Write(_));
         // Opening a connection needs both directions.
-        let reached = shut != Some(StoreBlock::Both) && (connected || !self.network.is_lost(process, place));
-        let way = if reached { self.network.there(process, place, now) } else { None };
+        let reached = shut != Some(StoreBlock::Both) && (connected || !self.network.is_lost(process, region));
+        let latency = if reached { self.network.there(process, region, now) } else { None };
         let missed =
             |maybe_executed| ProcessEvent::Io(ServerIoEvent::Missed { call: number, step, member, maybe_executed });
-        if way.is_some() && faults::host_state(&self.faults, &self.fleet, place) == HostState::Gone {
+        if latency.is_some() && faults::host_state(&self.faults, &self.fleet, region) == HostState::Gone {
             self.send(REFUSED, process, missed(false));
             return Ok(());
         }
-        if way.is_none() && !connected {
+        if latency.is_none() && !connected {
             self.send(READ_TIMEOUT, process, missed(false));
             return Ok(());
         }
         self.send(if writes { WRITE_TIMEOUT } else { READ_TIMEOUT }, process, missed(writes));
-        if let Some(after) = way {
+        if let Some(after) = latency {
             let (incarnation, queued) = (self.incarnation(process), false);
             let request = StoreCallRequest {
                 server,
@@ -348,8 +348,8 @@ impl World {
     /// Handles a request at a member. It is answered once the member can reach a store leader.
     pub(crate) fn at_store(&mut self, mut request: Box<StoreCallRequest>) {
         let (now, again) = (self.now, self.now + POLL);
-        let Some(place) = self.member_at(request.member) else { return };
-        match faults::host_state(&self.faults, &self.fleet, place) {
+        let Some(region) = self.member_at(request.member) else { return };
+        match faults::host_state(&self.faults, &self.fleet, region) {
             HostState::Gone => return,
             HostState::Frozen => {
                 request.queued = true;
@@ -359,41 +359,41 @@ impl World {
             HostState::Runs if std::mem::take(&mut request.queued) && self.rng.random_range(0..4) > 0 => return,
             HostState::Runs => {}
         }
-        let Some(after) = self.commits(place) else {
+        let Some(after) = self.commit_latency(region) else {
             if now < request.sent + HELD {
                 self.push(again, WorldEvent::Store(request));
             }
             return;
         };
         let (call, step, process) = (request.call, request.step, self.server_at() + request.server);
-        let event = match self.carry_out(&request) {
+        let event = match self.execute(&request) {
             Some(answer) => ServerIoEvent::Answered { call, step, answer },
             None => ServerIoEvent::Unsent { call, step },
         };
-        let open = self.servers[request.server].io.shut.is_none();
-        let Some(back) = self.network.back(process, place, now).filter(|_| open) else { return };
+        let open = self.servers[request.server].io.blocked.is_none();
+        let Some(back) = self.network.back(process, region, now).filter(|_| open) else { return };
         self.push(
             now + after + back,
             WorldEvent::To { process, incarnation: request.incarnation, next: ProcessEvent::Io(event) },
         );
     }
 
-    /// Time for the member at `place` to get a majority's agreement. `None` if it cannot reach a leader.
-    fn commits(&mut self, place: RegionIx) -> Option<Nanos> {
+    /// Time for the member in `region` to get a majority's agreement. `None` if it cannot reach a leader.
+    fn commit_latency(&mut self, region: RegionIx) -> Option<Nanos> {
         let stalls = self.faults.iter().any(|f| f.active && f.fault.what == FaultKind::StoreStall);
         let quorum = self.quorum.as_mut().filter(|_| !stalls)?;
         let leader = quorum.leader(self.now)?;
         let network = &self.network;
-        if !network.is_open(place, leader) {
+        if !network.is_open(region, leader) {
             return None;
         }
-        let mut round_trips: Vec<Nanos> = quorum.places.iter().map(|p| network.round_trip(leader, *p)).collect();
+        let mut round_trips: Vec<Nanos> = quorum.regions.iter().map(|p| network.round_trip(leader, *p)).collect();
         round_trips.sort_unstable();
-        Some(network.round_trip(place, leader) + round_trips[round_trips.len() / 2] + DISK)
+        Some(network.round_trip(region, leader) + round_trips[round_trips.len() / 2] + DISK)
     }
 
     /// Executes a request. Returns `None` for a write whose fence has since been raised.
-    fn carry_out(&mut self, request: &StoreCallRequest) -> Option<StoreOpResult> {
+    fn execute(&mut self, request: &StoreCallRequest) -> Option<StoreOpResult> {
         let fence = &mut self.store.fences[request.server];
         let late = request.fence < *fence;
         *fence = request.fence.max(*fence);
@@ -427,7 +427,7 @@ impl World {
             return;
         }
         let (term, acquires) = (wrote.term.or(request.term).unwrap_or(0), wrote.term.is_some());
-        let checked = newest_alone_writes(terms.newest, StoreWrite { term, acquires });
+        let checked = only_newest_term_writes(terms.newest, StoreWrite { term, acquires });
         if acquires {
             terms.term_acquired(term, request.server, now);
             self.trace.note(now, || format!("server-{} takes term {term}", request.server + 1));
@@ -443,10 +443,10 @@ impl World {
     /// Sends a watch event to a server.
     fn notify_watch(&mut self, server: usize) {
         let (process, io) = (self.server_at() + server, &self.servers[server].io);
-        let watches = io.loaded && io.shut.is_none();
-        let Some(place) = self.member_at(io.member).filter(|_| watches) else { return };
-        if self.commits(place).is_some()
-            && let Some(after) = self.network.back(process, place, self.now)
+        let watches = io.loaded && io.blocked.is_none();
+        let Some(region) = self.member_at(io.member).filter(|_| watches) else { return };
+        if self.commit_latency(region).is_some()
+            && let Some(after) = self.network.back(process, region, self.now)
         {
             self.send(after, process, ProcessEvent::Io(ServerIoEvent::WatchEvent));
         }
@@ -456,13 +456,13 @@ impl World {
     pub(crate) fn can_lead(&mut self, server: usize) -> bool {
         let process = self.server_at() + server;
         let (of, io) = (&self.processes[process], &self.servers[server].io);
-        if of.node.is_none() || of.paused > 0 || !io.loaded || io.shut.is_some() {
+        if of.node.is_none() || of.paused > 0 || !io.loaded || io.blocked.is_some() {
             return false;
         }
-        let places = self.quorum.as_ref().map_or_else(Vec::new, |q| q.places.clone());
-        places.into_iter().any(|place| {
-            let runs = faults::host_state(&self.faults, &self.fleet, place) == HostState::Runs;
-            runs && !self.network.is_lost(process, place) && self.commits(place).is_some()
+        let regions = self.quorum.as_ref().map_or_else(Vec::new, |q| q.regions.clone());
+        regions.into_iter().any(|region| {
+            let runs = faults::host_state(&self.faults, &self.fleet, region) == HostState::Runs;
+            runs && !self.network.is_lost(process, region) && self.commit_latency(region).is_some()
         })
     }
 
@@ -489,7 +489,7 @@ impl World {
     pub(crate) fn update_store_leader(&mut self) {
         let Some(quorum) = &mut self.quorum else { return };
         let (faults, fleet, network) = (&self.faults, &self.fleet, &self.network);
-        let runs = |place| faults::host_state(faults, fleet, place) == HostState::Runs;
+        let runs = |region| faults::host_state(faults, fleet, region) == HostState::Runs;
         quorum.reevaluate(self.now, &mut self.rng, |a, b| runs(a) && runs(b) && network.is_open(a, b));
     }
 }

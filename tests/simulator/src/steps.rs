@@ -138,7 +138,7 @@ impl Store for ReplayStore<'_> {
         no_answer("a lease")
     }
     fn remove_blobs(&self, _: &[BlobHash]) -> Result<u64, StoreError> {
-        no_answer("the end of a blob")
+        no_answer("removing blobs")
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         no_answer("a snapshot")
@@ -177,6 +177,6 @@ mod tests {
                 memory.txn(Txn::of(vec![Op::put("a", "new"), Op::put("b", "new")])).unwrap();
             }
         };
-        assert_eq!(read, [b"old".to_vec(), b"new".to_vec()], "two reads are not one");
+        assert_eq!(read, [b"old".to_vec(), b"new".to_vec()], "separate reads are not atomic");
     }
 }

@@ -94,10 +94,8 @@ impl SimStore {
         Ok(persist::load(&self.memory, candidate.clone(), VERSION)?)
     }
 
-    /// Runs a transaction for one of several servers, and records any plan in it.
-    ///
-    /// # Errors
-    /// If the store is full and this is not a safety move, for which the end of etcd's quota is reserved.
+    /// Runs a transaction for one of several servers, and records any plan in it. A full store accepts only safety
+    /// moves, for which the end of etcd's quota is reserved.
     pub(crate) fn transact(&mut self, mut txn: Txn) -> Result<tidegate_store::TxnOutcome, StoreError> {
         if self.fault == StoreFault::Full && txn.urgency == Urgency::Ordinary {
             return Err(StoreError::Full { works: "reads and safety moves" });
@@ -130,9 +128,6 @@ impl SimStore {
     }
 
     /// The decision with this ID and its input, if stored.
-    ///
-    /// # Errors
-    /// If the stored data cannot be read.
     pub(crate) fn decided(&self, id: u64) -> Result<Option<(Decision, CycleInput)>> {
         let Some(decision) = history::decision(&self.memory, id)? else { return Ok(None) };
         let input = read_input(decision.input, |hash| self.blob(hash))?;
@@ -140,9 +135,6 @@ impl SimStore {
     }
 
     /// Checks I12 with the real planner. Returns the number of decisions replayed.
-    ///
-    /// # Errors
-    /// Returns the violation.
     pub(crate) fn replays(&self) -> Result<u64> {
         let (entries, end) = (self.entries()?, self.end()?);
         check::replays(&entries, end, |hash| self.blob(hash), tidegate_planner::cycle).map_err(anyhow::Error::msg)

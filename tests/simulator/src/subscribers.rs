@@ -133,13 +133,13 @@ impl World {
     /// Whether a group's edges can reach a server's host.
     fn is_reachable(&self, group: GroupIx, server: usize) -> bool {
         let process = self.server_at() + server;
-        let place = self.server_regions[server];
+        let region = self.server_regions[server];
         let own = Some(PathSource::Group(group));
         let lost = |f: &PlannedFault| {
-            f.active && f.fault.what == FaultKind::Path && f.side == own && f.target.has_region(&self.fleet, place)
+            f.active && f.fault.what == FaultKind::Path && f.side == own && f.target.has_region(&self.fleet, region)
         };
-        let hindered = self.network.impairments[process];
-        !hindered.mute && !hindered.deaf && !self.network.is_partitioned(process) && !self.faults.iter().any(lost)
+        let impairment = self.network.impairments[process];
+        !impairment.mute && !impairment.deaf && !self.network.is_partitioned(process) && !self.faults.iter().any(lost)
     }
 
     /// Whether a server answers the edges of a group now.
@@ -151,11 +151,11 @@ impl World {
         let of = &mut self.subscribers[edge];
         of.attempt += 1;
         let (group, server) = (of.group, of.server());
-        let comes = of.uses.is_some();
+        let has_plan = of.uses.is_some();
         let io = &self.servers[server].io;
         // A server that is behind turns away edges that already have a plan.
-        let takes = !(comes && io.elsewhere.lag_persists && io.is_behind());
-        let listens = self.processes[self.server_at() + server].node.is_some() && io.loaded && takes;
+        let accepts = !(has_plan && io.elsewhere.lag_persists && io.is_behind());
+        let listens = self.processes[self.server_at() + server].node.is_some() && io.loaded && accepts;
         match (self.is_reachable(group, server), listens, self.is_responsive(group, server)) {
             (true, false, _) => self.schedule_edge(2 * REPORT_LATENCY, edge, EdgeEventKind::Failed),
             (_, _, false) => self.schedule_edge(CONNECT, edge, EdgeEventKind::Failed),
@@ -196,7 +196,7 @@ impl World {
         let io = &mut self.servers[server].io;
         io.streams += 1;
         of.differs = of.uses.as_ref().is_some_and(|uses| io.published.as_ref().is_none_or(|own| own.plan != uses.plan));
-        of.unconfirmed = (of.uses.is_some() && !self.monitor.terms.credulous).then_some(io.streams);
+        of.unconfirmed = (of.uses.is_some() && !self.monitor.terms.trusts_stale_state).then_some(io.streams);
         if of.unconfirmed.is_some() {
             io.confirm_pending = true;
             self.send(0, self.server_at() + server, ProcessEvent::Io(ServerIoEvent::ConfirmPending));
@@ -236,8 +236,8 @@ impl World {
     /// Whether a server gets responses from another.
     fn reaches_server(&self, server: usize, other: usize) -> bool {
         let (from, to) = (self.server_at() + server, self.server_at() + other);
-        let (of, hindered) = (&self.processes[to], self.network.impairments[to]);
-        let answers = of.node.is_some() && of.paused == 0 && !hindered.mute && !hindered.deaf;
+        let (of, impairment) = (&self.processes[to], self.network.impairments[to]);
+        let answers = of.node.is_some() && of.paused == 0 && !impairment.mute && !impairment.deaf;
         server != other && answers && !self.network.is_lost(from, self.server_regions[other])
     }
 

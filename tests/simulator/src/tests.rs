@@ -170,7 +170,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
     let scenario = short(&[]).unwrap();
     let candidate = run::fleet(&scenario).unwrap();
     let fleet = candidate.fleet.clone();
-    let place = fleet.regions.iter().position(|r| r.name.to_string() == "azure/eastus").unwrap();
+    let region = fleet.regions.iter().position(|r| r.name.to_string() == "azure/eastus").unwrap();
     let violations_at = |ms: u64| {
         let mut world = World::new(&scenario, candidate.clone(), 1, false).unwrap();
         let fresh = fleet.rules.report_max_age.0;
@@ -179,7 +179,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
         let all = [("aws-1", 4_000, true), ("aws-2", 4_000, true), ("gcp-1", 4_010, true)];
         let fail = ["gcp-2", "outside-1", "outside-2"].map(|name| (name, 5_000, false));
         for (sequence, (name, stale, healthy)) in all.into_iter().chain(fail).enumerate() {
-            let sees = |e: &tidegate_domain::Endpoint| match healthy || e.region.at() != place {
+            let sees = |e: &tidegate_domain::Endpoint| match healthy || e.region.at() != region {
                 true => TargetState::Ok,
                 false => TargetState::Failing,
             };
@@ -188,7 +188,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
                 incarnation: 1,
                 sequence: sequence as u64,
                 revision: fleet.revision.short(),
-                own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+                local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
                 targets: fleet.endpoints.iter().map(sees).collect(),
                 rtt: Vec::new(),
                 causes: Vec::new(),
@@ -197,7 +197,7 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
             world.monitor.reported(&fleet, 0, &report, Mono(arrived));
         }
         let (voters, eligible, agreeing, agreeing_providers) = (7, 4, 3, 2);
-        let (subject, health, since) = (Subject::Region(place.into()), Health::Down, Mono(0));
+        let (subject, health, since) = (Subject::Region(region.into()), Health::Down, Mono(0));
         let verdict =
             Verdict { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes: Vec::new() };
         world.monitor.verdict(&fleet, 0, &verdict, (Mono(ms * MILLI), ms * MILLI));
@@ -236,20 +236,23 @@ fn invalid_file_names_location_and_fix() {
         ([("what: down,", "what: clock, drift: 200000 ppm,")], "`200000 ppm` is not a clock drift"),
         (
             [("what: down, of: aws, how: refuse", "what: slow, times: 9, drift: 50 ppm, of: aws")],
-            "short.yaml:9: spec.faults, number 1 (`what: slow`): drift: only a `clock` drifts: take it out",
+            "short.yaml:9: spec.faults, number 1 (`what: slow`): drift: only applies to `clock`; remove it",
         ),
-        ([("what: down,", "what: cut,")], "short.yaml:9: spec.faults, number 1 (`what: cut`): how: only `down`, `api`"),
-        ([("what: down,", "what: down, share: 5 %,")], "share: only of `errs`, `lies`, `follows` and `lossy`"),
-        ([("what: down,", "what: down, times: 3,")], "times: only `slow` and `lies` make answers late: take it out"),
-        ([("what: down,", "what: down, regions: 3,")], "regions: only a `split` has a smaller side: take it out"),
-        ([("what: down,", "what: down, back: true,")], "back: only a `clock` goes backwards: take it out"),
-        ([("what: down,", "what: down, from: gcp,")], "from: only `path` has a side; `of` says whom"),
-        ([("what: down, of: aws", "what: clock, of: aws-1")], "step: say how far, or as `drift` how fast"),
-        ([("what: down,", "what: down, oneWay: true,")], "oneWay: only `path` and `cut` have two ways"),
-        ([("falseVerdicts: 0", "grayDowns: 1")], "spec.expect.grayDowns: it only lets so many of the `falseVerdicts`"),
+        (
+            [("what: down,", "what: cut,")],
+            "short.yaml:9: spec.faults, number 1 (`what: cut`): how: only applies to `down`, `api`",
+        ),
+        ([("what: down,", "what: down, share: 5 %,")], "share: only applies to `errs`, `lies`, `follows` and `lossy`"),
+        ([("what: down,", "what: down, times: 3,")], "times: only applies to `slow` and `lies`; remove it"),
+        ([("what: down,", "what: down, regions: 3,")], "regions: only applies to `split`; remove it"),
+        ([("what: down,", "what: down, back: true,")], "back: only applies to `clock`; remove it"),
+        ([("what: down,", "what: down, from: gcp,")], "from: only applies to `path`"),
+        ([("what: down, of: aws", "what: clock, of: aws-1")], "step: a `clock` fault needs `step` or `drift`"),
+        ([("what: down,", "what: down, oneWay: true,")], "oneWay: only applies to `path` and `cut`"),
+        ([("falseVerdicts: 0", "grayDowns: 1")], "spec.expect.grayDowns: only applies together with `falseVerdicts`"),
         ([("of: aws,", "of: awz,")], "`of: awz` is no provider, region, vantage or endpoint"),
         ([("what: down, of: aws, how: refuse", "what: mute, of: aws")], "does not fit `of: aws`"),
-        ([("lasts: 40s,", "")], "say for how long"),
+        ([("lasts: 40s,", "")], "a duration is required"),
         ([("what: down,", "what: errs,")], "share: write more than"),
         ([("{ falseVerdicts: 0, verdictWithin: 4s, movedWithin: 4s }", "{}")], "at least one expectation"),
         ([("delay: 1ms..2ms", "latency: { matrix: nowhere.csv }, delay: 1ms")], "nowhere.csv"),
@@ -257,7 +260,7 @@ fn invalid_file_names_location_and_fix() {
             [("what: down, of: aws, how: refuse", "what: split, regions: 2, of: aws")],
             "spec.faults, number 1 (`what: split`): does not fit `of: aws`: it applies to a region",
         ),
-        ([("at: 35s", "at: 35s..2min")], "it would begin after the run has ended, which `lasts` 90"),
+        ([("at: 35s", "at: 35s..2min")], "the fault would begin after the run ends at 90"),
         ([("what: down, of: aws", "what: split, of: server")], "regions: say how many"),
         (
             [("what: down, of: aws, how: refuse", "what: split, regions: 9, of: server")],
@@ -361,12 +364,12 @@ spec:
 ";
 
 #[test]
-fn gossip_alone_is_judged_by_its_own_expectations() {
+fn gossip_only_expectations_are_checked() {
     let mesh = |text: &str| Scenario::parse(text, Path::new("mesh.yaml")).unwrap();
     let (scenario, seed) = (mesh(MESH), 3);
     let outcome = play(&scenario, seed);
     assert_eq!(outcome.broken, Vec::<String>::new());
-    assert_eq!(run::over_all(&scenario, std::slice::from_ref(&outcome)), Vec::<AggregateFailure>::new());
+    assert_eq!(run::aggregate_failures(&scenario, std::slice::from_ref(&outcome)), Vec::<AggregateFailure>::new());
     assert_eq!((outcome.faults, outcome.deaths.len(), outcome.convergences.len(), outcome.verdicts), (2, 1, 1, 0));
     // Detecting the crash and converging after the split must both take some time.
     assert!(outcome.deaths[0].found.is_some_and(|after| after > SECOND), "{outcome:?}");
@@ -381,7 +384,7 @@ fn gossip_alone_is_judged_by_its_own_expectations() {
         let scenario = mesh(&MESH.replace(good, bad));
         let outcome = play(&scenario, seed);
         let mut output = outcome.broken.clone();
-        output.extend(run::over_all(&scenario, &[outcome]).into_iter().map(|t| t.what));
+        output.extend(run::aggregate_failures(&scenario, &[outcome]).into_iter().map(|t| t.what));
         assert!(output.iter().any(|s| s.contains(fragment)), "{bad}: {output:?}");
     }
 }
@@ -401,13 +404,17 @@ fn documented_scenarios_parse_and_the_first_passes() {
 }
 
 #[test]
-fn every_shipped_scenario_is_called_as_its_file() {
+fn built_in_scenario_names_match_their_files() {
     let mut files: Vec<_> = std::fs::read_dir(crate::SHIPPED).unwrap().filter_map(|e| Some(e.ok()?.path())).collect();
     files.retain(|f| f.extension().is_some_and(|e| e == "yaml"));
     assert!(files.len() >= 10, "{files:?}");
     for file in files {
         let scenario = Scenario::read(&file).unwrap();
-        assert_eq!(Some(scenario.name.as_str()), file.file_stem().and_then(|s| s.to_str()), "a name is its file's");
+        assert_eq!(
+            Some(scenario.name.as_str()),
+            file.file_stem().and_then(|s| s.to_str()),
+            "the name must match the file name"
+        );
     }
 }
 
@@ -416,7 +423,7 @@ fn a_dense_trace_names_faults_and_verdicts() {
     let scenario = shipped("provider-down");
     let outcome = run::run(&scenario, &run::fleet(&scenario).unwrap(), 1, true).unwrap();
     let text = outcome.lines.join("\n");
-    assert!(text.contains("FAULT Down") && text.contains("MENDED Down") && text.contains("verdict"), "{text}");
+    assert!(text.contains("FAULT Down") && text.contains("REPAIRED Down") && text.contains("verdict"), "{text}");
     assert!(outcome.lines.len() > 600, "a line a second");
 }
 

@@ -128,19 +128,13 @@ impl<'de> Deserialize<'de> for Drift {
 }
 
 /// Deserialises a whole number.
-///
-/// # Errors
-/// If the text is not a whole number or is too large for the field.
 pub(crate) fn whole<'de, D: serde::Deserializer<'de>, T: std::str::FromStr>(from: D) -> Result<T, D::Error> {
     let text = String::deserialize(from)?;
     let no_number = || D::Error::custom(format!("`{text}` is not a whole number: write one without a unit, such as 3"));
     text.trim().parse().map_err(|_| no_number())
 }
 
-/// The same for an optional limit.
-///
-/// # Errors
-/// As [`whole`].
+/// Deserialises an optional whole number.
 pub(crate) fn some_whole<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     whole(from).map(Some)
 }

@@ -31,7 +31,7 @@ use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, Input, 
 use tidegate_detector::gossip::{
     CONFIRM_ATTEMPTS, Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, Role, next_start,
 };
-use tidegate_detector::probe::{Effect as Want, Event as Seen, ProbeKind, ProbeResult, Prober};
+use tidegate_detector::probe::{Effect as ProberEffect, Event as ProberEvent, ProbeKind, ProbeResult, Prober};
 use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, VantageIx, Wall};
 
 /// 2023-11-14; every run begins then.
@@ -53,7 +53,7 @@ pub(crate) enum ProcessEvent {
         from: SocketAddr,
         bytes: Vec<u8>,
     },
-    Seen(Box<Seen>),
+    ProberEvent(Box<ProberEvent>),
     Confirmed {
         number: u64,
         reached: bool,
@@ -166,21 +166,22 @@ impl World {
     pub(crate) fn new(scenario: &Scenario, candidate: Candidate, seed: u64, dense: bool) -> Result<Self> {
         let fleet = Arc::clone(&candidate.fleet);
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut places: Vec<RegionIx> = fleet.vantages.iter().map(|v| v.region).collect();
+        let mut regions: Vec<RegionIx> = fleet.vantages.iter().map(|v| v.region).collect();
         let servers = server_regions(scenario, &fleet)?;
         let whole = !scenario.spec.gossip_only;
-        places.extend(servers.iter().filter(|_| whole));
+        regions.extend(servers.iter().filter(|_| whole));
         let addresses: Result<Vec<SocketAddr>> = fleet
             .vantages
             .iter()
             .map(|v| v.gossip.parse().with_context(|| format!("vantage `{}`: gossip", v.name)))
             .collect();
         let mut addresses = addresses?;
-        let own = (1..).zip(&servers).filter(|_| whole).map(|(n, _)| SocketAddr::from(([10, 255, 0, n], 8402)));
-        addresses.extend(own);
-        let network = Network::new(&scenario.spec.network, &fleet, places, &scenario.folder, seed ^ 0x006e_6574)?;
+        let local_health =
+            (1..).zip(&servers).filter(|_| whole).map(|(n, _)| SocketAddr::from(([10, 255, 0, n], 8402)));
+        addresses.extend(local_health);
+        let network = Network::new(&scenario.spec.network, &fleet, regions, &scenario.folder, seed ^ 0x006e_6574)?;
         let faults = faults::plan(scenario, &fleet, &servers, &mut rng)?;
-        let quorum = members(scenario, &fleet)?.map(|places| Quorum::new(places, &mut rng));
+        let quorum = members(scenario, &fleet)?.map(|regions| Quorum::new(regions, &mut rng));
         let several = if quorum.is_some() { servers.len() } else { 0 };
         let process = |address: &SocketAddr| Process {
             node: None,
@@ -238,7 +239,7 @@ impl World {
             }
         }
         self.push(SECOND, WorldEvent::Second);
-        if self.several() {
+        if self.is_clustered() {
             self.subscribe();
             self.push(CHECK_INTERVAL, WorldEvent::CheckLeadership);
         }
@@ -301,7 +302,7 @@ impl World {
             seed,
         };
         let fleet = Arc::clone(&self.fleet);
-        let (whole, several) = (self.processes.len() > self.server_at, self.several());
+        let (whole, several) = (self.processes.len() > self.server_at, self.is_clustered());
         if let Some(server) = server {
             self.monitor.server_started(server);
         }
@@ -310,7 +311,7 @@ impl World {
         of.incarnation += 1;
         of.wake_at = None;
         match server {
-            Some(server) if several => self.begin_among(server)?,
+            Some(server) if several => self.start_clustered(server)?,
             Some(server) => {
                 self.servers[server].controller = Controller::new();
                 let loaded = self.store.load(&self.candidate)?;
@@ -348,13 +349,13 @@ impl World {
             }
             let Some(Reverse(entry)) = self.queue.pop() else { break };
             self.now = self.now.max(entry.at);
-            self.happen(entry.due)?;
+            self.dispatch(entry.due)?;
         }
         self.now = end;
         Ok(())
     }
 
-    fn happen(&mut self, due: WorldEvent) -> Result<()> {
+    fn dispatch(&mut self, due: WorldEvent) -> Result<()> {
         match due {
             WorldEvent::To { process, incarnation, next } => {
                 if self.processes[process].incarnation != incarnation || self.processes[process].node.is_none() {
@@ -400,8 +401,8 @@ impl World {
                 self.at_store(request);
                 Ok(())
             }
-            WorldEvent::Edge(heard) => {
-                self.handle_edge_event(heard);
+            WorldEvent::Edge(event) => {
+                self.handle_edge_event(event);
                 Ok(())
             }
             WorldEvent::CheckLeadership => {
@@ -445,7 +446,7 @@ impl World {
             ProcessEvent::Wake => {
                 self.trace.event(self.now, "wake", process, &[]);
                 self.gossip(process, Event::Tick)?;
-                self.feed_prober(process, Seen::Tick)?;
+                self.feed_prober(process, ProberEvent::Tick)?;
                 if let Some(server) = process.checked_sub(self.server_at)
                     && self.servers[server].controller.next_deadline().is_some_and(|d| d <= self.mono(process))
                 {
@@ -459,17 +460,17 @@ impl World {
             ProcessEvent::Confirmed { number, reached } => {
                 self.gossip(process, Event::Confirmed { number, reached })?
             }
-            ProcessEvent::Seen(seen) => {
-                if let Seen::Probed { target, kind, ended, .. } = &*seen {
+            ProcessEvent::ProberEvent(seen) => {
+                if let ProberEvent::Probed { target, kind, ended, .. } = &*seen {
                     let what = 2 * target + usize::from(*kind == ProbeKind::UserPath);
                     self.trace.event(self.now, ended.as_str(), process, &what.to_be_bytes());
                 }
                 self.feed_prober(process, *seen)?;
                 // The prober only reports on a tick.
-                self.feed_prober(process, Seen::Tick)?;
+                self.feed_prober(process, ProberEvent::Tick)?;
             }
             ProcessEvent::Fed(input) => self.feed(process - self.server_at, *input)?,
-            ProcessEvent::Io(said) => self.handle_io_event(process - self.server_at, said)?,
+            ProcessEvent::Io(event) => self.handle_io_event(process - self.server_at, event)?,
         }
         self.rewake(process);
         Ok(())
@@ -479,12 +480,12 @@ impl World {
     fn rewake(&mut self, process: usize) {
         let of = &self.processes[process];
         let Some(node) = &of.node else { return };
-        let own = match (&of.prober, process.checked_sub(self.server_at)) {
+        let local_health = match (&of.prober, process.checked_sub(self.server_at)) {
             (Some(prober), _) => prober.next_deadline(),
             (None, Some(server)) => self.servers[server].controller.next_deadline(),
             (None, None) => None,
         };
-        let Some(next) = node.next_deadline().into_iter().chain(own).min() else { return };
+        let Some(next) = node.next_deadline().into_iter().chain(local_health).min() else { return };
         let at = of.clock.when(next.0).max(self.now + 1);
         if of.wake_at.is_none_or(|w| w > at || w <= self.now) {
             self.processes[process].wake_at = Some(at);
@@ -519,7 +520,7 @@ impl World {
 
     /// Delivers a vantage's report to a server. One of several servers queues it until it has loaded.
     pub(crate) fn report(&mut self, server: usize, report: IncomingReport) -> Result<()> {
-        if self.several() && !self.servers[server].io.loaded {
+        if self.is_clustered() && !self.servers[server].io.loaded {
             self.servers[server].io.early.push(report);
             return Ok(());
         }
@@ -539,37 +540,45 @@ impl World {
     }
 
     /// Feeds an event to a prober and performs its effects.
-    fn feed_prober(&mut self, process: usize, seen: Seen) -> Result<()> {
+    fn feed_prober(&mut self, process: usize, event: ProberEvent) -> Result<()> {
         let started = self.mono(process);
         let Some(prober) = self.processes[process].prober.as_mut() else { return Ok(()) };
-        for effect in prober.handle(seen, started) {
+        for effect in prober.handle(event, started) {
             match effect {
-                Want::Report(report) => self.gossip(process, Event::Publish(report))?,
-                Want::Probe { list, target, kind, timeout, .. } => {
+                ProberEffect::Report(report) => self.gossip(process, Event::Publish(report))?,
+                ProberEffect::Probe { list, target, kind, timeout, .. } => {
                     let limit = timeout.0 * MILLI;
                     let (after, ended, opened) = self.probe(process, (EndpointIx::from(target), kind), limit);
                     let took = Duration::from_nanos(after);
                     self.send(
                         after,
                         process,
-                        ProcessEvent::Seen(Box::new(Seen::Probed { list, target, kind, started, ended, took, opened })),
+                        ProcessEvent::ProberEvent(Box::new(ProberEvent::Probed {
+                            list,
+                            target,
+                            kind,
+                            started,
+                            ended,
+                            took,
+                            opened,
+                        })),
                     );
                 }
-                Want::Reference { list, index, timeout, .. } => {
+                ProberEffect::Reference { list, index, timeout, .. } => {
                     let limit = timeout.0 * MILLI;
                     let reached = self.network.outside(process, self.now).filter(|t| *t <= limit);
-                    let seen = Seen::Reference { list, index, started, reached: reached.is_some() };
-                    self.send(reached.unwrap_or(limit), process, ProcessEvent::Seen(Box::new(seen)));
+                    let event = ProberEvent::Reference { list, index, started, reached: reached.is_some() };
+                    self.send(reached.unwrap_or(limit), process, ProcessEvent::ProberEvent(Box::new(event)));
                 }
                 // Simulated fleets use addresses, so names never resolve.
-                Want::Resolve { host } => {
+                ProberEffect::Resolve { host } => {
                     self.send(
                         MILLI,
                         process,
-                        ProcessEvent::Seen(Box::new(Seen::Resolved { host, addresses: Vec::new() })),
+                        ProcessEvent::ProberEvent(Box::new(ProberEvent::Resolved { host, addresses: Vec::new() })),
                     );
                 }
-                Want::Counted { .. } | Want::Skipped(..) | Want::Paused => {}
+                ProberEffect::Counted { .. } | ProberEffect::Skipped(..) | ProberEffect::Paused => {}
             }
         }
         Ok(())
@@ -583,31 +592,32 @@ impl World {
         limit: Nanos,
     ) -> (Nanos, ProbeResult, Option<Duration>) {
         let all = self.fleet.endpoints.len();
-        let (way, does) = match self.fleet.endpoints.get(target.at()) {
+        let (latency, backend) = match self.fleet.endpoints.get(target.at()) {
             Some(endpoint) => {
-                let way = self.network.exchange(process, endpoint.region, self.now);
-                (way, faults::backend(&self.faults, &self.fleet, target, kind))
+                let latency = self.network.exchange(process, endpoint.region, self.now);
+                (latency, faults::backend(&self.faults, &self.fleet, target, kind))
             }
             // Provider APIs follow the endpoints in the target list.
             None => {
                 let provider = self.fleet.apis.get(target.at() - all).map(|a| a.provider);
-                let does = provider.map_or(Backend::Refuses, |p| faults::api(&self.faults, p));
-                (self.network.outside(process, self.now), does)
+                let backend = provider.map_or(Backend::Refuses, |p| faults::api(&self.faults, p));
+                (self.network.outside(process, self.now), backend)
             }
         };
         let work = self.rng.random_range(faults::WORK);
-        let (after, ended) = match (way, does) {
+        let (after, ended) = match (latency, backend) {
             (None, _) | (_, Backend::Hangs) => (limit, ProbeResult::Timeout),
-            (Some(way), Backend::Refuses) => (way / 2, ProbeResult::Refused),
-            (Some(way), Backend::Errors) => (way + work, ProbeResult::Status(503)),
-            (Some(way), Backend::Serves { times, error_ppm }) => {
+            (Some(latency), Backend::Refuses) => (latency / 2, ProbeResult::Refused),
+            (Some(latency), Backend::Errors) => (latency + work, ProbeResult::Status(503)),
+            (Some(latency), Backend::Serves { times, error_ppm }) => {
                 let good = self.rng.random_range(0..1_000_000) >= error_ppm;
-                (way + work * u64::from(times), if good { ProbeResult::Ok } else { ProbeResult::Status(503) })
+                (latency + work * u64::from(times), if good { ProbeResult::Ok } else { ProbeResult::Status(503) })
             }
         };
         let (after, ended) = if after >= limit { (limit, ProbeResult::Timeout) } else { (after, ended) };
         let refused = ended == ProbeResult::Refused;
-        let opened = way.map(|way| way / 2).filter(|opened| *opened < limit && !refused).map(Duration::from_nanos);
+        let opened =
+            latency.map(|latency| latency / 2).filter(|opened| *opened < limit && !refused).map(Duration::from_nanos);
         (after, ended, opened)
     }
 
@@ -629,22 +639,22 @@ impl World {
             | Effect::Campaign { .. }
             | Effect::Heartbeat { .. }
             | Effect::Follow
-                if self.several() =>
+                if self.is_clustered() =>
             {
-                self.effect_among(server, effect)?;
+                self.clustered_effect(server, effect)?;
             }
             Effect::Persist { number, end_revision, puts, blobs, safety, .. } => {
                 let answer = self.store.write(end_revision, puts, &blobs, safety);
-                self.send(self.writes_in(), process, ProcessEvent::Fed(Box::new(Input::Stored { number, answer })));
+                self.send(self.write_latency(), process, ProcessEvent::Fed(Box::new(Input::Stored { number, answer })));
             }
             Effect::ReadHead { number } => {
                 let head = self.store.head()?;
-                self.send(self.writes_in(), process, ProcessEvent::Fed(Box::new(Input::Head { number, head })));
+                self.send(self.write_latency(), process, ProcessEvent::Fed(Box::new(Input::Head { number, head })));
             }
             Effect::Publish { fleet, plan, generation, decision } => {
                 self.trace.event(self.now, "publish", server, &generation.to_be_bytes());
-                if self.several() {
-                    self.published_among(server, &plan, generation);
+                if self.is_clustered() {
+                    self.check_shared_publication(server, &plan, generation);
                     return Ok(());
                 }
                 let acked = u32::try_from(fleet.groups.len()).unwrap_or(u32::MAX);
@@ -654,7 +664,7 @@ impl World {
             }
             Effect::Notify(notice) => {
                 self.trace.event(self.now, notice.kind, server, notice.text.as_bytes());
-                let several = self.several();
+                let several = self.is_clustered();
                 self.trace.note(self.now, || {
                     let who = if several { format!("server-{}: ", server + 1) } else { String::new() };
                     format!("{who}{} {}", notice.kind, notice.text)
@@ -677,13 +687,13 @@ impl World {
     }
 
     /// Write latency of a single server's disk.
-    fn writes_in(&self) -> Nanos {
+    fn write_latency(&self) -> Nanos {
         let stalls = self.faults.iter().filter(|f| f.active && f.fault.what == FaultKind::StoreStall);
         stalls.map(|f| f.ends.saturating_sub(self.now)).max().unwrap_or(0) + WRITE
     }
 }
 
-fn place(fleet: &Fleet, name: &str, of: &str) -> Result<RegionIx> {
+fn region_named(fleet: &Fleet, name: &str, of: &str) -> Result<RegionIx> {
     let found = fleet.regions.iter().position(|r| r.name.to_string() == *name);
     found.map(RegionIx::from).with_context(|| format!("spec.{of}: the fleet has no region `{name}`"))
 }
@@ -692,10 +702,10 @@ fn place(fleet: &Fleet, name: &str, of: &str) -> Result<RegionIx> {
 pub(crate) fn server_regions(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<RegionIx>> {
     let spec = &scenario.spec;
     if !spec.servers.is_empty() {
-        return spec.servers.iter().map(|name| place(fleet, name, "servers")).collect();
+        return spec.servers.iter().map(|name| region_named(fleet, name, "servers")).collect();
     }
     let outside = fleet.regions.iter().position(|r| r.vantage_only).unwrap_or(0);
-    let alone = spec.server.as_ref().map(|name| place(fleet, name, "server")).transpose()?;
+    let alone = spec.server.as_ref().map(|name| region_named(fleet, name, "server")).transpose()?;
     Ok(vec![alone.unwrap_or(RegionIx::from(outside))])
 }
 
@@ -703,8 +713,8 @@ pub(crate) fn server_regions(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<R
 fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> {
     let spec = &scenario.spec;
     let named = if spec.members.is_empty() { &spec.servers } else { &spec.members };
-    let places: Result<Vec<RegionIx>> = named.iter().map(|name| place(fleet, name, "members")).collect();
-    places.map(|places| Some(places).filter(|p| !p.is_empty()))
+    let regions: Result<Vec<RegionIx>> = named.iter().map(|name| region_named(fleet, name, "members")).collect();
+    regions.map(|regions| Some(regions).filter(|p| !p.is_empty()))
 }
 
 fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> IncomingReport {
@@ -713,11 +723,20 @@ fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> In
         incarnation,
         sequence,
         revision_short,
-        own,
+        own: local_health,
         states,
         rtt,
         causes,
     } = report;
     let vantage = vantage.to_string();
-    IncomingReport { vantage, incarnation, sequence, revision: revision_short, own, targets: states, rtt, causes }
+    IncomingReport {
+        vantage,
+        incarnation,
+        sequence,
+        revision: revision_short,
+        local_health,
+        targets: states,
+        rtt,
+        causes,
+    }
 }

@@ -10,22 +10,21 @@ pub enum Baseline {
     StaticHome,
     /// Moves at once to the layout that is cheapest overall in hindsight, and stays.
     StaticBest,
-    /// Always at the cheapest.
+    /// Always moves to the cheapest layout.
     Greedy,
     /// Moves for a saving of more than 20%.
     Greedy20,
-    /// The same, subject to dwell time and freezes, like all that follow.
+    /// Like `Greedy20`, but subject to dwell time and freezes, as are all that follow.
     Greedy20Dwell,
     /// Moves if four hours at current prices pay for the move.
     FourHour,
-    /// Moves when another place would have saved the cost of the move; within the flap budget.
+    /// Moves when another layout would have saved the cost of the move, within the flap budget.
     RentOrBuy,
     /// Borodin, Linial and Saks, JACM 39 (1992); within the flap budget.
     WorkFunction,
 }
 
 impl Baseline {
-    /// All baselines.
     pub const ALL: [Self; 8] = [
         Self::StaticHome,
         Self::StaticBest,
@@ -37,7 +36,7 @@ impl Baseline {
         Self::WorkFunction,
     ];
 
-    /// For reports and `--against`.
+    /// The name used in reports and `--against`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -69,7 +68,7 @@ impl Baseline {
 #[derive(Debug)]
 pub struct MoveTracker<'a> {
     game: &'a Game,
-    /// None: no flap budget.
+    /// `None` if there is no flap budget.
     optimum: Option<Hindsight<'a>>,
     constrained: bool,
     hops: Vec<Hop>,
@@ -94,8 +93,8 @@ impl<'a> MoveTracker<'a> {
             at: game.home,
         }
     }
-    /// Begins a tick. Call before `may` and `go`.
-    pub fn see(&mut self, row: &[i128]) {
+    /// Begins a tick. Call before [`Self::can_move`] and [`Self::move_to`].
+    pub fn begin_tick(&mut self, row: &[i128]) {
         self.optimum.iter_mut().for_each(|optimum| optimum.take(row));
         self.seen += 1;
     }
@@ -105,14 +104,14 @@ impl<'a> MoveTracker<'a> {
     }
     /// Whether dwell time, freezes and the flap budget allow the move now.
     #[must_use]
-    pub fn may(&self, to: usize) -> bool {
+    pub fn can_move(&self, to: usize) -> bool {
         let (hop, flap) = self.hop(to);
         let rested = self.hops.last().is_none_or(|last| self.game.time(hop.tick - last.tick) >= self.game.dwell_time);
         let spent = flap && self.optimum.as_ref().is_some_and(|o| o.flaps() <= self.flaps);
         !self.constrained || (rested && !spent && !self.game.is_frozen(hop.tick))
     }
     /// Moves, whether allowed or not.
-    pub fn go(&mut self, to: usize) {
+    pub fn move_to(&mut self, to: usize) {
         let (hop, flap) = self.hop(to);
         self.hops.push(hop);
         (self.at, self.flaps) = (to, self.flaps + u32::from(flap));
@@ -126,7 +125,6 @@ impl<'a> MoveTracker<'a> {
 #[derive(Debug)]
 pub struct Player<'a> {
     rule: Baseline,
-    /// Its current position.
     pub tracker: MoveTracker<'a>,
     /// By layout: the regret, or the work function.
     memory: Vec<i128>,
@@ -155,7 +153,7 @@ impl<'a> Player<'a> {
 
     /// Sees the costs of a tick by layout, and moves or stays.
     pub fn play(&mut self, row: &[i128]) {
-        self.tracker.see(row);
+        self.tracker.begin_tick(row);
         let (game, at, memory) = (self.tracker.game, self.tracker.at, &mut self.memory);
         let (moves, tracker) = (&game.moves[at], &self.tracker);
         let others = (0..row.len()).filter(|k| *k != at && game.open[*k]);
@@ -166,12 +164,12 @@ impl<'a> Player<'a> {
             Baseline::StaticHome | Baseline::StaticBest => None,
             Baseline::Greedy => cheapest(),
             Baseline::Greedy20 => much_cheaper(),
-            Baseline::Greedy20Dwell => much_cheaper().filter(|k| tracker.may(*k)),
-            Baseline::FourHour => cheapest().filter(|k| pays(*k) && tracker.may(*k)),
+            Baseline::Greedy20Dwell => much_cheaper().filter(|k| tracker.can_move(*k)),
+            Baseline::FourHour => cheapest().filter(|k| pays(*k) && tracker.can_move(*k)),
             Baseline::RentOrBuy => {
                 memory.iter_mut().zip(row).for_each(|(regret, cost)| *regret = (*regret + row[at] - cost).max(0));
                 let to = others
-                    .filter(|k| memory[*k] >= moves[*k].max(1) && tracker.may(*k))
+                    .filter(|k| memory[*k] >= moves[*k].max(1) && tracker.can_move(*k))
                     .min_by_key(|k| moves[*k] - memory[*k]);
                 to.inspect(|_| memory.fill(0))
             }
@@ -184,11 +182,11 @@ impl<'a> Player<'a> {
                 }
                 let supports =
                     |k: usize| memory[k] + game.moves[k][at] <= memory[at] && (moves[k] > 0 || row[k] < row[at]);
-                others.filter(|k| supports(*k) && tracker.may(*k)).min_by_key(|k| (memory[*k], row[*k]))
+                others.filter(|k| supports(*k) && tracker.can_move(*k)).min_by_key(|k| (memory[*k], row[*k]))
             }
         };
         if let Some(to) = to {
-            self.tracker.go(to);
+            self.tracker.move_to(to);
         }
     }
 }

@@ -9,11 +9,11 @@ use tidegate_domain::{Economics, FeedFact, FeedReading, FeedValue, Fleet, Millis
 /// Provenance of a result's data.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Origin {
-    /// The file. Cases of one file share their days, and are resampled together.
+    /// The trace file. Cases from one file share their days and are resampled together.
     pub trace: String,
-    /// Which of its sites.
+    /// The sites used.
     pub sites: String,
-    /// Days of the file before the case.
+    /// Offset of the case in the file, in days.
     pub first_day: usize,
     /// `recorded` or `generated`.
     pub source: &'static str,
@@ -26,7 +26,6 @@ pub struct Origin {
 /// Everything a replay needs except the policy.
 #[derive(Debug, Clone)]
 pub struct Case {
-    /// For reports.
     pub origin: Origin,
     /// The fleet. Must have `economics` set.
     pub fleet: Arc<Fleet>,
@@ -43,7 +42,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// From 2025-01-01 on, without readings; a round trip is 10 ms within an area and 100 ms beyond it.
+    /// An empty case starting on 2025-01-01. Round trips take 10 ms within an area and 100 ms between areas.
     #[must_use]
     pub fn new(fleet: Fleet, ticks: usize) -> Self {
         let from = |at: RegionIx| {
@@ -59,7 +58,7 @@ impl Case {
         self.fleet.economics.as_ref().unwrap_or(&NONE)
     }
 
-    /// When a tick begins, from the start.
+    /// Start of a tick, relative to the start of the case.
     #[must_use]
     pub fn time(&self, tick: usize) -> Millis {
         Millis(self.economics().tick.0 * tick as u64)

@@ -115,10 +115,10 @@ pub(crate) fn test(out: Output, path: &Path, run: &str) -> Result<u8, Failure> {
         return Err(Failure::usage(format!("{}: no test to run", path.display()), next));
     }
     let failed = tests.iter().filter(|test| !test.passed).count();
-    let rows: Vec<_> = tests.iter().map(|t| json!({ "name": t.name, "passed": t.passed, "what": t.what })).collect();
+    let rows: Vec<_> = tests.iter().map(|t| json!({ "name": t.name, "passed": t.passed, "what": t.failure })).collect();
     show(out, &json!({ "api_version": tidegate_api::VERSION, "tests": rows }), |_| {
         for test in &tests {
-            out!("{} {} {}", state(if test.passed { "ok" } else { "failed" }), test.name, test.what);
+            out!("{} {} {}", state(if test.passed { "ok" } else { "failed" }), test.name, test.failure);
         }
         eprintln!("{} passed · {failed} failed", tests.len() - failed);
     })?;

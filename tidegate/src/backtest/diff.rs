@@ -26,7 +26,7 @@ pub struct Permission {
     pub country: String,
     /// Kinds of move affected.
     pub kinds: Vec<&'static str>,
-    /// False: the configuration forbids it either way.
+    /// False if the configuration forbids it either way.
     pub effective: bool,
 }
 
@@ -48,14 +48,14 @@ pub struct Difference {
     pub why: String,
 }
 
-/// What changes from one policy to another.
+/// Differences between two policies.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub struct PolicyDiff {
     /// Version of this JSON format.
     pub api_version: &'static str,
     /// What was replayed.
     pub replayed: BTreeSet<String>,
-    /// What was skipped, filled in, chosen or not known in the traces.
+    /// Notes on skipped, filled-in or unknown trace data.
     pub notes: BTreeSet<String>,
     /// No fleet was given, so rules that name a real service or class were not exercised.
     pub classes_made_up: bool,
@@ -65,7 +65,7 @@ pub struct PolicyDiff {
     pub widened: Vec<Permission>,
     /// Allowed before, and not now.
     pub narrowed: Vec<Permission>,
-    /// Moments at which either placed or moved a class.
+    /// Number of times either policy placed or moved a class.
     pub decisions: usize,
     /// Those that differ, by case and time.
     pub differences: Vec<Difference>,
@@ -99,15 +99,12 @@ struct Side {
     origin: Origin,
     unplaced: Vec<String>,
     outcomes: PolicyOutcomes,
-    /// By class and time: where to, and why.
+    /// Destination and reason, by class and time.
     steps: BTreeMap<(String, u64), (String, String)>,
     score: crate::backtest::score::Score,
 }
 
 /// Replays the traces under both policies. Each uses the fleet from `options`, else its own, else the other's.
-///
-/// # Errors
-/// A fleet does not fit the traces, or a policy evaluation fails.
 pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> Result<PolicyDiff, BacktestError> {
     let with = |own: &Policy, other: &Policy| Options {
         fleet: [&options.fleet, &own.fleet, &other.fleet].into_iter().find_map(Clone::clone),
@@ -181,14 +178,14 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
     for ((class, group), path) in &done.paths {
         let name = format!("{}@{}", fleet.class_name(*class), fleet.groups[group.at()].name);
         for step in path {
-            let place = match (shares_message(&step.weights, fleet), step.shed.get()) {
+            let placement = match (shares_message(&step.weights, fleet), step.shed.get()) {
                 _ if step.weights.is_empty() => "nowhere".to_owned(),
                 (shares, 0) => shares,
                 (shares, _) => format!("{shares}, {} shed", step.shed),
             };
             let why =
                 step.cause.as_ref().map_or_else(|| "the first plan".to_owned(), |cause| reason_message(cause, fleet));
-            steps.insert((name.clone(), step.at.0), (place, why));
+            steps.insert((name.clone(), step.at.0), (placement, why));
         }
     }
     let bill = |subject: &MoveUnit| {
@@ -223,7 +220,7 @@ fn policy_outcomes(
     Ok(allowed
         .map(|d| {
             (
-                (d.class, d.place, d.kind.as_str()),
+                (d.class, d.country, d.kind.as_str()),
                 if d.answer.allow { PolicyOutcome::Allowed } else { PolicyOutcome::Overruled },
             )
         })
@@ -268,10 +265,10 @@ impl fmt::Display for PolicyDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.replayed.iter().chain(&self.notes).try_for_each(|what| writeln!(f, "{what}"))?;
         if self.classes_made_up {
-            writeln!(f, "The classes are made up: a rule that names a service or class of yours is not met.")?;
+            writeln!(f, "The classes are synthetic: rules that name your services or classes were not exercised.")?;
         }
         if self.inconclusive {
-            writeln!(f, "INCONCLUSIVE: the texts differ, and these classes do not show how. Name yours with --fleet.")?;
+            writeln!(f, "INCONCLUSIVE: the policies differ, but not on these classes. Pass your own with --fleet.")?;
         }
         for (verb, list) in [("widen", &self.widened), ("narrow", &self.narrowed)] {
             let row = |p: &Permission| {
@@ -291,12 +288,12 @@ impl fmt::Display for PolicyDiff {
             writeln!(f, " {trace}, {when}, {}: old {}, new {}\n   {}", d.class, d.old, d.new, d.why)?;
         }
         if self.differences.len() > SHOWN {
-            writeln!(f, " and {} more, which JSON has", self.differences.len() - SHOWN)?;
+            writeln!(f, " and {} more; see `-o json`", self.differences.len() - SHOWN)?;
         }
         let sums = [("dollars", self.cost), ("kg CO2e", self.carbon_kg), ("SLO minutes", self.slo_minutes)];
         let rows = sums.map(|(what, [old, new])| {
             vec![what.to_owned(), format!("{old:.2}"), format!("{new:.2}"), format!("{:+.2}", new - old)]
         });
-        Table::new("", "in all|old|new|change", rows).fmt(f)
+        Table::new("", "total|old|new|change", rows).fmt(f)
     }
 }

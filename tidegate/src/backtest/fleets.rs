@@ -64,7 +64,7 @@ pub(crate) fn country(zone: &str) -> Jurisdiction {
     Jurisdiction::new(zone.split('-').next().unwrap_or_default()).unwrap_or_else(|_| country("ZZ"))
 }
 
-/// A region so named, in the country that its name suggests; `ZZ` where it suggests none.
+/// A region and the country that its name suggests, or `ZZ` if unknown.
 #[must_use]
 pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
     let begins = |start: &&str| {
@@ -78,10 +78,11 @@ pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
 /// A note for each site whose country is unknown, since rules about its real country would not apply.
 pub(crate) fn unknown_country_notes(fleet: &Fleet) -> impl Iterator<Item = String> {
     let unknown = fleet.regions.iter().filter(|r| !r.vantage_only && r.jurisdiction.as_str() == "ZZ");
-    unknown.map(|r| format!("The country of {} is not known: the policy is asked about ZZ.", r.name))
+    unknown.map(|r| format!("The country of {} is unknown: the policy is evaluated for ZZ.", r.name))
 }
 
-/// One service for each of `migrations` (dollars), all at site `home` to begin with. The sites are its first regions.
+/// A fleet with one service per entry of `migrations` (dollars), all starting at site `home`. The sites are its first
+/// regions.
 #[must_use]
 pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: &[f64], tick: Millis) -> Fleet {
     let mut fleet = Fleet::default();

@@ -40,11 +40,11 @@ impl Grid {
     /// Two months of daily cycles and weather noise around a mean derived from the zone's name.
     pub(crate) fn generated(zone: &str) -> Self {
         let mut rng = seeded(zone.bytes().fold(0, |seed: u64, byte| seed.rotate_left(8) ^ u64::from(byte)));
-        let (mean, noon, mut weather) = (rng.random_range(50e3..450e3), rng.random_range(0.0..24.0), 0.0_f64);
+        let (mean, noon, mut noise) = (rng.random_range(50e3..450e3), rng.random_range(0.0..24.0), 0.0_f64);
         let hour = |hour: u32| {
-            weather = 0.98 * weather + rng.random_range(-0.07..0.07);
+            noise = 0.98 * noise + rng.random_range(-0.07..0.07);
             let sun = ((f64::from(hour) - noon) / 24.0 * std::f64::consts::TAU).cos();
-            let mg = (mean * (1.0 - 0.25 * sun) * weather.exp()) as u64;
+            let mg = (mean * (1.0 - 0.25 * sun) * noise.exp()) as u64;
             (mg * 3 / 4, mg)
         };
         Self { zone: zone.to_owned(), year: 0, generated: true, hours: (0..1_440).map(hour).collect() }

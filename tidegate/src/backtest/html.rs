@@ -60,16 +60,18 @@ fn figure(title: &str, caption: &str, svg: &str) -> String {
 fn study(study: &Study) -> String {
     let head = format!("<h2>{}</h2><p>{}</p>\n", escaped(&study.title), escaped(&study.notes().join(" ")));
     let (rows, coloured) = (&study.rows, plots::coloured(&study.rows));
-    let (Some((own, colour)), Some(picture)) = (coloured.first(), &study.timeline) else { return head };
+    let (Some((own, colour)), Some(timeline_data)) = (coloured.first(), &study.timeline) else { return head };
     let above = |ratio: f64| format!("{:.1} %", (ratio - 1.0) * 100.0);
     let days: f64 = study.cells.iter().map(|cell| cell.days).sum();
     let figures = [
         (above(own.ratio.mean), "above the optimum, mean"),
-        (above(own.ratio.worst), "in the worst cell"),
-        (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves of a class a day"),
+        (above(own.ratio.worst), "in the worst case"),
+        (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves per class per day"),
         match own.flaps_above_with_shares {
-            0 => (own.flaps_above_optimum.to_string(), "flaps above the optimum's"),
-            more => (format!("{} + {more}", own.flaps_above_optimum), "flaps above the optimum's: one site + shares"),
+            0 => (own.flaps_above_optimum.to_string(), "more flaps than the optimum"),
+            more => {
+                (format!("{} + {more}", own.flaps_above_optimum), "more flaps than the optimum: single-site + split")
+            }
         },
         (own.total.violations().to_string(), "violations"),
     ];
@@ -78,16 +80,16 @@ fn study(study: &Study) -> String {
         format!("<span><i style=\"background:rgb({},{},{})\"></i>{}</span>", c.0, c.1, c.2, escaped(&row.player))
     });
     let legend = legend.collect::<Vec<_>>().concat();
-    let caption = format!("{}. Blue: Tidegate. Dark: the optimum. Shaded: no spot machines.", picture.caption);
-    let timeline = figure("Where the load ran", &caption, &plots::timeline(picture, *colour));
-    let ringed = "Ringed: on the Pareto front of dollars, carbon and SLO minutes.";
+    let caption = format!("{}. Blue: Tidegate. Dark: the optimum. Shaded: no spot capacity.", timeline_data.caption);
+    let timeline = figure("Where the load ran", &caption, &plots::timeline(timeline_data, *colour));
+    let ringed = "Circled: on the Pareto front of dollars, carbon and SLO minutes.";
     let plots = [
         figure(
             "Distance from the optimum",
-            "Dot: the mean, in its 95 % interval. Cross: the worst. Hollow: disqualified.",
+            "Dot: the mean, with its 95 % confidence interval. Cross: the worst case. Hollow: disqualified.",
             &plots::ranking(rows),
         ),
-        figure("By migration cost", "The mean at each cost of a move.", &plots::by_migration(rows)),
+        figure("By migration cost", "The mean for each migration cost.", &plots::by_migration(rows)),
         figure("Cost and carbon", ringed, &plots::front(rows, "kg CO2e", |row| row.total.carbon_kg)),
         if coloured.iter().any(|(row, _)| row.total.slo_minutes > 0.0) {
             figure("Cost and slow responses", ringed, &plots::front(rows, "SLO minutes", |row| row.total.slo_minutes))

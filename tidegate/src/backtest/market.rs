@@ -129,9 +129,9 @@ impl<'a> MoveUnit<'a> {
             let loads: Vec<u64> = (0..fleet.groups.len()).map(|group| sum(group).div_ceil(case.ticks as u64)).collect();
             let busy: Vec<GroupIx> = (0..loads.len()).filter(|g| loads[*g] > 0).map(GroupIx::from).collect();
             for groups in busy.chunks(if workload.single_site { usize::MAX } else { 1 }) {
-                let (demand, whole) =
+                let (demand, class_demand) =
                     (MilliRps(groups.iter().map(|g| loads[g.at()]).sum()), MilliRps(loads.iter().sum()));
-                let costing = CostModel { fleet, economics, workload, demand, whole };
+                let costing = CostModel { fleet, economics, workload, demand, class_demand };
                 all.push(Self { case, groups: groups.to_vec(), costing, loads: loads.clone() });
             }
         }
@@ -176,9 +176,9 @@ impl<'a> MoveUnit<'a> {
             let rate = |tick: usize| {
                 let load = |group: GroupIx| load(self.case, market, workload, group, tick);
                 let demand = MilliRps(self.groups.iter().copied().map(load).sum());
-                let whole = MilliRps((0..self.loads.len()).map(|g| load(g.into())).sum());
+                let class_demand = MilliRps((0..self.loads.len()).map(|g| load(g.into())).sum());
                 let (costing, price) =
-                    (CostModel { demand, whole, ..self.costing }, prices[index(prices, tick)].1.as_ref());
+                    (CostModel { demand, class_demand, ..self.costing }, prices[index(prices, tick)].1.as_ref());
                 let hourly = costing.hourly(region.into(), price, rtt);
                 let kilograms = price.map_or(0, |p| costing.carbon(p)) as f64 / 1e6 * hours;
                 (

@@ -1,8 +1,7 @@
 //! Backtesting: replays traces through the real controller in virtual time, under any policy, and compares it with
 //! baseline policies and the hindsight optimum (`docs/how-to/backtest.md`).
 //!
-//! This crate makes no decisions for the controller and does not trust its cost state. Costs and moves are computed
-//! here from the plans it published.
+//! The controller's cost state is not trusted: costs and moves are computed here from the plans it published.
 
 pub mod baseline;
 pub mod case;
@@ -32,7 +31,6 @@ pub use traces::Traces;
 
 use tidegate_domain::{Millis, PicoDollars};
 
-/// Twenty-four hours.
 pub const DAY: Millis = Millis(24 * Millis::HOUR.0);
 /// Version of the JSON output.
 const FORMAT: &str = "tidegate-backtest/v1";
@@ -45,18 +43,16 @@ pub enum BacktestError {
     Input {
         /// File, line and column, as far as known.
         location: String,
-        /// What is wrong there.
         what: String,
-        /// How to fix it.
         hint: String,
     },
-    /// A policy does not compile, or fails to answer.
+    /// A policy fails to compile or evaluate.
     #[error("{0}")]
     Policy(String),
 }
 
-fn input_error(place: impl std::fmt::Display, what: impl std::fmt::Display, hint: &str) -> BacktestError {
-    BacktestError::Input { location: place.to_string(), what: what.to_string(), hint: hint.to_owned() }
+fn input_error(location: impl std::fmt::Display, what: impl std::fmt::Display, hint: &str) -> BacktestError {
+    BacktestError::Input { location: location.to_string(), what: what.to_string(), hint: hint.to_owned() }
 }
 
 /// The median; for an even count, the lower of the two middle values.
@@ -72,7 +68,7 @@ pub fn from_dollars(dollars: f64) -> PicoDollars {
     PicoDollars((dollars * 1e9).round() as i128).mul_div(1_000, 1)
 }
 
-/// For reports: no decision is made in floats.
+/// Converts to floating-point dollars. Only for reports, never for decisions.
 #[must_use]
 pub fn dollars(amount: PicoDollars) -> f64 {
     i64::try_from(amount.0).map_or_else(|_| amount.0 as f64, |small| small as f64) / 1e12

@@ -77,11 +77,11 @@ impl Game {
             .enumerate()
             .all(|(a, row)| row.iter().enumerate().all(|(b, cost)| a == b || *cost == self.moves[0][1]))
     }
-    /// Whether a move goes back to a region that one of those `before` (the newest first) left within four hours.
+    /// Whether a move returns to a region that one of the moves in `before` (newest first) left within four hours.
     pub(crate) fn is_flap(&self, new: Hop, before: impl Iterator<Item = Hop>) -> bool {
         let more = |a: usize, b: usize| gains(&self.layouts[a], &self.layouts[b]).map(|w| w.region);
-        let mut lately = before.take_while(|old| self.time(new.tick - old.tick) < FLAP_WINDOW);
-        lately.any(|old| more(old.to, old.from).any(|left| more(new.from, new.to).any(|won| won == left)))
+        let mut recent = before.take_while(|old| self.time(new.tick - old.tick) < FLAP_WINDOW);
+        recent.any(|old| more(old.to, old.from).any(|left| more(new.from, new.to).any(|won| won == left)))
     }
 }
 
@@ -107,10 +107,9 @@ pub enum Oracle {
 }
 
 impl Oracle {
-    /// All oracles.
     pub const ALL: [Self; 4] = [Self::Optimum, Self::SameRules, Self::FreeMoves, Self::NoCompliance];
 
-    /// For reports.
+    /// The name used in reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

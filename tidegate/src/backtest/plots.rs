@@ -136,19 +136,19 @@ pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> Strin
     })
 }
 
-pub(crate) fn timeline(picture: &TimelineData, product: RGBColor) -> String {
-    let names: Vec<String> = picture.lanes.iter().map(|lane| lane.1.clone()).collect();
+pub(crate) fn timeline(data: &TimelineData, product: RGBColor) -> String {
+    let names: Vec<String> = data.lanes.iter().map(|lane| lane.1.clone()).collect();
     let day = |time: Millis| time.0 as f64 / DAY.0 as f64;
     svg((1_160, 64 + 30 * names.len() as u32), |area| {
-        let x: Axis = ("day", 0.0..day(picture.end), 16, &|day| format!("{}", (day * 1e3).round() / 1e3));
+        let x: Axis = ("day", 0.0..day(data.end), 16, &|day| format!("{}", (day * 1e3).round() / 1e3));
         let mut chart = chart(area, 170, x, ("", 0.5 - names.len() as f64..0.5, names.len(), &|at| nth(&names, *at)))?;
-        for (lane, (region, _, gaps)) in picture.lanes.iter().enumerate() {
+        for (lane, (region, _, gaps)) in data.lanes.iter().enumerate() {
             let bar = |[from, to]: [Millis; 2], low: f64, high: f64, colour: RGBColor| {
                 Rectangle::new([(day(from), low - lane as f64), (day(to), high - lane as f64)], colour.filled())
             };
             chart.draw_series(gaps.iter().map(|gap| bar(*gap, -0.42, 0.42, RGBColor(0xfb, 0xe0, 0xcf))))?;
-            for (path, (height, colour)) in picture.paths.iter().zip([(0.3, product), (-0.2, INK)]) {
-                let stays = path.iter().zip(path.iter().skip(1).map(|next| next.at).chain([picture.end]));
+            for (path, (height, colour)) in data.paths.iter().zip([(0.3, product), (-0.2, INK)]) {
+                let stays = path.iter().zip(path.iter().skip(1).map(|next| next.at).chain([data.end]));
                 chart.draw_series(stays.filter_map(|(step, until)| {
                     let share = step.weights.iter().find(|w| w.region.at() == *region)?.share;
                     Some(bar([step.at, until], 0.0, height * f64::from(share.get()) / 1e4, colour))

@@ -13,7 +13,7 @@ type Texts = Vec<(String, String)>;
 /// Compiled Rego.
 #[derive(Debug, Clone)]
 pub struct Policy {
-    /// For reports.
+    /// The name used in reports.
     pub name: String,
     /// The fleet of the configuration that the policy came from, if any.
     pub fleet: Option<Fleet>,
@@ -24,31 +24,22 @@ pub struct Policy {
 
 impl Policy {
     /// Compiles Rego sources, given as (path, text).
-    ///
-    /// # Errors
-    /// They do not compile.
     pub fn of(name: &str, texts: Texts) -> Result<Self, BacktestError> {
         let bundle = Bundle::compile(texts.clone()).map_err(|e| BacktestError::Policy(format!("{name}: {e}")))?;
         Ok(Self { name: name.to_owned(), fleet: None, bundle: Arc::new(bundle), texts, tests: Vec::new() })
     }
 
     /// The default policy, used by a fleet that names none.
-    ///
-    /// # Errors
-    /// As [`Self::of`].
     pub fn shipped() -> Result<Self, BacktestError> {
         Self::of("the shipped policy", vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())])
     }
 
     /// Reads `X.rego` and `X_test.rego` (given either name), all such files under a folder, or a configuration
     /// directory.
-    ///
-    /// # Errors
-    /// The path cannot be read, is an invalid configuration, or does not compile.
     pub fn read(path: &Path) -> Result<Self, BacktestError> {
         let name = path.display().to_string();
         let unread = |at: &Path, e| {
-            input_error(at.display(), e, "name a Rego file, a folder of them, or a configuration directory")
+            input_error(at.display(), e, "pass a Rego file, a directory of them, or a configuration directory")
         };
         let ends = |file: &PathBuf, end: &str| file.to_string_lossy().ends_with(end);
         let mut files = vec![path.to_owned()];
@@ -83,18 +74,12 @@ impl Policy {
     }
 
     /// Runs its `test_*` rules.
-    ///
-    /// # Errors
-    /// They do not compile.
     pub fn test(&self) -> Result<Vec<TestOutcome>, BacktestError> {
         run_tests(&self.bundle, &self.tests).map_err(|e| BacktestError::Policy(format!("{}: {e}", self.name)))
     }
 
     /// Evaluates the policy for a fleet. Results are cached by input hash, so `decisions` holds only those evaluated by
     /// this call.
-    ///
-    /// # Errors
-    /// An evaluation fails. A server would reject the policy too.
     pub fn evaluate(&self, fleet: &Fleet) -> Result<MaskOutcome, BacktestError> {
         let outcome = self.bundle.mask(fleet, None);
         match outcome.errors.first() {
@@ -102,7 +87,7 @@ impl Policy {
                 "{}: {} to {} ({}): {}",
                 self.name,
                 f.class,
-                f.place,
+                f.country,
                 f.kind.as_str(),
                 f.message
             ))),

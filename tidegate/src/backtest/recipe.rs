@@ -40,7 +40,7 @@ struct Prices {
     name: &'static str,
     /// Sites differ by up to ±30 % instead.
     widely_spread: bool,
-    /// Between steps of a random walk.
+    /// Interval between steps of a random walk.
     drift: Option<Millis>,
     /// Carbon costs a dollar a kilogram.
     carbon: bool,
@@ -63,34 +63,38 @@ pub type Recipe<'a> = Box<dyn Fn() -> Case + Sync + 'a>;
 pub type Series<'a> = (&'static str, Vec<Recipe<'a>>);
 
 /// All series that these traces support.
-///
-/// # Errors
-/// The fleet and the traces do not fit each other.
 pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series<'a>>, BacktestError> {
     if options.fleet.iter().flat_map(|f| &f.economics).any(|e| e.hour != Millis::HOUR) {
         return Err(input_error(
             "--fleet",
-            "its hour of prices is that of a rehearsal",
-            "leave `hour` out of its economics",
+            "it uses a shortened pricing hour, as in a rehearsal",
+            "remove `hour` from its Economics document",
         ));
     }
     let mut all: Vec<Series> = Vec::new();
     if !traces.readings.is_empty() {
         let case = recorded(traces, options.fleet.as_ref())?;
-        let title = if options.fleet.is_some() { "Your fleet on its history" } else { "A made-up fleet on a history" };
+        let title = if options.fleet.is_some() {
+            "Your fleet on its recorded history"
+        } else {
+            "A synthetic fleet on recorded history"
+        };
         all.push((title, vec![Box::new(move || case.clone())]));
     }
     let wholes = traces.availability.iter().map(|file| TraceSlice::whole(traces, file, options));
     if let Some(fleet) = &options.fleet {
         let title = if fleet.economics.is_some() {
-            "Your fleet on lent availability"
+            "Your fleet on availability traces"
         } else {
-            "Your fleet with made-up machines"
+            "Your fleet with synthetic instances"
         };
         all.push((title, wholes.map(|cut| Box::new(move || cut.own(fleet)) as Recipe).collect()));
     } else {
-        all.push(("Spot machines", spot(traces, options, &MIGRATIONS)));
-        all.push(("Full cost in a made-up world", wholes.map(|cut| Box::new(move || cut.world()) as Recipe).collect()));
+        all.push(("Spot instances", spot(traces, options, &MIGRATIONS)));
+        all.push((
+            "Full cost of a synthetic fleet",
+            wholes.map(|cut| Box::new(move || cut.world()) as Recipe).collect(),
+        ));
     }
     all.retain(|(_, recipes)| !recipes.is_empty());
     Ok(all)
@@ -127,7 +131,8 @@ pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) ->
     cuts.into_iter().map(|cut| Box::new(move || cut.spot(migrations)) as Recipe).collect()
 }
 
-/// All columns; and those of each machine type, or where there is one type those of each region and every second one.
+/// Site sets: all columns, then those of each instance type. With only one type, those of each region and every second
+/// column.
 fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
     let (mut regions, mut types) = (BTreeMap::<&str, Vec<usize>>::new(), BTreeMap::<&str, Vec<usize>>::new());
     for (column, (name, _)) in file.sites.iter().enumerate() {
@@ -283,20 +288,19 @@ impl<'a> TraceSlice<'a> {
         let (name, need) = (&self.file.name, self.need);
         match self.file.sites.iter().flat_map(|site| &site.1).max() {
             Some(most) if *most < need => Some(format!(
-                "{name}: NO SPOT AT ANY TIME, for it counts {most} machines at most and {need} are needed: its ratios flatter everybody."
+                "{name}: NO SPOT AT ANY TIME: it has at most {most} instances but {need} are needed, so all ratios look better than they are."
             )),
-            _ => (need > 1).then(|| format!("Spot is available where a trace counts {need} machines.")),
+            _ => (need > 1).then(|| format!("Spot is available where a trace has at least {need} instances.")),
         }
     }
 }
 
-/// With the traces' round trips between countries, where they have them.
+/// Applies the traces' round-trip times between countries, where available.
 fn with_measured_rtts(mut case: Case, traces: &Traces) -> Case {
-    let minds = |w: &Workload| w.rtt_max.or(w.rtt_mean_max).is_some() || w.latency_price.0 > 0;
-    if case.economics().workloads.iter().any(minds) {
-        let made_up =
-            "Round trips are not your probers': they are a file's, else 10 ms within an area and 100 ms beyond it.";
-        case.caveats.push(made_up.to_owned());
+    let latency_sensitive = |w: &Workload| w.rtt_max.or(w.rtt_mean_max).is_some() || w.latency_price.0 > 0;
+    if case.economics().workloads.iter().any(latency_sensitive) {
+        let caveat = "Round-trip times are not from your probers: they come from a trace file, or default to 10 ms within an area and 100 ms between areas.";
+        case.caveats.push(caveat.to_owned());
     }
     for (row, vantage) in case.rtts.iter_mut().zip(&case.fleet.vantages) {
         let from = case.fleet.regions[vantage.region.at()].jurisdiction;
@@ -318,26 +322,26 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, BacktestError>
     if !observed.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
         return Err(input_error(
             "readings",
-            "none is of a region of the fleet",
-            "name the configuration that they were recorded under with --fleet",
+            "no reading is for a region of the fleet",
+            "pass the configuration they were recorded under with --fleet",
         ));
     }
     let fleet = own.cloned().unwrap_or_else(|| fleet_from_readings(&observed));
     let Some(economics) = &fleet.economics else {
         return Err(input_error(
             "--fleet",
-            "it has no economics, so no reading counts",
-            "declare machines and workloads (docs/concepts/cost.md)",
+            "it has no Economics document, so readings have no effect",
+            "declare pools and workloads (docs/concepts/cost.md)",
         ));
     };
     let (start, end) = (traces.readings[0].available_at, traces.readings[traces.readings.len() - 1].available_at);
     let ticks = (end - start).0 / economics.tick.0 + 1;
     if ticks > TICKS_MAX {
-        let what = format!("from {} to {} are {ticks} ticks, more than {TICKS_MAX}", start.0, end.0);
+        let what = format!("the range {} to {} has {ticks} ticks, more than {TICKS_MAX}", start.0, end.0);
         return Err(input_error(
             "readings, column `available_at_ms`",
             what,
-            "replay a shorter time, or lengthen the fleet's tick",
+            "replay a shorter period, or lengthen the fleet's tick",
         ));
     }
     let (trace, sites, source) = ("readings".to_owned(), format!("all ({})", economics.pools.len()), "recorded");
@@ -354,7 +358,7 @@ fn recorded(traces: &Traces, own: Option<&Fleet>) -> Result<Case, BacktestError>
     let origin = Origin { trace, sites, first_day: 0, source, prices: source.to_owned(), carbon };
     let mut case = Case { origin, start, readings: traces.readings.clone(), ..Case::new(fleet, ticks as usize) };
     if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, FeedFact::Demand { .. })) {
-        case.caveats.push("Demand is as declared: a history has that of a feed, not what edges measured.".to_owned());
+        case.caveats.push("Demand is as configured: a history records demand from feeds, not from edges.".to_owned());
     }
     Ok(with_measured_rtts(case, traces))
 }

@@ -17,13 +17,12 @@ use tidegate_domain::{
 /// Weights from some moment on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// From the start.
+    /// Time since the start of the case.
     pub at: Millis,
-    /// Empty: it is not served.
+    /// Empty if the class is not served.
     pub weights: Vec<Weight>,
     /// Share of requests shed.
     pub shed: Bps,
-    /// Kind of move.
     pub kind: MoveKind,
     /// Continues the previous step's ramp; together they count as one move.
     pub continues: bool,
@@ -31,7 +30,7 @@ pub struct Step {
     pub cause: Option<Reason>,
 }
 
-/// What the controller did.
+/// The controller's output.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Replay {
     /// By split: the initial weights, then every published change.
@@ -59,9 +58,6 @@ impl Replay {
 }
 
 /// Replays a whole case.
-///
-/// # Errors
-/// A policy evaluation fails.
 pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, BacktestError> {
     let mut runner = ReplayRunner::start(case, policy)?;
     // Prices are delivered at the next tick, eviction notices immediately.
@@ -102,9 +98,6 @@ pub struct ReplayRunner<'a> {
 
 impl<'a> ReplayRunner<'a> {
     /// Runs the controller up to just before the case's first tick, without using any of its readings.
-    ///
-    /// # Errors
-    /// A policy evaluation fails.
     pub fn start(case: &'a Case, policy: &Policy) -> Result<Self, BacktestError> {
         let (fleet, outcome, tick) = (&case.fleet, policy.evaluate(&case.fleet)?, case.time(1).0);
         let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| IncomingReport {
@@ -112,7 +105,7 @@ impl<'a> ReplayRunner<'a> {
             incarnation: 1,
             sequence: 0,
             revision: fleet.revision.short(),
-            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+            local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             targets: vec![TargetState::Ok; fleet.targets()],
             rtt: fleet.endpoints.iter().map(|e| class_of(rtts[e.region.at()])).collect(),
             causes: Vec::new(),
@@ -144,7 +137,7 @@ impl<'a> ReplayRunner<'a> {
         self.step(self.lead + time.0, Input::Readings(arrived));
     }
 
-    /// What was published so far.
+    /// The output so far.
     #[must_use]
     pub fn done(&self) -> &Replay {
         &self.done

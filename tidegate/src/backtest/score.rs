@@ -28,13 +28,13 @@ pub struct Score {
     pub economic_moves: u32,
     /// Safety and voluntary moves.
     pub other_moves: u32,
-    /// Economic moves back to a region that one left within four hours.
+    /// Economic moves that return to a region left within the last four hours.
     pub flaps: u32,
     /// Stays between two moves: under 30 minutes, 4 hours, a day, a week, and longer.
     pub residencies: [u32; 5],
     /// Total weight moved; 1 is the whole load.
     pub weight_variation: f64,
-    /// Minutes, by the share of requests that was shed or had a longer round trip than promised.
+    /// Minutes, weighted by the share of requests that were shed or exceeded the round-trip objective.
     pub slo_minutes: f64,
     /// Steps with weight where configuration or policy forbid it.
     pub forbidden: u32,
@@ -115,7 +115,7 @@ impl PathScorer<'_> {
         score
     }
 
-    /// As if moves cost nothing.
+    /// Scores a path without its migration costs.
     pub(crate) fn running(&self, path: &[Step]) -> Score {
         let case = self.subject.case;
         let (end, promised) = (case.time(case.ticks).0, self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE));
@@ -175,8 +175,9 @@ impl PathScorer<'_> {
             if first.kind == MoveKind::Economic {
                 score.economic_moves += 1;
                 score.dwell_violations += u32::from(stay_ms.is_some_and(|stay_ms| stay_ms < fleet.rules.min_dwell.0));
-                let lately = |w: Weight| left[w.region.at()].is_some_and(|then: u64| first.at.0 - then < FLAP_WINDOW.0);
-                score.flaps += u32::from(gains(&was.weights, &last.weights).any(lately));
+                let recently_left =
+                    |w: Weight| left[w.region.at()].is_some_and(|then: u64| first.at.0 - then < FLAP_WINDOW.0);
+                score.flaps += u32::from(gains(&was.weights, &last.weights).any(recently_left));
                 gains(&last.weights, &was.weights).for_each(|w| left[w.region.at()] = Some(first.at.0));
             } else {
                 score.other_moves += 1;

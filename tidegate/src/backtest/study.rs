@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use tidegate_domain::Millis;
 
-/// What the controller is called among the players.
+/// The controller's name among the players.
 pub const PRODUCT: &str = "tidegate";
 
 /// A player to compare the controller with, besides the oracles.
@@ -28,21 +28,17 @@ pub enum Against {
 }
 
 impl Against {
-    /// Every baseline.
     #[must_use]
     pub fn baselines() -> Vec<Self> {
         Baseline::ALL.map(Self::Baseline).to_vec()
     }
     /// Parses a baseline's name or the path of a policy.
-    ///
-    /// # Errors
-    /// It is neither, or the policy is invalid.
     pub fn named(word: &str) -> Result<Self, BacktestError> {
         if let Some(baseline) = Baseline::ALL.into_iter().find(|b| b.name() == word) {
             return Ok(Self::Baseline(baseline));
         }
         if !Path::new(word).exists() {
-            let hint = format!("name a Rego file or one of {}", Baseline::ALL.map(Baseline::name).join(", "));
+            let hint = format!("pass a Rego file or one of {}", Baseline::ALL.map(Baseline::name).join(", "));
             return Err(input_error("--against", format!("`{word}` is neither a baseline nor a file"), &hint));
         }
         Ok(Self::Policy(Box::new(Policy::read(Path::new(word))?)))
@@ -77,15 +73,12 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// What [`Oracle::Optimum`] did.
+    /// The score of [`Oracle::Optimum`].
     #[must_use]
     pub fn optimum(&self) -> &Score {
         &self.scores[Oracle::Optimum.name()]
     }
     /// A player's cost divided by the optimum's. Infinite (`null` in JSON) if the player does not serve the class.
-    ///
-    /// # Panics
-    /// There is no such player.
     #[must_use]
     pub fn ratio(&self, player: &str) -> f64 {
         if self.scores[player].unserved > 0 {
@@ -109,9 +102,7 @@ pub(crate) struct TimelineData {
 /// Cases that are summed up together.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub struct Study {
-    /// What they have in common.
     pub title: String,
-    /// Number of cases.
     pub cases: usize,
     /// Rego evaluations. Results are cached by input hash, across studies too.
     pub policy_evaluations: usize,
@@ -139,16 +130,13 @@ pub struct Study {
 pub struct Report {
     /// Version of this JSON format.
     pub api_version: &'static str,
-    /// Name of the policy.
     pub policy: String,
-    /// What was skipped, filled in or chosen in the traces.
+    /// Notes on skipped or filled-in trace data.
     pub notes: Vec<String>,
-    /// The results.
     pub studies: Vec<Study>,
 }
 
 impl Report {
-    /// Of studies on these traces under this policy.
     #[must_use]
     pub fn of(traces: &Traces, policy: &Policy, studies: Vec<Study>) -> Self {
         Self { api_version: FORMAT, policy: policy.name.clone(), notes: traces.notes.clone(), studies }
@@ -161,9 +149,6 @@ impl Report {
 }
 
 /// Replays every case that the traces support, on all cores. The same input gives the same report.
-///
-/// # Errors
-/// The fleet does not fit the traces or has no workload with demand, or a policy evaluation fails.
 pub fn backtest(
     traces: &Traces,
     options: &Options,
@@ -184,10 +169,6 @@ pub fn backtest(
 }
 
 impl Study {
-    /// Runs the cases.
-    ///
-    /// # Errors
-    /// A policy evaluation fails.
     pub fn run(title: &str, recipes: &[Recipe], policy: &Policy, against: &[Against]) -> Result<Self, BacktestError> {
         let parts: Vec<Self> =
             recipes.par_iter().with_max_len(1).map(|make| play(&make(), policy, against)).collect::<Result<_, _>>()?;

@@ -27,13 +27,11 @@ pub enum Role {
 /// Distribution of cost ratios to the optimum.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
-    /// Number of cells.
     pub cells: usize,
     /// Unweighted mean.
     pub mean: f64,
     /// By nearest rank.
     pub p95: f64,
-    /// The largest.
     pub worst: f64,
 }
 
@@ -55,9 +53,7 @@ pub fn quantile(values: &mut [f64], per_mille: usize) -> Option<f64> {
 /// One player in all cells of a study.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Row {
-    /// Player name.
     pub player: String,
-    /// Kind of player.
     pub role: Role,
     /// Cost ratio to the optimum.
     pub ratio: Spread,

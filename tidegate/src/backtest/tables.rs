@@ -10,9 +10,7 @@ use tidegate_domain::CostTerm;
 /// Cells of text.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Table {
-    /// What it shows.
     pub title: String,
-    /// Its columns.
     pub header: Vec<String>,
     /// Each as long as the header.
     pub rows: Vec<Vec<String>>,
@@ -71,19 +69,17 @@ impl Study {
         }
         let shares = self.cells.iter().filter(|cell| cell.shares).count();
         if shares > 0 {
-            let why = "it may take a mix before Tidegate is offered it, so its count is no bound";
+            let why = "the optimum may use a mix before Tidegate can, so its count is not a bound";
             notes.push(format!(
-                "Cells with shares: {shares}. Their flaps above the optimum's are counted separately: {why}."
+                "Cells split across regions: {shares}. Their excess flaps are counted separately: {why}."
             ));
         }
         notes.extend(self.caveats.iter().cloned());
-        notes.extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy leaves {class} no place.")));
-        notes.extend(
-            self.rejected_readings.iter().map(|(why, count)| format!("Readings that were rejected ({why}): {count}.")),
-        );
-        notes.extend(
-            (self.refused_plans > 0).then(|| format!("Plans that the linter refused: {}.", self.refused_plans)),
-        );
+        notes
+            .extend(self.unserved.iter().map(|class| format!("NOT SERVED: the policy permits no region for {class}.")));
+        notes.extend(self.rejected_readings.iter().map(|(why, count)| format!("Rejected readings ({why}): {count}.")));
+        notes
+            .extend((self.refused_plans > 0).then(|| format!("Plans rejected by the linter: {}.", self.refused_plans)));
         notes
     }
 
@@ -100,21 +96,21 @@ impl Study {
         let terms: Vec<CostTerm> = CostTerm::ALL.into_iter().filter(paid).collect();
         let columns: Vec<&str> = terms.iter().map(|term| term.as_str()).chain(["total", "kg CO2e"]).collect();
         vec![
-            table("Cost over the optimum's", "mean|p95|worst|mean, 95 %|above tidegate, 95 %|standing", &ratios),
-            table("By the declared cost of a move: mean / p95 / worst", &migrations.join("|"), &|row| {
+            table("Cost relative to the optimum", "mean|p95|worst|mean, 95 %|above tidegate, 95 %|result", &ratios),
+            table("By migration cost: mean / p95 / worst", &migrations.join("|"), &|row| {
                 row.by_migration
                     .iter()
                     .map(|(_, s)| [shown(s.mean, 3), shown(s.p95, 2), shown(s.worst, 2)].join(" / "))
                     .collect()
             }),
-            table("Dollars by term, all cells together", &columns.join("|"), &|Row { total, .. }| {
+            table("Total dollars by term", &columns.join("|"), &|Row { total, .. }| {
                 let figures =
                     terms.iter().map(|t| total.terms[*t as usize]).chain([dollars(total.cost), total.carbon_kg]);
                 figures.map(|figure| format!("{figure:.2}")).collect()
             }),
             table(
                 "Moves",
-                "economic|other|return flaps|above optimum: one site|shares|weight variation|SLO minutes",
+                "economic|other|return flaps|excess flaps: single-site|split|weight variation|SLO minutes",
                 &|row| {
                     let t = &row.total;
                     let counts = [
@@ -129,8 +125,8 @@ impl Study {
                 },
             ),
             table(
-                "Residencies, and violations",
-                "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden|hasty|in a freeze",
+                "Time between moves, and violations",
+                "< 30 min|< 4 h|< 1 d|< 7 d|longer|forbidden|within dwell time|in a freeze",
                 &|Row { total: t, .. }| {
                     t.residencies
                         .into_iter()
@@ -155,16 +151,12 @@ impl Study {
         let row = |(key, ratios): ([&str; 4], Vec<f64>)| {
             Some(key.map(str::to_owned).into_iter().chain(Spread::of(ratios)?.columns()).collect())
         };
-        Table::new(
-            "Tidegate, part by part",
-            "trace|part|traces|prices|mean|p95|worst",
-            groups.into_iter().filter_map(row),
-        )
+        Table::new("Tidegate by trace", "trace|subset|traces|prices|mean|p95|worst", groups.into_iter().filter_map(row))
     }
 }
 
 fn ratios(row: &Row) -> Vec<String> {
-    let standing = match row.role {
+    let result = match row.role {
         Role::Hindsight => "knows the future",
         _ if row.disqualified => "DISQUALIFIED",
         _ if row.total.unserved > 0 => "NOT SERVED",
@@ -175,7 +167,7 @@ fn ratios(row: &Row) -> Vec<String> {
     let interval = row.interval.map_or_else(|| none.to_owned(), |[low, high]| format!("{low:.3} to {high:.3}"));
     let above =
         row.above_product.filter(|_| row.role != Role::Product).map(|[low, high]| format!("{low:+.3} to {high:+.3}"));
-    row.ratio.columns().into_iter().chain([interval, above.unwrap_or_default(), standing.to_owned()]).collect()
+    row.ratio.columns().into_iter().chain([interval, above.unwrap_or_default(), result.to_owned()]).collect()
 }
 
 impl fmt::Display for Report {

@@ -19,7 +19,7 @@ pub struct Availability {
     pub name: String,
     /// Synthetic rather than read from a file.
     pub generated: bool,
-    /// Between two rows.
+    /// Time between two rows.
     pub tick: Millis,
     /// Site names and their counts by tick. At least two sites, all of equal length.
     pub sites: Vec<(String, Vec<u32>)>,
@@ -36,7 +36,7 @@ impl Availability {
     pub fn ticks_of(&self, days: u64) -> usize {
         (days * DAY.0).div_ceil(self.tick.0) as usize
     }
-    /// These rows alone.
+    /// A copy with only these rows.
     #[must_use]
     pub fn part(&self, rows: &Range<usize>) -> Self {
         let sites = self.sites.iter().map(|(name, counts)| (name.clone(), counts[rows.clone()].to_vec())).collect();
@@ -44,7 +44,7 @@ impl Availability {
     }
 }
 
-/// The carbon of one power grid.
+/// Carbon intensity of one power grid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grid {
     /// `ES`, `US-CAL-CISO`.
@@ -57,7 +57,7 @@ pub struct Grid {
     pub hours: Vec<(u64, u64)>,
 }
 
-/// All that a folder holds.
+/// All traces in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Traces {
     /// By path.
@@ -68,23 +68,20 @@ pub struct Traces {
     pub rtts: Vec<(String, String, Millis)>,
     /// A server's history, by `available_at`.
     pub readings: Vec<FeedReading>,
-    /// What was skipped, filled in or chosen.
+    /// Notes on skipped or filled-in data.
     pub notes: Vec<String>,
 }
 
 impl Traces {
-    /// Reads every `.csv` under `path`, or that single file.
-    ///
-    /// # Errors
-    /// The first error, with file, line and column; or there is neither availability nor a history.
+    /// Reads every `.csv` under `path`, or that single file. Errors name the file, line and column.
     pub fn read(path: &Path) -> Result<Self, BacktestError> {
         let mut traces = Self::default();
         traces.read_path(path, 0)?;
         traces.readings.sort_by_key(|r| r.available_at);
         if traces.availability.is_empty() && traces.readings.is_empty() {
             let hint =
-                "add a .csv that begins with `elapsed_s` or `at_ms` (docs/how-to/backtest.md), or leave --traces out";
-            traces.notes.insert(0, "no trace of availability and no readings".to_owned());
+                "add a .csv whose first column is `elapsed_s` or `at_ms` (docs/how-to/backtest.md), or omit --traces";
+            traces.notes.insert(0, "no availability trace and no readings".to_owned());
             return Err(input_error(path.display(), traces.notes.join("; "), hint));
         }
         traces.choose_years();
@@ -102,7 +99,8 @@ impl Traces {
         if !years.is_empty() {
             let used: Vec<String> = self.grids.iter().map(|grid| format!("{} {}", grid.zone, grid.year)).collect();
             let files = format!("{} of {} files", used.len(), years.len());
-            self.notes.push(format!("Grids, which made-up spot sites take in turn: {} ({files}).", used.join(", ")));
+            self.notes
+                .push(format!("Grids, assigned to synthetic spot sites in rotation: {} ({files}).", used.join(", ")));
         }
     }
 
@@ -130,11 +128,11 @@ impl Traces {
             return Ok(());
         }
         if file.rows.is_empty() {
-            return Err(input_error(path.display(), "it has no rows", "fill it, or take it away"));
+            return Err(input_error(path.display(), "it has no rows", "add rows, or remove the file"));
         }
         match &file.header[0] {
             "elapsed_s" if file.header.len() == 2 => {
-                self.notes.push(file.note("skipped, for a choice needs two sites"))
+                self.notes.push(file.note("skipped: at least two sites are needed"))
             }
             "elapsed_s" => {
                 let mut read = file.availability(&mut self.notes)?;
@@ -163,9 +161,11 @@ impl Traces {
                 }
             }
             _ => {
-                let hint =
-                    format!("begin with `elapsed_s`, `datetime_utc` or `origin`, or write `{}`", READINGS.join(","));
-                return Err(input_error(format!("{}:1", path.display()), "no trace has such a header", &hint));
+                let hint = format!(
+                    "use `elapsed_s`, `datetime_utc` or `origin` as the first column, or the header `{}`",
+                    READINGS.join(",")
+                );
+                return Err(input_error(format!("{}:1", path.display()), "unknown header", &hint));
             }
         }
         Ok(())
@@ -182,7 +182,7 @@ struct File<'a> {
 impl<'a> File<'a> {
     fn read(path: &'a Path) -> Result<Self, BacktestError> {
         let text = std::fs::read_to_string(path)
-            .map_err(|e| input_error(path.display(), e, "name a folder of .csv files in UTF-8"))?;
+            .map_err(|e| input_error(path.display(), e, "pass a directory of UTF-8 .csv files"))?;
         // The reader counts a line too few after a carriage return.
         let text = text.replace("\r\n", "\n");
         let broken = |e| input_error(path.display(), e, "give every row as many fields as the header has");
@@ -206,8 +206,8 @@ impl<'a> File<'a> {
 
     fn cell_error(&self, row: &StringRecord, column: usize, wanted: &str) -> BacktestError {
         let line = row.position().map_or(0, csv::Position::line);
-        let place = format!("{}:{line}, column `{}`", self.path.display(), &self.header[column]);
-        input_error(place, format!("`{}` is not valid here", &row[column]), &format!("write {wanted}"))
+        let location = format!("{}:{line}, column `{}`", self.path.display(), &self.header[column]);
+        input_error(location, format!("`{}` is not valid here", &row[column]), &format!("expected {wanted}"))
     }
 
     fn number(&self, row: &StringRecord, column: usize) -> Result<f64, BacktestError> {
@@ -231,10 +231,10 @@ impl<'a> File<'a> {
             return Err(self.cell_error(
                 &self.rows[at + 1],
                 0,
-                &format!("{due}: rows are evenly spaced, and none is missing"),
+                &format!("{due}: rows must be evenly spaced, with none missing"),
             ));
         }
-        notes.extend(self.counted("uneven steps that were taken as even", gaps().filter(|gap| *gap != tick).count()));
+        notes.extend(self.counted("irregular intervals treated as regular", gaps().filter(|gap| *gap != tick).count()));
         Ok(Millis(tick))
     }
 
@@ -242,8 +242,8 @@ impl<'a> File<'a> {
         if !(3..=65).contains(&self.header.len()) || self.rows.len() < 2 {
             return Err(input_error(
                 self.path.display(),
-                "too few rows, or too few or many sites",
-                "give 2 to 64 sites, and two rows at least",
+                "too few rows, or the wrong number of sites",
+                "provide 2 to 64 sites and at least two rows",
             ));
         }
         let (tick, mut blank) = (self.tick(notes)?, 0);
@@ -258,7 +258,7 @@ impl<'a> File<'a> {
                 }
             }
         }
-        notes.extend(self.counted("blank cells that have the count before", blank));
+        notes.extend(self.counted("blank cells filled with the previous count", blank));
         Ok(Availability { name: self.stem(), generated: false, tick, sites })
     }
 
@@ -275,7 +275,7 @@ impl<'a> File<'a> {
             }
             (None, None) => {
                 let hint = "fill a column `direct_g_per_kwh` or `lifecycle_g_per_kwh`";
-                return Err(input_error(format!("{}:1", self.path.display()), "no figure of carbon", hint));
+                return Err(input_error(format!("{}:1", self.path.display()), "no carbon intensity values", hint));
             }
         };
         let mut missing = 0;
@@ -285,7 +285,7 @@ impl<'a> File<'a> {
             let at = [format!("{text}Z"), text].iter().find_map(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
             let at = at.map(OffsetDateTime::unix_timestamp).filter(|at| *at > last);
             last = at.ok_or_else(|| {
-                self.cell_error(row, 0, "a time like `2021-01-01 00:00:00`, later than the row before")
+                self.cell_error(row, 0, "a time like `2021-01-01 00:00:00`, later than the previous row")
             })?;
             let hour = ((last - *first.get_or_insert(last)) / 3_600) as usize;
             if hour >= hours.len() {
@@ -295,9 +295,9 @@ impl<'a> File<'a> {
             }
         }
         if hours.is_empty() {
-            return Err(self.cell_error(&self.rows[0], lifecycle, "both figures in one row at least"));
+            return Err(self.cell_error(&self.rows[0], lifecycle, "both values in at least one row"));
         }
-        notes.extend(self.counted("missing hours that have the figure before", missing));
+        notes.extend(self.counted("missing hours filled with the previous value", missing));
         let stem = self.stem();
         let zone: Vec<&str> =
             stem.split('-').take_while(|part| !part.starts_with(|c: char| c.is_ascii_digit())).collect();

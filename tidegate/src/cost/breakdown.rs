@@ -57,7 +57,7 @@ fn print(breakdown: &CostBreakdown) {
         "COST TO MOVE ALL TO",
         &regions,
         |r| &r.moving,
-        &["RTT", "HAS", "MAX SHARE"],
+        &["RTT", "SHARE", "MAX SHARE"],
         |r| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.max_share_bps)],
     );
     for (region, why) in regions.iter().filter_map(|r| Some((&r.region, r.barred.as_ref()?))) {

@@ -13,31 +13,33 @@ const REGION: &str = "tidegate_region";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PromotionRefusal {
     /// The standby cluster has no responding leader. Holds the unresponsive addresses.
-    #[error("the standby cluster has no leader that answers (silent: [{}]): name all its members with --standby", .0.join(", "))]
+    #[error("no leader of the standby cluster responds (unreachable: [{}]): list all its members in --standby", .0.join(", "))]
     NoLeader(Vec<String>),
     /// This member has no region.
     #[error("the region of {0} is unknown: set `tags.{REGION}` in its patroni.yml")]
-    Unplaced(String),
+    RegionUnknown(String),
     /// This member is in this forbidden region.
-    #[error("{0} is in {1}, where this data may not be: only a different permitted set allows that")]
+    #[error("{0} is in {1}, where residency forbids this data: change the permitted set to allow it")]
     Forbidden(String, String),
     /// This cluster is in maintenance mode.
-    #[error("the {0} cluster is paused, so Patroni would change no role: run `patronictl resume`")]
+    #[error("the {0} cluster is paused, so Patroni will not change roles: run `patronictl resume`")]
     Paused(&'static str),
     /// This member of the primary cluster has another system identifier.
-    #[error("{0} holds another database than the standby cluster: check --primary and --standby")]
+    #[error("{0} has a different system identifier from the standby cluster: check --primary and --standby")]
     OtherSystem(String),
-    /// This member of the primary cluster takes writes, and the other cluster is no standby.
-    #[error("the cluster to promote is no standby cluster, and {0} takes writes: stop one of the two now")]
+    /// This member of the primary cluster accepts writes, and the other cluster is not a standby.
+    #[error("the cluster to promote is not a standby cluster, and {0} accepts writes: stop one of them now")]
     TwoPrimaries(String),
     /// The cluster that was named as primary is itself the standby of a third.
-    #[error("no fence: the primary cluster follows a third one, which may take writes; name that one with --primary")]
+    #[error(
+        "no fence: the primary cluster follows a third cluster, which may accept writes; pass that one as --primary"
+    )]
     FollowsAnother,
     /// This member of the primary cluster may take writes.
-    #[error("no fence: {0} cannot show that it takes no writes; stop it for good, then pass --fenced")]
+    #[error("no fence: cannot confirm that {0} is read-only; stop it permanently, then pass --fenced")]
     Unfenced(String),
     /// Patroni lists this member of the primary cluster, but it was not queried.
-    #[error("no fence: the primary cluster has a member {0} that was not asked; add it to --primary")]
+    #[error("no fence: member {0} of the primary cluster was not queried; add it to --primary")]
     NotQueried(String),
     /// The primary cluster cannot be configured to stay in recovery.
     #[error(
@@ -48,18 +50,18 @@ pub(crate) enum PromotionRefusal {
     #[error("the standby leader is not known to be on the primary's timeline: let it catch up, or rebuild it")]
     OtherTimeline,
     /// This many bytes have not arrived within the limit.
-    #[error("the standby leader lacks {0} bytes of log after {1}: let it catch up")]
+    #[error("the standby leader is still missing {0} bytes of log after {1}: let it catch up")]
     Lagging(u64, Millis),
     /// The primary's position is unknown.
-    #[error("the lag is unknown, since the primary cannot say how far it was: accept a loss with --loss-bound")]
+    #[error("the lag is unknown because the primary's WAL position cannot be read: accept a loss with --loss-bound")]
     LagUnknown,
     /// The standby has replayed no commit since it started.
     #[error(
-        "the standby leader knows no time of a commit, so no bound can be shown: only `--loss-bound unknown` overrides that"
+        "the standby leader has no commit timestamp, so the loss cannot be bounded: override with `--loss-bound unknown`"
     )]
     NoCommit,
     /// The age of the newest commit, and the bound that was accepted.
-    #[error("the standby's newest commit is {0} old, and a loss of {1} was accepted: raise --loss-bound")]
+    #[error("the standby's newest commit is {0} old, but the accepted loss is {1}: raise --loss-bound")]
     OverBound(Millis, Millis),
 }
 
@@ -70,7 +72,7 @@ pub(crate) fn unproven(old: &ClusterView) -> Vec<String> {
 }
 
 /// Whether the responses include the end of the primary's WAL.
-pub(crate) fn knows_the_end(old: &ClusterView) -> bool {
+pub(crate) fn wal_end_known(old: &ClusterView) -> bool {
     old.writer().is_some() || (unproven(old).is_empty() && !old.answers.is_empty())
 }
 
@@ -85,7 +87,7 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
     let Some((_, leader)) = new.leader() else { return vec![PromotionRefusal::NoLeader(new.silent.clone())] };
     // Patroni may make any member the leader later.
     let misplaced = new.listed.iter().filter_map(|member| match member.tags[REGION].as_str() {
-        None => Some(PromotionRefusal::Unplaced(member.name.clone())),
+        None => Some(PromotionRefusal::RegionUnknown(member.name.clone())),
         Some(region) if request.permitted.contains(region) => None,
         Some(region) => Some(PromotionRefusal::Forbidden(member.name.clone(), region.to_owned())),
     });
@@ -106,7 +108,7 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
     all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(PromotionRefusal::FollowsAnother));
     if !new.is_standby() {
         all.extend(old.writer().map(|writer| PromotionRefusal::TwoPrimaries(writer.patroni.name.clone())));
-    } else if !knows_the_end(old) {
+    } else if !wal_end_known(old) {
         all.extend(loss(leader, request));
     }
     all
@@ -150,7 +152,11 @@ pub(crate) fn lag(old: &ClusterView, new: &ClusterView, limit: Millis) -> Option
 
 /// Returns what is still missing to prove the demotion. The operator's attestation covers only members that were silent
 /// `before`.
-pub(crate) fn undemoted(before: &ClusterView, now: &ClusterView, request: &PromoteRequest) -> Option<String> {
+pub(crate) fn missing_demotion_proof(
+    before: &ClusterView,
+    now: &ClusterView,
+    request: &PromoteRequest,
+) -> Option<String> {
     if let Some(writer) = now.writer() {
         return Some(format!("{} still takes writes", writer.patroni.name));
     }

@@ -1,4 +1,4 @@
-//! `tidegate-patroni`: promotes a Patroni standby cluster through its REST API, or explains why it will not.
+//! Promotes a Patroni standby cluster through its REST API, or explains why it will not.
 //!
 //! The steps are: check, demote the primary cluster, confirm that all its members are in recovery, confirm that the
 //! standby has all of its WAL, and promote. Silence never counts as a fence, because there is no lease between two
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// An operator's promotion request.
 #[derive(Debug, Clone)]
 pub(crate) struct PromoteRequest {
-    /// The regions in which this data may be, such as `aws/eu-central-1`.
+    /// Regions permitted for this data, such as `aws/eu-central-1`.
     pub permitted: BTreeSet<String>,
     /// Time within which the primary's writes must reach the standby leader.
     pub max_lag: Millis,
@@ -36,7 +36,6 @@ pub(crate) struct PromoteRequest {
     pub fenced: bool,
     /// The data loss that the operator accepts if the primary's position is unknown.
     pub loss: Option<LossBound>,
-    /// Check, and change nothing.
     pub dry_run: bool,
     /// How long Patroni may take for each step.
     pub timeout: Millis,
@@ -82,16 +81,14 @@ pub(crate) enum PromoteError {
     #[error("the primary cluster may be demoted, and the standby cluster is not promoted: {0}")]
     Demoting(String),
     /// The fence is in place, and the standby cluster may still promote.
-    #[error("the standby cluster was asked to promote, and is not seen to take writes: {0}")]
+    #[error("the standby cluster was asked to promote, but is not accepting writes yet: {0}")]
     Promoting(String),
 }
 
-/// Makes `standby` the cluster that takes writes, and `primary`, as far as it answers, a standby cluster of it.
+/// Promotes `standby` and makes the reachable members of `primary` follow it. Each [`PromoteError`] states what was
+/// changed.
 ///
-/// Two runs at once that promote different standby clusters do not exclude each other.
-///
-/// # Errors
-/// Each [`PromoteError`] says what was changed.
+/// Concurrent runs that promote different standby clusters do not exclude each other.
 pub(crate) async fn promote(
     primary: &Cluster,
     standby: &Cluster,
@@ -99,7 +96,7 @@ pub(crate) async fn promote(
 ) -> Result<Promotion, PromoteError> {
     let (mut old, mut new) = tokio::join!(primary.view(), standby.view());
     let mut refusals = checks::refusals(&old, &new, request);
-    let mut lossless = checks::knows_the_end(&old);
+    let mut lossless = checks::wal_end_known(&old);
     if refusals.is_empty() && lossless && new.is_standby() {
         refusals.extend(caught_up(&old, standby, request.max_lag).await.err());
     }
@@ -147,7 +144,8 @@ async fn demote(
     let (host, port) =
         new.leader().and_then(|(l, _)| l.host.as_ref().zip(l.port)).ok_or("the standby leader has no address")?;
     primary.set_standby(old, &json!({ "host": host, "port": port })).await?;
-    until(primary, request.timeout, |view| checks::undemoted(old, &view, request).map_or(Ok(view), Err)).await
+    until(primary, request.timeout, |view| checks::missing_demotion_proof(old, &view, request).map_or(Ok(view), Err))
+        .await
 }
 
 async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Result<ClusterView, PromotionRefusal> {
@@ -155,10 +153,10 @@ async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Resu
 }
 
 /// Polls a cluster until `judge` accepts it. After `within`, returns its last error.
-async fn until<T, E>(cluster: &Cluster, within: Millis, judge: impl Fn(ClusterView) -> Result<T, E>) -> Result<T, E> {
+async fn until<T, E>(cluster: &Cluster, within: Millis, accept: impl Fn(ClusterView) -> Result<T, E>) -> Result<T, E> {
     let begun = Instant::now();
     loop {
-        match judge(cluster.view().await) {
+        match accept(cluster.view().await) {
             Err(_) if begun.elapsed() < Duration::from_millis(within.0) => sleep(POLL_INTERVAL).await,
             checked => return checked,
         }

@@ -150,7 +150,7 @@ impl Cluster {
 
     /// Sets `standby_cluster` in the dynamic configuration; null removes it.
     pub(crate) async fn set_standby(&self, view: &ClusterView, to: &Value) -> Result<(), String> {
-        let (url, _) = view.config.as_ref().ok_or("no member reaches its configuration store")?;
+        let (url, _) = view.config.as_ref().ok_or("no member can reach its configuration store")?;
         let mut request = self.http.patch(format!("{url}/config")).json(&json!({ "standby_cluster": to }));
         if let Some((user, password)) = &self.login {
             request = request.basic_auth(user, Some(password));

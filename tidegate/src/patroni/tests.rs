@@ -1,7 +1,7 @@
 //! Tests every refusal against responses in Patroni's format. End-to-end tests against Patroni itself are in `tests/`.
 
 use crate::patroni::PromotionRefusal::*;
-use crate::patroni::checks::{lag, refusals, undemoted};
+use crate::patroni::checks::{lag, missing_demotion_proof, refusals};
 use crate::patroni::rest::{ClusterView, Status};
 use crate::patroni::{PromoteRequest, PromotionRefusal};
 use serde_json::{Value, from_value, json};
@@ -56,7 +56,7 @@ fn operator_flags_cannot_override_these_refusals() {
     };
     check(|_, _| {}, &[]);
     check(|_, new| new.answers.clear(), &[NoLeader(Vec::new())]);
-    check(|_, new| new.listed[0].tags = Value::Null, &[Unplaced("b".into())]);
+    check(|_, new| new.listed[0].tags = Value::Null, &[RegionUnknown("b".into())]);
     check(|_, new| new.listed[0].tags["tidegate_region"] = json!("x/y"), &[Forbidden("b".into(), "x/y".into())]);
     check(|old, _| old.config = Some(("a".into(), json!({ "pause": true }))), &[Paused("primary")]);
     check(|old, _| *old = standby("a", 900), &[PromotionRefusal::FollowsAnother]);
@@ -89,7 +89,7 @@ fn lag_is_what_was_neither_received_nor_replayed_on_the_same_timeline() {
 #[test]
 fn a_demotion_is_proven_only_by_the_old_primary_in_recovery() {
     let missing = |now: ClusterView| {
-        undemoted(&primary(), &now, &PromoteRequest { fenced: true, ..request() }).unwrap_or_default()
+        missing_demotion_proof(&primary(), &now, &PromoteRequest { fenced: true, ..request() }).unwrap_or_default()
     };
     assert_eq!(missing(standby("a", 1000)), "");
     assert_eq!(missing(primary()), "a still takes writes");

@@ -56,7 +56,7 @@ fn same_named_files_stay_separate_and_missing_spot_is_noted() {
     let traces = read(&[("aws.csv", SPOT.1), ("below/aws.csv", "elapsed_s,a,b\n0,0,16\n600,0,16\n")]).unwrap();
     let output = backtest(&traces, &Options { need: 16, ..Options::default() }, &shipped(), &[]).unwrap().to_string();
     assert!(
-        output.contains("aws: NO SPOT") && output.contains("counts 16 machines") && !output.contains("below: NO"),
+        output.contains("aws: NO SPOT") && output.contains("at least 16 instances") && !output.contains("below: NO"),
         "{output}"
     );
     assert_eq!(traces.availability[1].name, "aws in below");
@@ -72,7 +72,7 @@ fn error_names_file_line_and_column() {
         ("elapsed_s,a\n0,1\n60,1\n", "sites"),
         ("time,a,b\n0,1,1\n", "t.csv:1"),
         ("", "no rows"),
-        ("origin,DE\nDE,1\n", "no trace of availability"),
+        ("origin,DE\nDE,1\n", "no availability trace"),
         (&format!("{CARBON}2021-02-30 00:00:00,1,1\n"), "t.csv:2, column `datetime_utc`"),
         (&format!("{READINGS}0,0,1,aws/a,price,1\n"), "column `signal`"),
         (&format!("{READINGS}0,0,1,aws/a,spot,-1\n"), "column `value`"),
@@ -134,7 +134,7 @@ fn small_flaws_are_repaired_and_noted() {
     assert_eq!((traces.availability[0].tick, &traces.availability[0].sites[0].1), (Millis(600_000), &vec![0, 2, 2, 0]));
     assert!(traces.grids.iter().all(|grid| grid.hours == [(3_000, 3_000)]));
     let text = report_text(&traces);
-    for note in ["one: skipped", "as even: 2.", "count before: 2.", "DE: `lifecycle", "NL: `direct"] {
+    for note in ["one: skipped", "as regular: 2.", "previous count: 2.", "DE: `lifecycle", "NL: `direct"] {
         assert!(text.contains(note), "{note}: {text}");
     }
 }
@@ -154,7 +154,7 @@ fn a_site_has_a_country_or_a_note() {
         .map(|zone| tidegate::backtest::fleets::site("", zone).1.to_string());
     assert_eq!(countries, ["FR", "DE", "BE"]);
     let text = report_text(&read(&[SPOT]).unwrap());
-    assert!(text.contains("cloud/moon-1a is not known") && text.matches("ZZ").count() == 1, "{text}");
+    assert!(text.contains("cloud/moon-1a is unknown") && text.matches("ZZ").count() == 1, "{text}");
 }
 
 #[test]

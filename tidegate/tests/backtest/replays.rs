@@ -145,7 +145,7 @@ fn no_price_and_no_carbon_buys_a_forbidden_region() {
 }
 
 proptest! {
-    // Few: each is three whole replays.
+    // Few cases, because each runs three full replays.
     #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
     #[test]
     fn e4_compliance_never_pays_and_the_product_keeps_the_rules(seed: u64) {
@@ -167,10 +167,10 @@ fn costs_are_ordered_and_rules_kept(seed: u64) {
     for (case, symmetric) in [(spot, true), (even, true), (world, false)] {
         let study = study(&case, &shipped(), &Against::baselines());
         for cell in &study.cells {
-            let [lawless, free, best, ruled, own] =
+            let [unrestricted, free, best, same_rules, own] =
                 ["optimum-no-compliance", "optimum-free-moves", "optimum", "optimum-same-rules", PRODUCT]
                     .map(|p| cell.scores[p].cost);
-            assert!([lawless.max(free), best, ruled, own].is_sorted(), "{cell:?}");
+            assert!([unrestricted.max(free), best, same_rules, own].is_sorted(), "{cell:?}");
         }
         for row in
             study.rows.iter().filter(|row| [PRODUCT, "rent-or-buy", "work-function"].contains(&row.player.as_str()))

@@ -15,7 +15,7 @@ fn a_policy_is_tested_replayed_and_compared() {
     {
         std::fs::write(home.path().join(name), text).expect("file");
     }
-    for (line, exit, says) in [
+    for (line, exit, expected) in [
         ("policy test all.rego", 4, "1 passed · 1 failed"),
         ("policy test all.rego --run good", 0, "test_good"),
         ("policy test none.rego", 2, "no test to run"),
@@ -28,7 +28,7 @@ fn a_policy_is_tested_replayed_and_compared() {
         ("policy diff none.rego all.rego --traces .", 3, "old nowhere"),
     ] {
         let out = tidegate(&line.split(' ').collect::<Vec<_>>()).current_dir(home.path()).output().expect("it starts");
-        assert!(code(&out) == exit && [stdout(&out), stderr(&out)].concat().contains(says), "{line}: {out:?}");
+        assert!(code(&out) == exit && [stdout(&out), stderr(&out)].concat().contains(expected), "{line}: {out:?}");
     }
     assert!(std::fs::read_to_string(home.path().join("page.html")).expect("the page").contains("<svg"));
 }

@@ -17,7 +17,7 @@ fn cost_commands_render_json_and_tables() {
             "cost/explain/payroll",
             &["DOUBLE-RUNNING", "x gcp/europe-west1: ", "average-lifecycle"],
         ),
-        ("cost-report.json", &["cost", "report"], "cost/report", &["together", "+ ok certificate", " of $15000.00"]),
+        ("cost-report.json", &["cost", "report"], "cost/report", &["total", "+ ok certificate", " of $15000.00"]),
         ("cost-feeds.json", &["cost", "feeds"], "cost/feeds", &["aws-spot", "spot-0 is being evicted"]),
         (
             "plan-price.json",

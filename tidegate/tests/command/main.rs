@@ -181,7 +181,7 @@ fn pki_issues_certificates_and_never_overwrites() {
     let pki =
         |args: &[&str]| tidegate(&[&["pki"][..], args].concat()).current_dir(home.path()).output().expect("it starts");
     let early = pki(&["issue", "edge", "edge-de"]);
-    assert!(code(&early) == 2 && stderr(&early).contains("`tidegate pki init` makes"), "{early:?}");
+    assert!(code(&early) == 2 && stderr(&early).contains("`tidegate pki init` creates"), "{early:?}");
     for (args, file, id) in [
         (&["init"][..], "pki/ca.pem", "spiffe://tidegate.internal"),
         (
@@ -196,7 +196,7 @@ fn pki_issues_certificates_and_never_overwrites() {
         assert!(stderr(&made).contains("next"), "{made:?}");
         let before = std::fs::read(home.path().join(file)).expect("a file");
         let again = pki(args);
-        assert!(code(&again) == 2 && stderr(&again).contains("is there already"), "{again:?}");
+        assert!(code(&again) == 2 && stderr(&again).contains("already exists"), "{again:?}");
         assert_eq!(std::fs::read(home.path().join(file)).expect("a file"), before);
     }
     let due = pki(&["rotate", "-o", "json"]);

@@ -111,11 +111,11 @@ fn reads_fail_over_but_interrupted_writes_do_not() {
         _ => Reply::Lines(event(1, "verdict")),
     });
     let servers = format!("http://{},{live}", hung.local_addr().expect("an address"));
-    let ask = |verb: &str| {
+    let query = |verb: &str| {
         let mut command = tidegate(&[verb, "--server", &servers]);
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts")
     };
-    for child in [ask("verdicts"), ask("events")] {
+    for child in [query("verdicts"), query("events")] {
         let out = child.wait_with_output().expect("it ends");
         assert_eq!(code(&out), 0, "{out:?}");
     }
@@ -134,11 +134,11 @@ fn write_skips_server_without_leader() {
     for idle in [tidegate_api::Code::Follows, tidegate_api::Code::NotReady] {
         let (cut_off, _) = start(move |_, _| refusal(idle));
         let (leader, requests) = start(|_, _| json(&answer()));
-        let order = |servers: String| run(&["drain", "aws", "--reason", "maintenance", "--server", &servers]);
-        let out = order(format!("{cut_off},{leader}"));
+        let run_drain = |servers: String| run(&["drain", "aws", "--reason", "maintenance", "--server", &servers]);
+        let out = run_drain(format!("{cut_off},{leader}"));
         assert_eq!((code(&out), requests.lock().expect("no panic").len()), (0, 1), "{out:?}");
         // With no server left, the error from the one that responded is preferred over a connection failure.
-        let out = order(format!("{cut_off},http://127.0.0.1:1"));
+        let out = run_drain(format!("{cut_off},http://127.0.0.1:1"));
         assert!(code(&out) == 1 && stderr(&out).contains(idle.text()), "{out:?}");
     }
 }
@@ -159,11 +159,11 @@ fn remote_plaintext_token_requires_insecure_flag() {
     let token = token.to_str().expect("UTF-8");
     for server in [&far, &follower] {
         let before = requests.lock().expect("no panic").len();
-        let ask = ["verdicts", "--server", server, "--token-file", token];
-        let out = run(&ask);
+        let query = ["verdicts", "--server", server, "--token-file", token];
+        let out = run(&query);
         assert!(code(&out) == 2 && stderr(&out).contains("--insecure-plaintext"), "{out:?}");
         assert_eq!(requests.lock().expect("no panic").len(), before, "nothing was sent");
-        let out = run(&[&ask[..], &["--insecure-plaintext"]].concat());
+        let out = run(&[&query[..], &["--insecure-plaintext"]].concat());
         assert_eq!((code(&out), requests.lock().expect("no panic").len()), (0, before + 1), "{out:?}");
     }
 }
@@ -427,7 +427,7 @@ fn a_region_is_explained_with_the_votes_on_it_and_its_provider() {
     assert!(shown.contains("6 of 6") && shown.contains("6, from 3 providers"), "{shown}");
     assert!(shown.contains("votes on region aws/us-east-1: ") && !shown.contains("votes on endpoint"), "{shown}");
     assert_eq!(*requests.lock().expect("no panic"), ["GET /v1/explain/region/aws/us-east-1"]);
-    assert!(shown.contains("  would change it: it is down when") && shown.contains("\nlately\n"), "{shown}");
+    assert!(shown.contains("  what would change it: it is down when") && shown.contains("\nhistory\n"), "{shown}");
     for (kind, name) in [("provider", "aws"), ("endpoint", "payroll-aws-us-east-1-0")] {
         let out = run(&["explain", kind, name, "--server", &server]);
         assert!(stdout(&out).contains("votes on provider aws: "), "{out:?}");
@@ -477,8 +477,8 @@ fn several_servers_are_listed_and_mixed_versions_warned_of() {
         _ => json(&samples::members()),
     });
     let members = run(&["members", "--server", &server]);
-    for words in ["SERVER", "-812 ms ±9", "+13 ms ±2", "! unheard: tcp connect error", "x silent"] {
-        assert!(stdout(&members).contains(words), "{words}: {}", stdout(&members));
+    for fragment in ["SERVER", "-812 ms ±9", "+13 ms ±2", "! unheard: tcp connect error", "x silent"] {
+        assert!(stdout(&members).contains(fragment), "{fragment}: {}", stdout(&members));
     }
     let versions = run(&["version", "--server", &server]);
     assert_eq!(code(&versions), 0, "{versions:?}");
@@ -662,16 +662,16 @@ fn provider_api_sends_exactly_one_override() {
         messages: vec!["aws keeps its traffic; nothing but safety moves changes what it carries".to_owned()],
     };
     let (server, requests) = start(move |_, _| json(&done()));
-    let say = |more: &[&str]| run(&[&["provider", "api", "aws", "--server", &server][..], more].concat());
-    let out = say(&["--trouble", "--for", "2h", "--reason", "their status page"]);
+    let set_override = |more: &[&str]| run(&[&["provider", "api", "aws", "--server", &server][..], more].concat());
+    let out = set_override(&["--trouble", "--for", "2h", "--reason", "their status page"]);
     assert_eq!(
         (code(&out), stdout(&out)),
         (0, "+ done aws keeps its traffic; nothing but safety moves changes what it carries\n")
     );
     assert_eq!(*requests.lock().expect("no panic"), ["POST /v1/providers/aws/api"]);
-    golden("provider-api.json", stdout(&say(&["--forget", "--reason", "over", "-o", "json"])));
+    golden("provider-api.json", stdout(&set_override(&["--forget", "--reason", "over", "-o", "json"])));
     for wrong in [&["--reason", "x"][..], &["--trouble", "--well", "--reason", "x"], &["--well"]] {
-        assert_eq!(code(&say(wrong)), 2, "{wrong:?}");
+        assert_eq!(code(&set_override(wrong)), 2, "{wrong:?}");
     }
     let region = run(&["provider", "api", "aws/us-east-1", "--well", "--reason", "x", "--server", &server]);
     assert!(code(&region) == 2 && stderr(&region).contains("use `aws`"), "{region:?}");

@@ -1,7 +1,7 @@
 //! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
 //! delay the others.
 
-use crate::alerting::found::active_alerts;
+use crate::alerting::active::active_alerts;
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
 use anyhow::{Context, Result, bail, ensure};
@@ -32,7 +32,7 @@ const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(500), Duration::from_
 /// Alertmanager flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 #[group(id = "paging")]
-pub(crate) struct Access {
+pub(crate) struct AlertmanagerFlags {
     /// Alertmanager to send alarms to directly, in addition to Prometheus: http://HOST:9093 or https://HOST:9093.
     /// Repeat for several, or separate with commas.
     #[arg(long = "alertmanager", value_name = "URL", env = "TIDEGATE_ALERTMANAGER", value_delimiter = ',')]
@@ -51,11 +51,8 @@ struct Client {
     user: Option<(String, String)>,
 }
 
-impl Access {
+impl AlertmanagerFlags {
     /// Validates the flags and reads the files they name.
-    ///
-    /// # Errors
-    /// Names the flag or file and how to fix it.
     pub(crate) fn check(&self, insecure_plaintext: bool) -> Result<()> {
         for address in &self.alertmanagers {
             let form = "use https://HOST:9093, or http:// for this host";
@@ -116,7 +113,7 @@ struct AlertmanagerTarget {
 #[derive(Debug)]
 pub(crate) struct Paging {
     server: String,
-    access: Access,
+    flags: AlertmanagerFlags,
     clock: fn() -> Now,
     targets: Vec<AlertmanagerTarget>,
 }
@@ -124,24 +121,24 @@ pub(crate) struct Paging {
 impl Paging {
     /// Creates the sender. Nothing is sent until [`Self::run`].
     #[must_use]
-    pub(crate) fn new(server: &str, access: &Access, clock: fn() -> Now) -> Self {
+    pub(crate) fn new(server: &str, flags: &AlertmanagerFlags, clock: fn() -> Now) -> Self {
         let since = clock().mono;
-        let line = |address: &String| AlertmanagerTarget {
+        let target = |address: &String| AlertmanagerTarget {
             address: address.trim_end_matches('/').to_owned(),
             error: Mutex::new(Some((since, "not contacted yet".to_owned()))),
         };
-        let targets = access.alertmanagers.iter().map(line).collect();
-        Self { server: server.to_owned(), access: access.clone(), clock, targets }
+        let targets = flags.alertmanagers.iter().map(target).collect();
+        Self { server: server.to_owned(), flags: flags.clone(), clock, targets }
     }
 
     /// The status of each Alertmanager, for `tidegate check`.
     #[must_use]
     pub(crate) fn statuses(&self) -> Vec<AlertmanagerStatus> {
         let now = (self.clock)().mono;
-        let pager = |line: &AlertmanagerTarget| {
-            let failure = line.error.lock().unwrap_or_else(PoisonError::into_inner);
+        let pager = |target: &AlertmanagerTarget| {
+            let failure = target.error.lock().unwrap_or_else(PoisonError::into_inner);
             let failure = failure.as_ref().map(|(since, why)| format!("{why}, for {}", now.since(*since)));
-            AlertmanagerStatus { address: line.address.clone(), error: failure }
+            AlertmanagerStatus { address: target.address.clone(), error: failure }
         };
         self.targets.iter().map(pager).collect()
     }
@@ -158,29 +155,26 @@ impl Paging {
 
     /// Sends the active alerts to every Alertmanager until the program exits. `model` returns the latest snapshot and
     /// one message per database that is not accepting writes.
-    ///
-    /// # Errors
-    /// Fails if the shipped rules cannot be parsed.
     pub(crate) async fn run(self: Arc<Self>, model: impl Fn() -> Option<(Arc<Model>, Vec<String>)>) -> Result<()> {
         if self.targets.is_empty() {
             // There is nothing to send, but returning would stop the server.
             return std::future::pending().await;
         }
-        let mut board = AlertTracker::new(self.server.clone(), rules::shipped()?);
+        let mut tracker = AlertTracker::new(self.server.clone(), rules::shipped()?);
         let (out, alerts) = watch::channel(Vec::new());
         let mut deliveries = JoinSet::new();
         for at in 0..self.targets.len() {
             deliveries.spawn(Arc::clone(&self).deliver(at, alerts.clone()));
         }
-        let mut looks = interval(POLL_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             let now = (self.clock)();
             if let Some((model, databases)) = model() {
-                board.update(active_alerts(&model, &databases, now), now);
+                tracker.update(active_alerts(&model, &databases, now), now);
             }
-            let next = board.alerts(now.mono);
+            let next = tracker.alerts(now.mono);
             out.send_if_modified(|held| {
                 // Messages change with every vote, so they wait for the next resend.
                 let same = held.iter().map(Alert::state).eq(next.iter().map(Alert::state));
@@ -191,15 +185,15 @@ impl Paging {
     }
 
     async fn deliver(self: Arc<Self>, at: usize, mut alerts: watch::Receiver<Vec<Alert>>) {
-        let line = &self.targets[at];
+        let target = &self.targets[at];
         let backoff = backon::ExponentialBuilder::default().with_jitter().without_max_times();
         let backoff = backoff.with_min_delay(RETRY_DELAYS[0]).with_max_delay(RETRY_DELAYS[1]);
         let (mut delays, mut client) = (backoff.build(), None);
         loop {
             let body = alerts.borrow_and_update().clone();
-            let result = self.post(&line.address, &mut client, &body).await;
+            let result = self.post(&target.address, &mut client, &body).await;
             let delivered = result.is_ok();
-            self.record_result(line, result);
+            self.record_result(target, result);
             if delivered {
                 delays = backoff.build();
                 // Wait for a change or the resend interval.
@@ -217,24 +211,24 @@ impl Paging {
     async fn post(&self, address: &str, client: &mut Option<Client>, alerts: &[Alert]) -> Result<(), String> {
         let Client { http, user } = match client {
             Some(client) => client,
-            None => client.insert(self.access.client().map_err(|error| format!("{error:#}"))?),
+            None => client.insert(self.flags.client().map_err(|error| format!("{error:#}"))?),
         };
         let mut request = http.post(format!("{address}/api/v2/alerts")).json(alerts);
         if let Some((user, password)) = user {
             request = request.basic_auth(user, Some(password));
         }
-        let answer = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
-        let status = answer.status();
+        let response = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
+        let status = response.status();
         if status.is_success() {
             return Ok(());
         }
-        let body_text: String = answer.text().await.unwrap_or_default().trim().chars().take(200).collect();
-        Err(format!("it answers {status} {body_text}").trim_end().to_owned())
+        let body_text: String = response.text().await.unwrap_or_default().trim().chars().take(200).collect();
+        Err(format!("HTTP {status} {body_text}").trim_end().to_owned())
     }
 
-    fn record_result(&self, line: &AlertmanagerTarget, result: Result<(), String>) {
-        let (address, now) = (&line.address, (self.clock)().mono);
-        let mut failure = line.error.lock().unwrap_or_else(PoisonError::into_inner);
+    fn record_result(&self, target: &AlertmanagerTarget, result: Result<(), String>) {
+        let (address, now) = (&target.address, (self.clock)().mono);
+        let mut failure = target.error.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
             Ok(()) => {
                 if failure.take().is_some() {

@@ -4,11 +4,11 @@
 //! A state machine maps the controller's alarms to alerts and applies their delays, and an I/O task delivers them.
 //! Names, severities and runbooks are read from the shipped alert rules.
 
+mod active;
 mod delivery;
-mod found;
 mod rules;
 #[cfg(test)]
 mod tests;
 mod tracker;
 
-pub(crate) use delivery::{Access, Paging};
+pub(crate) use delivery::{AlertmanagerFlags, Paging};

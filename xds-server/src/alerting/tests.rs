@@ -1,9 +1,9 @@
 //! Tests of alert delays and limits, flag validation, and delivery to failing Alertmanagers.
 
-use crate::alerting::found::Key;
+use crate::alerting::active::Key;
 use crate::alerting::rules::{Rule, shipped};
 use crate::alerting::tracker::{Alert, AlertTracker, MAX_PER_RULE};
-use crate::alerting::{Access, Paging};
+use crate::alerting::{AlertmanagerFlags, Paging};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,20 +22,20 @@ fn key(class: usize) -> Key {
     Key { rule: "TidegateShedding", labels: [("class", format!("c{class}"))].into() }
 }
 
-fn board() -> AlertTracker {
+fn tracker() -> AlertTracker {
     AlertTracker::new("server-1".to_owned(), shipped().unwrap())
 }
 
-fn see(board: &mut AlertTracker, classes: std::ops::Range<usize>, ms: u64) -> Vec<Alert> {
-    board.update(classes.map(|c| (key(c), "sheds".to_owned())).collect(), at(ms));
-    board.alerts(at(ms).mono)
+fn update(tracker: &mut AlertTracker, classes: std::ops::Range<usize>, ms: u64) -> Vec<Alert> {
+    tracker.update(classes.map(|c| (key(c), "sheds".to_owned())).collect(), at(ms));
+    tracker.alerts(at(ms).mono)
 }
 
 /// Every alert that the server sends has a rule of the same name, a description without templates, and a runbook.
 #[test]
 fn every_alert_has_its_rule_and_its_runbook() {
     let (rules, root) = (shipped().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    let sent: Vec<&str> = include_str!("found.rs").split('"').filter(|w| w.starts_with("Tidegate")).collect();
+    let sent: Vec<&str> = include_str!("active.rs").split('"').filter(|w| w.starts_with("Tidegate")).collect();
     assert!(sent.len() > 10, "{sent:?}");
     for name in sent {
         let Rule { severity, description, runbook, .. } = rules.get(name).unwrap_or_else(|| panic!("no rule {name}"));
@@ -47,29 +47,29 @@ fn every_alert_has_its_rule_and_its_runbook() {
 /// The rule `TidegateShedding` has a 15 s delay.
 #[test]
 fn alert_fires_after_delay_then_resolves() {
-    let mut board = board();
+    let mut board = tracker();
     assert_eq!(shipped().unwrap()["TidegateShedding"].delay, Millis(15_000));
-    assert!(see(&mut board, 0..1, 0).is_empty() && see(&mut board, 0..1, 14_999).is_empty());
-    let sent = see(&mut board, 0..1, 15_000);
+    assert!(update(&mut board, 0..1, 0).is_empty() && update(&mut board, 0..1, 14_999).is_empty());
+    let sent = update(&mut board, 0..1, 15_000);
     assert_eq!((sent.len(), &sent[0].ends_at), (1, &None));
     let label = |name| sent[0].labels[name].as_str();
     assert_eq!((label("severity"), label("server"), label("class")), ("page", "server-1", "c0"));
     assert_eq!(sent[0].annotations["runbook"], "docs/runbooks/shedding.md");
-    let ended = see(&mut board, 0..0, 20_000);
+    let ended = update(&mut board, 0..0, 20_000);
     assert_eq!(ended[0].ends_at.as_deref(), Some("2027-01-15T08:00:20Z"));
-    assert_eq!(see(&mut board, 0..0, 319_000).len(), 1, "a reconnecting Alertmanager learns that it resolved");
-    assert!(see(&mut board, 0..0, 320_000).is_empty());
+    assert_eq!(update(&mut board, 0..0, 319_000).len(), 1, "a reconnecting Alertmanager learns that it resolved");
+    assert!(update(&mut board, 0..0, 320_000).is_empty());
     // A recurring alert restarts its delay, and one that ends during the delay is never sent.
-    assert!(see(&mut board, 0..1, 400_000).is_empty() && see(&mut board, 0..0, 414_000).is_empty());
+    assert!(update(&mut board, 0..1, 400_000).is_empty() && update(&mut board, 0..0, 414_000).is_empty());
 }
 
 #[test]
 fn excess_alerts_are_replaced_by_a_count() {
-    let mut board = board();
-    see(&mut board, 500..500 + MAX_PER_RULE, 0);
-    let sent = see(&mut board, 0..9_000, 1_000);
+    let mut board = tracker();
+    update(&mut board, 500..500 + MAX_PER_RULE, 0);
+    let sent = update(&mut board, 0..9_000, 1_000);
     assert!(sent.is_empty());
-    let sent = see(&mut board, 0..9_000, 16_000);
+    let sent = update(&mut board, 0..9_000, 16_000);
     assert_eq!(sent.len(), MAX_PER_RULE + 1);
     let old = |alert: &&Alert| alert.labels.get("class").is_some_and(|c| (500..550).any(|n| *c == format!("c{n}")));
     assert_eq!(sent.iter().filter(old).count(), MAX_PER_RULE, "alerts already sent keep being sent");
@@ -81,7 +81,7 @@ fn excess_alerts_are_replaced_by_a_count() {
 fn invalid_flags_are_rejected_with_a_hint() {
     crypto();
     let check = |address: &str, insecure| {
-        let access = Access { alertmanagers: vec![address.to_owned()], ..Access::default() };
+        let access = AlertmanagerFlags { alertmanagers: vec![address.to_owned()], ..AlertmanagerFlags::default() };
         access.check(insecure).map_err(|error| format!("{error:#}"))
     };
     assert_eq!(check("http://127.0.0.1:9093", false), Ok(()));
@@ -95,10 +95,10 @@ fn invalid_flags_are_rejected_with_a_hint() {
         let why = check(address, false).unwrap_err();
         assert!(why.contains(word) && !why.contains("secret"), "{why}");
     }
-    let user = Access {
+    let user = AlertmanagerFlags {
         alertmanagers: vec!["http://127.0.0.1:9093".to_owned()],
         alertmanager_user: Some("/nowhere".into()),
-        ..Access::default()
+        ..AlertmanagerFlags::default()
     };
     assert!(format!("{:#}", user.check(false).unwrap_err()).contains("/nowhere"));
 }
@@ -106,8 +106,9 @@ fn invalid_flags_are_rejected_with_a_hint() {
 /// A fake Alertmanager that returns 200, or 503 while `ill` is set, and counts accepted requests.
 async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, ill, taken) = (listener.local_addr().unwrap(), Arc::new(AtomicBool::new(true)), Arc::default());
-    let (sick, count): (_, Arc<AtomicUsize>) = (Arc::clone(&ill), Arc::clone(&taken));
+    let (address, failing, accepted) =
+        (listener.local_addr().unwrap(), Arc::new(AtomicBool::new(true)), Arc::default());
+    let (is_failing, count): (_, Arc<AtomicUsize>) = (Arc::clone(&failing), Arc::clone(&accepted));
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let (mut part, mut request) = ([0; 4_096], Vec::new());
@@ -118,15 +119,15 @@ async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
                     continue;
                 }
                 request.clear();
-                let ill = sick.load(Ordering::Relaxed);
-                count.fetch_add(usize::from(!ill), Ordering::Relaxed);
-                let status = if ill { "503 Service Unavailable" } else { "200 OK" };
+                let failing = is_failing.load(Ordering::Relaxed);
+                count.fetch_add(usize::from(!failing), Ordering::Relaxed);
+                let status = if failing { "503 Service Unavailable" } else { "200 OK" };
                 let answer = format!("HTTP/1.1 {status}\r\ncontent-length: 4\r\n\r\nword");
                 let _ = stream.write_all(answer.as_bytes()).await;
             }
         }
     });
-    (format!("http://{address}/"), ill, taken)
+    (format!("http://{address}/"), failing, accepted)
 }
 
 /// Installs the crypto provider, as `main` does.
@@ -138,9 +139,9 @@ fn crypto() {
 async fn hung_alertmanager_does_not_block_others() {
     crypto();
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, ill, taken) = fake_alertmanager().await;
+    let (address, failing, accepted) = fake_alertmanager().await;
     let hangs = format!("http://{}", silent.local_addr().unwrap());
-    let access = Access { alertmanagers: vec![hangs, address], ..Access::default() };
+    let access = AlertmanagerFlags { alertmanagers: vec![hangs, address], ..AlertmanagerFlags::default() };
     let paging = Arc::new(Paging::new("server-1", &access, || at(0)));
     let errors = || paging.statuses().into_iter().map(|p| p.error).collect::<Vec<_>>();
     let running = tokio::spawn(Arc::clone(&paging).run(|| None));
@@ -152,11 +153,11 @@ async fn hung_alertmanager_does_not_block_others() {
         });
         assert!(waited.await.is_ok(), "{:?}", errors());
     };
-    until(&|f| f[1].as_ref().is_some_and(|why| why.starts_with("it answers 503 Service Unavailable word"))).await;
+    until(&|f| f[1].as_ref().is_some_and(|why| why.starts_with("HTTP 503 Service Unavailable word"))).await;
     assert!(paging.page().ends_with("\ntidegate_alertmanagers_failing 2\n"), "{}", paging.page());
-    ill.store(false, Ordering::Relaxed);
+    failing.store(false, Ordering::Relaxed);
     until(&|f| f[1].is_none()).await;
-    assert_eq!(taken.load(Ordering::Relaxed), 1, "an empty list is sent too");
+    assert_eq!(accepted.load(Ordering::Relaxed), 1, "an empty list is sent too");
     until(&|f| f[0].as_ref().is_some_and(|why| why.contains("timed out"))).await;
     assert!(errors()[1].is_none() && !running.is_finished());
     running.abort();
@@ -164,11 +165,11 @@ async fn hung_alertmanager_does_not_block_others() {
 
 #[test]
 fn payload_matches_alertmanager_format() {
-    let mut board = AlertTracker::new("server-1".to_owned(), BTreeMap::new());
-    let sent = see(&mut board, 0..1, 0);
+    let mut tracker = AlertTracker::new("server-1".to_owned(), BTreeMap::new());
+    let sent = update(&mut tracker, 0..1, 0);
     let text = "{\"labels\":{\"alertname\":\"TidegateShedding\",\"class\":\"c0\",\"server\":\"server-1\"},\
                 \"annotations\":{\"summary\":\"server-1: sheds\"}}";
     assert_eq!(serde_json::to_string(&sent[0]).unwrap(), text);
-    let ended = see(&mut board, 0..0, 1);
+    let ended = update(&mut tracker, 0..0, 1);
     assert!(serde_json::to_string(&ended[0]).unwrap().ends_with("\"endsAt\":\"2027-01-15T08:00:00Z\"}"));
 }

@@ -3,7 +3,7 @@
 //!
 //! It holds current state rather than a queue, so an Alertmanager that reconnects simply receives the current alerts.
 
-use crate::alerting::found::Key;
+use crate::alerting::active::Key;
 use crate::alerting::rules::Rule;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -59,19 +59,19 @@ impl AlertTracker {
     /// Updates the set of active alerts.
     pub(crate) fn update(&mut self, mut found: BTreeMap<Key, String>, now: Now) {
         let mut tracked = std::mem::take(&mut self.tracked);
-        tracked.retain(|key, held| match (found.remove(key), held.ended) {
+        tracked.retain(|key, alert| match (found.remove(key), alert.ended) {
             (Some(message), None) => {
-                held.message = message;
+                alert.message = message;
                 true
             }
             (Some(message), Some(_)) => {
-                *held = TrackedAlert { message, since: now.mono, ended: None };
+                *alert = TrackedAlert { message, since: now.mono, ended: None };
                 true
             }
             (None, None) => {
                 // An alert that ended before its delay elapsed was never sent.
-                let sent = now.mono.since(held.since) >= self.delay(key);
-                held.ended = Some((now.mono, now.wall));
+                let sent = now.mono.since(alert.since) >= self.delay(key);
+                alert.ended = Some((now.mono, now.wall));
                 sent
             }
             (None, Some((at, _))) => now.mono.since(at) < RESOLVED_RETENTION,
@@ -85,14 +85,14 @@ impl AlertTracker {
     /// The alerts to send to every Alertmanager.
     pub(crate) fn alerts(&self, now: Mono) -> Vec<Alert> {
         let due =
-            |(key, held): &(&Key, &TrackedAlert)| held.ended.is_some() || now.since(held.since) >= self.delay(key);
+            |(key, alert): &(&Key, &TrackedAlert)| alert.ended.is_some() || now.since(alert.since) >= self.delay(key);
         let mut all: Vec<(&Key, &TrackedAlert)> = self.tracked.iter().filter(due).collect();
-        all.sort_by_key(|(key, held)| (key.rule, held.ended.is_some(), held.since));
+        all.sort_by_key(|(key, alert)| (key.rule, alert.ended.is_some(), alert.since));
         let mut alerts = Vec::new();
-        for of_one in all.chunk_by(|a, b| a.0.rule == b.0.rule) {
-            let (sent, rest) = of_one.split_at(of_one.len().min(MAX_PER_RULE));
-            alerts.extend(sent.iter().map(|(key, held)| self.alert(key, held)));
-            let more = rest.iter().filter(|(_, held)| held.ended.is_none()).count();
+        for same_rule in all.chunk_by(|a, b| a.0.rule == b.0.rule) {
+            let (sent, rest) = same_rule.split_at(same_rule.len().min(MAX_PER_RULE));
+            alerts.extend(sent.iter().map(|(key, alert)| self.alert(key, alert)));
+            let more = rest.iter().filter(|(_, alert)| alert.ended.is_none()).count();
             if more > 0 {
                 let key = Key { rule: sent[0].0.rule, labels: [("more", "yes".to_owned())].into() };
                 let message = format!("{more} more like this; see `tidegate status` and `tidegate verdicts`");
@@ -102,16 +102,16 @@ impl AlertTracker {
         alerts
     }
 
-    fn alert(&self, key: &Key, held: &TrackedAlert) -> Alert {
+    fn alert(&self, key: &Key, alert: &TrackedAlert) -> Alert {
         let mut labels = key.labels.clone();
         labels.insert("alertname", key.rule.to_owned());
         labels.insert("server", self.server.clone());
-        let mut annotations = BTreeMap::from([("summary", format!("{}: {}", self.server, held.message))]);
+        let mut annotations = BTreeMap::from([("summary", format!("{}: {}", self.server, alert.message))]);
         if let Some(Rule { severity, description, runbook, .. }) = self.rules.get(key.rule) {
             labels.insert("severity", severity.clone());
             annotations.extend([("description", description.clone()), ("runbook", runbook.clone())]);
         }
-        Alert { labels, annotations, ends_at: held.ended.map(|(_, at)| date(at)) }
+        Alert { labels, annotations, ends_at: alert.ended.map(|(_, at)| date(at)) }
     }
 }
 

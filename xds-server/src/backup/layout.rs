@@ -35,20 +35,13 @@ pub enum MigrationOutcome {
 }
 
 /// Returns the store's layout, or `None` if it is empty.
-///
-/// # Errors
-/// When the store does not answer.
 pub fn layout(store: &dyn Store) -> Result<Option<u32>, BackupOperationError> {
     let number = store.get(keys::LAYOUT)?.map(|row| row.value.try_into().map(u32::from_be_bytes).unwrap_or(u32::MAX));
     if number.is_some() || store.get(keys::END)?.is_some() { Ok(Some(number.unwrap_or(0))) } else { Ok(None) }
 }
 
 /// Migrates the store to this build's layout, after writing a backup to `folder`. Without a folder, an older layout is
-/// left as it is.
-///
-/// # Errors
-/// [`BackupOperationError::Newer`] when a newer build wrote the store, or when the backup cannot be written: nothing was changed. When
-/// the store fails: call again to resume.
+/// left as it is. Nothing changes if the backup fails; after a store failure, call again to resume.
 pub fn migrate(
     store: &dyn Store,
     folder: Option<&Path>,
@@ -100,10 +93,10 @@ fn run_steps(
 fn backup(store: &dyn Store, folder: &Path, head: &BackupHeader, found: u32) -> Result<PathBuf, BackupOperationError> {
     fs::create_dir_all(folder)?;
     let file = folder.join(format!("layout-{found}-{}.backup", head.at.0));
-    let mut part = tempfile::NamedTempFile::new_in(folder)?;
-    crate::backup::write(&*store.snapshot()?, head, std::io::BufWriter::new(part.as_file_mut()))?;
-    part.as_file().sync_all()?;
-    part.persist(&file).map_err(|error| error.error)?;
+    let mut temporary = tempfile::NamedTempFile::new_in(folder)?;
+    crate::backup::write(&*store.snapshot()?, head, std::io::BufWriter::new(temporary.as_file_mut()))?;
+    temporary.as_file().sync_all()?;
+    temporary.persist(&file).map_err(|error| error.error)?;
     File::open(folder)?.sync_all()?;
     Ok(file)
 }
@@ -159,14 +152,18 @@ mod tests {
     fn older_store_is_backed_up_then_migrated() {
         let (dir, store) = (tempfile::tempdir().unwrap(), old());
         let MigrationOutcome::Migrated(0, file) = run_steps(&store, Some(dir.path()), &head(), LATER).unwrap() else {
-            panic!("it was old")
+            panic!("expected a migration from layout 0")
         };
         assert_eq!((count(&store, "old/"), count(&store, "new/"), layout(&store).unwrap()), (0, 250, Some(2)));
         let restored = Memory::new(ManualClock::default().clock(), 8);
         crate::backup::restore_from(&file, &restored, head().at, "0.1.0").unwrap();
-        assert_eq!((count(&restored, "old/"), layout(&restored).unwrap()), (250, Some(0)), "it is as it was before");
+        assert_eq!(
+            (count(&restored, "old/"), layout(&restored).unwrap()),
+            (250, Some(0)),
+            "the backup has the old layout"
+        );
         assert_eq!(run_steps(&store, Some(dir.path()), &head(), LATER).unwrap(), MigrationOutcome::Current);
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "one backup, and nothing half written");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "exactly one backup, and no partial file");
     }
 
     #[test]

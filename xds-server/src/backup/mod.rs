@@ -50,21 +50,15 @@ pub enum BackupOperationError {
     Read(#[from] JournalReadError),
     /// The store was written by a newer build. Nothing was changed.
     #[error(
-        "the store has layout {found}, this build knows {known}: use the newer build, or restore a backup of before"
+        "the store has layout {found}, but this build supports {known}: use the newer build, or restore a backup from before the upgrade"
     )]
-    Newer {
-        /// Layout found.
-        found: u32,
-        /// Layout known.
-        known: u32,
-    },
+    Newer { found: u32, known: u32 },
     /// The store is not empty. Nothing was changed.
-    #[error("the store is not empty: name a new directory or another prefix, or put the old one aside first")]
+    #[error("the store is not empty: use a new directory or another prefix, or move the old store away first")]
     NotEmpty,
     /// The last write of a restore went unanswered, and its outcome cannot be read.
     #[error(
-        "{0}. Only the last step was under way: run the same again; if it then says that the store is not empty, that step was done and \
-         all is restored"
+        "{0}. Only the last step was pending: run the same command again. If it reports that the store is not empty, the restore is complete"
     )]
     OutcomeUnknown(StoreError),
 }
@@ -72,7 +66,6 @@ pub enum BackupOperationError {
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
-    /// The backup's header.
     pub head: BackupHeader,
     /// Number of journal entries, including the one that records the restore.
     pub entries: u64,
@@ -85,11 +78,11 @@ pub struct RestoreSummary {
 impl fmt::Display for RestoreSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { head, entries, generation, term } = self;
-        writeln!(f, "restored a backup by version {}: {entries} entries of the journal", head.version)?;
+        writeln!(f, "restored a backup made by version {}: {entries} journal entries", head.version)?;
         if let Some((was, is)) = generation {
-            writeln!(f, "plan {was} is now generation {is}, so that every edge takes it")?;
+            writeln!(f, "plan {was} is now generation {is}, so that every edge accepts it")?;
         }
-        write!(f, "terms go on at {} ({} in the backup); start the servers now", term.1, term.0)
+        write!(f, "terms resume at {} ({} in the backup); start the servers now", term.1, term.0)
     }
 }
 
@@ -98,10 +91,8 @@ fn is_durable(key: &str) -> bool {
     ![keys::LEADER, keys::RESTORING].contains(&key) && !key.starts_with(keys::SERVERS)
 }
 
-/// Writes `snapshot` to `out`, omitting keys tied to running servers.
-///
-/// # Errors
-/// When the store or `out` fail. The backup then lacks its trailer and is rejected by readers.
+/// Writes `snapshot` to `out`, omitting keys tied to running servers. A failed backup lacks its trailer, so readers
+/// reject it.
 pub fn write(snapshot: &dyn Snapshot, head: &BackupHeader, out: impl Write) -> Result<(), BackupOperationError> {
     let mut out = BackupWriter::begin(out, head)?;
     let mut after = None;
@@ -128,15 +119,15 @@ pub fn write(snapshot: &dyn Snapshot, head: &BackupHeader, out: impl Write) -> R
 }
 
 /// Chunk size for streaming, and the number of chunks buffered for a slow reader.
-const PIECE: usize = 64 * 1024;
-const PIECES: usize = 16;
+const CHUNK_BYTES: usize = 64 * 1024;
+const CHUNKS_BUFFERED: usize = 16;
 
 /// Streams a backup in chunks from its own thread, at the reader's pace. An error is always the last item.
 #[must_use]
-pub fn pieces(store: Arc<dyn Store>, head: BackupHeader) -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    let (send, pieces) = mpsc::channel(PIECES);
+pub fn stream_chunks(store: Arc<dyn Store>, head: BackupHeader) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+    let (send, pieces) = mpsc::channel(CHUNKS_BUFFERED);
     tokio::task::spawn_blocking(move || {
-        let out = io::BufWriter::with_capacity(PIECE, Pipe(send.clone()));
+        let out = io::BufWriter::with_capacity(CHUNK_BYTES, Pipe(send.clone()));
         let written =
             store.snapshot().map_err(BackupOperationError::from).and_then(|snapshot| write(&*snapshot, &head, out));
         if let Err(error) = written {
@@ -150,7 +141,7 @@ pub fn pieces(store: Arc<dyn Store>, head: BackupHeader) -> mpsc::Receiver<io::R
 struct Pipe(mpsc::Sender<io::Result<Vec<u8>>>);
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the backup's reader has gone");
+        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the backup's reader disconnected");
         self.0.blocking_send(Ok(bytes.to_vec())).map_err(gone)?;
         Ok(bytes.len())
     }
@@ -161,40 +152,37 @@ impl Write for Pipe {
 
 /// Splits keys into batches that each fit one transaction.
 fn batches(keys: impl Iterator<Item = (String, Vec<u8>)>) -> Vec<Vec<(String, Vec<u8>)>> {
-    let (mut portions, mut bytes) = (vec![Vec::new()], 0);
+    let (mut batches, mut bytes) = (vec![Vec::new()], 0);
     for (key, value) in keys {
         let size = key.len() + value.len();
-        if bytes + size > TXN_MAX || portions.last().is_some_and(|p| p.len() == OPS_MAX) {
-            portions.push(Vec::new());
+        if bytes + size > TXN_MAX || batches.last().is_some_and(|p| p.len() == OPS_MAX) {
+            batches.push(Vec::new());
             bytes = 0;
         }
         bytes += size;
-        if let Some(portion) = portions.last_mut() {
-            portion.push((key, value));
+        if let Some(batch) = batches.last_mut() {
+            batch.push((key, value));
         }
     }
-    portions.retain(|portion| !portion.is_empty());
-    portions
+    batches.retain(|batch| !batch.is_empty());
+    batches
 }
 
-/// Restores a backup into an empty `store`. `now` is the wall-clock time.
+/// Restores a backup into an empty `store`. Changes nothing if the backup is damaged or the store is not empty.
 ///
 /// Generation and term resume far above any value issued since the backup, so that edges accept new plans and no
 /// earlier leader can write. After an interrupted restore no server starts on the store, and the restore must be run
 /// again.
-///
-/// # Errors
-/// When the backup is damaged or the store is not empty, in which case nothing was changed. When the store fails.
 pub fn restore(
     mut input: impl Read + Seek,
     store: &dyn Store,
     now: Wall,
 ) -> Result<RestoreSummary, BackupOperationError> {
     // Verify the whole backup first, so that damage is not discovered halfway.
-    let head = each(&mut input, |_| Ok(()))?;
+    let head = for_each_part(&mut input, |_| Ok(()))?;
     input.seek(SeekFrom::Start(0))?;
     begin(store)?;
-    each(&mut input, |part| match part {
+    for_each_part(&mut input, |part| match part {
         BackupPart::Blob(bytes) => Ok(store.put_blob(&bytes, Urgency::Ordinary).map(|_| ())?),
         BackupPart::Keys(keys) => {
             let puts = keys.into_iter().map(|(key, value)| Op::put(key, value)).collect();
@@ -206,9 +194,6 @@ pub fn restore(
 }
 
 /// Restores from a backup file, or from a copy of an embedded store's directory. `version` is the software version.
-///
-/// # Errors
-/// Those of [`restore`]; when the copy cannot be opened.
 pub fn restore_from(
     backup: &Path,
     store: &dyn Store,
@@ -227,7 +212,7 @@ pub fn restore_from(
     restore(whole, store, now)
 }
 
-fn each(
+fn for_each_part(
     input: impl Read,
     mut take: impl FnMut(BackupPart) -> Result<(), BackupOperationError>,
 ) -> Result<BackupHeader, BackupOperationError> {
@@ -295,9 +280,9 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
     }
     let mut generation = None;
     if let Some(mut plan) = persist::committed(store)? {
-        let lifted = advanced(plan.generation, head.at, now);
-        generation = Some((plan.generation, lifted));
-        plan.generation = lifted;
+        let raised = advanced(plan.generation, head.at, now);
+        generation = Some((plan.generation, raised));
+        plan.generation = raised;
         let chunked = chunk(&encode_committed_plan(&plan))
             .map_err(|e| JournalReadError::Damaged { what: format!("the plan ({e})") })?;
         for (_, blob) in &chunked.blobs {
@@ -322,8 +307,8 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
     ops.push(Op::delete(keys::RESTORING));
     match store.txn(Txn::of(ops)) {
         Err(error) if error.changed() == WriteEffect::Perhaps => confirm_finished(store, term.1, error)?,
-        answer => {
-            answer?;
+        result => {
+            result?;
         }
     }
     Ok(RestoreSummary { head, entries: entry.sequence, generation, term })

@@ -90,7 +90,7 @@ fn two_restores_of_one_backup_use_different_start_numbers() {
         restore(Cursor::new(&bytes), &new, HEAD.at + Millis(ms)).unwrap();
         start(&new)
     };
-    assert!(start(&old) < after(0), "also where the backup's age is not known");
+    assert!(start(&old) < after(0), "even if the backup's age is unknown");
     assert_eq!(after(9_000) - after(5_000), 4_000);
 }
 
@@ -195,8 +195,8 @@ fn unanswered_last_step_is_resolved_by_a_read() {
         let first = restore(Cursor::new(&whole), &new, HEAD.at);
         (first, restore(Cursor::new(&whole), &new.store, HEAD.at))
     };
-    let (kept, again) = run(true, true);
-    assert_eq!(kept.unwrap().entries, 1);
+    let (applied, again) = run(true, true);
+    assert_eq!(applied.unwrap().entries, 1);
     assert!(matches!(again, Err(BackupOperationError::NotEmpty)));
     let (lost, again) = run(false, true);
     assert!(matches!(lost, Err(BackupOperationError::Store(_))), "{lost:?}");
@@ -204,7 +204,7 @@ fn unanswered_last_step_is_resolved_by_a_read() {
     let (unknown, again) = run(true, false);
     let message = unknown.unwrap_err().to_string();
     assert!(
-        message.contains("run the same again") && matches!(again, Err(BackupOperationError::NotEmpty)),
+        message.contains("run the same command again") && matches!(again, Err(BackupOperationError::NotEmpty)),
         "{message}"
     );
 }

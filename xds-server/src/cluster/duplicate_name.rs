@@ -10,23 +10,23 @@ const CONFLICT_THRESHOLD: u8 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct DuplicateNameDetector {
     /// Store revision of this server's last write to its row, if known.
-    signed: Option<u64>,
+    last_write: Option<u64>,
     /// Number of consecutive times another process had overwritten the row.
-    seen: u8,
+    conflicts: u8,
 }
 
 impl DuplicateNameDetector {
     /// Records this server's write.
-    pub(crate) fn signed(&mut self, revision: u64) {
-        self.signed = Some(revision);
+    pub(crate) fn last_write(&mut self, revision: u64) {
+        self.last_write = Some(revision);
     }
 
     /// Checks the row and its revision before renewing it. Returns true if a live server with this name started before
     /// this one, whose incarnation is `own`, so this one must exit. If the incarnations are equal, both exit and
     /// restart with different ones.
     pub(crate) fn must_exit(&mut self, own: u64, row: Option<(u64, &ServerRow)>) -> bool {
-        let overwritten = self.signed.take().zip(row).is_some_and(|(signed, (written, _))| written != signed);
-        self.seen = if overwritten { self.seen.saturating_add(1) } else { 0 };
-        self.seen >= CONFLICT_THRESHOLD && row.is_some_and(|(_, row)| row.start <= own)
+        let overwritten = self.last_write.take().zip(row).is_some_and(|(own_write, (written, _))| written != own_write);
+        self.conflicts = if overwritten { self.conflicts.saturating_add(1) } else { 0 };
+        self.conflicts >= CONFLICT_THRESHOLD && row.is_some_and(|(_, row)| row.start <= own)
     }
 }

@@ -26,13 +26,13 @@ fn of_type(t: &TypeStatus, generation: u64) -> EdgeType {
         (None, None, false) => "not sent",
         (None, Some(_), false) => "stale",
     };
-    let age = t.nacked.as_ref().map(|n| n.mark.age_ms).or(t.acked.map(|a| a.age_ms));
+    let age = t.nacked.as_ref().map(|n| n.generation.age_ms).or(t.acked.map(|a| a.age_ms));
     EdgeType {
         kind: t.type_url.short().to_owned(),
         state: state.to_owned(),
         sent: t.sent.map_or(0, |m| m.tag),
         acked: synced.max(t.acked.map_or(0, |m| m.tag)),
-        nacked: t.nacked.as_ref().map(|n| n.mark.tag),
+        nacked: t.nacked.as_ref().map(|n| n.generation.tag),
         error: t.nacked.as_ref().map(|n| n.message.clone()),
         age_ms: age,
     }

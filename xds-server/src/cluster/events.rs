@@ -53,8 +53,8 @@ impl Events {
     pub fn fill(&self, entries: &[Entry]) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         for line in entries.iter().map(event_line) {
-            let held = recent.iter().rfind(|k| k.sequence == line.sequence);
-            if held.is_none_or(|held| (held.at_ms, &held.text) != (line.at_ms, &line.text)) {
+            let cached = recent.iter().rfind(|k| k.sequence == line.sequence);
+            if cached.is_none_or(|cached| (cached.at_ms, &cached.text) != (line.at_ms, &line.text)) {
                 recent.retain(|k| k.sequence < line.sequence);
                 self.push(&mut recent, line);
             }

@@ -39,10 +39,7 @@ pub trait ServerContext: Send + Sync + 'static {
     fn term(&self) -> Option<u64>;
     /// Whether the writer routes in the store are published here. They can change within a generation. Blocks.
     fn routes_are_current(&self) -> bool;
-    /// Builds a candidate from configuration file names and contents.
-    ///
-    /// # Errors
-    /// Fails if this version cannot use them.
+    /// Builds a candidate from configuration file names and contents. Fails if this version cannot use them.
     fn candidate(&self, documents: Vec<(String, String)>) -> Result<Candidate>;
     /// Receives journal entries in order. An entry may be repeated, or may replace one that this server expected to
     /// write.
@@ -53,7 +50,7 @@ pub trait ServerContext: Send + Sync + 'static {
 #[derive(Debug, Default)]
 pub struct FollowerState {
     /// The last candidate built, keyed by the root hash of its documents. Cached because most writes do not change it.
-    ready: Mutex<Option<(Option<BlobHash>, Candidate)>>,
+    candidate: Mutex<Option<(Option<BlobHash>, Candidate)>>,
     /// Sequence number of the last journal entry emitted.
     emitted: Mutex<u64>,
     /// Store revision of the leader's row: the last seen on a follower, the highest seen on the leader.
@@ -75,8 +72,8 @@ impl FollowerState {
 
 impl Peers {
     /// Caches a candidate, such as the one the server started with.
-    pub fn ready(&self, root: Option<BlobHash>, candidate: Candidate) {
-        *self.followed.ready.lock().unwrap_or_else(PoisonError::into_inner) = Some((root, candidate));
+    pub fn cache_candidate(&self, root: Option<BlobHash>, candidate: Candidate) {
+        *self.followed.candidate.lock().unwrap_or_else(PoisonError::into_inner) = Some((root, candidate));
     }
 
     /// Reloads the state from the store after this server loses leadership.
@@ -85,10 +82,10 @@ impl Peers {
     }
 }
 
-fn candidate(server: &impl ServerContext, names: &HeadSnapshot) -> Result<Candidate> {
-    let (peers, root) = (server.peers(), names.documents()?);
-    let held = peers.followed.ready.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    if let Some((of, candidate)) = held
+fn candidate(server: &impl ServerContext, head: &HeadSnapshot) -> Result<Candidate> {
+    let (peers, root) = (server.peers(), head.documents()?);
+    let cached = peers.followed.candidate.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    if let Some((of, candidate)) = cached
         && (of == root || root.is_none())
     {
         return Ok(candidate);
@@ -96,14 +93,14 @@ fn candidate(server: &impl ServerContext, names: &HeadSnapshot) -> Result<Candid
     let documents = root.map(|root| persist::documents_of(&*peers.store, root)).transpose()?.unwrap_or_default();
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned()));
     let candidate = server.candidate(texts.collect())?;
-    peers.ready(root, candidate.clone());
+    peers.cache_candidate(root, candidate.clone());
     Ok(candidate)
 }
 
 /// Rejects a store that was rolled back to an older copy under running servers, because it may have lost a drain or a
 /// stricter residency rule.
 ///
-/// `stands` is the store's generation (`None` if empty) and `served` the one published to edges. `driver` is the
+/// `stored` is the store's generation (`None` if empty) and `served` the one published to edges. `leader` is the
 /// revision of the leader's row (0 if absent) and `seen` its previous revision. A store restored from a Tidegate backup
 /// is ahead of all of these.
 pub(crate) fn not_older(stored: Option<u64>, served: u64, leader: u64, seen: u64) -> Result<(), JournalReadError> {
@@ -125,7 +122,7 @@ struct KnownRevisions {
 }
 impl KnownRevisions {
     /// Call before reading the store, so that the store is guaranteed to be at least this recent.
-    fn by(server: &impl ServerContext) -> Self {
+    fn capture(server: &impl ServerContext) -> Self {
         let Peers { followed, .. } = server.peers();
         Self {
             served: server.peers().latest_published(),
@@ -135,22 +132,20 @@ impl KnownRevisions {
 }
 
 /// Loads the stored state that `names` refers to.
-fn read(server: &impl ServerContext, names: &HeadSnapshot, known: KnownRevisions) -> Result<LoadedState> {
+fn read(server: &impl ServerContext, head: &HeadSnapshot, known: KnownRevisions) -> Result<LoadedState> {
     let store = &*server.peers().store;
-    let (leader, _) = names.leader()?;
+    let (leader, _) = head.leader()?;
     let loaded = thread::scope(|scope| -> Result<LoadedState> {
         // Read addresses after `names`: they were stored first, so they are available when the plan is published here.
         scope.spawn(|| server.names().read());
-        Ok(persist::load_of(store, names, candidate(server, names)?, env!("CARGO_PKG_VERSION"))?)
+        Ok(persist::load_of(store, head, candidate(server, head)?, env!("CARGO_PKG_VERSION"))?)
     })?;
     not_older(loaded.committed.as_ref().map(|plan| plan.generation), known.served, leader, known.leader_revision)?;
     Ok(loaded)
 }
 
-/// Emits journal entries not emitted yet, limited to the most recent. Blocks.
-///
-/// # Errors
-/// Fails if the store is unavailable or an entry is damaged. The next call retries the missed entries.
+/// Emits journal entries not emitted yet, limited to the most recent. Blocks. After a failure, the next call retries
+/// them.
 pub fn emit_journal(server: &impl ServerContext) -> Result<()> {
     emit_up_to(server, history::end(&*server.peers().store)?.sequence)
 }
@@ -169,13 +164,13 @@ fn emit_up_to(server: &impl ServerContext, end: u64) -> Result<()> {
 /// Becomes leader if the claim in `seen` is still valid. Blocks.
 pub fn lead(server: &impl ServerContext, seen: LeaderClaim, me: &ServerIdentity) -> CampaignResult {
     let Peers { store, followed, .. } = server.peers();
-    let known = KnownRevisions::by(server);
-    let led = persist::take_over(&**store, seen, me, || read(server, &HeadSnapshot::read(&**store)?, known));
-    let why = if let CampaignResult::Unavailable { message } = &led { message.clone() } else { String::new() };
+    let known = KnownRevisions::capture(server);
+    let result = persist::take_over(&**store, seen, me, || read(server, &HeadSnapshot::read(&**store)?, known));
+    let why = if let CampaignResult::Unavailable { message } = &result { message.clone() } else { String::new() };
     // This is retried twice a second, so log each error only once.
     let emitted =
         replace(&mut *followed.takeover_error.lock().unwrap_or_else(PoisonError::into_inner), why.clone()) == why;
-    match &led {
+    match &result {
         CampaignResult::Won { term, loaded } => {
             tracing::info!(term, "this server is now the leader");
             // No other server writes the journal from now on. Emit earlier entries before any of this term.
@@ -186,20 +181,17 @@ pub fn lead(server: &impl ServerContext, seen: LeaderClaim, me: &ServerIdentity)
         CampaignResult::Unavailable { message } if !emitted => tracing::warn!("cannot become leader: {message}"),
         CampaignResult::Lost | CampaignResult::Unavailable { .. } => {}
     }
-    led
+    result
 }
 
 /// Lists live servers that could not read this build's store layout. A live server renews its row once a second, so
 /// this waits to see which old rows are renewed.
-///
-/// # Errors
-/// Fails if the store is unavailable.
 pub async fn outdated_servers(store: &Arc<dyn Store>) -> Result<Vec<String>, StoreError> {
     let rows = || {
         off_runtime(Arc::clone(store), |store| {
             let old = |(_, row): (String, Row)| {
-                let signed = ServerRow::decode(row.value.as_slice()).ok()?;
-                (signed.layout < keys::CURRENT_LAYOUT).then_some((signed.name, row.modified))
+                let entry = ServerRow::decode(row.value.as_slice()).ok()?;
+                (entry.layout < keys::CURRENT_LAYOUT).then_some((entry.name, row.modified))
             };
             Ok(store.range(keys::SERVERS)?.1.into_iter().filter_map(old).collect::<BTreeMap<_, _>>())
         })
@@ -210,7 +202,7 @@ pub async fn outdated_servers(store: &Arc<dyn Store>) -> Result<Vec<String>, Sto
     }
     tokio::time::sleep(RENEWAL_WINDOW).await;
     let after = rows().await?;
-    Ok(after.into_iter().filter(|(name, signed)| before.get(name) != Some(signed)).map(|(name, _)| name).collect())
+    Ok(after.into_iter().filter(|(name, entry)| before.get(name) != Some(entry)).map(|(name, _)| name).collect())
 }
 
 /// Leaves the member list at shutdown. A leader also removes its row, so that another server takes over at once.
@@ -245,10 +237,10 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
     let (mut store, mut reload) = (StoreState::Healthy, true);
     loop {
         let lost = take(&mut reload);
-        let looking = (Arc::clone(&server), heads, lost);
+        let args = (Arc::clone(&server), heads, lost);
         let (updates, leader_seen, seen) =
-            match tokio::task::spawn_blocking(move || poll_store(&*looking.0, looking.1, looking.2)).await {
-                Ok(looked) => looked,
+            match tokio::task::spawn_blocking(move || poll_store(&*args.0, args.1, args.2)).await {
+                Ok(polled) => polled,
                 Err(_) => return,
             };
         heads = seen;
@@ -302,8 +294,8 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
 }
 
 /// Returns new store contents as inputs. If they are unreadable, still returns the leader's row, so that an older
-/// version does not consider a newer leader dead. The leader skips its own writes unless `anew` is set, which means it
-/// may just have lost leadership.
+/// version does not consider a newer leader dead. The leader skips its own writes unless `reload` is set, which means
+/// it may just have lost leadership.
 fn poll_store(
     server: &impl ServerContext,
     mut heads: HeadPoller,
@@ -311,10 +303,10 @@ fn poll_store(
 ) -> (Result<Vec<Input>>, Option<Input>, HeadPoller) {
     let follows = || reload || server.term().is_none();
     let Peers { store, followed, .. } = server.peers();
-    let known = KnownRevisions::by(server);
-    let updates = heads.poll_inputs(&**store, follows, |names| {
+    let known = KnownRevisions::capture(server);
+    let updates = heads.poll_inputs(&**store, follows, |head| {
         followed.reads.store(true, Ordering::Relaxed);
-        read(server, names, known)
+        read(server, head, known)
     });
     followed.reads.store(false, Ordering::Relaxed);
     // The leader does not reload the state, so it keeps the highest revision to detect a rollback after losing

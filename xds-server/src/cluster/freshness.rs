@@ -18,8 +18,8 @@ pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
             engine.freshness_requested().await;
         }
         // Capture the streams before the read, which proves nothing about streams that open later.
-        let (streams, asking) = (engine.streams(), Arc::clone(&server));
-        let tag = tokio::task::spawn_blocking(move || newest(&*asking)).await.ok().flatten();
+        let (streams, context) = (engine.streams(), Arc::clone(&server));
+        let tag = tokio::task::spawn_blocking(move || newest(&*context)).await.ok().flatten();
         settled = tag.map(|tag| engine.confirm_freshness(FreshnessBound { streams, tag })).is_some();
         tokio::time::sleep(PAUSE).await;
     }

@@ -32,7 +32,7 @@ impl ProberHandshakes {
     #[must_use]
     pub fn components(&self, now: Mono) -> Vec<ComponentInfo> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.values().filter(|(at, _)| now.since(*at) < HANDSHAKE_TTL).map(|(_, present)| present.clone()).collect()
+        all.values().filter(|(at, _)| now.since(*at) < HANDSHAKE_TTL).map(|(_, component)| component.clone()).collect()
     }
 
     /// Adds the reported versions and clock offsets to `members`.

@@ -102,7 +102,6 @@ pub struct HostResolver {
 }
 
 impl HostResolver {
-    /// Creates an empty cache.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, clock: fn() -> Now) -> Self {
         let (cache, slots) = (watch::Sender::new(HostCache::default()), Semaphore::new(MAX_CONCURRENT_LOOKUPS));
@@ -189,15 +188,15 @@ impl HostResolver {
 /// the store uses.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<IpAddr>> {
     let (name, (sender, receiver)) = (host.to_owned(), oneshot::channel());
-    let ask = move || {
+    let lookup = move || {
         let found = (name.as_str(), port).to_socket_addrs();
         let found = found.map(|all| all.map(|address| address.ip()).collect::<BTreeSet<IpAddr>>());
         // The receiver may be gone.
         let _ = sender.send(found);
     };
-    std::thread::Builder::new().name("resolver".to_owned()).spawn(ask)?;
+    std::thread::Builder::new().name("resolver".to_owned()).spawn(lookup)?;
     let found = receiver.await.map_err(io::Error::other)??;
-    if found.is_empty() { Err(io::Error::other("an empty answer")) } else { Ok(found.into_iter().collect()) }
+    if found.is_empty() { Err(io::Error::other("no addresses returned")) } else { Ok(found.into_iter().collect()) }
 }
 
 #[cfg(test)]

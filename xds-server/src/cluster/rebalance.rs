@@ -23,9 +23,9 @@ pub(crate) struct EdgeRebalancer {
     /// Start of the current imbalance.
     since: Option<Mono>,
     /// The streams to close; `None` until they are chosen.
-    going: Option<BTreeSet<u64>>,
+    closing: Option<BTreeSet<u64>>,
     /// Per edge, the number of disconnections and the start of the counting window.
-    sent: BTreeMap<String, (u32, Mono)>,
+    disconnects: BTreeMap<String, (u32, Mono)>,
 }
 
 /// Returns how far `own` exceeds the mean of all servers, and whether the excess is over a fifth of the mean. The mean
@@ -50,26 +50,26 @@ impl EdgeRebalancer {
         let Some(others) = others else { return BTreeSet::new() };
         let (above, much) = above(own, others);
         // Once started, continue down to the mean.
-        let too_many = above > 0 && (much || self.going.is_some());
+        let too_many = above > 0 && (much || self.closing.is_some());
         let lasted = self.since.map_or(Millis(0), |since| now.since(since));
         if !too_many || lasted >= Millis(IMBALANCE_DELAY.0 + REBALANCE_PERIOD.0) {
-            (self.since, self.going) = (None, None);
-        } else if lasted >= IMBALANCE_DELAY && self.going.is_none() {
-            self.going = Some(self.choose(streams(), above, now));
+            (self.since, self.closing) = (None, None);
+        } else if lasted >= IMBALANCE_DELAY && self.closing.is_none() {
+            self.closing = Some(self.choose(streams(), above, now));
         }
         if too_many {
             self.since.get_or_insert(now);
         }
-        self.going.clone().unwrap_or_default()
+        self.closing.clone().unwrap_or_default()
     }
 
     fn choose(&mut self, mut streams: Vec<(u64, String)>, count: usize, now: Mono) -> BTreeSet<u64> {
-        self.sent.retain(|_, (_, since)| now.since(*since) < DISCONNECT_WINDOW);
-        streams.retain(|(_, edge)| self.sent.get(edge).is_none_or(|(times, _)| *times < MAX_DISCONNECTS));
+        self.disconnects.retain(|_, (_, since)| now.since(*since) < DISCONNECT_WINDOW);
+        streams.retain(|(_, edge)| self.disconnects.get(edge).is_none_or(|(times, _)| *times < MAX_DISCONNECTS));
         streams.sort_unstable_by(|a, b| b.cmp(a));
         streams.truncate(count);
         for (_, edge) in &streams {
-            self.sent.entry(edge.clone()).or_insert((0, now)).0 += 1;
+            self.disconnects.entry(edge.clone()).or_insert((0, now)).0 += 1;
         }
         streams.into_iter().map(|(stream, _)| stream).collect()
     }

@@ -79,7 +79,7 @@ pub struct Peers {
     behind: Mutex<LagDetector>,
     /// Whether this server is persistently behind, for services other than xDS.
     is_behind: watch::Sender<bool>,
-    share: Mutex<EdgeRebalancer>,
+    rebalance: Mutex<EdgeRebalancer>,
     duplicate_name: Mutex<DuplicateNameDetector>,
     /// Whether this server has left the member list.
     left: Mutex<bool>,
@@ -105,7 +105,7 @@ fn peer_endpoint(address: &str, me: &LocalServer) -> Result<Endpoint, IdentityEr
 }
 
 /// Formats a status: the server's own message, or the full cause chain of a transport error.
-fn why(status: &Status) -> String {
+fn status_message(status: &Status) -> String {
     std::error::Error::source(status)
         .map_or_else(|| status.message().to_owned(), |cause| explain_tls_error(&error_chain(cause)))
 }
@@ -125,7 +125,7 @@ impl Peers {
         let process = u64::try_from(clock().wall.0).unwrap_or(0);
         let updates = Mutex::new((None, UpdateLog::new(me.name.clone(), process)));
         let (others, left, followed) = (Mutex::default(), Mutex::default(), FollowerState::default());
-        let (behind, is_behind, share) = (Mutex::default(), watch::Sender::new(false), Mutex::default());
+        let (behind, is_behind, rebalance) = (Mutex::default(), watch::Sender::new(false), Mutex::default());
         let (handshakes, duplicate_name) = (Arc::default(), Mutex::default());
         Self {
             me,
@@ -137,7 +137,7 @@ impl Peers {
             handshakes,
             behind,
             is_behind,
-            share,
+            rebalance,
             duplicate_name,
             left,
             followed,
@@ -233,7 +233,7 @@ impl Peers {
     }
 
     /// Redirects edges while other servers serve a newer generation that does not arrive here.
-    fn compare(&self) {
+    fn check_lag(&self) {
         let (Some(own), now) = (self.engine.tag(), (self.clock)().mono) else { return };
         let mut behind = lock(&self.behind);
         let served =
@@ -258,7 +258,7 @@ impl Peers {
     }
 
     /// Sheds edges if this server has more than its share.
-    fn share(&self) {
+    fn rebalance(&self) {
         let (Some(generation), now) = (self.engine.tag(), (self.clock)().mono) else { return };
         let (own, others) = (self.engine.connected(), lock(&self.others).shares(generation, now));
         let mut chosen = false;
@@ -267,14 +267,14 @@ impl Peers {
             let open = self.engine.nodes().into_iter().filter(|n| n.connected);
             open.map(|n| (n.stream, n.node.id.clone())).collect()
         };
-        let going = lock(&self.share).update(own, others.as_deref(), now, streams);
-        if chosen && !going.is_empty() {
-            tracing::info!(own, ?others, go = going.len(), "rebalancing edges to servers that have fewer");
+        let closing = lock(&self.rebalance).update(own, others.as_deref(), now, streams);
+        if chosen && !closing.is_empty() {
+            tracing::info!(own, ?others, go = closing.len(), "rebalancing edges to servers that have fewer");
         }
-        self.engine.rebalance(going, Duration::from_millis(REBALANCE_PERIOD.0));
+        self.engine.rebalance(closing, Duration::from_millis(REBALANCE_PERIOD.0));
     }
 
-    /// One API line per server, this one first; empty for a single server. `driver` is the leader's name.
+    /// One API line per server, this one first; empty for a single server. `leader` is the leader's name.
     #[must_use]
     pub fn lines(&self, leader: &str) -> Vec<ServerLine> {
         if !self.store.is_shared() {
@@ -335,8 +335,8 @@ impl Peers {
         }
         let row = ServerRow { name, api, grpc, version, wall_ms, layout: keys::CURRENT_LAYOUT, start };
         // Write even if the store is nearly full, because unlisted servers are not polled.
-        let signed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
-        lock(&self.duplicate_name).signed(signed.revision);
+        let committed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
+        lock(&self.duplicate_name).last_write(committed.revision);
         let others = others.into_iter().map(|(_, written, row)| (written, row)).collect();
         let gone = lock(&self.others).update_members(others, (self.clock)().mono);
         for (name, written) in gone {
@@ -357,7 +357,6 @@ impl Peers {
     /// Maintains the member list and polls all live servers. Load reports go to `loads` and are dropped if it is full;
     /// NACKs go to `inputs`. `start` is this process's incarnation, higher than all earlier ones.
     ///
-    /// # Errors
     /// Fails if another server has the same name, because the edges of both would go unreported.
     pub async fn run(
         self: Arc<Self>,
@@ -370,8 +369,8 @@ impl Peers {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            self.compare();
-            self.share();
+            self.check_lag();
+            self.rebalance();
             let me = Arc::clone(&self);
             match tokio::task::spawn_blocking(move || me.renew_membership(start)).await {
                 Ok(Ok(None)) => {}
@@ -382,15 +381,15 @@ impl Peers {
                 Ok(Err(error)) => tracing::debug!("cannot update the member list: {error}"),
                 Err(_) => return Ok(()),
             }
-            let there: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);
+            let live: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);
             asked.retain(|server, task| {
-                let stays = there.contains(server);
+                let stays = live.contains(server);
                 if !stays {
                     task.abort();
                 }
                 stays
             });
-            for server in there {
+            for server in live {
                 asked.entry(server).or_insert_with_key(|(name, address)| {
                     let (name, address) = (name.clone(), address.clone());
                     tasks.spawn(Arc::clone(&self).poll_peer(name, address, loads.clone(), inputs.clone()))
@@ -407,14 +406,14 @@ impl Peers {
         loads: mpsc::Sender<Input>,
         inputs: mpsc::Sender<Input>,
     ) {
-        let silent = |why: String| {
+        let mark_unreachable = |why: String| {
             if lock(&self.others).mark_unreachable(&name, why.clone()) {
                 tracing::warn!(server = name, why, "server unreachable: its edges' reports are missing here");
             }
         };
         let endpoint = match peer_endpoint(&address, &self.me) {
             Ok(endpoint) => endpoint,
-            Err(error) => return silent(error.to_string()),
+            Err(error) => return mark_unreachable(error.to_string()),
         };
         let (mut client, mut ticks) = (None, interval(POLL_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -424,11 +423,11 @@ impl Peers {
                 Ok(update) => update,
                 Err(_) => Err(format!("no answer within {POLL_TIMEOUT:?}")),
             };
-            self.compare();
+            self.check_lag();
             let update = match update {
                 Ok(update) => update,
                 Err(why) => {
-                    silent(why);
+                    mark_unreachable(why);
                     continue;
                 }
             };
@@ -463,8 +462,8 @@ impl Peers {
                 ServerNewsClient::new(channel).max_decoding_message_size(RESPONSE_MAX)
             }
         };
-        let (question, asked) = (lock(&self.others).next_request(name), (self.clock)());
-        let response = connected.news(question).await.map_err(|status| why(&status))?.into_inner();
+        let (request, asked) = (lock(&self.others).next_request(name), (self.clock)());
+        let response = connected.news(request).await.map_err(|status| status_message(&status))?.into_inner();
         *client = Some(connected);
         let generation = self.engine.tag().unwrap_or(0);
         lock(&self.others).apply_response(name, response, generation, (asked, (self.clock)()))

@@ -44,13 +44,13 @@ struct PeerState {
     process: u64,
     last: u64,
     /// Identifies the process, because stream numbers restart with every start.
-    named: Arc<str>,
+    process_id: Arc<str>,
     /// Edge state by stream, with the time it was reported.
     edges: BTreeMap<u64, (Mono, ToldEdge)>,
     generation: u64,
     routes: Vec<ToldRoute>,
     /// When it last served the same generation as this server.
-    same: Mono,
+    in_sync_at: Mono,
     /// Its clock minus this server's, and the margin of error (half the round trip), in milliseconds.
     ahead: Option<(i64, u64)>,
 }
@@ -70,7 +70,7 @@ impl PeerState {
         if response.process != self.process {
             before.clear();
         }
-        let mut refusals = Vec::new();
+        let mut nacks = Vec::new();
         for edge in std::mem::take(&mut response.edges) {
             let held = self.edges.get(&edge.stream).or_else(|| before.get(&edge.stream));
             for t in &edge.types {
@@ -79,7 +79,7 @@ impl PeerState {
                     (t.nacked.filter(|n| known != Some(*n)), TypeUrl::ALL.get(t.kind as usize))
                 {
                     let (node, resource_type, message) = (edge.node.clone(), kind.short().to_owned(), t.words.clone());
-                    refusals.push(Input::Nacked { node, resource_type, generation, message });
+                    nacks.push(Input::Nacked { node, resource_type, generation, message });
                 }
             }
             self.edges.insert(edge.stream, (now, edge));
@@ -87,7 +87,7 @@ impl PeerState {
         for stream in &response.gone {
             self.edges.remove(stream);
         }
-        refusals
+        nacks
     }
 }
 
@@ -98,8 +98,8 @@ pub(crate) struct PeerTable(BTreeMap<String, PeerState>);
 impl PeerTable {
     /// Updates membership from the other servers' rows and their store revisions. Returns the rows to delete.
     pub(crate) fn update_members(&mut self, rows: Vec<(u64, ServerRow)>, now: Mono) -> Vec<(String, u64)> {
-        let signed: BTreeSet<&str> = rows.iter().map(|(_, row)| row.name.as_str()).collect();
-        self.0.retain(|name, _| signed.contains(name.as_str()));
+        let listed: BTreeSet<&str> = rows.iter().map(|(_, row)| row.name.as_str()).collect();
+        self.0.retain(|name, _| listed.contains(name.as_str()));
         for (written, row) in rows {
             let other = self.0.entry(row.name.clone()).or_default();
             other.missed = if other.written == written { other.missed.saturating_add(1) } else { 0 };
@@ -120,11 +120,8 @@ impl PeerTable {
         NewsAsked { format: wire::FORMAT, after, process }
     }
 
-    /// Applies the response of `name` to a request sent at `asked`. Half the round trip is added to the ages in it.
+    /// Applies the response of `name` to a request sent at `sent_at`. Half the round trip is added to the ages in it.
     /// `generation` is the one this server serves.
-    ///
-    /// # Errors
-    /// Explains why the response is unusable.
     pub(crate) fn apply_response(
         &mut self,
         name: &str,
@@ -141,18 +138,18 @@ impl PeerTable {
         let round_trip = now.mono.since(sent_at.mono).0;
         let answered = sent_at.mono + Millis(round_trip / 2);
         if response.process != other.process {
-            other.named = format!("{name} {}", response.process).into();
+            other.process_id = format!("{name} {}", response.process).into();
         }
         let mut inputs = other.edges(&mut response, answered);
         inputs.extend(loads.into_iter().map(|(age, load)| {
             let at = Mono(answered.0.saturating_sub(age.0.saturating_mul(1_000_000)));
-            Input::RemoteLoad { server: Arc::clone(&other.named), at, load }
+            Input::RemoteLoad { server: Arc::clone(&other.process_id), at, load }
         }));
         let (then, half) = (sent_at.wall + Millis(round_trip / 2), round_trip / 2 + 1);
         other.ahead = Some((response.wall_ms.saturating_sub(then.0), half));
         (other.process, other.last, other.generation) = (response.process, response.last, response.generation);
         if response.generation == generation || other.last_seen.is_none() {
-            other.same = now.mono;
+            other.in_sync_at = now.mono;
         }
         other.last_seen = Some(now.mono);
         other.routes = response.routes;
@@ -199,7 +196,7 @@ impl PeerTable {
     /// The edges of reachable servers, with each server's name.
     pub(crate) fn nodes(&self, now: Mono) -> Vec<(String, NodeStatus)> {
         let edges = self.reachable(now).flat_map(|(name, o)| o.edges.values().map(move |edge| (name, edge)));
-        edges.map(|(name, (at, edge))| (name.clone(), wire::node(&wire::later(edge, now.since(*at))))).collect()
+        edges.map(|(name, (at, edge))| (name.clone(), wire::node(&wire::aged(edge, now.since(*at))))).collect()
     }
 
     /// Adds other servers' edges to this server's acknowledgement progress.
@@ -237,7 +234,7 @@ impl PeerTable {
                 why_not: why_not.to_owned(),
                 edges: if reachable { u32::try_from(o.edges.len()).unwrap_or(u32::MAX) } else { 0 },
                 generation: o.generation,
-                diverged_ms: if reachable { now.since(o.same).0 } else { 0 },
+                diverged_ms: if reachable { now.since(o.in_sync_at).0 } else { 0 },
                 ahead_ms: o.ahead.filter(|_| reachable).map(|(ahead, _)| ahead),
                 ahead_error_ms: o.ahead.map_or(0, |(_, error)| error),
             }

@@ -31,7 +31,8 @@ fn at(ms: u64) -> Now {
 /// An edge that acknowledged `synced` and rejected `nacked`.
 fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus {
     let mark = |tag| GenerationAge { tag, age_ms: 40 };
-    let refused = |tag| NackStatus { mark: mark(tag), message: "no such cluster".to_owned(), resources: Vec::new() };
+    let refused =
+        |tag| NackStatus { generation: mark(tag), message: "no such cluster".to_owned(), resources: Vec::new() };
     let one = |type_url| TypeStatus {
         type_url,
         wildcard: true,
@@ -55,8 +56,8 @@ fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus
 }
 
 /// A one-second load report for `classes` classes, each in `places` regions with two endpoints.
-fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadEvent {
-    let place = |p: u32| RegionLoad {
+fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadEvent {
+    let region_load = |p: u32| RegionLoad {
         region: format!("aws/region-{p}"),
         issued: 25,
         errors: 1,
@@ -68,7 +69,7 @@ fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadEvent {
         class: format!("payroll/class-{c}"),
         interval: Millis(1_000),
         dropped: 0,
-        regions: (0..places).map(place).collect(),
+        regions: (0..region_count).map(region_load).collect(),
     };
     let endpoint =
         |e: u32| EndpointLoad { endpoint: EndpointIx(e), issued: 12, errors: 0, timed: 12, took: Millis(240) };
@@ -79,7 +80,7 @@ fn report(edge: &str, stream: u64, (classes, places): (u32, u32)) -> LoadEvent {
         classes: (0..classes).map(class).collect(),
         endpoints: EndpointLoads {
             revision: Revision([7; 32]),
-            rows: (0..2 * classes * places).map(endpoint).collect(),
+            rows: (0..2 * classes * region_count).map(endpoint).collect(),
         },
     }
 }
@@ -95,7 +96,7 @@ fn row(name: &str) -> ServerRow {
 }
 
 /// A peer table that lists server-2 but has not polled it.
-fn listener() -> PeerTable {
+fn peer_table() -> PeerTable {
     let mut others = PeerTable::default();
     assert!(others.update_members(vec![(5, row("server-2"))], at(0).mono).is_empty());
     others
@@ -116,13 +117,13 @@ fn loads(inputs: &[Input], ms: u64) -> Vec<(u64, LoadEvent)> {
     inputs.iter().filter_map(load).collect()
 }
 
-fn refusals(inputs: &[Input]) -> usize {
+fn nacks(inputs: &[Input]) -> usize {
     inputs.iter().filter(|input| matches!(input, Input::Nacked { .. })).count()
 }
 
 #[test]
 fn remote_reports_arrive_once_with_their_age() {
-    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     let reported = [opened("edge-1", 1), report("edge-1", 1, (2, 3))];
     reported.iter().for_each(|load| updates.load(load.clone(), at(0).mono));
     updates.edges(&[node(1, "edge-1", 7, None)], at(0).mono);
@@ -142,7 +143,7 @@ fn remote_reports_arrive_once_with_their_age() {
 
 #[test]
 fn late_reader_gets_recent_reports_and_no_duplicate_nacks() {
-    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     for second in 0..30 {
         updates.load(report("edge-1", 1, (1, 1)), at(second * 1_000).mono);
     }
@@ -150,25 +151,25 @@ fn late_reader_gets_recent_reports_and_no_duplicate_nacks() {
     let first = poll(&mut others, &mut updates, 29_500);
     let ages: Vec<u64> = loads(&first, 29_500).into_iter().map(|(age, _)| age).collect();
     assert_eq!(ages, (0..12).rev().map(|s| s * 1_000 + 500).collect::<Vec<_>>(), "a full window, at once");
-    assert_eq!(refusals(&first), 1);
+    assert_eq!(nacks(&first), 1);
     // The reader is away for longer than the retention, and one edge leaves meanwhile.
     updates.edges(&[node(1, "edge-1", 6, Some(7))], at(30_000).mono);
     for second in 40..60 {
         updates.load(report("edge-1", 1, (1, 1)), at(second * 1_000).mono);
     }
     let again = poll(&mut others, &mut updates, 59_000);
-    assert_eq!((loads(&again, 59_000).len(), refusals(&again)), (13, 0));
+    assert_eq!((loads(&again, 59_000).len(), nacks(&again)), (13, 0));
     assert_eq!(others.nodes(at(59_000).mono).len(), 1);
     // A new process with the same name has different streams.
     let mut after = UpdateLog::new("server-2".to_owned(), 2);
     after.edges(&[node(1, "edge-3", 6, Some(7))], at(59_500).mono);
-    assert_eq!(refusals(&poll(&mut others, &mut after, 60_000)), 1);
+    assert_eq!(nacks(&poll(&mut others, &mut after, 60_000)), 1);
     assert_eq!(others.nodes(at(60_000).mono)[0].1.node.id, "edge-3");
 }
 
 #[test]
 fn large_response_is_split_without_duplicates() {
-    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     updates.edges(&[node(1, "edge-1", 7, None)], at(0).mono);
     for edge in 0..9_000 {
         updates.load(report(&format!("edge-{edge}"), edge, (2, 5)), at(1).mono);
@@ -185,7 +186,7 @@ fn large_response_is_split_without_duplicates() {
 
 #[test]
 fn progress_includes_edges_of_all_servers() {
-    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     updates.edges(&[node(1, "edge-1", 6, None), node(2, "edge-2", 7, None)], at(0).mono);
     poll(&mut others, &mut updates, 0);
     let own = |outstanding: &[&str]| Progress {
@@ -206,7 +207,7 @@ fn progress_includes_edges_of_all_servers() {
 
 #[test]
 fn clocks_are_compared_by_half_the_round_trip() {
-    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     updates.load(opened("edge-1", 1), at(0).mono);
     let ahead = Now { wall: at(100).wall + Millis(750), ..at(100) };
     let response = updates.respond(&others.next_request("server-2"), 6, ahead);
@@ -222,7 +223,7 @@ fn clocks_are_compared_by_half_the_round_trip() {
 
 #[test]
 fn response_from_wrong_server_is_rejected() {
-    let (mut updates, mut others) = (UpdateLog::new("server-1".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-1".to_owned(), 1), peer_table());
     updates.load(opened("edge-1", 1), at(0).mono);
     let response = updates.respond(&others.next_request("server-2"), 7, at(0));
     let why = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap_err();
@@ -237,24 +238,24 @@ fn response_from_wrong_server_is_rejected() {
 
 #[test]
 fn server_that_stops_renewing_is_removed() {
-    let (mut others, now) = (listener(), at(0).mono);
-    let look =
+    let (mut others, now) = (peer_table(), at(0).mono);
+    let refresh =
         |others: &mut PeerTable, written, ms| others.update_members(vec![(written, row("server-2"))], at(ms).mono);
     for _ in 0..4 {
-        assert!(look(&mut others, 5, 0).is_empty());
+        assert!(refresh(&mut others, 5, 0).is_empty());
     }
     assert_eq!(others.live(now).len(), 1);
-    look(&mut others, 5, 0);
+    refresh(&mut others, 5, 0);
     assert_eq!((others.live(now).len(), others.lines(now)[0].state.as_str()), (0, "silent"));
-    look(&mut others, 6, 0);
+    refresh(&mut others, 6, 0);
     assert_eq!(others.live(now).len(), 1, "it has come back");
     // A server cut off from the store still serves its edges, so it is polled while reachable.
     poll(&mut others, &mut UpdateLog::new("server-2".to_owned(), 1), 1_000);
     for _ in 0..70 {
-        assert!(look(&mut others, 6, 2_000).is_empty());
+        assert!(refresh(&mut others, 6, 2_000).is_empty());
     }
     assert_eq!((others.live(at(2_000).mono).len(), others.lines(at(2_000).mono)[0].state.as_str()), (1, "alive"));
-    assert_eq!(look(&mut others, 6, 3_000), [("server-2".to_owned(), 6)]);
+    assert_eq!(refresh(&mut others, 6, 3_000), [("server-2".to_owned(), 6)]);
     others.update_members(Vec::new(), at(3_000).mono);
     assert!(others.lines(at(3_000).mono).is_empty());
 }
@@ -338,7 +339,7 @@ fn rebalancing_pauses_on_divergence_and_limits_disconnects() {
 
 #[test]
 fn edge_counts_require_reachable_servers_in_sync() {
-    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     assert_eq!(others.shares(7, at(0).mono), None, "not polled yet");
     updates.edges(&[node(1, "edge-1", 7, None), node(2, "edge-2", 7, None)], at(0).mono);
     poll(&mut others, &mut updates, 0);
@@ -382,52 +383,52 @@ async fn duplicate_name_stops_later_server_but_not_a_restart() {
         let me = LocalServer { name, api, grpc, identity: None, insecure_plaintext: true };
         Peers::new(me, Arc::clone(&store), engine.clone(), || at(0))
     };
-    let signed = |by: &Peers, start: u64| by.renew_membership(start).unwrap().map(|other| other.api);
+    let renew = |by: &Peers, start: u64| by.renew_membership(start).unwrap().map(|other| other.api);
     // The previous process was killed, and its last write arrives late.
     let (before, first) = (server("192.0.2.1"), server("192.0.2.1"));
-    assert_eq!([signed(&before, 4), signed(&first, 5), signed(&before, 4)], [None, None, None]);
-    assert!((0..5).all(|_| signed(&first, 5).is_none()), "the restarted server continues");
+    assert_eq!([renew(&before, 4), renew(&first, 5), renew(&before, 4)], [None, None, None]);
+    assert!((0..5).all(|_| renew(&first, 5).is_none()), "the restarted server continues");
 
     let second = server("192.0.2.2");
     let went: Vec<Option<String>> =
-        (0..3).map(|_| (signed(&second, 6), signed(&first, 5))).map(|(second, first)| second.or(first)).collect();
+        (0..3).map(|_| (renew(&second, 6), renew(&first, 5))).map(|(second, first)| second.or(first)).collect();
     assert_eq!(went, [None, None, Some("http://192.0.2.1:8400".to_owned())]);
     // The duplicate must not delete the other server's row.
     second.leave().unwrap();
     assert_eq!(store.range(keys::SERVERS).unwrap().1.len(), 1);
-    assert!((0..5).all(|_| signed(&first, 5).is_none()));
+    assert!((0..5).all(|_| renew(&first, 5).is_none()));
 }
 
 /// Checks the documented volume of traffic between servers.
 #[test]
 fn peer_traffic_for_thousand_edges_is_bounded() {
-    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), listener());
+    let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     let names: Vec<String> = (0..1_000).map(|edge| format!("edge-de-{edge}")).collect();
     let nodes = |generation| -> Vec<NodeStatus> {
         names.iter().zip(1..).map(|(name, stream)| node(stream, name, generation, None)).collect()
     };
     updates.edges(&nodes(7), at(0).mono);
-    let mut ask = |updates: &mut UpdateLog, ms: u64| {
-        let asked = others.next_request("server-2");
-        let response = updates.respond(&asked, 7, at(ms));
-        let bytes = asked.encoded_len() + response.encoded_len();
+    let mut exchange = |updates: &mut UpdateLog, ms: u64| {
+        let request = others.next_request("server-2");
+        let response = updates.respond(&request, 7, at(ms));
+        let bytes = request.encoded_len() + response.encoded_len();
         others.apply_response("server-2", response, 7, (at(ms), at(ms))).unwrap();
         bytes
     };
-    ask(&mut updates, 0);
+    exchange(&mut updates, 0);
     let mut second = 0;
     for (part, names) in (1..).zip(names.chunks(100)) {
         names.iter().for_each(|name| updates.load(report(name, 1, (2, 3)), at(part * 100).mono));
-        second += ask(&mut updates, part * 100);
+        second += exchange(&mut updates, part * 100);
     }
     updates.edges(&nodes(8), at(1_100).mono);
-    let generation = ask(&mut updates, 1_100);
+    let generation = exchange(&mut updates, 1_100);
     println!("{second} bytes per second, {generation} bytes per acknowledged generation");
     assert!(second < 200_000 && generation < 200_000, "{second}, {generation}");
 }
 
-/// Golden bytes of every message. After an intended change, run `UPDATE_GOLDEN=1 cargo test -p tidegate-peers golden`,
-/// and bump the version if an older server could not read the result.
+/// Golden bytes of every message. After an intended change, run `UPDATE_GOLDEN=1 cargo test -p xds-server golden`, and
+/// bump the version if an older server could not read the result.
 #[test]
 fn golden_bytes() {
     let mut updates = UpdateLog::new("server-2".to_owned(), 1_700_000_000_000);
@@ -438,10 +439,10 @@ fn golden_bytes() {
     {
         updates.load(load, at(20).mono);
     }
-    let asked = NewsAsked { format: 1, after: 300, process: 1_700_000_000_000 };
+    let request = NewsAsked { format: 1, after: 300, process: 1_700_000_000_000 };
     let made = [
         ("row", row("server-2").encode_to_vec()),
-        ("asked", asked.encode_to_vec()),
+        ("asked", request.encode_to_vec()),
         ("told", updates.respond(&NewsAsked::default(), 7, at(50)).encode_to_vec()),
     ];
     let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();

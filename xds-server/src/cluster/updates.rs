@@ -97,7 +97,7 @@ impl UpdateLog {
         self.forget(now.mono);
         let whole = request.process != self.process || request.after < self.forgotten || request.after > self.last;
         let after = if whole { 0 } else { request.after };
-        let edges = self.edges.range(after + 1..).map(|(_, (at, edge))| wire::later(edge, now.mono.since(*at)));
+        let edges = self.edges.range(after + 1..).map(|(_, (at, edge))| wire::aged(edge, now.mono.since(*at)));
         let mut response = NewsTold {
             format: FORMAT,
             name: self.name.clone(),

@@ -15,13 +15,13 @@ pub(crate) const FORMAT: u32 = 1;
 /// Encodes a stream's state.
 pub(crate) fn edge(of: &NodeStatus) -> ToldEdge {
     let one = |t: &TypeStatus| {
-        let answered = t.nacked.as_ref().map(|n| n.mark).or(t.acked);
+        let answered = t.nacked.as_ref().map(|n| n.generation).or(t.acked);
         ToldType {
             kind: u32::try_from(t.type_url.index()).unwrap_or(u32::MAX),
             sent: t.sent.map(|m| m.tag),
             acked: t.acked.map(|m| m.tag),
             synced: t.synced_tag,
-            nacked: t.nacked.as_ref().map(|n| n.mark.tag),
+            nacked: t.nacked.as_ref().map(|n| n.generation.tag),
             words: t.nacked.as_ref().map_or_else(String::new, |n| n.message.clone()),
             answered_ms: answered.map_or(0, |m| m.age_ms),
         }
@@ -39,7 +39,7 @@ pub(crate) fn edge(of: &NodeStatus) -> ToldEdge {
 }
 
 /// Adds `by` to the ages in a stream's state.
-pub(crate) fn later(of: &ToldEdge, by: Millis) -> ToldEdge {
+pub(crate) fn aged(of: &ToldEdge, by: Millis) -> ToldEdge {
     let mut edge = of.clone();
     edge.connected_ms = edge.connected_ms.saturating_add(by.0);
     for t in &mut edge.types {
@@ -66,7 +66,11 @@ pub(crate) fn node(of: &ToldEdge) -> NodeStatus {
             sent: t.sent.map(mark),
             acked: t.acked.map(mark),
             synced_tag: t.synced,
-            nacked: t.nacked.map(|tag| NackStatus { mark: mark(tag), message: t.words.clone(), resources: Vec::new() }),
+            nacked: t.nacked.map(|tag| NackStatus {
+                generation: mark(tag),
+                message: t.words.clone(),
+                resources: Vec::new(),
+            }),
             sent_count: 0,
             acked_count: 0,
             nacked_count: 0,
@@ -97,13 +101,13 @@ pub(crate) struct NameTable {
 }
 impl NameTable {
     fn intern(&mut self, name: &str) -> u32 {
-        if let Some(place) = self.indexes.get(name) {
-            return *place;
+        if let Some(index) = self.indexes.get(name) {
+            return *index;
         }
-        let place = u32::try_from(self.all.len()).unwrap_or(u32::MAX);
+        let index = u32::try_from(self.all.len()).unwrap_or(u32::MAX);
         self.all.push(name.to_owned());
-        self.indexes.insert(name.to_owned(), place);
-        place
+        self.indexes.insert(name.to_owned(), index);
+        index
     }
 }
 
@@ -142,10 +146,7 @@ fn class(names: &mut NameTable, of: &ClassLoad) -> ToldClass {
     message
 }
 
-/// Decodes a response's load events, each with its age.
-///
-/// # Errors
-/// Fails if the version differs or the response is inconsistent. The whole response must then be discarded.
+/// Decodes a response's load events, each with its age. On error, the whole response must be discarded.
 pub(crate) fn loads(message: &NewsTold) -> Result<Vec<(Millis, LoadEvent)>, String> {
     if message.format != FORMAT {
         return Err(format!("it uses message version {}, but this server uses {FORMAT}", message.format));
@@ -159,9 +160,9 @@ pub(crate) fn loads(message: &NewsTold) -> Result<Vec<(Millis, LoadEvent)>, Stri
     message.loads.iter().map(|load| Ok((Millis(load.age_ms), load_in(load, &message.names, revision)?))).collect()
 }
 
-fn name(names: &[String], place: u64) -> Result<String, String> {
-    let named = usize::try_from(place).ok().and_then(|place| names.get(place));
-    named.cloned().ok_or_else(|| format!("name index {place} is out of range for {} names", names.len()))
+fn name(names: &[String], index: u64) -> Result<String, String> {
+    let named = usize::try_from(index).ok().and_then(|index| names.get(index));
+    named.cloned().ok_or_else(|| format!("name index {index} is out of range for {} names", names.len()))
 }
 
 /// Splits `numbers` into rows of `N`.
@@ -178,13 +179,13 @@ fn load_in(of: &ToldLoad, names: &[String], revision: Revision) -> Result<LoadEv
         Ok(LoadWord::Reported) => {}
         Err(_) => return Err(format!("unknown load event type {}", of.word)),
     }
-    let place = |[region, issued, errors, open, timed, took]: &[u64; 6]| {
+    let index = |[region, issued, errors, open, timed, took]: &[u64; 6]| {
         let region = name(names, *region)?;
         let (issued, errors, open, timed, took) = (*issued, *errors, *open, *timed, Millis(*took));
         Ok(RegionLoad { region, issued, errors, open, timed, took })
     };
     let class = |c: &ToldClass| {
-        let regions = rows(&c.places)?.iter().map(place).collect::<Result<_, String>>()?;
+        let regions = rows(&c.places)?.iter().map(index).collect::<Result<_, String>>()?;
         let (class, interval) = (name(names, c.class.into())?, Millis(c.interval_ms));
         Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };

@@ -19,9 +19,6 @@ pub(crate) struct Span {
 
 impl Market {
     /// Exports `costs` or `readings`, as named by `what`.
-    ///
-    /// # Errors
-    /// Fails if `what` is unknown, the range exceeds a day, or the history is missing or unreadable.
     pub(crate) async fn export(self: &Arc<Self>, what: &str, span: Span) -> Result<Vec<u8>, Box<ApiError>> {
         let (from, to) = (Wall(span.from), span.to.map_or((self.now)().wall, Wall));
         if !(0..=SPAN_MAX_MS).contains(&to.0.saturating_sub(from.0)) {

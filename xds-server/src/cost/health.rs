@@ -20,7 +20,7 @@ impl Market {
         let (now, economy) = ((self.now)().wall, &model.economy);
         let feed = |feed: FeedStatus| FeedLine {
             name: feed.name,
-            kind: feed.kind.word().to_owned(),
+            kind: feed.kind.as_str().to_owned(),
             success_age_ms: feed.last_success.map(|at| (now - at).0),
             polls: feed.polls,
             failures: feed.failures.values().sum(),

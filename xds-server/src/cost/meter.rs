@@ -43,7 +43,7 @@ impl Meter {
         Self { accounts: accounts.collect(), ..Self::default() }
     }
 
-    /// Records the ticks up to evaluation number `weighings` at the rates in `sheets`. Returns the records of the
+    /// Records the ticks up to evaluation number `evaluations` at the rates in `breakdowns`. Returns the records of the
     /// previous hour if it has just ended.
     pub(crate) fn record(
         &mut self,

@@ -65,7 +65,7 @@ impl Market {
         )?;
         for feed in self.polled() {
             let good = feed.polls - feed.failures.values().sum::<u64>();
-            for (outcome, count) in feed.failures.iter().map(|(cause, n)| (cause.word(), *n)).chain([("ok", good)]) {
+            for (outcome, count) in feed.failures.iter().map(|(cause, n)| (cause.as_str(), *n)).chain([("ok", good)]) {
                 polls.with_label_values(&[feed.name.as_str(), outcome]).inc_by(count);
             }
         }

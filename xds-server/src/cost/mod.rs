@@ -85,9 +85,6 @@ impl Market {
     }
 
     /// Runs a query that may take seconds. Queries run one at a time, so they use at most one core.
-    ///
-    /// # Errors
-    /// Fails if `work` panics.
     pub(crate) async fn run_exclusive<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -102,11 +99,8 @@ impl Market {
     }
 
     /// Starts the feeds. Call once. `store` is the store's directory, if any. Returns the saved cost state, which the
-    /// controller must receive together with the store's contents, and the receiver for [`Self::run`].
-    ///
-    /// # Errors
-    /// Fails if the feeds file is invalid or there is no directory for the history. Damaged cost state is logged and
-    /// set aside instead.
+    /// controller must receive together with the store's contents, and the receiver for [`Self::run`]. Damaged cost
+    /// state is logged and set aside.
     pub(crate) fn open(
         &self,
         flags: &Flags,
@@ -217,15 +211,15 @@ impl Market {
                     fleet: Arc::clone(&model.fleet),
                     cost_state: Arc::clone(&model.economy.cost_state),
                 };
-                let fault = this
+                let failure = this
                     .dir()
                     .and_then(|dir| cost_state::write(dir, &saved))
                     .and(recorded)
                     .err()
                     .map(|e| format!("{e:#}"));
-                let before = std::mem::replace(&mut *lock(&this.write_error), fault.clone());
-                if let (None, Some(fault)) = (before, fault) {
-                    tracing::warn!("{fault}; cost evaluation continues");
+                let before = std::mem::replace(&mut *lock(&this.write_error), failure.clone());
+                if let (None, Some(failure)) = (before, failure) {
+                    tracing::warn!("{failure}; cost evaluation continues");
                 }
             }
         };
@@ -243,7 +237,7 @@ impl Market {
         if let Some(history) = self.history.get() {
             return Ok(history);
         }
-        let (dir, opened) = (self.dir()?.join("history"), self.opened.get().context("it is not opened")?);
+        let (dir, opened) = (self.dir()?.join("history"), self.opened.get().context("cost tracking has not started")?);
         let history = History::open(&opened.history, &dir, &opened.server).map_err(|error| anyhow!("{error}"))?;
         Ok(self.history.get_or_init(|| history))
     }

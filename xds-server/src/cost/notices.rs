@@ -37,9 +37,6 @@ fn overlapping_notice<'a>(model: &'a Model, name: &str) -> Option<&'a String> {
 
 impl Market {
     /// Applies a notice from `by`, who must have the role returned by [`role_for`].
-    ///
-    /// # Errors
-    /// Fails without changes if the endpoint or host is unknown, or the duration exceeds an hour.
     pub(crate) async fn notice(&self, model: &Model, by: &str, request: &NoticeRequest) -> Result<Done, Box<ApiError>> {
         let (endpoint, duration, names) =
             (request.endpoint.clone(), Millis(request.for_ms), matching_endpoints(model, &request.endpoint).join(", "));

@@ -30,9 +30,6 @@ fn group(fleet: &Fleet, group: Option<GroupIx>) -> Option<String> {
 }
 
 /// Breaks down a service's cost in every region. Lays out the whole fleet, so do not call it on an I/O thread.
-///
-/// # Errors
-/// Fails if cost evaluation is not configured or the service is unknown.
 pub(crate) fn explain(model: &Model, service: &str, now: Now) -> Result<api::CostExplanation, Box<ApiError>> {
     let (fleet, accounting) = (&model.fleet, accounting(&model.fleet)?);
     let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == service) else {
@@ -116,9 +113,6 @@ pub(crate) fn decision_line(fleet: &Fleet, decision: &CostDecision) -> api::Cost
 }
 
 /// Reports the cost since tracking began, with the best cost in hindsight and the guaranteed bound.
-///
-/// # Errors
-/// Fails if cost evaluation is not configured.
 pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
     let fleet = &model.fleet;
     let line = |CostAccount { class, group: of, totals, .. }: &CostAccount| api::AccountLine {

@@ -15,9 +15,6 @@ pub(crate) struct WhatIfQuery {
 
 impl WhatIfQuery {
     /// Computes the immediate result and, if cost evaluation is configured, the following day. May take seconds.
-    ///
-    /// # Errors
-    /// Fails if the query is empty, a price is invalid, or [`Model::forecast`] fails.
     pub(crate) fn answer(&self, model: &Model, now: Now) -> Result<WhatIf, Denial> {
         let list = |text: &str| text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>();
         let (fleet, lost, price_args) = (&model.fleet, list(&self.lose), list(&self.price));
@@ -28,15 +25,15 @@ impl WhatIfQuery {
         if lost.is_empty() && price_args.is_empty() {
             return Err(bad("the query specifies neither a lost location nor a price change".to_owned()));
         }
-        let prices = price_args
-            .iter()
-            .map(|text| parse_price_change(text).map(|(location, per_cent)| PriceChange { place: location, per_cent }));
+        let prices = price_args.iter().map(|text| {
+            parse_price_change(text).map(|(location, percent)| PriceChange { location: location, percent })
+        });
         let prices = prices.collect::<Result<Vec<_>, _>>().map_err(bad)?;
         let (cost, found) = if prices.is_empty() && fleet.economics.is_none() {
             (None, model.what_if(&lost, now)?)
         } else {
-            let foreseen = model.forecast(&lost, &prices, now)?;
-            (Some(outlook(fleet, price_args, &foreseen)), foreseen.immediate)
+            let forecast = model.forecast(&lost, &prices, now)?;
+            (Some(outlook(fleet, price_args, &forecast)), forecast.immediate)
         };
         let pod_starts = tidegate_api::PodStartLine::all(fleet, &found.starts);
         Ok(WhatIf {
@@ -47,19 +44,19 @@ impl WhatIfQuery {
     }
 }
 
-fn outlook(fleet: &Fleet, prices: Vec<String>, foreseen: &WhatIfForecast) -> CostOutlook {
+fn outlook(fleet: &Fleet, prices: Vec<String>, forecast: &WhatIfForecast) -> CostOutlook {
     let group = |of: &CostDecision| fleet.groups[of.group.at()].name.to_string();
-    let moves = foreseen.moves.iter().map(|later| LaterMove {
+    let moves = forecast.moves.iter().map(|later| LaterMove {
         after_ms: later.after.0,
         class: fleet.class_name(later.decision.class),
         group: group(&later.decision),
         decision: decision_line(fleet, &later.decision),
     });
     let refused =
-        foreseen.breakdowns.iter().filter_map(|breakdown| breakdown.decision.as_ref()).filter(|r| is_blocked(r));
+        forecast.breakdowns.iter().filter_map(|breakdown| breakdown.decision.as_ref()).filter(|r| is_blocked(r));
     let refused =
         refused.map(|r| format!("{} at {}: {}", fleet.class_name(r.class), group(r), decision_line(fleet, r).message));
-    let [hourly_now_micros, hourly_at_once_micros, hourly_end_micros] = foreseen.hourly.map(micros);
-    let (moves, refused, end) = (moves.collect(), refused.collect(), render::splits(fleet, &foreseen.end));
+    let [hourly_now_micros, hourly_at_once_micros, hourly_end_micros] = forecast.hourly.map(micros);
+    let (moves, refused, end) = (moves.collect(), refused.collect(), render::splits(fleet, &forecast.end));
     CostOutlook { prices, hourly_now_micros, hourly_at_once_micros, hourly_end_micros, moves, refused, end }
 }

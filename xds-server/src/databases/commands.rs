@@ -31,10 +31,8 @@ pub(crate) struct DatabaseHandle {
 
 impl DatabaseHandle {
     /// Starts the requested command, which the coordinator then completes. `audit` is awaited before any change, and is
-    /// skipped for dry runs and for commands that fail validation.
-    ///
-    /// # Errors
-    /// Returns the blocker and its remedy. Nothing has changed unless the error says that the store was unavailable.
+    /// skipped for dry runs and for commands that fail validation. After an error nothing has changed, unless the store
+    /// was unavailable.
     pub(crate) async fn execute<T>(
         &self,
         request: &api::DatabaseRequest,
@@ -42,8 +40,8 @@ impl DatabaseHandle {
     ) -> Result<api::DatabaseAnswer, BoxedApiError> {
         let intent = to_intent(&self.database, &request.command)?;
         let mut record = self.submit(intent, true).await?;
-        if let Some(would) = record.as_ref().filter(|_| !request.dry_run) {
-            if let (OperatorRequest::Switchover(_), Some(primary)) = (intent, would.primary) {
+        if let Some(preview) = record.as_ref().filter(|_| !request.dry_run) {
+            if let (OperatorRequest::Switchover(_), Some(primary)) = (intent, preview.primary) {
                 self.checkpoint(primary).await?;
             }
             audit.await?;
@@ -52,7 +50,7 @@ impl DatabaseHandle {
         Ok(answer(&self.database, intent, record.as_ref()))
     }
 
-    /// Returns the record that results from `wish`, or `None` if it is already satisfied.
+    /// Returns the record that results from `intent`, or `None` if it is already satisfied.
     async fn submit(&self, intent: OperatorRequest, dry_run: bool) -> Result<Option<DatabaseRecord>, BoxedApiError> {
         let (reply, answer) = oneshot::channel();
         let response = async {
@@ -96,7 +94,7 @@ fn to_intent(database: &Database, command: &DatabaseOrder) -> Result<OperatorReq
     Ok(match command {
         DatabaseOrder::Switchover { to } => OperatorRequest::Switchover(members_at(database, to)?),
         DatabaseOrder::Promote { to, break_glass } => OperatorRequest::Promote {
-            among: to.as_deref().map(|to| members_at(database, to)).transpose()?,
+            candidates: to.as_deref().map(|to| members_at(database, to)).transpose()?,
             loss: break_glass.map(|loss| match loss {
                 AcceptedLoss::UpToMs(ms) => LossBound::UpTo(Millis(ms)),
                 AcceptedLoss::Unknown => LossBound::Unbounded,

@@ -72,14 +72,14 @@ pub(crate) async fn follow(
         let command = DatabaseOrder::Switchover { to: site.to_string() };
         let request = DatabaseRequest { command, reason: reason.clone(), dry_run: false };
         // Check again at the last moment, because the preceding checkpoint can be slow.
-        let still = async {
+        let recheck = async {
             if !due() {
                 let why = "the primary was moved or automation was paused in the meantime";
                 return Err(ApiError::new(Code::BadRequest, why, "switch over manually if needed").into());
             }
             Ok(journal("following", reason.clone()).await.is_ok())
         };
-        if let Err(why) = handle.execute(&request, still).await
+        if let Err(why) = handle.execute(&request, recheck).await
             && std::mem::replace(&mut refusal, why.code.clone()) != why.code
             && journal("staying", format!("{reason}, but {}; {}", why.message, why.remedy)).await.is_err()
         {

@@ -6,7 +6,7 @@
 
 mod commands;
 mod follow;
-mod known;
+mod inputs;
 mod metrics;
 mod render;
 mod risks;
@@ -21,7 +21,7 @@ pub(crate) use routes::Routes;
 
 use crate::cluster::Peers;
 use anyhow::{Result, ensure};
-use known::{known_now, warn_of_unknown_names};
+use inputs::{current_input, warn_of_unknown_names};
 use nix::time::{ClockId, clock_gettime};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,10 +62,7 @@ pub(crate) struct Databases {
 }
 
 impl Databases {
-    /// Returns each database's status, with its latest failover taken from `events`.
-    ///
-    /// # Errors
-    /// Fails on a follower, naming the leader.
+    /// Returns each database's status, with its latest failover taken from `events`. Fails on a follower.
     pub(crate) fn status(&self, model: &Model, events: &[api::EventLine]) -> Result<api::Databases, Box<ApiError>> {
         require_leader(model)?;
         let line = |(database, snapshot): &(Arc<Database>, DatabaseSnapshot)| api::DatabaseLine {
@@ -77,10 +74,8 @@ impl Databases {
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
     }
 
-    /// Adds each database's outcome to a what-if result, as a gap if writes would stop.
-    ///
-    /// # Errors
-    /// Fails on a follower that has databases configured, naming the leader.
+    /// Adds each database's outcome to a what-if result, as a gap if writes would stop. Fails on a follower that has
+    /// databases.
     pub(crate) fn what_if(&self, model: &Model, mut plan: api::WhatIf) -> Result<api::WhatIf, Box<ApiError>> {
         if !model.is_leader && self.configured.load(Ordering::Relaxed) {
             if model.leader.is_some() {
@@ -97,10 +92,7 @@ impl Databases {
         Ok(plan)
     }
 
-    /// Returns the handle used to send commands to a database.
-    ///
-    /// # Errors
-    /// Fails on a follower, or if there is no such database.
+    /// Returns the handle used to send commands to a database. Fails on a follower.
     pub(crate) fn named(&self, model: &Model, name: &str) -> Result<DatabaseHandle, Box<ApiError>> {
         require_leader(model)?;
         let all = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
@@ -136,8 +128,8 @@ impl Databases {
         metrics::page(&self.snapshots()).unwrap_or_else(|error| format!("# databases: {error}\n"))
     }
 
-    fn known(&self, database: &Database, model: &Model) -> CoordinatorInput {
-        CoordinatorInput { proxies: self.routes.proxies(database), ..known_now(database, model) }
+    fn input_for(&self, database: &Database, model: &Model) -> CoordinatorInput {
+        CoordinatorInput { proxies: self.routes.proxies(database), ..current_input(database, model) }
     }
 
     fn snapshots(&self) -> Vec<(Arc<Database>, DatabaseSnapshot)> {
@@ -165,7 +157,6 @@ fn require_leader(model: &Model) -> Result<(), Box<ApiError>> {
 /// The server components that managed databases depend on.
 #[derive(Debug, Clone)]
 pub(crate) struct DatabaseDependencies {
-    /// The store that holds the database records.
     pub store: Arc<dyn Store>,
     /// The identity presented to agents.
     pub identity: Option<Arc<Identity>>,
@@ -194,9 +185,6 @@ struct RunningCoordinators {
 
 /// Coordinates the databases in `dir` whenever the latest `model` shows this server as the leader. Their routes are
 /// served at all times.
-///
-/// # Errors
-/// Fails if the files are invalid, or if the store is not shared with the agents or is unavailable.
 pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sync + 'static>(
     dir: Option<&Path>,
     deps: DatabaseDependencies,
@@ -229,8 +217,8 @@ pub(crate) fn run_coordinators<M: Fn() -> Option<Arc<Model>> + Clone + Send + Sy
             };
             let running = running.get_or_insert_with(|| start_coordinators(&deps, &all, &shown, &model, &newest));
             for (managed, senders) in all.iter().zip(&running.known) {
-                let now = shown.known(&managed.database, &model);
-                senders.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+                let now = shown.input_for(&managed.database, &model);
+                senders.send_if_modified(|input| std::mem::replace(input, now.clone()) != now);
             }
         }
     })
@@ -261,14 +249,14 @@ fn start_coordinators(
     let (mut coordinators, mut senders, mut shown) = (JoinSet::new(), Vec::new(), Vec::new());
     for ManagedDatabase { database, agents } in all {
         warn_of_unknown_names(database, &model.fleet);
-        let (known_out, known) = watch::channel(databases.known(database, model));
+        let (known_out, input) = watch::channel(databases.input_for(database, model));
         let (snapshot, snapshot_in) = watch::channel(DatabaseSnapshot::default());
         let (requests_out, requests) = mpsc::channel(COMMAND_QUEUE);
         let (transitions, moved_in) = mpsc::channel(STEP_QUEUE);
-        let drive = CoordinatorTask {
-            ledger: DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str()),
+        let task = CoordinatorTask {
+            records: DatabaseRecordStore::new(Arc::clone(&deps.store), database.name.as_str()),
             agents: Arc::clone(agents),
-            known,
+            input,
             requests,
             transitions,
             snapshot,
@@ -277,7 +265,7 @@ fn start_coordinators(
             clock: boot_time,
         };
         tracing::info!(database = %database.name, "coordinating failover");
-        coordinators.spawn(drive.run());
+        coordinators.spawn(task.run());
         coordinators.spawn(journal_steps(deps.inputs.clone(), Arc::clone(database), moved_in));
         senders.push(known_out);
         let (database, agents) = (Arc::clone(database), Arc::clone(agents));

@@ -25,8 +25,8 @@ pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
     };
     // A standby may keep replicating while probers see its region as down, so only lag shows that it has stopped.
     let lags = |id: &MemberId| {
-        let against = snapshot.outlook.iter().filter(|(of, _)| of == id).flat_map(|(_, against)| against);
-        against.into_iter().any(|refusal| matches!(refusal, CandidateRejection::Lagging { .. }))
+        let rejections = snapshot.outlook.iter().filter(|(of, _)| of == id).flat_map(|(_, rejections)| rejections);
+        rejections.into_iter().any(|refusal| matches!(refusal, CandidateRejection::Lagging { .. }))
     };
     let enough = snapshot.record.as_ref().is_some_and(|record| {
         record.sync.standbys.iter().filter(|id| !stopped(id) && !lags(id)).count() >= usize::from(record.sync.quorum)
@@ -62,7 +62,7 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
     }
     let Some(record) = snapshot.record.as_ref().filter(|_| serves(snapshot)) else { return Vec::new() };
     let mut all = Vec::new();
-    if snapshot.outlook.iter().all(|(_, against)| !against.is_empty()) {
+    if snapshot.outlook.iter().all(|(_, rejections)| !rejections.is_empty()) {
         all.push("no standby could be promoted".to_owned());
     }
     if record.sync.quorum < database.quorum {
@@ -71,16 +71,16 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
                 .to_owned(),
         );
     }
-    for (id, against) in &snapshot.outlook {
+    for (id, rejections) in &snapshot.outlook {
         let who = name(database, *id);
-        let forbidden = against.iter().filter(|refusal| matches!(refusal, CandidateRejection::Forbidden(_)));
+        let forbidden = rejections.iter().filter(|refusal| matches!(refusal, CandidateRejection::Forbidden(_)));
         all.extend(forbidden.map(|why| format!("{who} {why}: remove it from the members and delete its copy")));
         if record.membership.leaving.intersection(record.membership.acknowledged).contains(*id) {
             all.push(format!(
                 "{who} is unresponsive but still counted: writes would stop if the store became unavailable"
             ));
         } else if let Some(why) =
-            against.first().filter(|_| record.sync.quorum > 0 && record.sync.standbys.contains(*id))
+            rejections.first().filter(|_| record.sync.quorum > 0 && record.sync.standbys.contains(*id))
         {
             all.push(format!(
                 "{who} may hold the only other copy of acknowledged writes and {why}: a failover may be BLOCKED"

@@ -1,6 +1,6 @@
 //! Tests of database status and member eligibility.
 
-use crate::databases::known::known;
+use crate::databases::inputs::coordinator_input;
 use crate::databases::render::line;
 use crate::databases::risks::{outage, risks};
 use anyhow::{Context, Result};
@@ -128,7 +128,11 @@ fn fleet_determines_member_eligibility_and_health() -> Result<()> {
     let mut verdicts: Vec<Verdict> =
         (0..fleet.regions.len()).map(|i| verdict(Subject::Region(RegionIx::from(i)), Health::Healthy)).collect();
     let of = |database: &Database, mask: &PolicyMask, verdicts: &[Verdict]| -> Vec<(bool, Health)> {
-        known(database, &fleet, mask, verdicts).members.iter().map(|seen| (seen.permitted, seen.health)).collect()
+        coordinator_input(database, &fleet, mask, verdicts)
+            .members
+            .iter()
+            .map(|seen| (seen.permitted, seen.health))
+            .collect()
     };
     let (healthy, unknown) = (Health::Healthy, Health::Unknown);
     assert_eq!(of(&database, &mask, &verdicts), [(true, healthy), (false, healthy), (false, unknown)]);

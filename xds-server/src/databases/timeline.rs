@@ -37,12 +37,12 @@ fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine>
     let about = format!("database {}", database.name);
     let is_command = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();
     let is =
-        |e: &EventLine, words: &[&str]| words.iter().any(|word| e.text.starts_with(&format!("{about} is {word} ")));
+        |e: &EventLine, phases: &[&str]| phases.iter().any(|word| e.text.starts_with(&format!("{about} is {word} ")));
     let all: Vec<&EventLine> = events.iter().filter(|e| e.about == about || is_command(e)).collect();
     let Some(fenced) = all.iter().rposition(|e| is(e, &["fencing"])) else { return Vec::new() };
     let unserved = |e: &EventLine| {
-        let asked = is_command(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
-        asked || is(e, &["fencing", "unrouted", "promoting", "blocked"])
+        let requested = is_command(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
+        requested || is(e, &["fencing", "unrouted", "promoting", "blocked"])
     };
     let begin = all[..fenced].iter().rposition(|e| !unserved(e)).map_or(0, |served| served + 1);
     let end = all[fenced..].iter().position(|e| is(e, &["steady"])).map_or(all.len(), |steady| fenced + steady + 1);

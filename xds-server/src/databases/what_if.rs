@@ -9,10 +9,8 @@ use tidegate_config::Database;
 use tidegate_domain::MemberSet;
 use tidegate_failover::DatabaseSnapshot;
 
-/// Describes what would happen if the providers and regions in `places` were lost now.
-///
-/// # Errors
-/// Returns the description as an error if writes would stop until an operator intervenes.
+/// Describes what would happen if the providers and regions in `locations` were lost now. The description is an `Err`
+/// if writes would stop until an operator intervenes.
 pub(crate) fn what_if(
     database: &Database,
     snapshot: &DatabaseSnapshot,

@@ -4,7 +4,7 @@ use tidegate_controller::Model;
 use tidegate_domain::{Name, PoolIx, Reach, Scaler, WorkloadRole};
 use tidegate_proto::v1::{self, DesiredState, DesiredWorkload};
 
-/// None if the fleet has no such cluster. Only the leader states a term and replicas.
+/// Returns `None` if the fleet has no such cluster. Only the leader sets a term and replicas.
 pub(super) fn desired_state(model: &Model, cluster: &Name) -> Option<DesiredState> {
     let fleet = &model.fleet;
     let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;

@@ -10,7 +10,7 @@ mod service;
 mod tests;
 mod wire;
 
-pub(crate) use saved::{keep_saved, restore};
+pub(crate) use saved::{restore, sync_saved};
 pub(crate) use service::Agents;
 
 use crate::clock;
@@ -24,12 +24,12 @@ use tidegate_proto::v1::{ClusterReport, FreeCapacity, WorkloadReport};
 use tokio::sync::watch;
 use wire::ReportError;
 
-/// The most workloads that one cluster may report.
+/// Maximum workloads per cluster.
 const WORKLOADS_MAX: usize = 20_000;
-/// The most addresses that one workload may have in one cluster.
+/// Maximum addresses per workload in one cluster.
 const ADDRESSES_MAX: usize = 200_000;
 /// A name stays bound to its Kubernetes cluster for this long after its agent has left.
-const ID_KEPT: Millis = Millis(600_000);
+const ID_RETENTION: Millis = Millis(600_000);
 
 /// The agent of one cluster, as this server knows it.
 #[derive(Debug, Clone, Default)]
@@ -46,7 +46,7 @@ pub(crate) struct Agent {
 
 #[derive(Debug, Default)]
 struct Pool {
-    /// Without its addresses.
+    /// The last report, without its addresses.
     report: WorkloadReport,
     addresses: AddressSet,
     /// True if an agent reported it to this process, false if it was read from the store.
@@ -63,7 +63,7 @@ pub(crate) struct Discovery {
     streams: AtomicU64,
     /// Addresses have changed since the last [`Self::addresses`].
     dirty: AtomicBool,
-    /// The model from which desired states are made.
+    /// The snapshot from which desired states are derived.
     model: watch::Sender<Option<Arc<Model>>>,
     /// The addresses for the probers; replaced only when a sample changes.
     samples: watch::Sender<Arc<Discovered>>,
@@ -74,7 +74,7 @@ impl Discovery {
         self.agents.get(cluster).map(|agent| agent.clone()).unwrap_or_default()
     }
 
-    /// The last report about a pool, and the number of its published addresses.
+    /// A pool's last report and its number of published addresses.
     pub(crate) fn report(&self, key: &PoolKey) -> Option<(WorkloadReport, usize)> {
         self.pools.get(key).map(|pool| (pool.report.clone(), pool.addresses.published().all.len()))
     }
@@ -108,7 +108,7 @@ impl Discovery {
         discovered
     }
 
-    /// Wakes the agents' streams if `model` may give them another desired state.
+    /// Wakes the agents' streams if `model` may change their desired state.
     pub(crate) fn announce(&self, model: &Arc<Model>) {
         let key = |m: &Model| (m.term, m.is_leader, m.generation, m.fleet.revision, m.mask.bundle, m.plan.is_some());
         self.model.send_if_modified(|sent| {
@@ -127,7 +127,7 @@ impl Discovery {
             return Ok(());
         }
         let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
-        ids.retain(|name, _| self.agent(name).closed.is_none_or(|at| now.since(at) < ID_KEPT));
+        ids.retain(|name, _| self.agent(name).closed.is_none_or(|at| now.since(at) < ID_RETENTION));
         let cause = match ids.iter().find(|(name, bound)| (*name == cluster) != (*bound == id)) {
             Some((name, _)) if name == cluster => format!("`{name}` is the name of another Kubernetes cluster"),
             Some((name, _)) => format!("this Kubernetes cluster is already known as `{name}`"),
@@ -136,9 +136,7 @@ impl Discovery {
                 return Ok(());
             }
         };
-        Err(format!(
-            "{cause}; check --cluster and --kubeconfig. A name is free ten minutes after its agent has stopped"
-        ))
+        Err(format!("{cause}; check --cluster and --kubeconfig. A name is released ten minutes after its agent stops"))
     }
 
     /// Registers a new stream of `cluster` and returns its number. Forgets the pools that `model` does not have.
@@ -165,7 +163,7 @@ impl Discovery {
         }
     }
 
-    /// Applies one report, whole or not at all, and returns what the controller needs of it.
+    /// Applies one report atomically and returns the update for the controller.
     fn apply(&self, cluster: &Name, stream: u64, report: ClusterReport) -> Result<ClusterUpdate, ReportError> {
         // Held throughout, so that a replaced stream cannot write after its successor.
         let mut agent = self.agents.get_mut(cluster).filter(|a| a.stream == stream).ok_or(ReportError::Replaced)?;
@@ -174,8 +172,9 @@ impl Discovery {
         for (deployment, _, change) in &workloads {
             let pool = self.pools.get(&(cluster.clone(), deployment.clone()));
             known += usize::from(pool.is_none());
-            let kept = pool.filter(|_| !change.reset).map_or(0, |pool| pool.addresses.reported());
-            if known > WORKLOADS_MAX || (kept + change.added.len()).saturating_sub(change.removed.len()) > ADDRESSES_MAX
+            let retained = pool.filter(|_| !change.reset).map_or(0, |pool| pool.addresses.reported());
+            if known > WORKLOADS_MAX
+                || (retained + change.added.len()).saturating_sub(change.removed.len()) > ADDRESSES_MAX
             {
                 return Err(ReportError::TooLarge { workloads: WORKLOADS_MAX, addresses: ADDRESSES_MAX });
             }
@@ -190,7 +189,7 @@ impl Discovery {
         })
     }
 
-    /// Stores the state of one pool. What was read from the store never replaces what an agent reported.
+    /// Stores the state of one pool. Saved state never replaces an agent's live report.
     fn set(&self, cluster: &Name, workload: wire::Workload, live: bool) -> Option<(DeploymentName, PoolObservation)> {
         let (deployment, report, change) = workload;
         let mut pool = self.pools.entry((cluster.clone(), deployment.clone())).or_default();

@@ -14,7 +14,7 @@ use tidegate_store::{Store, StoreError};
 
 /// Pools that changed are saved this often. A pool's first addresses are saved within a second.
 const SAVE_EVERY_SECONDS: u64 = 15;
-/// The most addresses of one pool that fit in a value of the store.
+/// Maximum addresses saved per pool, to fit in one store value.
 const ADDRESSES_MAX: usize = 3_000;
 
 /// Reads the saved pools whose agents do not report to this process.
@@ -33,8 +33,8 @@ pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<In
     Ok(updates.collect())
 }
 
-/// On the leader, saves what has changed. On a follower, reads what the leader saved of agents that do not reach it.
-pub(crate) async fn keep_saved(app: Arc<App>) -> anyhow::Result<()> {
+/// The leader saves changed pools. A follower loads the saved pools of agents that are not connected to it.
+pub(crate) async fn sync_saved(app: Arc<App>) -> anyhow::Result<()> {
     let mut saved: Option<BTreeMap<String, Vec<u8>>> = None;
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -63,7 +63,7 @@ pub(crate) async fn keep_saved(app: Arc<App>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Brings the store up to date and returns what it then holds. Unless `all`, only pools that it lacks are written.
+/// Updates the store and returns its new contents. Unless `all` is set, only missing pools are written.
 fn save(
     app: &App,
     model: &Model,

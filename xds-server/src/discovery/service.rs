@@ -21,7 +21,7 @@ pub(crate) struct Agents {
     pub(crate) inputs: mpsc::Sender<Input>,
 }
 
-/// One admitted stream. The response polls it, so it ends when the agent goes.
+/// One admitted stream. The response polls it, so it ends when the agent disconnects.
 struct Session {
     agents: Agents,
     cluster: Name,
@@ -56,7 +56,7 @@ impl ClusterAgents for Agents {
         let stream = self.discovery.open(&cluster, &current);
         tracing::info!(%cluster, "cluster agent connected");
         let session = Session { agents: self.clone(), cluster, stream, reports, model, sent: None };
-        session.agents.take(&session.cluster, stream, first, true).await?;
+        session.agents.apply_report(&session.cluster, stream, first, true).await?;
         let states = futures::stream::try_unfold(session, |mut session| async move {
             Ok(session.next().await?.map(|state| (state, session)))
         });
@@ -65,7 +65,13 @@ impl ClusterAgents for Agents {
 }
 
 impl Agents {
-    async fn take(&self, cluster: &Name, stream: u64, report: ClusterReport, first: bool) -> Result<(), Status> {
+    async fn apply_report(
+        &self,
+        cluster: &Name,
+        stream: u64,
+        report: ClusterReport,
+        first: bool,
+    ) -> Result<(), Status> {
         let stopping = |_| Status::unavailable("the server is shutting down");
         let slot = self.inputs.reserve().await.map_err(stopping)?;
         let update = self.discovery.apply(cluster, stream, report).map_err(|error| {
@@ -81,12 +87,12 @@ impl Agents {
 }
 
 impl Session {
-    /// Takes reports until there is another desired state to send; none when the stream is over.
+    /// Applies reports until there is a new desired state to send. Returns `None` when the stream ends.
     async fn next(&mut self) -> Result<Option<DesiredState>, Status> {
         loop {
             tokio::select! {
                 report = self.reports.message() => match report? {
-                    Some(report) => self.agents.take(&self.cluster, self.stream, report, false).await?,
+                    Some(report) => self.agents.apply_report(&self.cluster, self.stream, report, false).await?,
                     None => return Ok(None),
                 },
                 changed = self.model.changed() => {

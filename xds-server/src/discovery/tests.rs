@@ -90,7 +90,7 @@ fn one_name_is_one_kubernetes_cluster() {
     for (name, id) in [(cluster(), "a"), (cluster(), ""), (other, "b")] {
         assert_eq!(discovery.identify(&name, id, now), Ok(()));
     }
-    assert_eq!(discovery.identify(&cluster(), "rebuilt", now + ID_KEPT + ID_KEPT), Ok(()));
+    assert_eq!(discovery.identify(&cluster(), "rebuilt", now + ID_RETENTION + ID_RETENTION), Ok(()));
 }
 
 #[test]

@@ -6,12 +6,12 @@ use tidegate_domain::{DeploymentName, PoolObservation, PoolProblem, ProblemKind}
 use tidegate_proto::v1::WorkloadReport;
 use tidegate_proto::v1::workload_problem::Kind;
 
-/// The most characters of an agent's message that are kept.
+/// Maximum characters kept of an agent's message.
 const TEXT_MAX: usize = 400;
-/// The most problems of one workload that are kept.
+/// Maximum problems kept per workload.
 const PROBLEMS_MAX: usize = 8;
 
-/// The reason why a report was refused. Nothing of it was applied, and its stream ends.
+/// A rejected report. None of it was applied, and its stream ends.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ReportError {
     #[error("another agent has connected for this cluster; run one cluster-agent per cluster")]
@@ -24,7 +24,7 @@ pub(super) enum ReportError {
     TooLarge { workloads: usize, addresses: usize },
 }
 
-/// One workload of a report: its name, the report without addresses, and the change of these.
+/// One workload of a report: its name, the report without addresses, and the address changes.
 pub(super) type Workload = (DeploymentName, WorkloadReport, AddressChange);
 
 pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportError> {
@@ -74,7 +74,7 @@ pub(super) fn observation(report: &WorkloadReport, fresh: bool, has_address: boo
     }
 }
 
-/// Text from a cluster, fit for a terminal and the journal.
+/// Sanitizes text from a cluster for the terminal and the journal.
 pub(super) fn printable(text: &str) -> String {
     text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -27,7 +27,8 @@ impl FromRequestParts<Arc<App>> for Caller {
         let operator = peer.and_then(Peer::operator);
         let tokens = app.tokens.load();
         let holder = tokens.admit(token, operator, clock::wall()).map_err(|why| {
-            let who = peer.filter(|_| token.is_none()).and_then(|peer| peer.who.as_ref()).map(ToString::to_string);
+            let who =
+                peer.filter(|_| token.is_none()).and_then(|peer| peer.component.as_ref()).map(ToString::to_string);
             let why = expect(who.as_deref(), ComponentRole::Operator, None).err().unwrap_or(why);
             let remedy =
                 "pass a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` generates tokens";

@@ -19,14 +19,14 @@ pub(super) async fn backup(caller: Caller, State(app): State<Arc<App>>) -> Resul
     tracing::info!(by = caller.subject, "store backup requested");
     let at = clock::wall();
     let head = BackupHeader { at, version: env!("CARGO_PKG_VERSION").to_owned() };
-    let pieces = crate::backup::pieces(Arc::clone(&app.store), head);
+    let chunks = crate::backup::stream_chunks(Arc::clone(&app.store), head);
     // Record the backup only after its last piece is read. After a failure, the stream is not polled again.
-    let pieces = stream::unfold((pieces, app), move |(mut pieces, app)| async move {
-        let piece = pieces.recv().await;
-        if piece.is_none() {
+    let chunks = stream::unfold((chunks, app), move |(mut chunks, app)| async move {
+        let chunk = chunks.recv().await;
+        if chunk.is_none() {
             app.metrics.last_backup.set(at.0 / 1000);
         }
-        Some((piece?, (pieces, app)))
+        Some((chunk?, (chunks, app)))
     });
-    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(pieces)).into_response())
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], Body::from_stream(chunks)).into_response())
 }

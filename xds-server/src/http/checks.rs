@@ -18,7 +18,7 @@ pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> JsonResult
     let is_location = |a: Subject| !matches!(a, Subject::Endpoint(_));
     let directory = directory(&app, &model).await;
     let nodes = app.peers.nodes();
-    let seen = api::checks::CheckInputs {
+    let inputs = api::checks::CheckInputs {
         planned: model.plan.is_some(),
         edges_rejecting: nodes.iter().filter(|(_, n)| n.types.iter().any(|t| t.nacked.is_some())).count(),
         locations_down: model.verdicts.iter().filter(|v| v.health == Health::Down && is_location(v.subject)).count(),
@@ -29,7 +29,7 @@ pub(super) async fn checks(_: Caller, State(app): State<Arc<App>>) -> JsonResult
         alertmanagers: app.paging.statuses(),
         cost: app.market.checks(&model),
     };
-    Ok(Json(api::checks::checks(&status, &seen)))
+    Ok(Json(api::checks::checks(&status, &inputs)))
 }
 
 /// Compares the configuration directory with the active configuration. Runs on each request because either may have

@@ -50,10 +50,10 @@ pub(super) async fn notice(
     JsonBody(request): JsonBody<api::NoticeRequest>,
 ) -> JsonResult<api::Done> {
     let role = market::role_for(&request, &caller.subject, caller.role);
-    let act =
+    let write =
         AuditedWrite::new(&app, &caller, role, format!("a notice for {}", request.endpoint), &request.reason).await?;
     match app.market.notice(&*app.model()?, &caller.subject, &request).await {
         Ok(done) => Ok(Json(done)),
-        Err(error) => Err(act.refused(*error).await),
+        Err(error) => Err(write.refused(*error).await),
     }
 }

@@ -29,7 +29,7 @@ impl ApiListener {
         ending: CancellationToken,
     ) -> Result<()> {
         let listener = Listener::bind(address, PortProtocol::Http, identity.as_ref(), plain_too).await;
-        let listener = listener.map_err(|fault| anyhow::anyhow!("API {fault}"))?;
+        let listener = listener.map_err(|error| anyhow::anyhow!("API {error}"))?;
         let service = self.routes().into_make_service_with_connect_info::<Peer>();
         axum::serve(listener, service).with_graceful_shutdown(ending.cancelled_owned()).await.context("the API ended")
     }
@@ -41,11 +41,11 @@ impl ApiListener {
     }
 
     pub(crate) fn routes(self) -> Router {
-        Router::new().fallback(answer).with_state(self)
+        Router::new().fallback(dispatch).with_state(self)
     }
 }
 
-async fn answer(State(ApiListener(api)): State<ApiListener>, request: Request) -> Response {
+async fn dispatch(State(ApiListener(api)): State<ApiListener>, request: Request) -> Response {
     if let Some(api) = api.get() {
         return api.clone().oneshot(request).await.into_response();
     }

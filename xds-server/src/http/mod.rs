@@ -109,7 +109,6 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
 )]
 struct Document;
 
-/// The OpenAPI document.
 pub(crate) fn openapi() -> utoipa::openapi::OpenApi {
     Document::openapi()
 }
@@ -168,13 +167,13 @@ pub(crate) fn router(app: Arc<App>) -> Router {
 async fn unknown_path(uri: axum::http::Uri) -> HttpError {
     HttpError::from(ApiError::new(
         Code::NotFound,
-        format!("the API has no {uri}"),
+        format!("unknown path {uri}"),
         "GET /v1/openapi.json lists the endpoints",
     ))
 }
 
 async fn method_not_allowed(method: axum::http::Method, uri: axum::http::Uri) -> HttpError {
-    let why = format!("{} does not take {method}", uri.path());
+    let why = format!("{} does not support {method}", uri.path());
     HttpError::from(ApiError::new(Code::MethodNotAllowed, why, "GET /v1/openapi.json lists the endpoints"))
 }
 

@@ -29,8 +29,9 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
     alarms.extend(app.databases.alarms(model));
-    let driver = leader(app, model);
-    let decides = model.store == StoreState::Healthy && !driver.as_ref().is_some_and(api::LeaderStatus::is_vacant);
+    let leader_status = leader(app, model);
+    let decides =
+        model.store == StoreState::Healthy && !leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);
     let summary = match (alarms.is_empty() && decides, down, unhealthy.is_empty()) {
         (false, _, _) => "alarm",
         (true, true, _) => "outage",
@@ -45,7 +46,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
         unhealthy,
         decision: decision_line(model),
         term: model.term,
-        leader: driver,
+        leader: leader_status,
         generation: model.generation,
         fleet: fleet.revision.to_string(),
         policy: hex(&model.mask.bundle[..6]),

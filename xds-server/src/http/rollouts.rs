@@ -43,8 +43,8 @@ async fn rows(app: &Arc<App>, model: &Model) -> Result<(Vec<Rollout>, Option<u64
         rows.retain(|r| r.id != newest.id);
         rows.push(newest.clone());
     }
-    let taken = |r: &&Rollout| r.to == model.fleet.revision && r.stage == tidegate_domain::RolloutStage::Complete;
-    let active = rows.iter().rfind(taken).map(|r| r.id);
+    let applied = |r: &&Rollout| r.to == model.fleet.revision && r.stage == tidegate_domain::RolloutStage::Complete;
+    let active = rows.iter().rfind(applied).map(|r| r.id);
     Ok((rows, active))
 }
 
@@ -105,18 +105,18 @@ pub(super) async fn begin(
 ) -> JsonResult<api::RolloutBegun> {
     let api::RolloutRequest { documents, from, edge, at_once, yes_remove, accept_gap, dry_run, reason } = request;
     let description = if dry_run { "a preview of a configuration" } else { "a configuration" };
-    let act = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
+    let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
     let model = app.model()?;
     let active = model.fleet.revision.to_string();
     if let Some(from) = from.filter(|from| *from != active) {
         let why = format!("revision {active} was applied concurrently; this configuration was compared with {from}");
         let error =
             ApiError::new(Code::ReloadRaced, why, "review the active configuration, then try again").retryable();
-        return Err(act.refused(error).await);
+        return Err(write.refused(error).await);
     }
     if documents.is_empty() {
         let error = ApiError::new(Code::BadRequest, "no document was sent", "send the configuration files");
-        return Err(act.refused(error).await);
+        return Err(write.refused(error).await);
     }
     let first = if at_once {
         RolloutMode::All
@@ -125,11 +125,11 @@ pub(super) async fn begin(
     };
     let (command, notes) = match prepare(&app, documents, &model, (yes_remove, accept_gap, dry_run), first).await {
         Ok(ready) => ready,
-        Err(error) => return Err(act.refused(*error).await),
+        Err(error) => return Err(write.refused(*error).await),
     };
-    let answer = act.submit(command).await?;
+    let answer = write.submit(command).await?;
     let (id, changed) = (answer.id, answer.changed);
-    let messages = answer.sentences.into_iter().chain(notes).collect();
+    let messages = answer.messages.into_iter().chain(notes).collect();
     Ok(Json(api::RolloutBegun { api_version: api::VERSION.to_owned(), id, changed, messages }))
 }
 

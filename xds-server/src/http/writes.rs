@@ -56,7 +56,7 @@ impl<'a> AuditedWrite<'a> {
         let details = if error.details.is_empty() { String::new() } else { format!(": {}", error.details.join("; ")) };
         let (by, reason, description) = (self.caller.subject.clone(), self.reason.to_owned(), self.description.clone());
         let why = format!("{}{details}", error.message);
-        let _ = self.app.inputs.send(Input::Refused { by, reason, asked: description, why }).await;
+        let _ = self.app.inputs.send(Input::Refused { by, reason, request: description, why }).await;
         HttpError::from(error)
     }
 
@@ -70,7 +70,7 @@ fn drain_answer(model: &Model, answer: &CommandReply) -> api::DrainAnswer {
     api::DrainAnswer {
         api_version: api::VERSION.to_owned(),
         id: answer.id,
-        steps: answer.sentences.clone(),
+        steps: answer.messages.clone(),
         splits: answer.plans.as_ref().map(changes).unwrap_or_default(),
         changed: answer.changed,
     }
@@ -121,7 +121,7 @@ pub(super) async fn database(
     let audit = app.submit(
         &caller.subject,
         write.reason,
-        OperatorCommand::Database { database: name.clone(), order: request.description(&name) },
+        OperatorCommand::Database { database: name.clone(), command: request.description(&name) },
     );
     match app.databases.named(&*app.model()?, &name)?.execute(&request, audit).await {
         Ok(answer) => Ok(Json(answer)),
@@ -245,7 +245,7 @@ pub(super) async fn join(
     let (command, duration) =
         (OperatorCommand::Invite { vantage: vantage.clone(), ttl: Millis(for_ms) }, Millis(for_ms));
     let write = AuditedWrite::new(&app, &caller, Role::Admin, command.description(), &why).await?;
-    let made = targets::invite(&app.invitations, &vantage, duration);
+    let made = targets::issue_join_token(&app.join_tokens, &vantage, duration);
     let token = match made {
         Ok(token) => token,
         Err(error) => {
@@ -261,7 +261,7 @@ pub(super) async fn join(
 }
 
 pub(super) fn done(answer: &CommandReply) -> JsonResult<api::Done> {
-    let CommandReply { id: _, sentences: messages, plans: _, changed } = answer;
+    let CommandReply { id: _, messages, plans: _, changed } = answer;
     Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: *changed, messages: messages.clone() }))
 }
 
@@ -281,7 +281,7 @@ pub(super) async fn reload(
             Err(error) => return Err(write.refused(*error).await),
         };
     let answer = write.submit(command).await?;
-    let mut messages = answer.sentences.clone();
+    let mut messages = answer.messages.clone();
     messages.extend(notes);
     Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed: answer.changed, messages }))
 }
@@ -304,7 +304,7 @@ pub(super) async fn prepare(
         };
         let loaded = loaded.map_err(|errors| {
             let details: Vec<String> = errors.to_string().lines().map(str::to_owned).collect();
-            let what = format!("{}; nothing was changed", api_render::counted(errors.errors(), "fault"));
+            let what = format!("{}; nothing was changed", api_render::counted(errors.errors(), "error"));
             let next = "`tidegate config check DIR` prints the same list";
             Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(details))
         })?;
@@ -315,14 +315,23 @@ pub(super) async fn prepare(
         let mut notes: Vec<String> = change.widenings.iter().map(|w| format!("WIDENS {w}")).collect();
         notes.extend(loaded.warnings.iter().map(ToString::to_string));
         let candidate = start::candidate(loaded, &widenings_refused).map_err(|errors| {
-            let what = format!("{} in the policy; nothing was changed", api_render::counted(errors.len(), "fault"));
+            let what = format!("{} in the policy; nothing was changed", api_render::counted(errors.len(), "error"));
             Box::new(
                 ApiError::new(Code::PolicyFaults, what, "`tidegate policy check DIR` shows more").with_details(errors),
             )
         })?;
         let (candidate, from) = (Box::new(candidate), active.revision);
         Ok((
-            OperatorCommand::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run },
+            OperatorCommand::Reload {
+                candidate,
+                from,
+                removals,
+                yes_remove,
+                accept_gap,
+                changes,
+                mode: first,
+                dry_run,
+            },
             notes,
         ))
     });

@@ -28,12 +28,12 @@ async fn no_leader_is_elected_on_a_rolled_back_store() -> Result<()> {
     let committed = persist::committed(store)?.context("a committed plan")?.generation;
     let me = ServerIdentity { name: "server-1".to_owned(), api: "http://10.0.0.1:8400".to_owned() };
     publish(&server, committed)?;
-    let led = crate::cluster::lead(&*server.app, LeaderClaim::default(), &me);
-    assert!(matches!(led, CampaignResult::Won { .. }), "{led:?}");
+    let result = crate::cluster::lead(&*server.app, LeaderClaim::default(), &me);
+    assert!(matches!(result, CampaignResult::Won { .. }), "{result:?}");
     let term = persist::term(store)?;
     publish(&server, committed + 1)?;
-    let led = crate::cluster::lead(&*server.app, LeaderClaim::default(), &me);
-    let CampaignResult::Unavailable { message } = &led else { bail!("{led:?}") };
+    let result = crate::cluster::lead(&*server.app, LeaderClaim::default(), &me);
+    let CampaignResult::Unavailable { message } = &result else { bail!("{result:?}") };
     assert!(message.contains("an older copy") && message.contains("xds-server --restore"), "{message}");
     assert_eq!(persist::term(store)?, term, "no term was taken");
     // A follower reports the same state.
@@ -72,21 +72,21 @@ async fn unhealthy_store_fails_status_and_checks() -> Result<()> {
 #[tokio::test]
 async fn api_reports_not_ready_during_startup() -> Result<()> {
     let server = TestServer::new()?;
-    let front = http::ApiListener::default();
-    let ask = async |path: &str| -> Result<(StatusCode, String)> {
-        let response = front.clone().routes().oneshot(Request::get(path).body(Body::empty())?).await?;
+    let listener = http::ApiListener::default();
+    let get = async |path: &str| -> Result<(StatusCode, String)> {
+        let response = listener.clone().routes().oneshot(Request::get(path).body(Body::empty())?).await?;
         let status = response.status();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await?;
         Ok((status, String::from_utf8(body.to_vec())?))
     };
     for path in ["/healthz", "/v1/status", "/metrics"] {
-        let (status, text) = ask(path).await?;
+        let (status, text) = get(path).await?;
         let error: ApiError = serde_json::from_str(&text).with_context(|| format!("{path}: {text}"))?;
         assert_eq!((status, error.code.as_str()), (StatusCode::SERVICE_UNAVAILABLE, "TG-1005"), "{path}");
         assert!(error.retry && error.message.contains("store") && !error.remedy.is_empty(), "{error:?}");
     }
-    front.open(&server.app);
-    assert_eq!(ask("/healthz").await?, (StatusCode::OK, "alive\n".to_owned()));
-    assert_eq!(ask("/v1/status").await?.0, StatusCode::UNAUTHORIZED, "the full API requires a token");
+    listener.open(&server.app);
+    assert_eq!(get("/healthz").await?, (StatusCode::OK, "alive\n".to_owned()));
+    assert_eq!(get("/v1/status").await?.0, StatusCode::UNAUTHORIZED, "the full API requires a token");
     Ok(())
 }

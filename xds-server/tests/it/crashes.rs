@@ -20,8 +20,8 @@ fn run_scenario(w: &mut World) {
     w.send_command(restore("azure/westeurope"));
     w.run(3_000);
     let new = payroll(&[("settle: 10s", "settle: 5s")]);
-    let ask = reload(&new, w.model().fleet.revision);
-    w.send_command(ask);
+    let command = reload(&new, w.model().fleet.revision);
+    w.send_command(command);
     w.run(2_000);
 }
 
@@ -29,13 +29,13 @@ fn run_scenario(w: &mut World) {
 fn crash_at_any_write_leaves_old_or_new_state() {
     let mut whole = World::new(payroll(&[]));
     run_scenario(&mut whole);
-    checks::whole(&whole).unwrap();
+    checks::all_invariants(&whole).unwrap();
     let writes = whole.sim_store.writes;
     assert!(writes >= 10, "{writes}");
     for at in 1..=writes {
-        for kept in [false, true] {
+        for persisted in [false, true] {
             let mut w = World::new(payroll(&[]));
-            w.sim_store.cut = Some((at, kept));
+            w.sim_store.cut = Some((at, persisted));
             run_scenario(&mut w);
             let (found, shown) = (w.sim_store.committed(), w.published.last().cloned());
             w.sim_store.cut = None;
@@ -47,11 +47,14 @@ fn crash_at_any_write_leaves_old_or_new_state() {
             }
             // Nothing published is missing from the store, and the store is ahead by at most the interrupted write.
             let (has, saw) = (found.map_or(0, |f| f.generation), shown.map_or(0, |s| s.generation));
-            assert!(has == saw || (kept && has == saw + 1), "cut {at} (kept: {kept}): {has} stored, {saw} shown");
+            assert!(
+                has == saw || (persisted && has == saw + 1),
+                "cut {at} (kept: {persisted}): {has} stored, {saw} shown"
+            );
             w.restart();
             w.run(3_000);
             assert!(!w.stopped && w.published.last().unwrap().generation >= has.max(1), "cut {at}");
-            checks::whole(&w).unwrap();
+            checks::all_invariants(&w).unwrap();
             wire::check_residency(&w.fleet(), &w.plan()).unwrap();
         }
     }
@@ -71,7 +74,7 @@ fn embedded_store_survives_restart() {
     run_scenario(&mut w);
     w.candidate = payroll(&[("settle: 10s", "settle: 5s")]);
     let (generation, plan_before) = (w.published.last().unwrap().generation, w.plan());
-    let decisions = checks::whole(&w).unwrap();
+    let decisions = checks::all_invariants(&w).unwrap();
     assert!(decisions >= 4, "{decisions} decisions replay");
     // Close the file and reopen it.
     w.sim_store = SimulatedStore::memory();
@@ -81,7 +84,7 @@ fn embedded_store_survives_restart() {
     assert_eq!((last.generation, &last.plan), (generation, &plan_before));
     w.fault(StoreFault::None);
     w.run(3_000);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -107,6 +110,6 @@ fn restored_backup_continues_above_published_generation() {
     assert!(last.generation > seen, "{} after {seen}", last.generation);
     assert_eq!(last.plan, plan_before);
     w.run(3_000);
-    let kept = checks::journal(&w.sim_store).unwrap();
-    assert!(kept.len() > 80, "{} entries", kept.len());
+    let persisted = checks::journal(&w.sim_store).unwrap();
+    assert!(persisted.len() > 80, "{} entries", persisted.len());
 }

@@ -48,7 +48,7 @@ spec:
 
 /// Final checks of every scenario: everything is recorded and replays, and no snapshot contained a forbidden endpoint.
 fn final_checks(w: &World) {
-    checks::whole(w).unwrap();
+    checks::all_invariants(w).unwrap();
     for p in &w.published {
         wire::check_residency(&p.fleet, &p.plan).unwrap();
     }
@@ -100,17 +100,17 @@ fn two_providers() {
 #[test]
 fn service_down_in_one_region_is_reported() {
     let mut w = World::settled(two_services());
-    let (place, fleet) = (w.region("aws/eu-central-1"), w.fleet());
+    let (target, fleet) = (w.region("aws/eu-central-1"), w.fleet());
     let payroll = ServiceIx::from(fleet.services.iter().position(|s| s.name.as_str() == "payroll").unwrap());
     let reported = |w: &World, found: &[Finding]| {
         let unhealthy = tidegate_api::render::unhealthy(&fleet, &w.model().verdicts, found, w.now().mono);
         unhealthy.into_iter().map(|u| (u.what, u.health, u.evidence)).collect::<Vec<_>>()
     };
     assert_eq!(reported(&w, &[]), []);
-    let of = |e: &Endpoint| e.region == place && e.service == payroll;
+    let of = |e: &Endpoint| e.region == target && e.service == payroll;
     w.gone = (0..fleet.endpoints.len()).map(EndpointIx::from).filter(|e| of(&fleet.endpoints[e.at()])).collect();
     w.until(4_000, "payroll has left", |w| w.share("payroll/eu", "edge-de", "aws/eu-central-1") == 0);
-    assert_eq!(w.model().state.regions[place.at()].0, Health::Healthy);
+    assert_eq!(w.model().state.regions[target.at()].0, Health::Healthy);
     let lost = reported(&w, &w.model().findings());
     assert_eq!(lost.len(), 1, "{lost:?}");
     assert_eq!((lost[0].0.as_str(), lost[0].1.as_str()), ("place payroll in aws/eu-central-1", "down"));
@@ -128,8 +128,8 @@ fn service_down_in_one_region_is_reported() {
     assert_eq!(names, [("place payroll in aws/eu-central-1", "down"), ("place wages in aws/eu-central-1", "degraded")]);
     assert!(both[0].2.ends_with("payroll is failing: payroll failing"), "{both:?}");
     // A down region hides its services.
-    w.dead.insert(place);
-    w.until(6_000, "region down", |w| w.model().state.regions[place.at()].0 == Health::Down);
+    w.dead.insert(target);
+    w.until(6_000, "region down", |w| w.model().state.regions[target.at()].0 == Health::Down);
     let all = reported(&w, &[found("payroll", "failing")]);
     assert!(all.len() == 1 && all[0].0 == "region aws/eu-central-1", "{all:?}");
     final_checks(&w);
@@ -210,7 +210,7 @@ fn operator_drain_takes_two_steps_and_a_restore_brings_it_back() {
     let requested_at = w.clock;
     let answer = w.command(drain("aws")).unwrap();
     assert!(w.clock - requested_at <= 3 * STEP_MS, "answered once recorded");
-    assert!(answer.sentences.iter().any(|s| s.starts_with("step 2 after 10.0 s")), "{:?}", answer.sentences);
+    assert!(answer.messages.iter().any(|s| s.starts_with("step 2 after 10.0 s")), "{:?}", answer.messages);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws"), 2600);
     let took = w.until(15_000, "eu drained", |w| w.share("payroll/eu", "edge-de", "aws") == 0);
     assert!((9_900..=11_000).contains(&took), "{took} ms");
@@ -348,7 +348,7 @@ fn the_control_plane_dies_then_a_provider_then_it_returns() {
     assert!(took <= 3_000, "{took} ms after the start");
     assert!(w.published.iter().all(|p| !p.plan.splits.is_empty()), "no empty snapshot");
     w.feed(vec![Input::Tick]);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
     let fleet: Arc<Fleet> = w.fleet();
     assert!(w.published.iter().all(|p| wire::check_residency(&fleet, &p.plan).is_ok()));
     let paused = OperatorCommand::Automation { pause: true, safety: false, economic: true, duration: None };
@@ -364,13 +364,13 @@ fn region_with_failing_requests_loses_traffic() {
         let published = w.published.len();
         w.run(30_000);
         assert_eq!(w.published.len(), published, "healthy regions keep their traffic");
-        let place = w.region("aws/eu-central-1");
+        let target = w.region("aws/eu-central-1");
         let on = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
         let (before, reported) = (on(&w), w.notifications.len());
         assert_eq!(before, 6000, "more than one voluntary step");
-        w.error_rates.insert(place, per_mille);
+        w.error_rates.insert(target, per_mille);
         let first = w.until(first_ms, "first step", |w| on(w) < before);
-        let rest = w.until(empty_ms, "nothing left", |w| w.plan().splits.iter().all(|s| s.share(place) == Bps::ZERO));
+        let rest = w.until(empty_ms, "nothing left", |w| w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
         println!("{per_mille} per mille fail: first step after {first} ms, nothing left after {} ms", first + rest);
         let status = if per_mille == 1_000 { "failing" } else { "erring" };
         let text = format!("place payroll in aws/eu-central-1 is {status} (");
@@ -390,7 +390,7 @@ fn region_with_failing_requests_loses_traffic() {
         assert!(w.model().state.regions.iter().all(|r| r.0 != Health::Down), "only probers can declare a region down");
         // Traffic stays away until the hold expires and the ramp retries the region.
         w.run(30_000);
-        assert!(w.plan().splits.iter().all(|s| s.share(place) == Bps::ZERO));
+        assert!(w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
         final_checks(&w);
     }
 }
@@ -404,12 +404,12 @@ fn region_with_slow_requests_loses_traffic() {
     let published = w.published.len();
     w.run(60_000);
     assert_eq!(w.published.len(), published, "healthy regions keep their traffic");
-    let place = w.region("aws/eu-central-1");
+    let target = w.region("aws/eu-central-1");
     let on = |w: &World| w.share("payroll/eu", "edge-de", "aws/eu-central-1");
     let (before, reported) = (on(&w), w.notifications.len());
-    w.latency_ms.insert(place, 400);
+    w.latency_ms.insert(target, 400);
     let first = w.until(5_000, "first step", |w| on(w) < before);
-    let rest = w.until(16_000, "nothing left", |w| w.plan().splits.iter().all(|s| s.share(place) == Bps::ZERO));
+    let rest = w.until(16_000, "nothing left", |w| w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
     println!("twenty times as slow: first step after {first} ms, nothing left after {} ms", first + rest);
     let found: Vec<&str> =
         w.notifications[reported..].iter().filter(|t| t.1.kind == "finding").map(|t| t.1.text.as_str()).collect();
@@ -417,7 +417,7 @@ fn region_with_slow_requests_loses_traffic() {
     assert!(found.iter().any(|t| t.contains(text) && t.contains(" ms instead of 20 ms")), "{found:?}");
     assert!(w.model().state.regions.iter().all(|r| r.0 != Health::Down));
     w.run(30_000);
-    assert!(w.plan().splits.iter().all(|s| s.share(place) == Bps::ZERO));
+    assert!(w.plan().splits.iter().all(|s| s.share(target) == Bps::ZERO));
     final_checks(&w);
 }
 
@@ -425,7 +425,7 @@ fn region_with_slow_requests_loses_traffic() {
 #[test]
 fn a_path_failure_moves_the_clients_of_one_side() {
     let mut w = World::settled(quick());
-    let place = w.region("aws/eu-central-1");
+    let target = w.region("aws/eu-central-1");
     let shares = |w: &World, group: &str| -> Vec<Vec<Weight>> {
         let g = w.fleet().group(&Name::new(group).unwrap()).unwrap();
         w.plan().splits.iter().filter(|s| s.group == g).map(|s| s.weights.clone()).collect()
@@ -434,7 +434,7 @@ fn a_path_failure_moves_the_clients_of_one_side() {
     let outside: Vec<usize> =
         (0..w.fleet().vantages.len()).filter(|v| w.fleet().vantages[*v].name.as_str().starts_with("outside")).collect();
     assert_eq!(outside.len(), 2);
-    w.blind = outside.iter().map(|v| (*v, BTreeSet::from([place]))).collect();
+    w.blind = outside.iter().map(|v| (*v, BTreeSet::from([target]))).collect();
     let took = w.until(4_000, "left", |w| w.share("payroll/eu", "edge-de", "aws/eu-central-1") == 0);
     println!("path failure: left after {took} ms");
     assert_eq!(shares(&w, "edge-us"), others);

@@ -9,7 +9,7 @@ pub(crate) fn check_residency(fleet: &Fleet, plan: &Plan) -> Result<usize, Strin
     check_residency_with(fleet, fleet, plan)
 }
 
-/// Like [`check_residency`], but translates with the residency rules of `teller`.
+/// Like [`check_residency`], but translates with the residency rules of `translated_fleet`.
 fn check_residency_with(fleet: &Fleet, translated_fleet: &Fleet, plan: &Plan) -> Result<usize, String> {
     // Maps host:port to its region, from the fleet's endpoints.
     let regions: BTreeMap<String, RegionIx> =

@@ -104,13 +104,13 @@ mod tests {
         assert_eq!(check_targets(&["a", "b"], &["a", "b"]), Vec::<String>::new());
         let all = check_targets(&["a", "c"], &["a", "b"]);
         assert_eq!(all.len(), 3, "{all:?}");
-        for word in ["target c is never built", "no fuzz/corpus/c", "corpus/b belongs to no target"] {
-            assert!(all.iter().any(|b| b.contains(word)), "{word}: {all:?}");
+        for fragment in ["target c is never built", "no fuzz/corpus/c", "corpus/b belongs to no target"] {
+            assert!(all.iter().any(|b| b.contains(fragment)), "{fragment}: {all:?}");
         }
     }
 
     #[test]
-    fn a_target_is_one_call_of_a_function_whose_file_is_known() {
+    fn entry_point_resolves_single_calls_only() {
         let text = |module: &str, body: &str| {
             format!(
                 "//! What.\n#![no_main]\n\n{module}libfuzzer_sys::fuzz_target!(|data: &[u8]| {{\n    {body}\n}});\n"

@@ -1,7 +1,7 @@
 //! Reads `Placement` documents, and merges those that share a Deployment.
 
-use super::super::economics::Spec;
-use super::super::{Built, Table, name};
+use super::super::economics::SpecReader;
+use super::super::{PartialFleet, Table, name};
 use super::{PODS_MAX, object_name, port};
 use crate::diagnostic::Sink;
 use crate::parse::suggestion;
@@ -16,7 +16,7 @@ const SCALE_DOWN_AFTER: Millis = Millis(60_000);
 
 /// A placement with the clusters that may run it, by index.
 #[derive(Debug)]
-pub(super) struct Declared<'a> {
+pub(super) struct DeclaredPlacement<'a> {
     pub(super) doc: &'a Doc<PlacementSpec>,
     pub(super) placement: Placement,
     pub(super) clusters: BTreeSet<usize>,
@@ -26,16 +26,16 @@ pub(super) fn read<'a>(
     doc: &'a Doc<PlacementSpec>,
     all: &Raw,
     clusters: &Table,
-    built: &Built,
+    built: &PartialFleet,
     sink: &mut Sink,
-) -> Option<Declared<'a>> {
+) -> Option<DeclaredPlacement<'a>> {
     let (raw, fleet) = (&doc.spec, &built.fleet);
     let is_worker = raw.class.is_some() || (raw.replicas.is_some() && !doc.name.value.contains('/'));
     if is_worker {
         name(&doc.name, &doc.src, "name", sink);
     }
     let class = class(doc, is_worker, all, fleet, sink);
-    let mut spec = Spec(&doc.src, sink);
+    let mut spec = SpecReader(&doc.src, sink);
     let role = if is_worker { worker(doc, &mut spec) } else { server(doc, &mut spec) };
     let scaled_by = raw.scaled_by.as_ref().map_or(Scaler::Nobody, |scaler| match scaler.value {
         ScalerSpec::Tidegate => Scaler::Tidegate,
@@ -77,7 +77,7 @@ pub(super) fn read<'a>(
         classes: vec![class?],
     };
     let clusters = permitted_clusters(doc, &placement, clusters, built, sink)?;
-    Some(Declared { doc, placement, clusters })
+    Some(DeclaredPlacement { doc, placement, clusters })
 }
 
 fn line<T>(key: &Option<crate::raw::At<T>>) -> Option<usize> {
@@ -97,14 +97,14 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
     };
     let known: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
     let found = known.iter().position(|name| *name == text.value);
-    if found.is_none() && !all.misses("Service") {
+    if found.is_none() && !all.may_be_missing("Service") {
         let fix = suggestion(&text.value, &known.iter().map(String::as_str).collect::<Vec<_>>());
         sink.error(&doc.src, text.line, key, format!("there is no class `{}`", text.value), &fix);
     }
     found.map(ClassIx::from)
 }
 
-fn server(doc: &Doc<PlacementSpec>, spec: &mut Spec) -> WorkloadRole {
+fn server(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     let (raw, target) = (&doc.spec, &doc.spec.target);
     for (key, line) in [("replicas", line(&raw.replicas)), ("safeToRunTwice", line(&raw.safe_to_run_twice))] {
         if let Some(line) = line {
@@ -135,7 +135,7 @@ fn server(doc: &Doc<PlacementSpec>, spec: &mut Spec) -> WorkloadRole {
     WorkloadRole::Server { service, per_pod: per_pod.unwrap_or_default(), standby }
 }
 
-fn worker(doc: &Doc<PlacementSpec>, spec: &mut Spec) -> WorkloadRole {
+fn worker(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
     let raw = &doc.spec;
     let unused = [
         ("perPod", line(&raw.per_pod)),
@@ -162,7 +162,7 @@ fn permitted_clusters(
     doc: &Doc<PlacementSpec>,
     placement: &Placement,
     table: &Table,
-    built: &Built,
+    built: &PartialFleet,
     sink: &mut Sink,
 ) -> Option<BTreeSet<usize>> {
     let (fleet, class) = (&built.fleet, placement.classes[0]);
@@ -196,10 +196,14 @@ fn permitted_clusters(
 }
 
 /// Joins the placements that name one Deployment in the same clusters. The same name in other clusters is another workload.
-pub(super) fn merge<'a>(declared: Vec<Declared<'a>>, fleet: &Fleet, sink: &mut Sink) -> Vec<Declared<'a>> {
-    let mut merged: Vec<Declared> = Vec::new();
+pub(super) fn merge<'a>(
+    declared: Vec<DeclaredPlacement<'a>>,
+    fleet: &Fleet,
+    sink: &mut Sink,
+) -> Vec<DeclaredPlacement<'a>> {
+    let mut merged: Vec<DeclaredPlacement> = Vec::new();
     for next in declared {
-        let shares = |first: &&mut Declared| {
+        let shares = |first: &&mut DeclaredPlacement| {
             first.placement.deployment == next.placement.deployment && !first.clusters.is_disjoint(&next.clusters)
         };
         let Some(first) = merged.iter_mut().find(shares) else {
@@ -224,7 +228,7 @@ pub(super) fn merge<'a>(declared: Vec<Declared<'a>>, fleet: &Fleet, sink: &mut S
 }
 
 /// The reason why two placements cannot share their Deployment, and the fix.
-fn conflict(first: &Declared, next: &Declared, fleet: &Fleet) -> Option<(String, &'static str)> {
+fn conflict(first: &DeclaredPlacement, next: &DeclaredPlacement, fleet: &Fleet) -> Option<(String, &'static str)> {
     let (a, b) = (&first.placement, &next.placement);
     let service = |placement: &Placement| fleet.classes[placement.classes[0].at()].service;
     if a.per_pod().is_none() || b.per_pod().is_none() || service(a) != service(b) {

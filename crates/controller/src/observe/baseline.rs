@@ -19,7 +19,7 @@ const PULL_FLOOR_US: u64 = 10_000;
 /// Client group, service and region.
 pub(crate) type Key = (GroupIx, ServiceIx, RegionIx);
 /// Number of timed successful responses, and their total latency in milliseconds.
-pub(crate) type Timed = (u64, u64);
+pub(crate) type LatencySum = (u64, u64);
 
 /// The baseline latency of one site.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,13 +51,13 @@ pub(crate) struct Slowness {
 }
 
 /// Mean latency in microseconds, or `None` with too few samples.
-fn mean_us((requests, millis): Timed) -> Option<u64> {
+fn mean_us((requests, millis): LatencySum) -> Option<u64> {
     let mean = u128::from(millis) * 1_000 / u128::from(requests.max(1));
     (requests >= TrafficStats::SAMPLES_MIN).then(|| u64::try_from(mean).unwrap_or(u64::MAX))
 }
 
 /// Returns the slowness if these samples are slow compared with the baseline `baseline_us`.
-pub(crate) fn slow(baseline_us: Option<u64>, of: Timed) -> Option<Slowness> {
+pub(crate) fn slow(baseline_us: Option<u64>, of: LatencySum) -> Option<Slowness> {
     let (baseline_us, (requests, took)) = (baseline_us?, of);
     if !TrafficStats::is_slow(mean_us(of)?, baseline_us) {
         return None;
@@ -80,7 +80,7 @@ impl LatencyBaselines {
     }
 
     /// Learns from a window's sums.
-    pub(crate) fn learn(&mut self, sums: &BTreeMap<Key, Timed>, now: Mono) {
+    pub(crate) fn learn(&mut self, sums: &BTreeMap<Key, LatencySum>, now: Mono) {
         self.learned = Some(now);
         for (key, of) in sums {
             if let Some(mean) = mean_us(*of) {
@@ -96,7 +96,7 @@ impl LatencyBaselines {
 
     /// Keeps the baselines of the sites that still exist in the new fleet.
     pub(crate) fn reindex(&mut self, old: &Fleet, new: &Fleet) {
-        let mut kept = BTreeMap::new();
+        let mut reindexed = BTreeMap::new();
         for ((group, service, region), baseline) in &self.baselines {
             let names = (old.groups.get(group.at()), old.services.get(service.at()), old.regions.get(region.at()));
             let (Some(group), Some(service), Some(region)) = names else { continue };
@@ -104,10 +104,10 @@ impl LatencyBaselines {
             let service = new.services.iter().position(|s| s.name == service.name);
             let region = new.regions.iter().position(|r| r.name == region.name);
             if let (Some(group), Some(service), Some(region)) = (group, service, region) {
-                kept.insert((GroupIx::from(group), ServiceIx::from(service), RegionIx::from(region)), *baseline);
+                reindexed.insert((GroupIx::from(group), ServiceIx::from(service), RegionIx::from(region)), *baseline);
             }
         }
-        *self = Self { baselines: kept, ..Self::default() };
+        *self = Self { baselines: reindexed, ..Self::default() };
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) fn request_stats(classes: &[ClassLoad]) -> RequestStats {
     };
     for class in classes {
         add(class.dropped, class.dropped);
-        class.regions.iter().for_each(|place| add(place.issued.max(place.errors), place.errors));
+        class.regions.iter().for_each(|region| add(region.issued.max(region.errors), region.errors));
     }
     // All classes cover the same interval.
     sum.period = classes.iter().map(|c| c.interval).max().unwrap_or_default();
@@ -36,13 +36,13 @@ struct Preference<'a> {
 }
 
 /// Chooses the canary edge: `named`, or else the one with the least at risk among those that leave the fewest changes
-/// `untried`.
+/// unexercised.
 pub(crate) fn choose<'a>(
     (old, new): (&Fleet, &Fleet),
     named: Option<&str>,
     edges: &'a [ConnectedEdge],
     stats: impl Fn(&str) -> RequestStats,
-    untried: impl Fn(&str) -> usize,
+    count_unexercised: impl Fn(&str) -> usize,
 ) -> Result<&'a ConnectedEdge, Denial> {
     let served = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
     let eligible = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group));
@@ -50,9 +50,9 @@ pub(crate) fn choose<'a>(
     let remedy = "`tidegate edges` shows the connected edges and their configuration; --at-once applies it to all without a canary";
     if let Some(named) = named {
         return eligible.iter().copied().find(|e| e.name == named).ok_or_else(|| {
-            let why = format!("edge `{named}` cannot try it: it is not connected, is not on the current configuration, or its group is being added or removed");
+            let why = format!("edge `{named}` cannot be the canary: it is not connected, is not on the current configuration, or its group is being added or removed");
             let names: Vec<&str> = eligible.iter().map(|e| e.name.as_str()).collect();
-            let details = if names.is_empty() { Vec::new() } else { vec![format!("these can: {}", names.join(", "))] };
+            let details = if names.is_empty() { Vec::new() } else { vec![format!("eligible edges: {}", names.join(", "))] };
             Denial { details, ..Denial::new(DenialKind::NoCanaryEdge, why, remedy) }
         });
     }
@@ -62,7 +62,7 @@ pub(crate) fn choose<'a>(
         let idle = !stats.is_significant();
         Preference {
             idle,
-            unexercised: untried(name),
+            unexercised: count_unexercised(name),
             remote: edge.remote,
             requests: if idle { -requests } else { requests },
             name,
@@ -70,7 +70,7 @@ pub(crate) fn choose<'a>(
     };
     eligible.iter().copied().min_by_key(preference).ok_or_else(|| {
         let why =
-            "no edge can try it first: no connected edge is on the current configuration and in a group that stays";
+            "no edge can be the canary: no connected edge is on the current configuration and in a group that stays";
         Denial::new(DenialKind::NoCanaryEdge, why, remedy)
     })
 }
@@ -117,11 +117,15 @@ mod tests {
                 .map_err(|d| (d.kind, d.details.join("")))
         };
         assert_eq!(choose(None, &edges).unwrap(), "calm");
-        assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "better than none");
+        assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "an idle edge is better than none");
         assert_eq!(choose(Some("busy"), &edges).unwrap(), "busy");
-        assert_eq!(choose(None, &[here("far", "de"), here("busy", "de")]).unwrap(), "busy", "it is connected here");
+        assert_eq!(
+            choose(None, &[here("far", "de"), here("busy", "de")]).unwrap(),
+            "busy",
+            "a local edge is preferred"
+        );
         let (kind, eligible) = choose(Some("least"), &edges).unwrap_err();
-        assert_eq!((kind, eligible.as_str()), (DenialKind::NoCanaryEdge, "these can: busy, calm, idle"));
+        assert_eq!((kind, eligible.as_str()), (DenialKind::NoCanaryEdge, "eligible edges: busy, calm, idle"));
         assert_eq!(choose(None, &edges[3..]).unwrap_err().0, DenialKind::NoCanaryEdge);
     }
 }

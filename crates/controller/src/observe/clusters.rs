@@ -74,6 +74,6 @@ impl Clusters {
             && fleet
                 .pools()
                 .zip(self.view(fleet, now).pools)
-                .any(|((_, pool), seen)| pool.endpoint.is_some() && !seen.fresh)
+                .any(|((_, pool), observed)| pool.endpoint.is_some() && !observed.fresh)
     }
 }

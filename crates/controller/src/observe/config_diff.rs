@@ -12,9 +12,9 @@ use tidegate_domain::{Class, ClassIx, Fleet, Service};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AffectedRequests {
     /// Requests of one class.
-    Of(ClassIx),
+    Class(ClassIx),
     /// Requests to one service in one region.
-    To(Site),
+    Site(Site),
 }
 
 /// One changed item.
@@ -34,14 +34,14 @@ pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<ChangedItem> {
     for name in names {
         let (was, is) = (before.get(name).copied(), after.get(name).copied());
         if was.map(|c| handling(old, c)) != is.map(|c| handling(new, c)) {
-            all.push(ChangedItem { what: format!("class {name}"), exercised_by: was.map(AffectedRequests::Of) });
+            all.push(ChangedItem { what: format!("class {name}"), exercised_by: was.map(AffectedRequests::Class) });
         }
     }
     let before = sites(old);
     for (name, (_, addresses)) in sites(new) {
         let was = before.get(&name);
         if was.is_none_or(|(_, known)| !addresses.is_subset(known)) {
-            let exercised_by = was.map(|(site, _)| AffectedRequests::To(*site));
+            let exercised_by = was.map(|(site, _)| AffectedRequests::Site(*site));
             all.push(ChangedItem { what: format!("the endpoints of {name}"), exercised_by });
         }
     }

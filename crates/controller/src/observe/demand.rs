@@ -40,7 +40,7 @@ pub(crate) struct Demand {
 impl Demand {
     /// Counts one edge's report. Failed requests are excluded, because retries would make an outage look like extra
     /// demand. Shed requests count as demand.
-    pub(crate) fn take(&mut self, names: &NameIndex, group: &str, classes: &[ClassLoad], now: Mono) {
+    pub(crate) fn record(&mut self, names: &NameIndex, group: &str, classes: &[ClassLoad], now: Mono) {
         let Some(group) = names.group(group) else { return };
         for of in classes {
             let sum = |f: fn(&crate::protocol::input::RegionLoad) -> u64| {

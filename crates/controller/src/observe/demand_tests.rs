@@ -22,7 +22,7 @@ fn levels(per_second: impl IntoIterator<Item = u64>) -> Vec<u64> {
     let measured = per_second.into_iter().zip(100_u64..).map(|(count, second)| {
         // Reports do not arrive on whole seconds.
         let now = Mono(second * S + 337_000_000);
-        demand.take(&names, "edge-de", &[load("payroll/eu", count, 0, 0)], now);
+        demand.record(&names, "edge-de", &[load("payroll/eu", count, 0, 0)], now);
         demand.settle(&fleet, now);
         demand.measured().first().map_or(0, |m| m.2.0)
     });
@@ -62,9 +62,9 @@ fn shed_requests_count_as_demand_and_failed_ones_do_not() {
     for second in 100..120 {
         let now = Mono(second * S);
         let both = [load("payroll/eu", 90, 0, 110), load("payroll/us", 400, 390, 0)];
-        demand.take(&names, "edge-de", &both, now);
-        demand.take(&names, "nowhere", &both, now);
-        demand.take(&names, "edge-de", &[load("no/class", 900, 0, 0)], now);
+        demand.record(&names, "edge-de", &both, now);
+        demand.record(&names, "nowhere", &both, now);
+        demand.record(&names, "edge-de", &[load("no/class", 900, 0, 0)], now);
         demand.settle(&fleet, now);
     }
     let measured = demand.measured();
@@ -77,7 +77,7 @@ fn changed_declared_demand_resets_measurement() {
     let (old, mut demand) = (fleet(), Demand::default());
     let names = NameIndex::of(&old);
     for second in 100..120 {
-        demand.take(&names, "edge-de", &[load("payroll/eu", 180, 0, 0)], Mono(second * S));
+        demand.record(&names, "edge-de", &[load("payroll/eu", 180, 0, 0)], Mono(second * S));
         demand.settle(&old, Mono(second * S));
     }
     let mut new = fleet();

@@ -21,7 +21,7 @@ struct FailureOnset {
 }
 
 /// A service in a region, or one endpoint of it.
-type Part = (ServiceIx, RegionIx, Option<EndpointIx>);
+type EdgeTarget = (ServiceIx, RegionIx, Option<EndpointIx>);
 
 /// When each observer first reported each failure.
 #[derive(Debug, Default)]
@@ -29,13 +29,13 @@ pub(crate) struct FailureOnsets {
     /// By vantage, by target index.
     vantages: Vec<BTreeMap<usize, FailureOnset>>,
     /// When at least two edges first saw the site as slow, returning errors or failing.
-    edges: BTreeMap<Part, Mono>,
+    edges: BTreeMap<EdgeTarget, Mono>,
 }
 
 impl FailureOnsets {
     /// Replaces a vantage's previous report. Its history is reset if it fell silent, restarted or was ineligible to
     /// vote.
-    pub(crate) fn take(&mut self, fleet: &Fleet, before: Option<&VantageReport>, new: &VantageReport) {
+    pub(crate) fn record(&mut self, fleet: &Fleet, before: Option<&VantageReport>, new: &VantageReport) {
         if self.vantages.len() <= new.vantage.at() {
             self.vantages.resize_with(new.vantage.at() + 1, BTreeMap::new);
         }
@@ -60,21 +60,21 @@ impl FailureOnsets {
     /// Starts over for a new fleet, dating each failure from the arrival of these reports.
     pub(crate) fn reset(&mut self, fleet: &Fleet, reports: &[Option<VantageReport>]) {
         *self = Self::default();
-        reports.iter().flatten().for_each(|r| self.take(fleet, None, r));
+        reports.iter().flatten().for_each(|r| self.record(fleet, None, r));
     }
 
     /// Records the edge measurements in a cycle's view.
     pub(crate) fn record_edges(&mut self, view: &Observations, now: Mono) {
-        let mut against: BTreeMap<Part, u32> = BTreeMap::new();
-        let places = view.traffic.iter().map(|t| (None, t));
-        for (endpoint, t) in places.chain(view.endpoints.iter().map(|e| (Some(e.endpoint), &e.traffic))) {
+        let mut against: BTreeMap<EdgeTarget, u32> = BTreeMap::new();
+        let sites = view.traffic.iter().map(|t| (None, t));
+        for (endpoint, t) in sites.chain(view.endpoints.iter().map(|e| (Some(e.endpoint), &e.traffic))) {
             let TrafficStats { service, region, degraded, failing, slow, .. } = *t;
             *against.entry((service, region, endpoint)).or_default() += degraded + failing + slow;
         }
         against.retain(|_, edges| *edges >= 2);
-        self.edges.retain(|part, _| against.contains_key(part));
-        for part in against.into_keys() {
-            self.edges.entry(part).or_insert(now);
+        self.edges.retain(|target, _| against.contains_key(target));
+        for target in against.into_keys() {
+            self.edges.entry(target).or_insert(now);
         }
     }
 
@@ -131,10 +131,10 @@ impl FailureOnsets {
         nth(all.filter_map(|v| self.of_region(fleet, v, to, Health::Down)).collect(), 2)
     }
 
-    /// Emits the detection latency when a live subject becomes down or gray. `from` is its previous health.
-    pub(crate) fn note_detected(
+    /// Returns the detection latency when a live subject becomes down or gray. `from` is its previous health.
+    pub(crate) fn verdict_latency(
         &self,
-        lived: &mut BTreeSet<Subject>,
+        alive: &mut BTreeSet<Subject>,
         fleet: &Fleet,
         verdict: &Verdict,
         from: Health,
@@ -143,45 +143,45 @@ impl FailureOnsets {
         let subject = verdict.subject;
         // Returning from Unknown to the same state is not a new detection.
         let new = match verdict.health {
-            Health::Down => lived.remove(&subject),
+            Health::Down => alive.remove(&subject),
             Health::Degraded => {
-                lived.insert(subject);
+                alive.insert(subject);
                 from == Health::Healthy
             }
             Health::Healthy => {
-                lived.insert(subject);
+                alive.insert(subject);
                 false
             }
             Health::Unknown => false,
         };
         let since = self.agreed(fleet, verdict).filter(|_| new && !is_by_edges(fleet, verdict, state));
-        let (found, after) = (word(verdict.health)?, verdict.since.since(since?));
+        let (found, after) = (health_label(verdict.health)?, verdict.since.since(since?));
         Some(DetectionLatency { kind: subject.kind(), found, by: "probers", after })
     }
 
-    /// Emits the detection latency of findings other than prober verdicts: edge findings and paths.
-    pub(crate) fn note_found(
+    /// Returns the detection latencies of edge findings and failed paths.
+    pub(crate) fn other_latencies(
         &self,
         fleet: &Fleet,
         previous: &PlannerState,
         state: &PlannerState,
     ) -> Vec<DetectionLatency> {
         let mut found = Vec::new();
-        let mut blamed =
+        let mut passive =
             |kind: &'static str, b: &PassiveFailure, endpoint: Option<EndpointIx>, before: Option<&PassiveFailure>| {
                 let new = before.is_none_or(|old| old.health != b.health && old.health != Health::Down);
                 let since = self.edges.get(&(b.service, b.region, endpoint)).filter(|_| new);
-                if let (Some(label), Some(since)) = (word(b.health), since) {
+                if let (Some(label), Some(since)) = (health_label(b.health), since) {
                     found.push(DetectionLatency { kind, found: label, by: "edges", after: b.since.since(*since) });
                 }
             };
         for b in &state.passive_failures {
             let before = previous.passive_failures.iter().find(|o| (o.service, o.region) == (b.service, b.region));
-            blamed("place", b, None, before);
+            passive("place", b, None, before);
         }
         for o in &state.outliers {
             let before = previous.outliers.iter().find(|old| old.endpoint == o.endpoint);
-            blamed("endpoint", &o.failure, Some(o.endpoint), before.map(|old| &old.failure));
+            passive("endpoint", &o.failure, Some(o.endpoint), before.map(|old| &old.failure));
         }
         let existed = |from, to| previous.paths.iter().any(|p| (p.from, p.to) == (from, to));
         for p in state.paths.iter().filter(|p| !existed(p.from, p.to)) {
@@ -204,8 +204,7 @@ fn nth(mut since: Vec<Mono>, n: usize) -> Option<Mono> {
     since.get(n.checked_sub(1)?).copied()
 }
 
-/// `down` or `gray`.
-fn word(health: Health) -> Option<&'static str> {
+fn health_label(health: Health) -> Option<&'static str> {
     match health {
         Health::Down => Some("down"),
         Health::Degraded => Some("gray"),
@@ -220,8 +219,8 @@ fn is_by_edges(fleet: &Fleet, verdict: &Verdict, state: &PlannerState) -> bool {
         Subject::Region(r) => r == b.region,
         Subject::Provider(p) => fleet.provider_of(b.region) == p,
     };
-    let blamed = state.passive_failures.iter().chain(state.outliers.iter().map(|o| &o.failure));
-    !verdict.is_by_probers() && blamed.filter(|b| word(b.health).is_some()).any(here)
+    let passive = state.passive_failures.iter().chain(state.outliers.iter().map(|o| &o.failure));
+    !verdict.is_by_probers() && passive.filter(|b| health_label(b.health).is_some()).any(here)
 }
 
 #[cfg(test)]

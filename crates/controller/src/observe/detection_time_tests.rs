@@ -88,7 +88,7 @@ impl OnsetFixture {
             causes: Vec::new(),
         };
         let slot = &mut self.newest[usize::from(vantage)];
-        self.onsets.take(&self.fleet, slot.as_ref(), &new);
+        self.onsets.record(&self.fleet, slot.as_ref(), &new);
         *slot = Some(new);
     }
     /// When vantages in two providers first agreed on Down, given these voters.

@@ -48,7 +48,7 @@ pub struct Economy {
 }
 
 impl Economy {
-    pub(crate) fn take(
+    pub(crate) fn apply_reading(
         &mut self,
         fleet: &Fleet,
         names: &NameIndex,
@@ -60,8 +60,8 @@ impl Economy {
         match &reading.fact {
             FeedFact::Region(..) => cost::accept_reading(fleet, &mut self.quotes, arrived)?,
             FeedFact::Eviction { endpoint } => {
-                let meant = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
-                fleet.endpoints.iter().find(meant).ok_or(ReadingRejection::Unknown)?;
+                let is_named = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
+                fleet.endpoints.iter().find(is_named).ok_or(ReadingRejection::Unknown)?;
                 let until = self.notices.entry(endpoint.clone()).or_insert(now);
                 // An older notice never shortens a newer one. A notice of zero duration is a withdrawal.
                 *until = if reading.fresh_until == reading.at { now } else { fresh_until.max(*until) };
@@ -99,11 +99,11 @@ impl Economy {
         all
     }
 
-    /// Runs one cost evaluation, replacing the scene's quotes with the ones stored here.
-    pub(crate) fn evaluate(&mut self, scene: CostInput, tick: Millis) {
+    /// Runs one cost evaluation, replacing the input's quotes with the ones stored here.
+    pub(crate) fn evaluate(&mut self, input: CostInput, tick: Millis) {
         let (previous, answers) = &*self.solved;
-        let scene = CostInput { quotes: &self.quotes, ..scene };
-        let result = cost::evaluate(&scene, Arc::make_mut(&mut self.cost_state), answers, tick);
+        let input = CostInput { quotes: &self.quotes, ..input };
+        let result = cost::evaluate(&input, Arc::make_mut(&mut self.cost_state), answers, tick);
         let turns = result.problems.len().div_ceil(PROGRAMS_MAX) as u64;
         let mut solved = (Vec::new(), Vec::new());
         for (problem, turn) in result.problems.into_iter().zip(self.evaluations..) {
@@ -140,9 +140,9 @@ impl Economy {
     }
 
     /// Runs the evaluation that was due at `due`, and schedules the next.
-    pub(crate) fn tick(&mut self, scene: CostInput, due: Mono, tick: Millis, now: Now) {
+    pub(crate) fn tick(&mut self, input: CostInput, due: Mono, tick: Millis, now: Now) {
         // Missed ticks are skipped, because their prices were never observed.
         self.next = if self.evaluations > 0 && due + tick > now.mono { due + tick } else { now.mono + tick };
-        self.evaluate(scene, tick);
+        self.evaluate(input, tick);
     }
 }

@@ -27,13 +27,11 @@ pub struct AddressSet {
 pub struct AddressChange {
     /// `added` replaces all earlier addresses.
     pub reset: bool,
-    /// New addresses.
     pub added: Vec<SocketAddr>,
-    /// Addresses that are gone.
     pub removed: Vec<SocketAddr>,
     /// The pool's ready pods.
     pub ready: u32,
-    /// It is scaled to zero and its last pod has ended: other pods may have its addresses by now.
+    /// The pool is scaled to zero and its last pod has exited, so other pods may have its addresses by now.
     pub vacated: bool,
 }
 
@@ -58,8 +56,8 @@ impl AddressSet {
         }
         let larger =
             |(set, at): &(Arc<PoolAddresses>, Mono)| set.ready > before.ready && now.since(*at) < FALLBACK_PERIOD;
-        let kept = self.fallback.take().filter(larger).unwrap_or((Arc::clone(&before), now));
-        let fallback = Arc::clone(&self.fallback.insert(kept).0);
+        let largest = self.fallback.take().filter(larger).unwrap_or((Arc::clone(&before), now));
+        let fallback = Arc::clone(&self.fallback.insert(largest).0);
         self.published = if self.reported.is_empty() || (change.ready == 0 && fallback.all.iter().eq(&self.reported)) {
             fallback
         } else {
@@ -69,13 +67,11 @@ impl AddressSet {
         self.published != before
     }
 
-    /// The number of reported addresses.
     #[must_use]
     pub fn reported(&self) -> usize {
         self.reported.len()
     }
 
-    /// The addresses to publish.
     #[must_use]
     pub fn published(&self) -> &Arc<PoolAddresses> {
         &self.published

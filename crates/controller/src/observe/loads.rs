@@ -17,7 +17,8 @@ use tidegate_domain::{
 const FRESH: Millis = Millis(5_000);
 /// Silent edges are forgotten after this long.
 const EDGE_TTL: Millis = Millis(3_600_000);
-/// An edge that has lost its servers routes by its last weights: what it sent last counts as in use for this long.
+/// An edge that has lost its servers routes by its last weights, so its last reported load counts as in use for this
+/// long.
 const LAST_USE: Millis = Millis(600_000);
 /// Maximum edges tracked, with or without a stream.
 const EDGES_MAX: usize = 20_000;
@@ -54,7 +55,7 @@ struct Edge {
     last_seen: Mono,
     at: Option<Mono>,
     rows: BTreeMap<ClassRegion, Row>,
-    left: BTreeMap<ClassRegion, UnlistedLoad>,
+    unlisted: BTreeMap<ClassRegion, UnlistedLoad>,
 }
 
 impl Edge {
@@ -75,14 +76,14 @@ impl Edge {
         self.at.is_some_and(|at| now.since(at) <= FRESH)
     }
 
-    fn take(&mut self, rows: BTreeMap<ClassRegion, Row>, listed: &dyn Fn(&ClassRegion) -> bool, now: Mono) {
-        for (place, row) in std::mem::take(&mut self.rows) {
+    fn replace_rows(&mut self, rows: BTreeMap<ClassRegion, Row>, listed: &dyn Fn(&ClassRegion) -> bool, now: Mono) {
+        for (key, row) in std::mem::take(&mut self.rows) {
             // A listed region without a report is idle. An unlisted one can no longer be observed.
-            if !rows.contains_key(&place) && !listed(&place) && (row.open > 0 || row.issued > 0) {
-                self.left.insert(place, UnlistedLoad { open: row.open, at: now });
+            if !rows.contains_key(&key) && !listed(&key) && (row.open > 0 || row.issued > 0) {
+                self.unlisted.insert(key, UnlistedLoad { open: row.open, at: now });
             }
         }
-        self.left.retain(|place, _| !rows.contains_key(place) && !listed(place));
+        self.unlisted.retain(|key, _| !rows.contains_key(key) && !listed(key));
         self.rows = rows;
         self.at = Some(now);
     }
@@ -114,25 +115,25 @@ struct ObservedLoad {
     /// Reported in-flight requests and streams.
     open: u64,
     /// Edges that no longer list the location: name, requests open when last seen, and that time.
-    left: Vec<(String, u64, Mono)>,
+    unlisted: Vec<(String, u64, Mono)>,
     /// Number of reporting edges.
     reporting: usize,
     /// Connected edges that are not reporting.
     silent: Vec<String>,
     /// Reporting edges whose latest report predates the removal of the weight.
-    before: Vec<String>,
+    outdated: Vec<String>,
 }
 
 impl Loads {
     /// Records the regions that edges will list. Call before publishing a plan.
-    pub(crate) fn set(&mut self, fleet: &Fleet, plan: &Plan) {
+    pub(crate) fn set_plan(&mut self, fleet: &Fleet, plan: &Plan) {
         let mut listed = Listed {
             classes: (0..fleet.classes.len()).map(|c| fleet.class_name(c.into())).collect(),
             regions: (0..fleet.regions.len()).map(|r| fleet.regions[r].name.to_string()).collect(),
             by_group: BTreeMap::new(),
         };
         let out: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
-        let there: BTreeSet<(ServiceIx, RegionIx)> = (fleet.endpoints.iter().enumerate())
+        let available: BTreeSet<(ServiceIx, RegionIx)> = (fleet.endpoints.iter().enumerate())
             .filter(|(i, _)| !out.contains(&EndpointIx::from(*i)))
             .map(|(_, e)| (e.service, e.region))
             .collect();
@@ -140,7 +141,7 @@ impl Loads {
             let of = listed.by_group.entry(fleet.groups[split.group.at()].name.to_string()).or_default();
             let service = fleet.classes[split.class.at()].service;
             let regions =
-                there.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))).map(|(_, region)| *region);
+                available.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))).map(|(_, region)| *region);
             let permitted = regions.filter(|r| fleet.permits(split.class, *r));
             of.extend(permitted.map(|r| (fleet.class_name(split.class), fleet.regions[r.at()].name.to_string())));
         }
@@ -149,7 +150,7 @@ impl Loads {
 
     /// Records the drains that all edges have applied. Forgets drains that ended or have weight again, and long-silent
     /// edges.
-    pub(crate) fn note(&mut self, drains: &[(u64, bool)], acked: bool, now: Mono) {
+    pub(crate) fn note_drains(&mut self, drains: &[(u64, bool)], acked: bool, now: Mono) {
         self.emptied.retain(|id, _| drains.contains(&(*id, true)));
         if acked {
             for (id, _) in drains.iter().filter(|(_, empty)| *empty) {
@@ -159,7 +160,7 @@ impl Loads {
         self.edges.retain(|_, e| now.since(e.last_seen) < EDGE_TTL);
     }
 
-    /// Whether [`Self::note`] would change nothing.
+    /// Whether [`Self::note_drains`] would change nothing.
     pub(crate) fn is_up_to_date(&self, drains: &[(u64, bool)], acked: bool, now: Mono) -> bool {
         let same = |(id, empty): &(u64, bool)| {
             self.emptied.contains_key(id) == (*empty && (acked || self.emptied.contains_key(id)))
@@ -175,7 +176,7 @@ impl Loads {
     }
 
     /// Sums the load of the (cluster, region) pairs that `wanted` selects. `since` is when their weight was removed.
-    fn seen(
+    fn observed_load(
         &self,
         connected: &BTreeSet<String>,
         since: Option<Mono>,
@@ -183,30 +184,31 @@ impl Loads {
         wanted: &dyn Fn(&ClassRegion) -> bool,
     ) -> ObservedLoad {
         let edges = &self.edges;
-        let mut seen = ObservedLoad::default();
-        seen.silent
+        let mut observed = ObservedLoad::default();
+        observed
+            .silent
             .extend(connected.iter().filter(|name| !edges.get(name.as_str()).is_some_and(|e| e.fresh(now))).cloned());
         for (name, edge) in edges.iter() {
             let fresh = edge.fresh(now);
             if !fresh && !connected.contains(&**name) {
                 continue;
             }
-            for (_, left) in edge.left.iter().filter(|(place, _)| wanted(place)) {
-                seen.left.push((name.to_string(), left.open, left.at));
+            for (_, left) in edge.unlisted.iter().filter(|(key, _)| wanted(key)) {
+                observed.unlisted.push((name.to_string(), left.open, left.at));
             }
             if !fresh {
                 continue;
             }
-            seen.reporting += 1;
+            observed.reporting += 1;
             if since.is_some_and(|since| edge.at.is_none_or(|at| at <= since)) {
-                seen.before.push(name.to_string());
+                observed.outdated.push(name.to_string());
             }
-            for (_, row) in edge.rows.iter().filter(|(place, _)| wanted(place)) {
-                seen.milli_rps = seen.milli_rps.saturating_add(row.milli_rps());
-                seen.open = seen.open.saturating_add(row.open);
+            for (_, row) in edge.rows.iter().filter(|(key, _)| wanted(key)) {
+                observed.milli_rps = observed.milli_rps.saturating_add(row.milli_rps());
+                observed.open = observed.open.saturating_add(row.open);
             }
         }
-        seen
+        observed
     }
 
     /// Returns (new requests per second in thousandths, in-flight requests) for each region of the fleet.
@@ -230,12 +232,12 @@ impl Loads {
         #[derive(Default)]
         struct Group {
             measured: Option<u64>,
-            /// What edges sent before they lost their stream. They may still be routing.
+            /// The last rate of edges that lost their stream. They may still be routing.
             lost: u64,
             stalled: bool,
         }
         let mut groups: BTreeMap<GroupIx, Group> = BTreeMap::new();
-        let mut places: BTreeMap<&ClassRegion, (bool, bool)> = BTreeMap::new();
+        let mut keys: BTreeMap<&ClassRegion, (bool, bool)> = BTreeMap::new();
         for edge in self.edges.values() {
             if let Some(group) = names.group(&edge.group) {
                 let group = groups.entry(group).or_default();
@@ -246,18 +248,18 @@ impl Loads {
                     (group.lost, group.stalled) = (group.lost.saturating_add(rate), group.stalled || edge.open);
                 }
             }
-            for (place, row) in edge.rows.iter().filter(|_| now.since(edge.last_seen) < LAST_USE) {
-                let (receiving, in_flight) = places.entry(place).or_default();
+            for (key, row) in edge.rows.iter().filter(|_| now.since(edge.last_seen) < LAST_USE) {
+                let (receiving, in_flight) = keys.entry(key).or_default();
                 (*receiving, *in_flight) = (*receiving || row.issued > 0, *in_flight || row.open > 0);
             }
         }
         // Sidecars come and go all the time, so a small loss does not count.
         let is_measured = |group: &Group| !group.stalled && group.measured.is_some_and(|rate| group.lost <= rate / 8);
         (view.measured_groups, view.silent_groups) = groups.keys().partition(|group| is_measured(&groups[*group]));
-        for ((class, region), (receiving, in_flight)) in places {
-            let place = names.class(class).zip(names.region(region));
-            view.receiving.extend(place.filter(|_| receiving));
-            view.in_flight.extend(place.filter(|_| in_flight));
+        for ((class, region), (receiving, in_flight)) in keys {
+            let key = names.class(class).zip(names.region(region));
+            view.receiving.extend(key.filter(|_| receiving));
+            view.in_flight.extend(key.filter(|_| in_flight));
         }
         view.receiving.sort_unstable();
         view.in_flight.sort_unstable();
@@ -265,7 +267,7 @@ impl Loads {
 
     /// Applies a load event from an edge of `server` (`None` for this one). Returns false if it is from a superseded
     /// stream or the edge limit is reached.
-    pub(crate) fn take(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, now: Mono) -> bool {
+    pub(crate) fn record(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, now: Mono) -> bool {
         let (edge, stream) = match load {
             LoadEvent::Opened { edge, stream }
             | LoadEvent::Gone { edge, stream }
@@ -287,8 +289,8 @@ impl Loads {
         (known.open, known.last_seen) = (!matches!(load, LoadEvent::Gone { .. }), now);
         if let LoadEvent::Reported { group, classes, .. } = load {
             known.group.clone_from(group);
-            let places = listed.by_group.get(group);
-            known.take(listed.rows(classes), &|place| places.is_some_and(|p| p.contains(place)), now);
+            let keys = listed.by_group.get(group);
+            known.replace_rows(listed.rows(classes), &|key| keys.is_some_and(|p| p.contains(key)), now);
         }
         true
     }
@@ -312,8 +314,8 @@ impl Listed {
 
 impl ObservedLoad {
     /// Whether there is any data: some edge reports the location, or did until it stopped listing it.
-    fn reports(&self) -> bool {
-        self.reporting > 0 || !self.left.is_empty()
+    fn has_data(&self) -> bool {
+        self.reporting > 0 || !self.unlisted.is_empty()
     }
 }
 
@@ -323,7 +325,7 @@ impl Row {
     }
 }
 
-/// Whether a drain's scope holds a region.
+/// Whether a drain's scope contains a region.
 fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
     match drain.scope {
         Scope::Provider(p) => fleet.provider_of(region) == p,
@@ -332,7 +334,7 @@ fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
 }
 
 /// Whether the plan has no weight in the drain's location.
-pub(crate) fn weightless(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
+pub(crate) fn has_no_weight(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
     !plan
         .splits
         .iter()
@@ -349,7 +351,7 @@ fn drained(fleet: &Fleet, drain: &Drain) -> impl Fn(&ClassRegion) -> bool + use<
     move |(cluster, region)| regions.contains(region) && service.as_ref().is_none_or(|s| cluster.starts_with(s))
 }
 
-/// The longest that a request of the drained services may take; none where a route has no timeout.
+/// The longest route timeout of the drained services. `None` if a route has no timeout.
 fn longest_timeout(fleet: &Fleet, drain: &Drain) -> Option<Millis> {
     let services = fleet.services.iter().enumerate().filter(|(i, _)| drain.service.is_none_or(|s| s.at() == *i));
     let routes: Vec<Millis> = services.flat_map(|(_, s)| &s.routes).map(|r| r.timeout).collect();
@@ -365,21 +367,21 @@ struct Emptying {
     waits: Vec<String>,
 }
 
-/// Evaluates progress from the observed load, waiting at most for the grace period. Edges of `unheard` servers cannot
-/// be observed.
+/// Evaluates progress from the observed load, waiting at most for the grace period. Edges of `unreachable` servers
+/// cannot be observed.
 fn emptying(
-    seen: &ObservedLoad,
+    observed: &ObservedLoad,
     unreachable: &[String],
     (since, now): (Mono, Mono),
     grace: Millis,
     longest: Option<Millis>,
 ) -> Emptying {
-    let may_go_on = |at: Mono| longest.is_none_or(|longest| now.since(at).0 < longest.0);
-    let left: Vec<&(String, u64, Mono)> = seen.left.iter().filter(|(_, _, at)| may_go_on(*at)).collect();
-    let open = left.iter().fold(seen.open, |sum, (_, open, _)| sum.saturating_add(*open));
-    if seen.reporting == 0 && left.is_empty() && unreachable.is_empty() {
+    let may_be_open = |at: Mono| longest.is_none_or(|longest| now.since(at).0 < longest.0);
+    let left: Vec<&(String, u64, Mono)> = observed.unlisted.iter().filter(|(_, _, at)| may_be_open(*at)).collect();
+    let open = left.iter().fold(observed.open, |sum, (_, open, _)| sum.saturating_add(*open));
+    if observed.reporting == 0 && left.is_empty() && unreachable.is_empty() {
         let text = "no edge reports its load: whether streams are still open cannot be seen".to_owned();
-        let waits = if seen.silent.is_empty() { Vec::new() } else { vec![text] };
+        let waits = if observed.silent.is_empty() { Vec::new() } else { vec![text] };
         return Emptying { done: true, open, waits };
     }
     let mut waits = Vec::new();
@@ -400,16 +402,16 @@ fn emptying(
             list.join(", ")
         ));
     }
-    if !seen.silent.is_empty() {
+    if !observed.silent.is_empty() {
         waits.push(format!(
             "edges that do not report their load, whose open streams cannot be seen: {}",
-            seen.silent.join(", ")
+            observed.silent.join(", ")
         ));
     }
-    if !seen.before.is_empty() {
-        waits.push(format!("the next load report of {}", seen.before.join(", ")));
+    if !observed.outdated.is_empty() {
+        waits.push(format!("the next load report of {}", observed.outdated.join(", ")));
     }
-    let pending = !waits.is_empty() || seen.milli_rps > 0 || seen.open > 0;
+    let pending = !waits.is_empty() || observed.milli_rps > 0 || observed.open > 0;
     let spent = now.since(since).0;
     let done = !pending || spent >= grace.0;
     if pending && done {
@@ -420,7 +422,6 @@ fn emptying(
     Emptying { done, open, waits }
 }
 
-/// The phase of a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DrainPhase {
     /// The location still has weight.
@@ -433,7 +434,6 @@ pub enum DrainPhase {
     Done,
 }
 
-/// The progress of a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DrainProgress {
     pub phase: DrainPhase,
@@ -450,13 +450,11 @@ pub struct DrainProgress {
 /// The edges with an xDS stream to any server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConnectedEdges {
-    /// Edge names.
     pub edges: BTreeSet<String>,
     /// Unreachable servers, whose edges are unknown.
     pub unreachable_servers: Vec<String>,
 }
 
-/// Computes the progress of `drain`.
 pub(crate) fn progress(
     loads: &Loads,
     fleet: &Fleet,
@@ -473,13 +471,13 @@ pub(crate) fn progress(
         }
     }
     let emptied = loads.emptied(drain.id).filter(|_| left.is_empty());
-    let seen = loads.seen(&connected.edges, emptied, now, &drained(fleet, drain));
+    let observed = loads.observed_load(&connected.edges, emptied, now, &drained(fleet, drain));
     let (phase, open, waits) = match (left.is_empty(), emptied) {
-        (false, _) => (DrainPhase::Stepping, seen.open, Vec::new()),
-        (true, None) => (DrainPhase::Acking, seen.open, Vec::new()),
+        (false, _) => (DrainPhase::Stepping, observed.open, Vec::new()),
+        (true, None) => (DrainPhase::Acking, observed.open, Vec::new()),
         (true, Some(since)) => {
             let of = emptying(
-                &seen,
+                &observed,
                 &connected.unreachable_servers,
                 (since, now),
                 drain.grace,
@@ -488,8 +486,8 @@ pub(crate) fn progress(
             (if of.done { DrainPhase::Done } else { DrainPhase::Emptying }, of.open, of.waits)
         }
     };
-    let reported = seen.reports();
-    let milli_rps = reported.then_some(seen.milli_rps);
+    let reported = observed.has_data();
+    let milli_rps = reported.then_some(observed.milli_rps);
     DrainProgress { phase, left, milli_rps, open: reported.then_some(open), waits }
 }
 

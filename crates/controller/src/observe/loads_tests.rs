@@ -11,12 +11,12 @@ fn report(region: &str, issued: u64, open: u64) -> Vec<ClassLoad> {
 }
 
 fn opened(loads: &mut Loads, stream: u64) {
-    loads.take(None, &LoadEvent::Opened { edge: "e1".to_owned(), stream }, Mono(S));
+    loads.record(None, &LoadEvent::Opened { edge: "e1".to_owned(), stream }, Mono(S));
 }
 
-fn taken(loads: &mut Loads, stream: u64, classes: Vec<ClassLoad>, now: Mono) {
+fn record_report(loads: &mut Loads, stream: u64, classes: Vec<ClassLoad>, now: Mono) {
     let group = "edge-de".to_owned();
-    loads.take(
+    loads.record(
         None,
         &LoadEvent::Reported { edge: "e1".to_owned(), group, stream, classes, endpoints: EndpointLoads::default() },
         now,
@@ -25,16 +25,16 @@ fn taken(loads: &mut Loads, stream: u64, classes: Vec<ClassLoad>, now: Mono) {
 
 fn list(loads: &mut Loads, listed: &[&str]) {
     let both = ["aws/a", "gcp/b"].map(str::to_owned);
-    let places = listed.iter().map(|r| ("pay/eu".to_owned(), (*r).to_owned())).collect();
+    let keys = listed.iter().map(|r| ("pay/eu".to_owned(), (*r).to_owned())).collect();
     loads.listed = Arc::new(Listed {
         classes: BTreeSet::from(["pay/eu".to_owned()]),
         regions: BTreeSet::from(both),
-        by_group: BTreeMap::from([("edge-de".to_owned(), places)]),
+        by_group: BTreeMap::from([("edge-de".to_owned(), keys)]),
     });
 }
 
-fn aws(place: &ClassRegion) -> bool {
-    place.1 == "aws/a"
+fn aws(key: &ClassRegion) -> bool {
+    key.1 == "aws/a"
 }
 
 /// One connected edge that reported on a listed region at 1 s.
@@ -42,34 +42,38 @@ fn one(issued: u64, open: u64) -> (Loads, BTreeSet<String>) {
     let mut loads = Loads::default();
     list(&mut loads, &["aws/a", "gcp/b"]);
     opened(&mut loads, 1);
-    taken(&mut loads, 1, report("aws/a", issued, open), Mono(S));
+    record_report(&mut loads, 1, report("aws/a", issued, open), Mono(S));
     (loads, BTreeSet::from(["e1".to_owned()]))
 }
 
 fn evaluate(loads: &Loads, connected: &BTreeSet<String>, now: u64, longest: Option<Millis>) -> Emptying {
     let since = Mono(2 * S);
-    let seen = loads.seen(connected, Some(since), Mono(now * S), &aws);
-    emptying(&seen, &[], (since, Mono(now * S)), Millis(20_000), longest)
+    let observed = loads.observed_load(connected, Some(since), Mono(now * S), &aws);
+    emptying(&observed, &[], (since, Mono(now * S)), Millis(20_000), longest)
 }
 
 #[test]
-fn rates_are_per_second_and_unknown_names_are_not_kept() {
+fn rates_are_per_second_and_unknown_names_are_dropped() {
     let (mut loads, connected) = one(7, 2);
-    taken(&mut loads, 1, [report("aws/a", 7, 2), report("mars/x", 9, 9)].concat(), Mono(S));
-    let seen = loads.seen(&connected, None, Mono(S), &aws);
-    assert_eq!((seen.milli_rps, seen.open, seen.reporting), (3_500, 2, 1));
+    record_report(&mut loads, 1, [report("aws/a", 7, 2), report("mars/x", 9, 9)].concat(), Mono(S));
+    let observed = loads.observed_load(&connected, None, Mono(S), &aws);
+    assert_eq!((observed.milli_rps, observed.open, observed.reporting), (3_500, 2, 1));
     assert_eq!(loads.by_region(Mono(S)), BTreeMap::from([("aws/a".into(), (3_500, 2)), ("gcp/b".into(), (0, 0))]));
-    assert_eq!(loads.seen(&connected, None, Mono(9 * S), &aws).silent, ["e1"], "a stale report does not count");
+    assert_eq!(
+        loads.observed_load(&connected, None, Mono(9 * S), &aws).silent,
+        ["e1"],
+        "a stale report does not count"
+    );
 }
 
 #[test]
 fn a_reported_stream_is_waited_for_until_it_ends() {
     let (mut loads, connected) = one(4, 1);
-    taken(&mut loads, 1, report("aws/a", 0, 1), Mono(3 * S));
+    record_report(&mut loads, 1, report("aws/a", 0, 1), Mono(3 * S));
     assert_eq!((evaluate(&loads, &connected, 4, None).done, evaluate(&loads, &connected, 4, None).open), (false, 1));
-    taken(&mut loads, 1, report("aws/a", 1, 0), Mono(4 * S));
+    record_report(&mut loads, 1, report("aws/a", 1, 0), Mono(4 * S));
     assert!(!evaluate(&loads, &connected, 4, None).done, "a new request came");
-    taken(&mut loads, 1, Vec::new(), Mono(5 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(5 * S));
     assert_eq!(evaluate(&loads, &connected, 5, None), Emptying { done: true, open: 0, waits: vec![] });
 }
 
@@ -77,23 +81,23 @@ fn a_reported_stream_is_waited_for_until_it_ends() {
 fn drain_waits_for_requests_open_when_region_was_unlisted() {
     let (mut loads, connected) = one(4, 3);
     list(&mut loads, &["gcp/b"]);
-    taken(&mut loads, 1, Vec::new(), Mono(3 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
     let waits = evaluate(&loads, &connected, 4, None);
     assert_eq!((waits.done, waits.open), (false, 3));
     assert!(waits.waits[0].contains("e1 (3 open)"), "{waits:?}");
     assert_eq!(waits.waits[1], "the grace for what is open ends in 18 s");
     // A route timeout bounds the wait.
-    taken(&mut loads, 1, Vec::new(), Mono(6 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(6 * S));
     assert!(!evaluate(&loads, &connected, 7, Some(Millis(5_000))).done);
     assert!(evaluate(&loads, &connected, 8, Some(Millis(5_000))).done);
     // Without one, the grace period does.
-    taken(&mut loads, 1, Vec::new(), Mono(21 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(21 * S));
     assert!(!evaluate(&loads, &connected, 21, None).done);
     let over = evaluate(&loads, &connected, 22, None);
     assert!(over.done && over.open == 3 && over.waits.iter().any(|w| w.contains("has passed")), "{over:?}");
     // Once the region is listed again, no report means idle.
     list(&mut loads, &["aws/a", "gcp/b"]);
-    taken(&mut loads, 1, Vec::new(), Mono(23 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(23 * S));
     assert_eq!(evaluate(&loads, &connected, 23, None).open, 0);
 }
 
@@ -102,7 +106,7 @@ fn idle_region_is_drained_after_the_next_report() {
     let (mut loads, connected) = one(0, 0);
     let before = evaluate(&loads, &connected, 3, None);
     assert!(!before.done && before.waits[0].contains("next load report of e1"), "{before:?}");
-    taken(&mut loads, 1, Vec::new(), Mono(3 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
     assert!(evaluate(&loads, &connected, 3, None).done);
 }
 
@@ -110,10 +114,10 @@ fn idle_region_is_drained_after_the_next_report() {
 fn edges_that_do_not_report_are_named() {
     let (mut loads, mut connected) = one(0, 0);
     connected.insert("e2".to_owned());
-    taken(&mut loads, 1, Vec::new(), Mono(19 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(19 * S));
     let some = evaluate(&loads, &connected, 20, None);
     assert!(!some.done && some.waits[0].ends_with("cannot be seen: e2"), "{some:?}");
-    taken(&mut loads, 1, Vec::new(), Mono(21 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(21 * S));
     assert!(evaluate(&loads, &connected, 22, None).done, "the grace has passed");
     let nobody = evaluate(&Loads::default(), &connected, 3, None);
     assert!(nobody.done && nobody.waits[0].starts_with("no edge reports"), "{nobody:?}");
@@ -122,12 +126,12 @@ fn edges_that_do_not_report_are_named() {
 #[test]
 fn emptied_time_is_kept_while_weight_stays_zero() {
     let mut loads = Loads::default();
-    loads.note(&[(7, true)], false, Mono(S));
+    loads.note_drains(&[(7, true)], false, Mono(S));
     assert_eq!(loads.emptied(7), None);
-    loads.note(&[(7, true)], true, Mono(2 * S));
-    loads.note(&[(7, true), (8, false)], true, Mono(3 * S));
+    loads.note_drains(&[(7, true)], true, Mono(2 * S));
+    loads.note_drains(&[(7, true), (8, false)], true, Mono(3 * S));
     assert_eq!((loads.emptied(7), loads.emptied(8)), (Some(Mono(2 * S)), None));
-    loads.note(&[(7, false)], true, Mono(4 * S));
+    loads.note_drains(&[(7, false)], true, Mono(4 * S));
     assert_eq!(loads.emptied(7), None);
 }
 
@@ -135,10 +139,10 @@ fn emptied_time_is_kept_while_weight_stays_zero() {
 fn superseded_stream_is_ignored() {
     let (mut loads, connected) = one(0, 1);
     opened(&mut loads, 2);
-    taken(&mut loads, 1, report("aws/a", 0, 9), Mono(S));
-    loads.take(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
-    taken(&mut loads, 2, report("aws/a", 0, 2), Mono(2 * S));
-    assert_eq!(loads.seen(&connected, None, Mono(2 * S), &aws).open, 2);
+    record_report(&mut loads, 1, report("aws/a", 0, 9), Mono(S));
+    loads.record(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
+    record_report(&mut loads, 2, report("aws/a", 0, 2), Mono(2 * S));
+    assert_eq!(loads.observed_load(&connected, None, Mono(2 * S), &aws).open, 2);
 }
 
 /// Each server numbers an edge's streams separately. The stream opened last counts, in whatever order the updates
@@ -146,7 +150,7 @@ fn superseded_stream_is_ignored() {
 #[test]
 fn an_edge_that_moved_between_servers_counts_once() {
     let (mut loads, connected) = one(0, 1);
-    let there: [Arc<str>; 2] = ["server-2 7".into(), "server-3 9".into()];
+    let servers: [Arc<str>; 2] = ["server-2 7".into(), "server-3 9".into()];
     let send = |loads: &mut Loads, server: usize, stream, open: Option<u64>, at: u64| {
         let (edge, group) = ("e1".to_owned(), "edge-de".to_owned());
         let load = match open {
@@ -156,21 +160,21 @@ fn an_edge_that_moved_between_servers_counts_once() {
                 LoadEvent::Reported { edge, group, stream, classes, endpoints }
             }
         };
-        loads.take(Some(&there[server]), &load, Mono(at * S))
+        loads.record(Some(&servers[server]), &load, Mono(at * S))
     };
-    let open = |loads: &Loads, at: u64| loads.seen(&connected, None, Mono(at * S), &aws).open;
+    let open = |loads: &Loads, at: u64| loads.observed_load(&connected, None, Mono(at * S), &aws).open;
     // The edge moved from this server, which has not seen the stream end yet, to the second and then the third.
     assert!(send(&mut loads, 1, 4, None, 4) && send(&mut loads, 1, 4, Some(3), 5));
     assert!(
         !send(&mut loads, 0, 70, None, 2) && !send(&mut loads, 0, 70, Some(9), 3),
         "an older update that arrives late"
     );
-    taken(&mut loads, 1, report("aws/a", 0, 5), Mono(5 * S));
+    record_report(&mut loads, 1, report("aws/a", 0, 5), Mono(5 * S));
     assert_eq!(open(&loads, 5), 3);
     // The event for its return is lost, so its reports count once the other stream is silent.
     assert!(!send(&mut loads, 0, 71, Some(2), 10) && send(&mut loads, 0, 71, Some(2), 11));
     assert_eq!(open(&loads, 11), 2);
-    loads.take(Some(&there[0]), &LoadEvent::Gone { edge: "e1".to_owned(), stream: 71 }, Mono(12 * S));
+    loads.record(Some(&servers[0]), &LoadEvent::Gone { edge: "e1".to_owned(), stream: 71 }, Mono(12 * S));
     assert!(send(&mut loads, 1, 5, Some(1), 12), "no other stream is open");
 }
 
@@ -178,10 +182,10 @@ fn an_edge_that_moved_between_servers_counts_once() {
 #[test]
 fn drain_names_and_waits_for_unreachable_server() {
     let (mut loads, connected) = one(0, 0);
-    taken(&mut loads, 1, Vec::new(), Mono(3 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(3 * S));
     let of = |unreachable: &[String], now: u64| {
-        let seen = loads.seen(&connected, Some(Mono(2 * S)), Mono(now * S), &aws);
-        emptying(&seen, unreachable, (Mono(2 * S), Mono(now * S)), Millis(5_000), None)
+        let observed = loads.observed_load(&connected, Some(Mono(2 * S)), Mono(now * S), &aws);
+        emptying(&observed, unreachable, (Mono(2 * S), Mono(now * S)), Millis(5_000), None)
     };
     assert!(of(&[], 3).done);
     let waits = of(&["server-2".to_owned()], 3);
@@ -194,12 +198,12 @@ fn drain_names_and_waits_for_unreachable_server() {
 fn report_for_unlisted_region_ends_the_wait() {
     let (mut loads, connected) = one(4, 3);
     list(&mut loads, &["gcp/b"]);
-    taken(&mut loads, 1, report("aws/a", 0, 3), Mono(3 * S));
+    record_report(&mut loads, 1, report("aws/a", 0, 3), Mono(3 * S));
     let waits = evaluate(&loads, &connected, 3, None);
     assert_eq!((waits.done, waits.open, waits.waits.len()), (false, 3, 1), "{waits:?}");
-    taken(&mut loads, 1, report("aws/a", 0, 0), Mono(4 * S));
+    record_report(&mut loads, 1, report("aws/a", 0, 0), Mono(4 * S));
     assert_eq!(evaluate(&loads, &connected, 4, None), Emptying { done: true, open: 0, waits: vec![] });
-    taken(&mut loads, 1, Vec::new(), Mono(5 * S));
+    record_report(&mut loads, 1, Vec::new(), Mono(5 * S));
     assert!(evaluate(&loads, &connected, 5, None).done);
 }
 
@@ -208,7 +212,7 @@ fn report_for_unlisted_region_ends_the_wait() {
 #[test]
 fn listed_regions_match_translated_assignments() {
     let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
-    let fleet = loaded.unwrap_or_else(|faults| panic!("{faults:?}")).fleet;
+    let fleet = loaded.unwrap_or_else(|errors| panic!("{errors:?}")).fleet;
     let mut plan = Plan { fleet: fleet.revision, ..Plan::default() };
     for class in (0..fleet.classes.len()).map(tidegate_domain::ClassIx::from) {
         for group in (0..fleet.groups.len()).map(tidegate_domain::GroupIx::from) {
@@ -229,7 +233,7 @@ fn listed_regions_match_translated_assignments() {
     plan.excluded_endpoints = out.collect();
     let resolved = fleet.endpoints.iter().map(|e| (e.host.to_ascii_lowercase(), vec![[192, 0, 2, 1].into()])).collect();
     let mut loads = Loads::default();
-    loads.set(&fleet, &plan);
+    loads.set_plan(&fleet, &plan);
     let listed = &loads.listed;
     let mut draining = 0;
     for group in tidegate_translate::translate_resolved(&fleet, &plan, &resolved).expect("translates") {
@@ -250,10 +254,10 @@ fn group_is_not_measured_while_a_large_part_of_its_proxies_is_disconnected() {
     let fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
     for (lost, at, measured) in [(100, 30, false), (5, 30, true), (100, 700, true)] {
         let (mut loads, _) = one(lost, 0);
-        loads.take(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
+        loads.record(None, &LoadEvent::Gone { edge: "e1".to_owned(), stream: 1 }, Mono(S));
         let (edge, group, classes) = ("e2".to_owned(), "edge-de".to_owned(), report("aws/a", 100, 0));
-        let kept = LoadEvent::Reported { edge, group, stream: 2, classes, endpoints: EndpointLoads::default() };
-        loads.take(None, &kept, Mono(at * S));
+        let load = LoadEvent::Reported { edge, group, stream: 2, classes, endpoints: EndpointLoads::default() };
+        loads.record(None, &load, Mono(at * S));
         let mut view = PodView::default();
         loads.describe_use(&NameIndex::of(&fleet), Mono(at * S), &mut view);
         assert_eq!(view.measured_groups.len(), usize::from(measured), "{lost} lost, at {at} s");

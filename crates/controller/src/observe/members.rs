@@ -19,7 +19,7 @@ pub(crate) struct Members {
 
 impl Members {
     /// Updates the reachable set and returns whether it changed.
-    pub(crate) fn take(&mut self, fleet: &Fleet, reachable: Vec<String>, now: Mono) -> bool {
+    pub(crate) fn update(&mut self, fleet: &Fleet, reachable: Vec<String>, now: Mono) -> bool {
         let reachable: BTreeSet<String> = reachable.into_iter().collect();
         self.lost.extend(self.reachable.difference(&reachable).map(|name| (name.clone(), now)));
         let is_vantage = |name: &str| fleet.vantages.iter().any(|v| v.name.as_str() == name);
@@ -55,15 +55,15 @@ mod tests {
         let at = |ms: u64| Mono(ms * 1_000_000);
         let b = [LostMember { vantage: VantageIx(1), since: at(1_000) }];
         let mut members = Members::default();
-        assert!(!members.take(&fleet, Vec::new(), at(0)));
+        assert!(!members.update(&fleet, Vec::new(), at(0)));
         assert_eq!(members.lost(&fleet), [], "a member that was never seen is not lost");
-        assert!(members.take(&fleet, names(&["a", "b", "server-2"]), at(1_000)));
-        assert!(!members.take(&fleet, names(&["b", "a", "server-2"]), at(1_000)), "unchanged");
-        assert!(members.take(&fleet, names(&["a"]), at(1_000)));
+        assert!(members.update(&fleet, names(&["a", "b", "server-2"]), at(1_000)));
+        assert!(!members.update(&fleet, names(&["b", "a", "server-2"]), at(1_000)), "unchanged");
+        assert!(members.update(&fleet, names(&["a"]), at(1_000)));
         assert_eq!(members.lost(&fleet), b, "a lost server is not a vantage");
         assert_eq!(members.confirmed_lost(&fleet, at(2_499)), [], "the loss may still be refuted");
         assert_eq!(members.confirmed_lost(&fleet, at(2_500)), b);
-        assert!(members.take(&fleet, names(&["a", "b"]), at(1_000)));
+        assert!(members.update(&fleet, names(&["a", "b"]), at(1_000)));
         assert_eq!(members.lost(&fleet), []);
     }
 
@@ -74,13 +74,13 @@ mod tests {
         let mut fleet = Fleet { vantages: vec![vantage], ..Fleet::default() };
         let mut members = Members::default();
         for i in 0..100 {
-            members.take(&fleet, vec!["a".to_owned(), format!("server-{i}")], Mono(i));
+            members.update(&fleet, vec!["a".to_owned(), format!("server-{i}")], Mono(i));
         }
         assert!(members.lost.is_empty(), "{:?}", members.lost);
-        members.take(&fleet, Vec::new(), Mono(100));
+        members.update(&fleet, Vec::new(), Mono(100));
         assert_eq!(members.lost.len(), 1);
         fleet.vantages.clear();
-        members.take(&fleet, vec!["server-1".to_owned()], Mono(101));
+        members.update(&fleet, vec!["server-1".to_owned()], Mono(101));
         assert!(members.lost.is_empty(), "{:?}", members.lost);
     }
 }

@@ -16,7 +16,6 @@ use tidegate_store::record::SavedCostState;
 /// The latest data from probers, edges, feeds and cluster agents, indexed by the current fleet.
 #[derive(Debug, Default)]
 pub(crate) struct Observers {
-    /// Name index of the current fleet.
     pub(crate) names: NameIndex,
     pub(crate) reports: Reports,
     /// Shared with the read snapshot.
@@ -33,7 +32,7 @@ pub(crate) struct Observers {
 
 impl Observers {
     /// Re-indexes everything for a new fleet.
-    pub(crate) fn turn(&mut self, old: Option<&Fleet>, new: &Fleet) {
+    pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.names = NameIndex::of(new);
         self.reports.reindex(old, new);
         if let Some(old) = old {
@@ -44,19 +43,19 @@ impl Observers {
     }
 
     /// Brings the time-dependent observations up to date before a cycle.
-    pub(crate) fn refresh(&mut self, fleet: &Fleet, blamed: &[PassiveFailure], now: Mono) {
+    pub(crate) fn refresh(&mut self, fleet: &Fleet, failures: &[PassiveFailure], now: Mono) {
         self.clusters.expect(fleet, now);
         self.demand.settle(fleet, now);
-        self.window.forget(now);
-        self.window.learn(blamed, now);
+        self.window.expire(now);
+        self.window.learn(failures, now);
     }
 
-    /// Takes readings from feeds. Returns whether a cycle is needed at once.
-    pub(crate) fn read(&mut self, fleet: &Fleet, readings: &[AvailableReading], now: Now) -> bool {
+    /// Applies feed readings. Returns whether a cycle is needed at once.
+    pub(crate) fn apply_readings(&mut self, fleet: &Fleet, readings: &[AvailableReading], now: Now) -> bool {
         let economy = Arc::make_mut(&mut self.economy);
         let before = economy.evaluation.evicted.len();
         for arrived in readings {
-            match economy.take(fleet, &self.names, arrived, now.wall) {
+            match economy.apply_reading(fleet, &self.names, arrived, now.wall) {
                 Ok(()) => economy.accepted += 1,
                 Err(why) => *economy.rejected.entry(why).or_default() += 1,
             }
@@ -77,19 +76,19 @@ impl Observers {
     }
 
     /// Restores cost state saved before a restart, if it covers more time than the current state.
-    pub(crate) fn restore_cost_state(&mut self, fleet: &Fleet, kept: &SavedCostState) {
-        if kept.cost_state.clock > self.economy.cost_state.clock {
-            let books = tidegate_planner::remap_cost_state(&kept.fleet, &kept.cost_state, fleet);
-            Arc::make_mut(&mut self.economy).cost_state = Arc::new(books);
+    pub(crate) fn restore_cost_state(&mut self, fleet: &Fleet, saved: &SavedCostState) {
+        if saved.cost_state.clock > self.economy.cost_state.clock {
+            let cost_state = tidegate_planner::remap_cost_state(&saved.fleet, &saved.cost_state, fleet);
+            Arc::make_mut(&mut self.economy).cost_state = Arc::new(cost_state);
         }
     }
 
     /// Starts a drain's grace period when the edges stop sending traffic there, whether or not a client is watching.
     pub(crate) fn note_drains(&mut self, fleet: &Fleet, plan: &Plan, intents: &Intents, acked: bool, now: Now) {
         let drains: Vec<(u64, bool)> =
-            intents.drains.iter().map(|d| (d.id, loads::weightless(fleet, plan, d))).collect();
+            intents.drains.iter().map(|d| (d.id, loads::has_no_weight(fleet, plan, d))).collect();
         if !self.loads.is_up_to_date(&drains, acked, now.mono) {
-            Arc::make_mut(&mut self.loads).note(&drains, acked, now.mono);
+            Arc::make_mut(&mut self.loads).note_drains(&drains, acked, now.mono);
         }
     }
 

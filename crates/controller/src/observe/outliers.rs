@@ -3,7 +3,7 @@
 //! Only outliers get their own rows in the planner's view, which keeps the view small. The planner decides whether to
 //! eject them.
 
-use crate::observe::sample::{Row, Site};
+use crate::observe::sample::{RequestCounts, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{EndpointIx, EndpointTraffic, TrafficStats};
 
@@ -30,7 +30,7 @@ pub(crate) struct EndpointTotals {
 }
 
 impl EndpointTotals {
-    pub(crate) fn add(&mut self, row: Row, timed: bool, slow: bool) {
+    pub(crate) fn add(&mut self, row: RequestCounts, timed: bool, slow: bool) {
         self.issued = self.issued.saturating_add(row.issued);
         self.errors = self.errors.saturating_add(row.errors);
         self.timed = self.timed.saturating_add(u32::from(timed));

@@ -71,17 +71,17 @@ impl TargetMapping {
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     pub(crate) newest: Vec<Option<VantageReport>>,
-    pub(crate) unused: BTreeMap<DiscardReason, u64>,
+    pub(crate) discarded: BTreeMap<DiscardReason, u64>,
     /// When each vantage first reported each failure.
     pub(crate) onsets: FailureOnsets,
-    before: Option<TargetMapping>,
+    previous_mapping: Option<TargetMapping>,
 }
 
 impl Reports {
     /// Switches to the fleet `new`. Reports for `old` are mapped and count until newer ones arrive.
     pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.reindexed(old, new));
-        self.before = old.map(|old| TargetMapping::between(old, new));
+        self.previous_mapping = old.map(|old| TargetMapping::between(old, new));
         self.onsets.reset(new, &self.newest);
     }
 
@@ -105,12 +105,17 @@ impl Reports {
 
     /// Stores a report and returns whether it changed anything, or why it was discarded. Vantages repeat their reports
     /// every second, and a cycle for each repeat would scale with the number of vantages.
-    pub(crate) fn take(&mut self, fleet: &Fleet, report: IncomingReport, arrived: Mono) -> Result<bool, DiscardReason> {
-        let taken = self.insert(fleet, report, arrived);
-        if let Err(unused) = taken {
-            *self.unused.entry(unused).or_default() += 1;
+    pub(crate) fn record(
+        &mut self,
+        fleet: &Fleet,
+        report: IncomingReport,
+        arrived: Mono,
+    ) -> Result<bool, DiscardReason> {
+        let result = self.insert(fleet, report, arrived);
+        if let Err(reason) = result {
+            *self.discarded.entry(reason).or_default() += 1;
         }
-        taken
+        result
     }
 
     fn insert(&mut self, fleet: &Fleet, report: IncomingReport, arrived: Mono) -> Result<bool, DiscardReason> {
@@ -129,7 +134,7 @@ impl Reports {
         let (targets, rtt, causes) = if report.revision == fleet.revision.short() {
             (fit(report.targets, count)?, fit(report.rtt, count)?, report.causes)
         } else {
-            let mapping = self.before.as_ref().filter(|m| m.revision.short() == report.revision);
+            let mapping = self.previous_mapping.as_ref().filter(|m| m.revision.short() == report.revision);
             let mapping = mapping.ok_or(DiscardReason::UnknownRevision)?;
             let old_count = mapping.to_new.len();
             let (targets, rtt): (Vec<TargetState>, Vec<RttClass>) =
@@ -142,13 +147,13 @@ impl Reports {
             sequence: report.sequence,
             revision: fleet.revision,
             arrived,
-            local_health: report.own,
+            local_health: report.local_health,
             targets,
             rtt,
             causes,
         };
         let slot = &mut self.newest[vantage.at()];
-        self.onsets.take(fleet, slot.as_ref(), &report);
+        self.onsets.record(fleet, slot.as_ref(), &report);
         let same = slot.as_ref().is_some_and(|stored| is_repeated(fleet, stored, &report));
         *slot = Some(report);
         Ok(!same)

@@ -1,6 +1,6 @@
 //! Request counts of one service in one region, as an edge reports them.
 
-use crate::observe::baseline::Timed;
+use crate::observe::baseline::LatencySum;
 use tidegate_domain::{Millis, RegionIx, ServiceIx};
 
 /// One service in one region.
@@ -8,13 +8,13 @@ pub(crate) type Site = (ServiceIx, RegionIx);
 
 /// One report's counts for a site or an endpoint, summed over classes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct RequestCounts {
     pub(crate) issued: u64,
     pub(crate) errors: u64,
-    pub(crate) timed: Timed,
+    pub(crate) timed: LatencySum,
 }
 
-impl Row {
+impl RequestCounts {
     /// A failed request may have been issued in an earlier interval, so `issued` is raised to at least `errors`.
     pub(crate) fn new(issued: u64, errors: u64, timed: u64, took: Millis) -> Self {
         Self { issued: issued.max(errors), errors, timed: (timed, took.0) }

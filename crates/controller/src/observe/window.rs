@@ -1,13 +1,13 @@
 //! A sliding window of each edge's request counts and latencies per site, as input for the planner.
 //!
-//! Sites and endpoints that are not in the fleet are ignored. `apart` selects the endpoints that are reported
-//! separately as outliers.
+//! Sites and endpoints that are not in the fleet are ignored. `outliers` selects the endpoints that are reported
+//! separately.
 
-use crate::observe::baseline::{self, Key, LatencyBaselines, Timed};
+use crate::observe::baseline::{self, Key, LatencyBaselines, LatencySum};
 use crate::observe::config_diff::AffectedRequests;
 use crate::observe::names::NameIndex;
 use crate::observe::outliers::{self, OutlierSplit};
-use crate::observe::sample::{Row, Site};
+use crate::observe::sample::{RequestCounts, Site};
 use crate::observe::{canary, sorted};
 use crate::protocol::input::LoadEvent;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,18 +36,18 @@ struct Report {
     at: Mono,
     stats: RequestStats,
     classes: Vec<(ClassIx, RequestStats)>,
-    sites: Vec<(Site, Row)>,
-    endpoints: Vec<((Site, EndpointIx), Row)>,
+    sites: Vec<(Site, RequestCounts)>,
+    endpoints: Vec<((Site, EndpointIx), RequestCounts)>,
 }
 
 impl Report {
-    fn of(&self, part: RowSelector<'_>) -> Option<Row> {
+    fn of(&self, selector: RowSelector<'_>) -> Option<RequestCounts> {
         let endpoint = |site: Site, endpoint: EndpointIx| sorted::get(&self.endpoints, &(site, endpoint)).copied();
-        match part {
+        match selector {
             RowSelector::Endpoint(site, one) => endpoint(site, one),
             RowSelector::Rest(site, without) => {
                 let gone = without.iter().filter_map(|e| endpoint(site, *e));
-                Some(gone.fold(*sorted::get(&self.sites, &site)?, Row::without))
+                Some(gone.fold(*sorted::get(&self.sites, &site)?, RequestCounts::without))
             }
         }
     }
@@ -56,9 +56,9 @@ impl Report {
 /// One edge's totals for a site or an endpoint, accumulated newest report first.
 #[derive(Debug, Clone, Copy, Default)]
 struct WindowTotals {
-    sum: Row,
+    sum: RequestCounts,
     /// Sum of the latest unbroken run of bad reports, and when the run began.
-    run: Row,
+    run: RequestCounts,
     since: Option<Mono>,
     /// Whether a good report has ended the run.
     ended: bool,
@@ -67,7 +67,7 @@ struct WindowTotals {
 }
 
 impl WindowTotals {
-    fn add(&mut self, row: Row, at: Mono, is_latest: bool) {
+    fn add(&mut self, row: RequestCounts, at: Mono, is_latest: bool) {
         self.sum.add(row);
         self.answered |= is_latest && row.issued > row.errors.saturating_mul(2);
         if self.ended || row.issued == 0 {
@@ -82,7 +82,7 @@ impl WindowTotals {
 
     /// Returns the latest run of bad reports if it is long and large enough. An edge sends little to a site that it has
     /// ejected, so over the whole window earlier successes would hide the failures.
-    fn run(&self, now: Mono) -> Option<Row> {
+    fn run(&self, now: Mono) -> Option<RequestCounts> {
         let lasted = self.since.is_some_and(|since| since + TrafficStats::ERROR_RUN <= now);
         (lasted && self.run.issued >= TrafficStats::SAMPLES_MIN).then_some(self.run)
     }
@@ -96,14 +96,14 @@ pub(crate) struct Edge {
 
 impl Edge {
     /// Sums the window for one site or endpoint.
-    fn seen(&self, part: RowSelector<'_>, now: Mono) -> WindowTotals {
-        let mut seen = WindowTotals::default();
+    fn totals(&self, selector: RowSelector<'_>, now: Mono) -> WindowTotals {
+        let mut totals = WindowTotals::default();
         for (report, is_latest) in self.newest_first(now) {
-            if let Some(row) = report.of(part) {
-                seen.add(row, report.at, is_latest);
+            if let Some(row) = report.of(selector) {
+                totals.add(row, report.at, is_latest);
             }
         }
-        seen
+        totals
     }
 
     /// Sums the window for every site.
@@ -111,17 +111,17 @@ impl Edge {
         let mut all = Vec::new();
         for (report, is_latest) in self.newest_first(now) {
             let rows = report.sites.iter().copied();
-            sorted::merge(&mut all, rows, |_, seen: &mut WindowTotals, row| seen.add(row, report.at, is_latest));
+            sorted::merge(&mut all, rows, |_, totals: &mut WindowTotals, row| totals.add(row, report.at, is_latest));
         }
         all
     }
 
     /// Sums the window for each endpoint of `sites`, which must be sorted.
-    fn endpoints(&self, sites: &[Site], now: Mono) -> Vec<((Site, EndpointIx), Row)> {
+    fn endpoints(&self, sites: &[Site], now: Mono) -> Vec<((Site, EndpointIx), RequestCounts)> {
         let mut all = Vec::new();
         for report in self.window(now) {
             let wanted = report.endpoints.iter().filter(|((site, _), _)| sites.binary_search(site).is_ok());
-            sorted::merge(&mut all, wanted.copied(), |_, sum: &mut Row, row| sum.add(row));
+            sorted::merge(&mut all, wanted.copied(), |_, sum: &mut RequestCounts, row| sum.add(row));
         }
         all
     }
@@ -153,27 +153,29 @@ pub(crate) struct TrafficWindow {
 
 impl TrafficWindow {
     /// Adds an edge's report.
-    pub(crate) fn take(&mut self, fleet: &Fleet, names: &NameIndex, load: &LoadEvent, now: Mono) {
+    pub(crate) fn record(&mut self, fleet: &Fleet, names: &NameIndex, load: &LoadEvent, now: Mono) {
         let LoadEvent::Reported { edge, group, classes, endpoints, .. } = load else { return };
         let Some(group) = names.group(group) else { return };
         if self.edges.len() >= EDGES_MAX && !self.edges.contains_key(edge) {
             return;
         }
-        let mut sites: Vec<(Site, Row)> = Vec::new();
+        let mut sites: Vec<(Site, RequestCounts)> = Vec::new();
         for of in classes {
             let Some(service) = names.service_of(&of.class) else { continue };
             for place in &of.regions {
                 let Some(region) = names.region(&place.region) else { continue };
-                sites.push(((service, region), Row::new(place.issued, place.errors, place.timed, place.took)));
+                sites
+                    .push(((service, region), RequestCounts::new(place.issued, place.errors, place.timed, place.took)));
             }
         }
         // Endpoint indexes are valid for one revision only.
         let single = endpoints.rows.iter().filter(|_| endpoints.revision == fleet.revision).filter_map(|of| {
             let known = fleet.endpoints.get(of.endpoint.at())?;
             let site = (known.service, known.region);
-            Some(((site, of.endpoint), Row::new(of.issued, of.errors, of.timed, of.took)))
+            Some(((site, of.endpoint), RequestCounts::new(of.issued, of.errors, of.timed, of.took)))
         });
-        let (sites, endpoints) = (sorted::folded(sites, Row::add), sorted::folded(single.collect(), Row::add));
+        let (sites, endpoints) =
+            (sorted::folded(sites, RequestCounts::add), sorted::folded(single.collect(), RequestCounts::add));
         let stats = canary::request_stats(classes);
         let classes = classes
             .iter()
@@ -210,14 +212,14 @@ impl TrafficWindow {
     /// Counts an edge's matching requests in the window.
     pub(crate) fn issued(&self, edge: &str, which: AffectedRequests, now: Mono) -> u64 {
         let of = |report: &Report| match which {
-            AffectedRequests::Of(class) => sorted::get(&report.classes, &class).map(|stats| stats.issued),
-            AffectedRequests::To(site) => sorted::get(&report.sites, &site).map(|row| row.issued),
+            AffectedRequests::Class(class) => sorted::get(&report.classes, &class).map(|stats| stats.issued),
+            AffectedRequests::Site(site) => sorted::get(&report.sites, &site).map(|row| row.issued),
         };
         self.edges.get(edge).into_iter().flat_map(|e| e.window(now)).filter_map(of).fold(0, u64::saturating_add)
     }
 
-    /// Drops what has left the window.
-    pub(crate) fn forget(&mut self, now: Mono) {
+    /// Drops reports that have left the window.
+    pub(crate) fn expire(&mut self, now: Mono) {
         for edge in self.edges.values_mut() {
             while edge.reports.front().is_some_and(|r| r.at + TrafficStats::WINDOW < now) {
                 edge.reports.pop_front();
@@ -227,21 +229,21 @@ impl TrafficWindow {
     }
 
     /// Updates the latency baselines of sites that pass their passive health checks.
-    pub(crate) fn learn(&mut self, blamed: &[PassiveFailure], now: Mono) {
+    pub(crate) fn learn(&mut self, failures: &[PassiveFailure], now: Mono) {
         if !self.baselines.is_due(now) {
             return;
         }
         let is_unhealthy = |b: &&PassiveFailure| matches!(b.health, Health::Degraded | Health::Down);
-        let bad: BTreeSet<Site> = blamed.iter().filter(is_unhealthy).map(|b| (b.service, b.region)).collect();
-        let mut groups: BTreeMap<GroupIx, Vec<(Site, Timed)>> = BTreeMap::new();
+        let bad: BTreeSet<Site> = failures.iter().filter(is_unhealthy).map(|b| (b.service, b.region)).collect();
+        let mut groups: BTreeMap<GroupIx, Vec<(Site, LatencySum)>> = BTreeMap::new();
         for edge in self.edges.values() {
             let healthy = edge.sites(now).into_iter().filter(|(site, _)| !bad.contains(site));
-            sorted::merge(groups.entry(edge.group).or_default(), healthy, |_, sum: &mut Timed, seen| {
-                let (requests, took) = seen.sum.timed;
+            sorted::merge(groups.entry(edge.group).or_default(), healthy, |_, sum: &mut LatencySum, totals| {
+                let (requests, took) = totals.sum.timed;
                 *sum = (sum.0.saturating_add(requests), sum.1.saturating_add(took));
             });
         }
-        let keyed = |(group, sums): (GroupIx, Vec<(Site, Timed)>)| {
+        let keyed = |(group, sums): (GroupIx, Vec<(Site, LatencySum)>)| {
             sums.into_iter().map(move |((service, region), timed)| ((group, service, region), timed))
         };
         self.baselines.learn(&groups.into_iter().flat_map(keyed).collect(), now);
@@ -258,7 +260,7 @@ impl TrafficWindow {
     pub(crate) fn traffic(&self, now: Mono) -> (Vec<TrafficStats>, Vec<EndpointTraffic>) {
         let mut sums = self.site_traffic(now);
         let pools = self.endpoint_totals(&outliers::suspect_sites(sums.values()), now);
-        let (mut single, mut left, mut parted) = (Vec::new(), EndpointTraffic::TOTAL_MAX, BTreeMap::new());
+        let (mut single, mut left, mut split_sites) = (Vec::new(), EndpointTraffic::TOTAL_MAX, BTreeMap::new());
         for (site, pools) in pools {
             let found = outliers::find_outliers(&pools).filter(|found| found.len() <= left);
             let Some((found, OutlierSplit { rest, rows })) =
@@ -268,12 +270,12 @@ impl TrafficWindow {
             };
             left -= found;
             single.extend(rows);
-            parted.insert(site, rest);
+            split_sites.insert(site, rest);
         }
-        if !parted.is_empty() {
-            sums.retain(|(site, _), _| !parted.contains_key(site));
+        if !split_sites.is_empty() {
+            sums.retain(|(site, _), _| !split_sites.contains_key(site));
             sums.extend(
-                parted.into_iter().flat_map(|(site, rest)| rest.into_iter().map(move |t| ((site, t.group), t))),
+                split_sites.into_iter().flat_map(|(site, rest)| rest.into_iter().map(move |t| ((site, t.group), t))),
             );
         }
         single.sort_unstable();
@@ -285,12 +287,12 @@ impl TrafficWindow {
         let mut groups: BTreeMap<GroupIx, Vec<(Site, GroupTraffic)>> = BTreeMap::new();
         for edge in self.edges.values() {
             let rows = groups.entry(edge.group).or_default();
-            sorted::merge(rows, edge.sites(now), |(service, region), group_traffic: &mut GroupTraffic, seen| {
+            sorted::merge(rows, edge.sites(now), |(service, region), group_traffic: &mut GroupTraffic, totals| {
                 let key = (edge.group, service, region);
                 let baseline_us = *group_traffic.baseline_us.get_or_insert_with(|| self.baselines.known(key));
                 count(
                     &mut group_traffic.traffic,
-                    edge_traffic(key, &seen, baseline_us, TrafficStats::SAMPLES_MIN, now),
+                    edge_traffic(key, &totals, baseline_us, TrafficStats::SAMPLES_MIN, now),
                 );
             });
         }
@@ -308,10 +310,10 @@ impl TrafficWindow {
     ) -> BTreeMap<Site, BTreeMap<EndpointIx, outliers::EndpointTotals>> {
         let mut all: Vec<((Site, EndpointIx), outliers::EndpointTotals)> = Vec::new();
         for edge in self.edges.values().filter(|_| !sites.is_empty()) {
-            let (places, rows) = (edge.sites(now), edge.endpoints(sites, now));
+            let (site_totals, rows) = (edge.sites(now), edge.endpoints(sites, now));
             let reporting = rows.chunk_by(|a, b| a.0.0 == b.0.0).filter_map(|own| {
                 let site = own.first()?.0.0;
-                if sorted::get(&places, &site)?.sum.issued < TrafficStats::SAMPLES_MIN {
+                if sorted::get(&site_totals, &site)?.sum.issued < TrafficStats::SAMPLES_MIN {
                     return None;
                 }
                 let baseline_us = self.baselines.known((edge.group, site.0, site.1));
@@ -335,13 +337,13 @@ impl TrafficWindow {
 
     /// Splits a site's traffic into the outliers `found` and the rest.
     fn split_outliers(&self, site: Site, found: &[EndpointIx], now: Mono) -> Option<OutlierSplit> {
-        let enough = |e: &&Edge| e.seen(RowSelector::Rest(site, &[]), now).sum.issued >= TrafficStats::SAMPLES_MIN;
+        let enough = |e: &&Edge| e.totals(RowSelector::Rest(site, &[]), now).sum.issued >= TrafficStats::SAMPLES_MIN;
         let (mut rest, mut rows, mut edges) = (BTreeMap::new(), BTreeMap::new(), 0);
         for edge in self.edges.values().filter(enough) {
             edges += 1;
             let key = (edge.group, site.0, site.1);
             let baseline_us = self.baselines.known(key);
-            let measure = |part, enough| edge_traffic(key, &edge.seen(part, now), baseline_us, enough, now);
+            let measure = |selector, enough| edge_traffic(key, &edge.totals(selector, now), baseline_us, enough, now);
             count(
                 rest.entry(edge.group).or_default(),
                 measure(RowSelector::Rest(site, found), TrafficStats::SAMPLES_MIN),
@@ -367,18 +369,18 @@ impl TrafficWindow {
 /// Returns one edge's traffic row, if it has enough samples.
 fn edge_traffic(
     key: Key,
-    seen: &WindowTotals,
+    totals: &WindowTotals,
     baseline_us: Option<u64>,
     enough: u64,
     now: Mono,
 ) -> Option<TrafficStats> {
     let (group, service, region) = key;
-    let Row { issued, errors, .. } = seen.run(now).unwrap_or(seen.sum);
+    let RequestCounts { issued, errors, .. } = totals.run(now).unwrap_or(totals.sum);
     if issued < enough {
         return None;
     }
     let rate = TrafficStats::rate(issued, errors);
-    let slow = baseline::slow(baseline_us, seen.sum.timed).filter(|_| rate < TrafficStats::DEGRADED_RATE);
+    let slow = baseline::slow(baseline_us, totals.sum.timed).filter(|_| rate < TrafficStats::DEGRADED_RATE);
     Some(TrafficStats {
         service,
         region,
@@ -386,7 +388,7 @@ fn edge_traffic(
         edges: 1,
         degraded: u32::from(rate >= TrafficStats::DEGRADED_RATE && rate < TrafficStats::FAILING_RATE),
         failing: u32::from(rate >= TrafficStats::FAILING_RATE),
-        succeeding: u32::from(seen.answered),
+        succeeding: u32::from(totals.answered),
         issued,
         errors,
         slow: u32::from(slow.is_some()),

@@ -16,9 +16,13 @@ fn at(ms: u64) -> Mono {
 }
 
 fn report(edge: &str, region: &str, issued: u64, errors: u64) -> LoadEvent {
-    let places = vec![RegionLoad { region: region.to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
-    let class =
-        |name: &str| ClassLoad { class: name.to_owned(), interval: Millis(1_000), dropped: 0, regions: places.clone() };
+    let regions = vec![RegionLoad { region: region.to_owned(), issued, errors, open: 0, timed: 0, took: Millis(0) }];
+    let class = |name: &str| ClassLoad {
+        class: name.to_owned(),
+        interval: Millis(1_000),
+        dropped: 0,
+        regions: regions.clone(),
+    };
     // Two classes of one service count as one site.
     let classes = vec![class("payroll/eu"), class("payroll/open"), class("nothing/known")];
     LoadEvent::Reported {
@@ -36,9 +40,9 @@ fn edges_are_classified_by_error_rate_given_enough_samples() {
     let names = NameIndex::of(&fleet);
     let mut window = TrafficWindow::default();
     for (edge, issued, errors) in [("a", 10, 10), ("b", 100, 5), ("c", 100, 4), ("d", 9, 9), ("e", 0, 10)] {
-        window.take(&fleet, &names, &report(edge, "aws/eu-central-1", issued, errors), at(0));
+        window.record(&fleet, &names, &report(edge, "aws/eu-central-1", issued, errors), at(0));
     }
-    window.take(&fleet, &names, &report("a", "mars/x", 100, 100), at(0));
+    window.record(&fleet, &names, &report("a", "mars/x", 100, 100), at(0));
     let (traffic, outliers) = window.traffic(at(5_000));
     assert!(outliers.is_empty());
     assert_eq!(traffic.len(), 1);
@@ -53,11 +57,11 @@ fn old_reports_expire() {
     let fleet = fleet();
     let names = NameIndex::of(&fleet);
     let mut window = TrafficWindow::default();
-    window.take(&fleet, &names, &report("a", "aws/eu-central-1", 50, 50), at(0));
-    window.take(&fleet, &names, &report("a", "aws/eu-central-1", 50, 0), at(3_000));
+    window.record(&fleet, &names, &report("a", "aws/eu-central-1", 50, 50), at(0));
+    window.record(&fleet, &names, &report("a", "aws/eu-central-1", 50, 0), at(3_000));
     assert_eq!(window.traffic(at(5_000)).0[0].errors, 100);
     assert_eq!(window.traffic(at(5_001)).0[0].errors, 0);
-    window.forget(at(8_001));
+    window.expire(at(8_001));
     assert!(window.edges.is_empty() && window.traffic(at(8_001)).0.is_empty());
 }
 
@@ -67,14 +71,14 @@ fn old_reports_expire() {
 fn recent_error_run_overrides_the_window_once_it_has_lasted() {
     let fleet = fleet();
     let names = NameIndex::of(&fleet);
-    let place = "aws/eu-central-1";
+    let region_load = "aws/eu-central-1";
     let measure = |last: &[(u64, u64)], at_ms: u64| {
         let mut window = TrafficWindow::default();
         for second in 0..4 {
-            window.take(&fleet, &names, &report("a", place, 200, 0), at(second * 1_000));
+            window.record(&fleet, &names, &report("a", region_load, 200, 0), at(second * 1_000));
         }
         for (i, (issued, errors)) in last.iter().enumerate() {
-            window.take(&fleet, &names, &report("a", place, *issued, *errors), at(4_000 + i as u64 * 1_000));
+            window.record(&fleet, &names, &report("a", region_load, *issued, *errors), at(4_000 + i as u64 * 1_000));
         }
         let t = window.traffic(at(at_ms)).0[0];
         (t.degraded, t.failing, t.errors)
@@ -93,14 +97,14 @@ fn recent_error_run_overrides_the_window_once_it_has_lasted() {
 fn answered_depends_only_on_the_newest_report() {
     let fleet = fleet();
     let names = NameIndex::of(&fleet);
-    let place = "aws/eu-central-1";
+    let region_load = "aws/eu-central-1";
     let measure = |last: Option<(u64, u64)>, at_ms: u64| {
         let mut window = TrafficWindow::default();
         for second in 0..4 {
-            window.take(&fleet, &names, &report("a", place, 200, 0), at(second * 1_000));
+            window.record(&fleet, &names, &report("a", region_load, 200, 0), at(second * 1_000));
         }
         if let Some((issued, errors)) = last {
-            window.take(&fleet, &names, &report("a", place, issued, errors), at(4_000));
+            window.record(&fleet, &names, &report("a", region_load, issued, errors), at(4_000));
         }
         let t = window.traffic(at(at_ms)).0[0];
         (t.edges, t.succeeding)
@@ -119,23 +123,23 @@ fn slow_excludes_erroring_edges_and_unhealthy_sites_freeze_the_baseline() {
     let measure = |edge: &str, errors: u64, ms: u64| {
         let mut load = report(edge, "aws/eu-central-1", 50, errors);
         let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
-        for place in classes.iter_mut().flat_map(|c| &mut c.regions) {
-            (place.timed, place.took) = (50, Millis(50 * ms));
+        for region_load in classes.iter_mut().flat_map(|c| &mut c.regions) {
+            (region_load.timed, region_load.took) = (50, Millis(50 * ms));
         }
         load
     };
     let mut window = TrafficWindow::default();
-    let mut second = |s: u64, ms: u64, blamed: &[PassiveFailure]| {
+    let mut second = |s: u64, ms: u64, failures: &[PassiveFailure]| {
         for (edge, errors) in [("a", 0), ("b", 0), ("c", 5)] {
-            window.take(&fleet, &names, &measure(edge, errors, ms), at(s * 1_000));
+            window.record(&fleet, &names, &measure(edge, errors, ms), at(s * 1_000));
         }
-        window.forget(at(s * 1_000));
-        window.learn(blamed, at(s * 1_000));
+        window.expire(at(s * 1_000));
+        window.learn(failures, at(s * 1_000));
         window.traffic(at(s * 1_000)).0[0]
     };
     let mut last = (0..40).map(|s| second(s, 20, &[])).last().unwrap();
     assert_eq!((last.edges, last.degraded, last.slow, last.slow_requests), (3, 1, 0, 0));
-    let blame = PassiveFailure {
+    let failure = PassiveFailure {
         service: last.service,
         region: last.region,
         health: Health::Degraded,
@@ -148,12 +152,12 @@ fn slow_excludes_erroring_edges_and_unhealthy_sites_freeze_the_baseline() {
         slowness: None,
     };
     for s in 40..1_000 {
-        last = second(s, 400, &[blame]);
+        last = second(s, 400, &[failure]);
     }
     assert_eq!((last.edges, last.degraded, last.slow), (3, 1, 2), "the third returns errors");
     assert_eq!((last.slow_requests, last.slow_duration, last.slow_baseline), (1_200, Millis(480_000), Millis(24_000)));
     // Once the site is healthy again, the sustained latency becomes the baseline.
-    let over = PassiveFailure { health: Health::Healthy, ..blame };
+    let over = PassiveFailure { health: Health::Healthy, ..failure };
     for s in 1_000..2_000 {
         last = second(s, 400, &[over]);
     }
@@ -170,7 +174,7 @@ fn endpoint_report(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64
     let rows: Vec<EndpointLoad> = own.zip(rows).map(row).collect();
     let sum = |of: fn(&EndpointLoad) -> u64| rows.iter().map(of).sum::<u64>();
     let region = fleet.regions[site.1.at()].name.to_string();
-    let place = RegionLoad {
+    let region_load = RegionLoad {
         region,
         issued: sum(|r| r.issued),
         errors: sum(|r| r.errors),
@@ -179,7 +183,7 @@ fn endpoint_report(fleet: &Fleet, edge: &str, site: Site, rows: &[(u64, u64, u64
         took: Millis(sum(|r| r.took.0)),
     };
     let class = format!("{}/eu", fleet.services[site.0.at()].name);
-    let classes = vec![ClassLoad { class, interval: Millis(1_000), dropped: 0, regions: vec![place] }];
+    let classes = vec![ClassLoad { class, interval: Millis(1_000), dropped: 0, regions: vec![region_load] }];
     let endpoints = EndpointLoads { revision: fleet.revision, rows };
     LoadEvent::Reported { edge: edge.to_owned(), group: "edge-de".to_owned(), stream: 1, classes, endpoints }
 }
@@ -206,7 +210,7 @@ fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
             let mut load = endpoint_report(&fleet, edge, site, rows);
             let LoadEvent::Reported { endpoints, .. } = &mut load else { unreachable!() };
             endpoints.revision = revision;
-            window.take(&fleet, &names, &load, at(0));
+            window.record(&fleet, &names, &load, at(0));
         }
         let (traffic, outliers) = window.traffic(at(0));
         let outliers: Vec<_> = outliers.iter().map(|e| (e.endpoint, e.traffic.edges, e.traffic.errors)).collect();
@@ -230,20 +234,20 @@ fn slow_endpoint_is_an_outlier() {
     let mut window = TrafficWindow::default();
     let mut second = |s: u64, ms: u64| {
         for edge in ["a", "b"] {
-            window.take(
+            window.record(
                 &fleet,
                 &names,
                 &endpoint_report(&fleet, edge, site, &[(25, 0, 20), (25, 0, 20), (25, 0, ms), (25, 0, 20)]),
                 at(s * 1_000),
             );
         }
-        window.forget(at(s * 1_000));
+        window.expire(at(s * 1_000));
         window.learn(&[], at(s * 1_000));
         window.traffic(at(s * 1_000))
     };
     assert!((0..40).all(|s| second(s, 20).1.is_empty()));
-    let (place, outliers) = (40..46).map(|s| second(s, 400)).last().unwrap();
-    assert_eq!((place[0].slow, place[0].edges), (0, 2));
+    let (region_load, outliers) = (40..46).map(|s| second(s, 400)).last().unwrap();
+    assert_eq!((region_load[0].slow, region_load[0].edges), (0, 2));
     let of = &outliers[0];
     assert_eq!((outliers.len(), of.endpoint, of.traffic.slow, of.traffic.edges), (1, own[2], 2, 2));
     assert!(of.traffic.slow_duration.0 / of.traffic.slow_requests > 300);
@@ -255,19 +259,19 @@ fn rows_are_bounded() {
     let (mut fleet, site, _) = four();
     let names = NameIndex::of(&fleet);
     let like = fleet.endpoints[0].clone();
-    let places: Vec<RegionIx> =
+    let regions: Vec<RegionIx> =
         (0..fleet.regions.len()).filter(|r| !fleet.regions[*r].vantage_only).map(RegionIx::from).collect();
     fleet.endpoints.clear();
     for i in 0..2_000 {
-        fleet.endpoints.push(tidegate_domain::Endpoint { region: places[i % places.len()], ..like.clone() });
+        fleet.endpoints.push(tidegate_domain::Endpoint { region: regions[i % regions.len()], ..like.clone() });
     }
     let mut window = TrafficWindow::default();
-    for region in &places {
+    for region in &regions {
         let of = fleet.endpoints.iter().filter(|e| e.region == *region).count();
-        // Few enough that all fit, but for the last places.
+        // Few enough that all fit, except in the last regions.
         let rows: Vec<(u64, u64, u64)> = (0..of).map(|i| if i < 16 { (20, 20, 1) } else { (20, 0, 1) }).collect();
         for edge in ["a", "b"] {
-            window.take(
+            window.record(
                 &fleet,
                 &names,
                 &endpoint_report(&fleet, &format!("{edge}{}", region.0), (site.0, *region), &rows),
@@ -276,8 +280,8 @@ fn rows_are_bounded() {
         }
     }
     let (traffic, outliers) = window.traffic(at(0));
-    assert_eq!(traffic.len(), places.len());
-    assert_eq!(outliers.len(), EndpointTraffic::TOTAL_MAX.min(places.len() * EndpointTraffic::PER_REGION_MAX));
+    assert_eq!(traffic.len(), regions.len());
+    assert_eq!(outliers.len(), EndpointTraffic::TOTAL_MAX.min(regions.len() * EndpointTraffic::PER_REGION_MAX));
 }
 
 /// A fleet with this many extra services of one class each: `s0/all`, `s1/all`, …
@@ -302,7 +306,7 @@ fn bench_thousand_edges() {
     let fleet = large(services);
     let names = NameIndex::of(&fleet);
     let (mut window, mut demand) = (TrafficWindow::default(), Demand::default());
-    let place = |ms: u64| RegionLoad {
+    let region_load = |ms: u64| RegionLoad {
         region: "aws/eu-central-1".to_owned(),
         issued: 20,
         errors: 0,
@@ -310,8 +314,12 @@ fn bench_thousand_edges() {
         timed: 20,
         took: Millis(20 * ms),
     };
-    let class =
-        |i| ClassLoad { class: format!("s{i}/all"), interval: Millis(1_000), dropped: 0, regions: vec![place(20)] };
+    let class = |i| ClassLoad {
+        class: format!("s{i}/all"),
+        interval: Millis(1_000),
+        dropped: 0,
+        regions: vec![region_load(20)],
+    };
     let mut load = report("", "aws/eu-central-1", 0, 0);
     let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
     *classes = (0..services).map(class).collect();
@@ -321,13 +329,13 @@ fn bench_thousand_edges() {
         for i in 0..edges {
             let LoadEvent::Reported { edge, group, classes, .. } = &mut load else { unreachable!() };
             *edge = format!("edge-{i}");
-            demand.take(&names, group, classes, now);
-            window.take(&fleet, &names, &load, now);
+            demand.record(&names, group, classes, now);
+            window.record(&fleet, &names, &load, now);
         }
         taken = begun.elapsed();
         let begun = Instant::now();
         demand.settle(&fleet, now);
-        window.forget(now);
+        window.expire(now);
         window.learn(&[], now);
         let (traffic, _) = window.traffic(now);
         assert_eq!((traffic.len(), traffic[0].edges), (services, edges));

@@ -30,23 +30,16 @@ const PACKAGE: &str = "data.tidegate.residency";
 /// Why a bundle was rejected. Retrying with the same files will not help.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PolicyError {
-    /// The bundle has no files.
     #[error("the bundle has no file; name at least one under `spec.files` of a document of kind Policy")]
     Empty,
-    /// The files are too large in total.
     #[error("the bundle has {bytes} bytes, more than {SIZE_MAX_BYTES}; shorten it")]
-    TooLarge {
-        /// Total size.
-        bytes: usize,
-    },
+    TooLarge { bytes: usize },
     /// A file uses an impure builtin.
-    #[error("{file}:{line}: `{name}` is refused; an answer must depend on the question alone")]
+    #[error("{file}:{line}: `{name}` is not allowed; a policy's result must depend only on its input")]
     Impure {
-        /// Path of the file.
         file: String,
         /// Line, from 1.
         line: usize,
-        /// The name that was used.
         name: String,
     },
     /// A file is not valid Rego, or refers to something undefined.
@@ -56,7 +49,6 @@ pub enum PolicyError {
         file: String,
         /// Line, from 1; 0 where it is not known.
         line: usize,
-        /// The compiler's error message.
         message: String,
     },
     /// No file declares the decision rule.
@@ -96,9 +88,6 @@ pub(crate) enum PolicyEvaluation {
 
 impl Bundle {
     /// Compiles `files`, given as (path, text) in any order.
-    ///
-    /// # Errors
-    /// When the files are empty, too large, impure or invalid Rego, or do not declare the decision rule.
     pub fn compile(mut files: Vec<(String, String)>) -> Result<Self, PolicyError> {
         files.sort();
         let (mut engine, packages) = engine(&files)?;
@@ -113,7 +102,7 @@ impl Bundle {
         Ok(Self { hash, files, inner: Mutex::new(Inner { engine, cache: BTreeMap::new() }) })
     }
 
-    /// SHA-256 over the sorted names and texts: equal content, equal hash.
+    /// SHA-256 over the sorted names and texts.
     #[must_use]
     pub fn hash(&self) -> [u8; 32] {
         self.hash
@@ -124,18 +113,18 @@ impl Bundle {
     }
 
     /// Evaluates one JSON input, given with its hash.
-    pub(crate) fn query(&self, question: &str, question_hash: [u8; 32]) -> PolicyEvaluation {
+    pub(crate) fn query(&self, input: &str, input_hash: [u8; 32]) -> PolicyEvaluation {
         // A poisoned lock means a panic inside the engine: its memory is rebuilt by the next `set_input`.
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(answer) = inner.cache.get(&question_hash) {
+        if let Some(answer) = inner.cache.get(&input_hash) {
             return PolicyEvaluation::Cached(answer.clone());
         }
-        match evaluate(&mut inner.engine, question) {
+        match evaluate(&mut inner.engine, input) {
             Ok(answer) => {
                 if inner.cache.len() >= CACHE_MAX {
                     inner.cache = inner.cache.split_off(&[0x80; 32]);
                 }
-                inner.cache.insert(question_hash, answer.clone());
+                inner.cache.insert(input_hash, answer.clone());
                 PolicyEvaluation::Fresh(answer)
             }
             Err(why) => PolicyEvaluation::Failed(why),
@@ -171,7 +160,7 @@ pub(crate) fn engine(files: &[(String, String)]) -> Result<(Engine, Vec<String>)
         packages.push(engine.add_policy(file.clone(), text.clone()).map_err(|e| compile_error(&e.to_string()))?);
     }
     if let Some((file, line, name)) = recursive(&mut engine) {
-        let message = format!("`{name}` can come to call itself; Rego knows no recursion");
+        let message = format!("`{name}` can call itself; Rego does not allow recursion");
         return Err(PolicyError::Compile { file, line, message });
     }
     Ok((engine, packages))
@@ -192,8 +181,8 @@ fn hash(files: &[(String, String)]) -> [u8; 32] {
 
 /// Parses the compiler's message: a line `--> file:line:column`, the marked source, then `error: …`.
 pub(crate) fn compile_error(message: &str) -> PolicyError {
-    let place = message.lines().find_map(|l| l.trim().strip_prefix("--> "));
-    let mut parts = place.unwrap_or_default().rsplitn(3, ':');
+    let location = message.lines().find_map(|l| l.trim().strip_prefix("--> "));
+    let mut parts = location.unwrap_or_default().rsplitn(3, ':');
     let (_column, line, file) = (parts.next(), parts.next(), parts.next());
     let text = message.lines().rev().find_map(|l| l.trim().strip_prefix("error: ")).unwrap_or(message).trim();
     PolicyError::Compile {
@@ -203,8 +192,8 @@ pub(crate) fn compile_error(message: &str) -> PolicyError {
     }
 }
 
-fn evaluate(engine: &mut Engine, question: &str) -> Result<PolicyAnswer, String> {
-    engine.set_input_json(question).map_err(|e| format!("the question was not taken: {e}"))?;
+fn evaluate(engine: &mut Engine, input: &str) -> Result<PolicyAnswer, String> {
+    engine.set_input_json(input).map_err(|e| format!("the input was rejected: {e}"))?;
     let value = engine.eval_rule(RULE.to_owned()).map_err(|e| match compile_error(&e.to_string()) {
         PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
         PolicyError::Compile { message, .. } => message,
@@ -219,19 +208,19 @@ fn answer(value: &Value) -> Result<PolicyAnswer, String> {
     let Value::Object(object) = value else {
         return Err(match value {
             Value::Undefined => "the answer is undefined".to_owned(),
-            other => format!("the answer is no object: {}", shortened(&other.to_string())),
+            other => format!("the answer is not an object: {}", shortened(&other.to_string())),
         });
     };
     if let Some((key, _)) =
         object.iter().find(|(k, _)| !matches!(k, Value::String(s) if matches!(&**s, "allow" | "reason")))
     {
-        return Err(format!("the answer has a key that is not known: {}", shortened(&key.to_string())));
+        return Err(format!("the answer has an unknown key: {}", shortened(&key.to_string())));
     }
     let Value::Bool(allow) = value["allow"] else {
-        return Err("`allow` is missing or no boolean".to_owned());
+        return Err("`allow` is missing or not a boolean".to_owned());
     };
     let Value::String(reason) = &value["reason"] else {
-        return Err("`reason` is missing or no string".to_owned());
+        return Err("`reason` is missing or not a string".to_owned());
     };
     match (allow, reason.trim().is_empty(), reason.chars().count() > REASON_MAX_CHARS) {
         (_, _, true) => Err(format!("`reason` is longer than {REASON_MAX_CHARS} characters")),

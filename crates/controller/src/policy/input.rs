@@ -5,7 +5,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, Permitted};
 
-/// The question for (`class`, `place`, `kind`): JSON with its keys in alphabetical order, no float in it.
+/// The input for one class, country and kind of move: JSON with sorted keys and no floats.
 ///
 /// | key | value |
 /// |---|---|
@@ -14,24 +14,24 @@ use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, Permitted};
 /// | `priority` | 0 is the highest |
 /// | `client_can_set` | whether a client can choose the class by itself |
 /// | `permitted` | `{"anywhere": bool, "countries": [..]}`, sorted |
-/// | `place` | `{"jurisdiction": "DE", "providers": [..]}`: the receiver's country and who serves there, sorted |
+/// | `place` | `{"jurisdiction": "DE", "providers": [..]}`: the receiver's country and its providers, sorted |
 /// | `kind` | `safety`, `voluntary` or `economic` |
 #[must_use]
-pub fn policy_input(fleet: &Fleet, class: ClassIx, place: Jurisdiction, kind: MoveKind) -> String {
+pub fn policy_input(fleet: &Fleet, class: ClassIx, country: Jurisdiction, kind: MoveKind) -> String {
     let of = &fleet.classes[class.at()];
     let (anywhere, countries) = match &of.permitted {
         Permitted::Anywhere => (true, Vec::new()),
         Permitted::Only(set) => (false, set.iter().map(Jurisdiction::as_str).collect()),
     };
-    let there = fleet.regions.iter().filter(|r| r.jurisdiction == place && !r.vantage_only);
-    let providers: BTreeSet<&str> = there.map(|r| fleet.providers[r.provider.at()].name.as_str()).collect();
+    let regions = fleet.regions.iter().filter(|r| r.jurisdiction == country && !r.vantage_only);
+    let providers: BTreeSet<&str> = regions.map(|r| fleet.providers[r.provider.at()].name.as_str()).collect();
     // Keys are in alphabetical order, so the bytes are the same whether or not serde_json sorts them.
     json!({
         "class": of.name.as_str(),
         "client_can_set": of.client_can_set,
         "kind": kind.as_str(),
         "permitted": { "anywhere": anywhere, "countries": countries },
-        "place": { "jurisdiction": place.as_str(), "providers": providers },
+        "place": { "jurisdiction": country.as_str(), "providers": providers },
         "priority": of.priority,
         "service": fleet.services[of.service.at()].name.as_str(),
         "version": 1,

@@ -8,16 +8,16 @@ use tidegate_domain::{Fleet, Jurisdiction, MoveKind, PolicyMask};
 #[must_use]
 pub fn lifted_denials(old: (&Fleet, &PolicyMask), new: (&Fleet, &PolicyMask)) -> Vec<String> {
     let (denied, allowed) = (answered(old, false), answered(new, true));
-    let sentence = |(class, to, kind): &(_, _, MoveKind)| {
+    let message = |(class, to, kind): &(_, _, MoveKind)| {
         format!("{class}: the policy now allows {} moves to {to}", kind.as_str())
     };
-    denied.intersection(&allowed).map(sentence).collect()
+    denied.intersection(&allowed).map(message).collect()
 }
 
 fn answered((fleet, mask): (&Fleet, &PolicyMask), allow: bool) -> BTreeSet<(String, Jurisdiction, MoveKind)> {
-    let such = mask
+    let matching = mask
         .answers
         .iter()
         .filter(|((class, to, _), a)| a.allow == allow && fleet.classes[class.at()].permitted.contains(*to));
-    such.map(|((class, to, kind), _)| (fleet.class_name(*class), *to, *kind)).collect()
+    matching.map(|((class, to, kind), _)| (fleet.class_name(*class), *to, *kind)).collect()
 }

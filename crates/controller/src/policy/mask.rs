@@ -31,8 +31,7 @@ pub struct DecisionLogEntry {
     /// `service/class`.
     pub class: String,
     /// The receiver's country.
-    pub place: Jurisdiction,
-    /// The kind of move.
+    pub country: Jurisdiction,
     pub kind: MoveKind,
     /// The answer in the mask.
     pub answer: PolicyAnswer,
@@ -47,8 +46,7 @@ pub struct PolicyEvaluationError {
     /// `service/class`.
     pub class: String,
     /// The receiver's country.
-    pub place: Jurisdiction,
-    /// The kind of move.
+    pub country: Jurisdiction,
     pub kind: MoveKind,
     /// SHA-256 of the input.
     pub input_hash: [u8; 32],
@@ -84,9 +82,9 @@ impl Bundle {
         let mask = PolicyMask { bundle, ..PolicyMask::default() };
         let mut out = MaskOutcome { mask, decisions: Vec::new(), errors: Vec::new() };
         for class in (0..fleet.classes.len()).map(ClassIx::from) {
-            for place in &countries {
+            for country in &countries {
                 for kind in MoveKind::ALL {
-                    self.evaluate_one(fleet, (class, *place, kind), previous, &mut out);
+                    self.evaluate_one(fleet, (class, *country, kind), previous, &mut out);
                 }
             }
         }
@@ -101,33 +99,33 @@ impl Bundle {
         previous: Option<&PolicyMask>,
         out: &mut MaskOutcome,
     ) {
-        let (class, place, kind) = key;
-        let input = policy_input(fleet, class, place, kind);
+        let (class, country, kind) = key;
+        let input = policy_input(fleet, class, country, kind);
         let input_hash = hash(&input);
         let (answer, origin) = match self.query(&input, input_hash) {
             PolicyEvaluation::Cached(answer) => (answer, None),
             PolicyEvaluation::Fresh(answer) => (answer, Some(AnswerOrigin::Evaluated)),
-            PolicyEvaluation::Failed(what) => {
+            PolicyEvaluation::Failed(error) => {
                 let last = previous.and_then(|p| p.answers.get(&key)).cloned();
                 let name = fleet.class_name(class);
                 let used_previous = last.is_some();
                 out.errors.push(PolicyEvaluationError {
                     class: name,
-                    place,
+                    country,
                     kind,
                     input_hash,
-                    message: what.clone(),
+                    message: error.clone(),
                     used_previous,
                 });
-                let denied = || PolicyAnswer { allow: false, reason: format!("policy failed: {what}") };
+                let denied = || PolicyAnswer { allow: false, reason: format!("policy failed: {error}") };
                 let origin = if used_previous { AnswerOrigin::LastAnswer } else { AnswerOrigin::Denied };
                 (last.unwrap_or_else(denied), Some(origin))
             }
         };
-        let permitted = fleet.classes[class.at()].permitted.contains(place);
+        let permitted = fleet.classes[class.at()].permitted.contains(country);
         let widening_refused = answer.allow && !permitted;
         let answer = if widening_refused {
-            PolicyAnswer { allow: false, reason: format!("the configuration does not permit {place}") }
+            PolicyAnswer { allow: false, reason: format!("the configuration does not permit {country}") }
         } else {
             answer
         };
@@ -137,7 +135,7 @@ impl Bundle {
                 input_hash,
                 input,
                 class: fleet.class_name(class),
-                place,
+                country,
                 kind,
                 answer: answer.clone(),
                 origin,

@@ -1,10 +1,9 @@
-//! Evaluates residency policy in Rego, in process. Takes policy sources and produces a [`PolicyMask`] with a decision log.
+//! Evaluates residency policy in Rego, in process. Takes policy sources and produces a [`tidegate_domain::PolicyMask`]
+//! with a decision log.
 //!
-//! The crate does no I/O, rejects impure builtins, and puts no floats in the input. Policy can only narrow: every
+//! The module does no I/O, rejects impure builtins, and puts no floats in the input. Policy can only narrow: every
 //! answer is intersected with the fleet's permitted sets. Input and output are documented in `config/policy/README.md`
 //! and at [`policy_input`].
-//!
-//! [`PolicyMask`]: tidegate_domain::Mask
 
 mod bundle;
 mod input;

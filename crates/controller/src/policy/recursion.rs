@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the file, line and name of a recursive function, if there is one.
 pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> {
-    let mut places: BTreeMap<String, (String, usize)> = BTreeMap::new();
+    let mut definitions: BTreeMap<String, (String, usize)> = BTreeMap::new();
     let mut called: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for module in engine.get_modules() {
         for rule in &module.policy {
@@ -19,7 +19,7 @@ pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> 
             let span = rule.span();
             let Some(name) = identifiers(refr.span().text()).pop().map(|w| w.text) else { continue };
             let file = module.package.span.source.get_path().clone();
-            places.entry(name.clone()).or_insert((file.to_string(), span.line as usize));
+            definitions.entry(name.clone()).or_insert((file.to_string(), span.line as usize));
             // Skip the head's own `name(`, which is not a call.
             let body = span.text().split_once('(').map_or("", |t| t.1);
             let calls = identifiers(body).into_iter().filter(|w| w.calls).map(|w| w.text);
@@ -37,7 +37,7 @@ pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> 
         seen.contains(name)
     };
     let name = called.keys().find(reaches_itself)?;
-    places.get(name).map(|(file, line)| (file.clone(), *line, name.clone()))
+    definitions.get(name).map(|(file, line)| (file.clone(), *line, name.clone()))
 }
 
 struct RegoIdentifier {

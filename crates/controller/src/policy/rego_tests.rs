@@ -9,16 +9,13 @@ use std::collections::BTreeSet;
 pub struct TestOutcome {
     /// Path of the rule, `data.tidegate.residency_test.test_x`.
     pub name: String,
-    /// Whether it was true.
     pub passed: bool,
     /// The actual result on failure. Empty if the test passed.
-    pub what: String,
+    pub failure: String,
 }
 
-/// Runs every `test_*` rule of `tests`, given as (path, text), against `bundle`; sorted by name.
-///
-/// # Errors
-/// When the test files fail bundle validation, or two tests share a name. Nothing is run.
+/// Runs every `test_*` rule of `tests`, given as (path, text), against `bundle`, sorted by name. Runs nothing if the
+/// files fail bundle validation or two tests share a name.
 pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<TestOutcome>, PolicyError> {
     let mut files = bundle.files().to_vec();
     // A file that is both policy and test is already in the bundle.
@@ -38,13 +35,13 @@ pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<Test
     Ok(names
         .into_iter()
         .map(|name| {
-            let what = match engine.eval_rule(name.clone()) {
+            let failure = match engine.eval_rule(name.clone()) {
                 Ok(Value::Bool(true)) => String::new(),
-                Ok(Value::Undefined) => "undefined: an expression of it is not true".to_owned(),
+                Ok(Value::Undefined) => "undefined: one of its expressions is not true".to_owned(),
                 Ok(other) => format!("{other}, not true"),
                 Err(error) => compile_error(&error.to_string()).to_string(),
             };
-            TestOutcome { name, passed: what.is_empty(), what }
+            TestOutcome { name, passed: failure.is_empty(), failure }
         })
         .collect())
 }

@@ -31,10 +31,10 @@ fn country(text: &str) -> Jurisdiction {
 
 /// One service with classes `eu` {DE, NL} and `open`, regions in DE, NL and BE.
 fn fleet() -> Fleet {
-    let region = |provider: usize, full: &str, place: &str| Region {
+    let region = |provider: usize, full: &str, code: &str| Region {
         name: RegionName::new(full).expect("region"),
         provider: ProviderIx::from(provider),
-        jurisdiction: country(place),
+        jurisdiction: country(code),
         area: AreaIx(0),
         zone: None,
         capacity: MilliRps(1),
@@ -95,9 +95,9 @@ fn the_shipped_policy_follows_the_permitted_sets() {
     // 2 classes × 3 countries × 3 kinds. NL is evaluated once although it has two regions.
     assert_eq!((out.mask.answers.len(), out.decisions.len()), (18, 18));
     for kind in MoveKind::ALL {
-        for place in ["DE", "NL", "BE"] {
-            assert_eq!(out.mask.allows(ClassIx(0), country(place), kind), place != "BE");
-            assert!(out.mask.allows(ClassIx(1), country(place), kind));
+        for code in ["DE", "NL", "BE"] {
+            assert_eq!(out.mask.allows(ClassIx(0), country(code), kind), code != "BE");
+            assert!(out.mask.allows(ClassIx(1), country(code), kind));
         }
     }
     let why = out.mask.reason(ClassIx(0), country("BE"), MoveKind::Safety);
@@ -170,7 +170,7 @@ fn the_shipped_rego_tests_pass_and_a_changed_policy_fails_them() {
     assert!(got.iter().all(|t| t.passed), "{got:#?}");
     let changed = bundle(&SHIPPED.replace("permitted if input.permitted.anywhere", "permitted if true"));
     let got = run_tests(&changed, &tests).unwrap_or_else(|e| panic!("{e}"));
-    assert!(got.iter().any(|t| !t.passed && !t.what.is_empty()), "{got:#?}");
+    assert!(got.iter().any(|t| !t.passed && !t.failure.is_empty()), "{got:#?}");
 }
 
 #[test]
@@ -195,9 +195,9 @@ fn unusable_bundle_is_rejected_at_load() {
         }
     }
     let impure = refused(&rules("decision := {\"allow\": rand.intn(\"a\", 2) == 0, \"reason\": \"dice\"}"));
-    assert_eq!(impure, "residency.rego:5: `rand.intn` is refused; an answer must depend on the question alone");
+    assert_eq!(impure, "residency.rego:5: `rand.intn` is not allowed; a policy's result must depend only on its input");
     let clock = refused(&rules("decision := {\"allow\": time.now_ns() > 0, \"reason\": \"now\"}"));
-    assert!(clock.contains("`time.now_ns` is refused"), "{clock}");
+    assert!(clock.contains("`time.now_ns` is not allowed"), "{clock}");
     assert!(refused(&rules("answer := 1")).contains("no file declares `decision`"));
     assert!(refused(&format!("{SHIPPED}#{}", "x".repeat(SIZE_MAX_BYTES))).contains("shorten it"));
 }
@@ -212,11 +212,11 @@ fn failing() -> Vec<(String, &'static str)> {
     };
     vec![
         (but("1 / (count(input.class) - count(input.class))"), "residency.rego:6: "),
-        (but("\"yes\""), "no object"),
+        (but("\"yes\""), "not an object"),
         (but("{\"allow\": true}"), "`reason` is missing"),
-        (but("{\"allow\": \"true\", \"reason\": \"\"}"), "`allow` is missing or no boolean"),
-        (but("{\"allow\": true, \"reason\": 7}"), "`reason` is missing or no string"),
-        (but("{\"allow\": true, \"reason\": \"\", \"also\": 1}"), "a key that is not known"),
+        (but("{\"allow\": \"true\", \"reason\": \"\"}"), "`allow` is missing or not a boolean"),
+        (but("{\"allow\": true, \"reason\": 7}"), "`reason` is missing or not a string"),
+        (but("{\"allow\": true, \"reason\": \"\", \"also\": 1}"), "an unknown key"),
         (but("{\"allow\": false, \"reason\": \" \"}"), "a denial without a reason"),
         (but("object.get(input, \"nothing\", {\"allow\": true, \"reason\": input.nothing})"), "undefined"),
         (rules("decision := {\"allow\": true, \"reason\": \"\"} if input.place.jurisdiction != \"BE\""), "undefined"),
@@ -230,8 +230,8 @@ fn failing_policy_denies_without_a_previous_answer() {
         let out = bundle(&text).mask(&fleet, None);
         // Two classes, three kinds, one country.
         assert_eq!(out.errors.len(), 6, "{text}");
-        for fault in &out.errors {
-            assert!(fault.message.contains(complaint) && !fault.used_previous, "{text}\n{fault:?}");
+        for error in &out.errors {
+            assert!(error.message.contains(complaint) && !error.used_previous, "{text}\n{error:?}");
         }
         for kind in MoveKind::ALL {
             assert!(!out.mask.allows(ClassIx(1), country("BE"), kind), "{text}");
@@ -275,7 +275,7 @@ fn a_policy_cannot_widen() {
     assert_eq!(out.mask.reason(ClassIx(0), country("BE"), MoveKind::Safety), "the configuration does not permit BE");
     let refused: Vec<_> = out.decisions.iter().filter(|d| d.widening_refused).collect();
     assert_eq!(refused.len(), 3);
-    assert!(refused.iter().all(|d| d.class == "payroll/eu" && d.place == country("BE")));
+    assert!(refused.iter().all(|d| d.class == "payroll/eu" && d.country == country("BE")));
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn endless_work_is_cut_off_and_denied() {
 fn recursion_is_an_error_not_a_crash() {
     let function = rules("f(x) := f(x)\n\ndecision := {\"allow\": f(1), \"reason\": \"\"}");
     let refused = Bundle::compile(files(&function)).expect_err("recursive").to_string();
-    assert_eq!(refused, "residency.rego:5: `f` can come to call itself; Rego knows no recursion");
+    assert_eq!(refused, "residency.rego:5: `f` can call itself; Rego does not allow recursion");
     // The engine detects a recursive rule itself, at load or at evaluation.
     let rule = rules("a := b\n\nb := a\n\ndecision := {\"allow\": a, \"reason\": \"\"}");
     match Bundle::compile(files(&rule)) {
@@ -331,8 +331,8 @@ fn an_evaluation_is_fast() {
         fleet.classes[0].priority = priority;
         #[expect(clippy::disallowed_methods, reason = "the test measures the evaluation's time limit from outside")]
         let begun = std::time::Instant::now();
-        let asked = bundle.mask(&fleet, None).decisions.len() as u128;
-        nanos.push(begun.elapsed().as_nanos() / asked.max(1));
+        let evaluations = bundle.mask(&fleet, None).decisions.len() as u128;
+        nanos.push(begun.elapsed().as_nanos() / evaluations.max(1));
     }
     nanos.sort_unstable();
     println!("per evaluation: p50 {} µs, p99 {} µs", nanos[100] / 1000, nanos[198] / 1000);
@@ -343,7 +343,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     /// No policy answer or previous mask can allow anything outside a permitted set.
     #[test]
-    fn no_policy_and_no_memory_widens(allowed in prop::collection::btree_set(0_usize..3, 0..4), broken in 0_usize..3,
+    fn neither_policy_nor_previous_mask_widens(allowed in prop::collection::btree_set(0_usize..3, 0..4), broken in 0_usize..3,
         before in any::<bool>()) {
         let places = ["DE", "NL", "BE"];
         let list: Vec<String> = allowed.iter().map(|i| format!("\"{}\"", places[*i])).collect();

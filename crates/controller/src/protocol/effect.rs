@@ -34,7 +34,6 @@ pub enum Effect {
     Publish {
         /// The fleet that the plan's indexes refer to.
         fleet: Arc<Fleet>,
-        /// The committed plan.
         plan: Arc<Plan>,
         /// The plan's generation, used to tag the snapshot.
         generation: u64,
@@ -49,7 +48,6 @@ pub enum Effect {
     Notify(EventNotification),
     /// All edges have acknowledged a decision's plan. Used for metrics.
     Acked {
-        /// Decision id.
         decision: u64,
         /// Time since the cycle that made the decision.
         after: Millis,
@@ -57,33 +55,22 @@ pub enum Effect {
     /// A healthy subject was found down or gray. Used for metrics.
     Detected(DetectionLatency),
     /// Reply to an operator's command.
-    Reply {
-        /// Identifies the command.
-        ticket: Ticket,
-        answer: Result<CommandReply, Denial>,
-    },
+    Reply { ticket: Ticket, answer: Result<CommandReply, Denial> },
     /// Take over from a leader that is silent or stepping down, in one transaction that rewrites the journal end. Reply
     /// with `Input::CampaignResult`.
     Campaign {
         /// Preconditions for the takeover, and the term that the new one must exceed.
-        seen: LeaderClaim,
+        claim: LeaderClaim,
         /// This server's identity for the new leader row.
         me: ServerIdentity,
     },
     /// Write the leader row if its term is still current, then reply with `Input::HeartbeatResult`.
-    Heartbeat {
-        /// Identifies the heartbeat.
-        number: u64,
-        row: LeaderRow,
-    },
+    Heartbeat { number: u64, row: LeaderRow },
     /// This server lost its term and is now a follower. Read the leader row and the persisted state as at startup, then
     /// reply with `Input::Leader` and `Input::Followed`.
     Follow,
     /// Another server has taken over this standalone server's store. Stop deciding.
-    Stop {
-        /// Human-readable reason.
-        why: String,
-    },
+    Stop { why: String },
 }
 
 /// A server's name and operator API address.
@@ -125,7 +112,6 @@ pub struct DetectionLatency {
 pub struct CanaryPlan {
     /// Rollout id.
     pub id: u64,
-    /// The edge's name.
     pub edge: String,
     /// Its client group.
     pub group: String,
@@ -147,7 +133,6 @@ impl CanaryPlan {
 pub struct EventNotification {
     /// Journal sequence, provisional until the pending write is durable. 0 if the event is not journalled.
     pub sequence: u64,
-    /// Wall-clock time.
     pub at: Wall,
     /// Monotonic time, for local measurements.
     pub mono: Mono,
@@ -159,7 +144,6 @@ pub struct EventNotification {
     pub about: String,
     /// The actor that caused it.
     pub by: Option<String>,
-    /// Human-readable description.
     pub text: String,
 }
 
@@ -169,7 +153,7 @@ pub struct CommandReply {
     /// Id of a drain or of a rollout; 0 otherwise.
     pub id: u64,
     /// Human-readable description of the result.
-    pub sentences: Vec<String>,
+    pub messages: Vec<String>,
     /// The current and final plans, if the request moves traffic.
     pub plans: Option<(Arc<Plan>, Arc<Plan>)>,
     /// Whether anything changed.
@@ -177,12 +161,12 @@ pub struct CommandReply {
 }
 
 impl CommandReply {
-    pub(crate) fn applied(id: u64, sentences: Vec<String>) -> Self {
-        Self { id, sentences, plans: None, changed: true }
+    pub(crate) fn applied(id: u64, messages: Vec<String>) -> Self {
+        Self { id, messages, plans: None, changed: true }
     }
 
-    pub(crate) fn unchanged(sentences: Vec<String>) -> Self {
-        Self { id: 0, sentences, plans: None, changed: false }
+    pub(crate) fn unchanged(messages: Vec<String>) -> Self {
+        Self { id: 0, messages, plans: None, changed: false }
     }
 }
 
@@ -225,9 +209,7 @@ pub enum DenialKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denial {
     pub kind: DenialKind,
-    /// The reason.
     pub why: String,
-    /// The remedy.
     pub remedy: String,
     /// Individual errors.
     pub details: Vec<String>,

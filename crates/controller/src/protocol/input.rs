@@ -35,7 +35,7 @@ pub struct IncomingReport {
     /// `Revision::short` of the target list that the indexes refer to.
     pub revision: u64,
     /// The prober's own health.
-    pub own: VantageHealth,
+    pub local_health: VantageHealth,
     /// By target index.
     pub targets: Vec<TargetState>,
     /// By target index.
@@ -49,18 +49,15 @@ pub struct IncomingReport {
 pub enum LoadEvent {
     /// A report stream was accepted. Nothing has been reported yet.
     Opened {
-        /// The edge's name.
         edge: String,
         /// Stream number, increasing with each new stream.
         stream: u64,
     },
     /// One report.
     Reported {
-        /// The edge's name.
         edge: String,
         /// Its client group.
         group: String,
-        /// Stream number.
         stream: u64,
         /// Classes with a non-zero count.
         classes: Vec<ClassLoad>,
@@ -68,12 +65,7 @@ pub enum LoadEvent {
         endpoints: EndpointLoads,
     },
     /// The stream ended.
-    Gone {
-        /// The edge's name.
-        edge: String,
-        /// Stream number.
-        stream: u64,
-    },
+    Gone { edge: String, stream: u64 },
 }
 
 /// One class of a load report.
@@ -85,7 +77,6 @@ pub struct ClassLoad {
     pub interval: Millis,
     /// Requests that the edge shed.
     pub dropped: u64,
-    /// Counts by region.
     pub regions: Vec<RegionLoad>,
 }
 
@@ -133,7 +124,6 @@ pub struct RegionLoad {
 #[derive(Debug, Clone)]
 pub struct Candidate {
     pub fleet: Arc<Fleet>,
-    /// Its policy.
     pub bundle: Arc<Bundle>,
     /// Names and contents of the source documents, for the record.
     pub sources: Vec<(String, Vec<u8>)>,
@@ -169,10 +159,7 @@ pub enum CanaryEdgeState {
     /// The edge has acknowledged the whole configuration.
     Acked,
     /// The configuration was not sent because it cannot be translated for an edge.
-    Untranslatable {
-        /// The reason.
-        message: String,
-    },
+    Untranslatable { message: String },
     /// The edge has disconnected.
     Disconnected,
 }
@@ -220,7 +207,7 @@ pub enum OperatorCommand {
     Database {
         database: String,
         /// The command as a noun phrase.
-        order: String,
+        command: String,
     },
     /// Issue a join token for a new prober. The controller validates and records it, and the I/O task creates it.
     Invite {
@@ -252,8 +239,7 @@ pub enum OperatorCommand {
         accept_gap: bool,
         /// Human-readable list of changes.
         changes: Vec<String>,
-        /// Which edges get it first.
-        first: RolloutMode,
+        mode: RolloutMode,
         /// Preview only.
         dry_run: bool,
     },
@@ -290,7 +276,7 @@ impl OperatorCommand {
                 };
                 format!("{what} of automation for {kinds}")
             }
-            Self::Database { order, .. } => order.clone(),
+            Self::Database { command, .. } => command.clone(),
             Self::Invite { vantage, .. } => format!("a join token for vantage {vantage}"),
             Self::ProviderApi { provider, impaired, .. } => {
                 let state = match impaired {
@@ -305,9 +291,9 @@ impl OperatorCommand {
             Self::Ramp(RampCommand::Resume) => "a resumption of the ramps".to_owned(),
             Self::Ramp(RampCommand::Abort) => "an abort of the ramps".to_owned(),
             Self::Reload { candidate, yes_remove, accept_gap, dry_run, .. } => {
-                let leave = if *yes_remove { " with --yes-remove" } else { "" };
+                let remove = if *yes_remove { " with --yes-remove" } else { "" };
                 let gap = if *accept_gap { " with --accept-gap" } else { "" };
-                preview(*dry_run, format!("the configuration {}{leave}{gap}", candidate.fleet.revision))
+                preview(*dry_run, format!("the configuration {}{remove}{gap}", candidate.fleet.revision))
             }
         }
     }
@@ -335,15 +321,9 @@ pub enum WriteResult {
     /// Another server wrote, so the journal end did not match. This server must stop and reload.
     Conflict,
     /// The disk is full and nothing was written.
-    Full {
-        /// The store's error message.
-        message: String,
-    },
+    Full { message: String },
     /// A timeout or error with unknown outcome. The journal end is read before any further write.
-    Unavailable {
-        /// The store's error message.
-        message: String,
-    },
+    Unavailable { message: String },
 }
 
 /// The result of an [`crate::Effect::Campaign`].
@@ -351,7 +331,6 @@ pub enum WriteResult {
 pub enum CampaignResult {
     /// This server is now the leader.
     Won {
-        /// Its term.
         term: u64,
         /// Persisted state, read after taking the term.
         loaded: Box<LoadedState>,
@@ -359,22 +338,17 @@ pub enum CampaignResult {
     /// The leader row had changed, so nothing was written.
     Lost,
     /// A timeout or error. It is unknown whether the term was taken.
-    Unavailable {
-        /// The store's error message.
-        message: String,
-    },
+    Unavailable { message: String },
 }
 
 /// The result of reading the journal end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HeadRead {
-    /// The read succeeded.
     Found {
         end: ChainLink,
         /// The revision that wrote it, or 0 if there is none.
         revision: u64,
     },
-    /// The read failed.
     Unreadable,
 }
 
@@ -389,9 +363,8 @@ pub enum Input {
     Cluster(ClusterUpdate),
     /// Feed readings. Prices apply from the next cost evaluation, and eviction notices immediately.
     Readings(Vec<AvailableReading>),
-    /// Cost state saved before this server restarted. Sent after `LoadedState`.
+    /// Cost state saved before this server restarted. Sent after [`Self::Loaded`].
     CostState(SavedCostState),
-    /// An edge's load.
     Load(LoadEvent),
     /// The load of an edge that is connected to another server.
     RemoteLoad {
@@ -401,7 +374,6 @@ pub enum Input {
         at: Mono,
         load: LoadEvent,
     },
-    /// An operator command.
     Command {
         /// Identifies the reply.
         ticket: Ticket,
@@ -418,8 +390,7 @@ pub enum Input {
         /// The operator's reason.
         reason: String,
         /// The request, such as `the drain of aws`.
-        asked: String,
-        /// Why it was refused.
+        request: String,
         why: String,
     },
     /// Journals that an eviction notice was given or withdrawn. The notice itself arrives as a reading.
@@ -439,7 +410,6 @@ pub enum Input {
         about: String,
         /// The new state, such as `fencing`.
         finding: String,
-        /// Human-readable evidence.
         evidence: String,
     },
     /// The result of the write with this number.
@@ -456,7 +426,6 @@ pub enum Input {
     },
     /// A subscriber rejected a resource.
     Nacked {
-        /// Node id.
         node: String,
         /// `CDS`, `EDS`, `LDS`, `RDS`.
         resource_type: String,
@@ -477,9 +446,9 @@ pub enum Input {
     },
     /// The state of the canary edge changed.
     Canary {
-        /// [`crate::Canary::id`].
+        /// [`crate::CanaryPlan::id`].
         id: u64,
-        seen: CanaryEdgeState,
+        state: CanaryEdgeState,
     },
     /// A prober exchanged its join token for the gossip keyring.
     Joined {
@@ -561,22 +530,15 @@ impl LoadedState {
     }
 }
 
-/// Store health.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum StoreState {
     /// Writes succeed.
     #[default]
     Healthy,
     /// Full: safety moves only.
-    Full {
-        /// The store's error message.
-        message: String,
-    },
+    Full { message: String },
     /// No answer.
-    Unavailable {
-        /// The store's error message.
-        message: String,
-    },
+    Unavailable { message: String },
     /// The store was rolled back to an older copy under running servers, and none of them will lead on it.
     RolledBack {
         /// Describes the lost state and how to recover.
@@ -587,9 +549,8 @@ pub enum StoreState {
 /// One report of a cluster agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterUpdate {
-    /// The cluster.
     pub cluster: Name,
-    /// The first report of a stream: what earlier streams reported is no longer current.
+    /// Set on a stream's first report, which invalidates the reports of earlier streams.
     pub first: bool,
     /// The time since its API last answered; none if it never has, or if this update was read from the store.
     pub api_age: Option<Millis>,

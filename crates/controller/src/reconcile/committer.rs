@@ -38,13 +38,12 @@ impl WriteBackoff {
 }
 
 impl PendingWrite {
-    /// Whether the outcome is unknown.
     pub(crate) fn outcome_unknown(&self) -> bool {
         !matches!(self.phase, WritePhase::InFlight(_))
     }
-    /// When the write next needs attention. While its outcome is unknown, health evaluation continues, by `beat` at the
-    /// latest.
-    pub(crate) fn again_at(&self, next_cycle: Mono) -> Mono {
+    /// When the write next needs attention. While its outcome is unknown, health evaluation continues, by `next_cycle`
+    /// at the latest.
+    pub(crate) fn next_deadline(&self, next_cycle: Mono) -> Mono {
         match self.phase {
             WritePhase::InFlight(since) => since + OVERDUE,
             WritePhase::Overdue | WritePhase::ReadingHead => next_cycle,
@@ -53,7 +52,6 @@ impl PendingWrite {
     }
 }
 
-/// The outcome of a write.
 #[derive(Debug)]
 pub(crate) enum CommitOutcome {
     /// It is durable, and must now be applied.
@@ -66,7 +64,7 @@ pub(crate) enum CommitOutcome {
     Unknown,
 }
 
-/// What the controller does while a write is pending.
+/// The controller's action while a write is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextStep {
     Wait,
@@ -94,10 +92,10 @@ impl Committer {
         out: &mut Outbox,
         now: Now,
     ) {
-        let Transaction { mut draft, bodies: blobs, mut pending } = transaction;
-        pending.number = out.number();
+        let Transaction { mut draft, blobs, mut pending } = transaction;
+        pending.number = out.next_number();
         // A standalone server takes its term with its first write. A leader already has one.
-        let term = (!election.is_alone()).then_some(election.term);
+        let term = (!election.is_standalone()).then_some(election.term);
         if term.is_none() {
             draft.puts.push((keys::TERM.to_owned(), election.term.to_be_bytes().to_vec()));
         }
@@ -117,12 +115,12 @@ impl Committer {
         self.backoff.safety = Some(now.mono + SAFETY_WRITE_BACKOFF);
     }
 
-    /// Takes the store's answer to a write; none if that write is no longer pending.
+    /// Handles a write's result. `None` if that write is no longer pending.
     pub(crate) fn on_write_result(
         &mut self,
         number: u64,
         answer: WriteResult,
-        asks: &mut VecDeque<QueuedCommand>,
+        commands: &mut VecDeque<QueuedCommand>,
         out: &mut Outbox,
         now: Now,
     ) -> Option<CommitOutcome> {
@@ -130,14 +128,14 @@ impl Committer {
         let known = |p: &mut PendingWrite| p.number == number && open(p.phase);
         let mut pending = self.pending.take_if(known)?;
         Some(match answer {
-            WriteResult::Done { revision } => self.kept(pending, revision),
+            WriteResult::Done { revision } => self.on_committed(pending, revision),
             WriteResult::Conflict => CommitOutcome::Conflict(pending),
             WriteResult::Full { message } => {
                 self.store = StoreState::Full { message: message.clone() };
                 self.on_write_failed(pending, DenialKind::Full, &message, out, now)
             }
             WriteResult::Unavailable { message } => {
-                self.on_unknown_outcome(&mut pending, message, asks, out, now);
+                self.on_unknown_outcome(&mut pending, message, commands, out, now);
                 pending.phase = WritePhase::ReadingHead;
                 out.push(Effect::ReadHead { number });
                 self.pending = Some(pending);
@@ -151,7 +149,7 @@ impl Committer {
         &mut self,
         pending: &mut PendingWrite,
         message: String,
-        asks: &mut VecDeque<QueuedCommand>,
+        commands: &mut VecDeque<QueuedCommand>,
         out: &mut Outbox,
         now: Now,
     ) {
@@ -162,20 +160,26 @@ impl Committer {
         if let Some((requester, _)) = pending.reply.take_if(|(requester, _)| requester.ticket.is_some()) {
             requester.refuse(denial.clone(), out, now);
         }
-        for waiting in std::mem::take(asks) {
+        for waiting in std::mem::take(commands) {
             let denial = Denial { remedy: "nothing was changed; try again".to_owned(), ..denial.clone() };
             waiting.requester.refuse(denial, out, now);
         }
     }
 
     /// Resolves a write of unknown outcome from the journal's head; none if that write is no longer pending.
-    pub(crate) fn head(&mut self, number: u64, head: &HeadRead, out: &mut Outbox, now: Now) -> Option<CommitOutcome> {
+    pub(crate) fn on_head_read(
+        &mut self,
+        number: u64,
+        head: &HeadRead,
+        out: &mut Outbox,
+        now: Now,
+    ) -> Option<CommitOutcome> {
         let reply = |p: &mut PendingWrite| p.number == number && p.phase == WritePhase::ReadingHead;
         let mut pending = self.pending.take_if(reply)?;
         Some(match head {
-            HeadRead::Found { end, revision } if *end == pending.end => self.kept(pending, *revision),
+            HeadRead::Found { end, revision } if *end == pending.end => self.on_committed(pending, *revision),
             HeadRead::Found { revision, .. } if *revision == self.end_revision => {
-                let message = "the store did not keep the last write";
+                let message = "the last write was not persisted";
                 self.on_write_failed(pending, DenialKind::Unavailable, message, out, now)
             }
             HeadRead::Found { .. } => CommitOutcome::Conflict(pending),
@@ -191,7 +195,7 @@ impl Committer {
     pub(crate) fn wait_for_store(
         &mut self,
         due: bool,
-        asks: &mut VecDeque<QueuedCommand>,
+        commands: &mut VecDeque<QueuedCommand>,
         out: &mut Outbox,
         now: Now,
     ) -> NextStep {
@@ -202,7 +206,7 @@ impl Committer {
             }
             pending.phase = WritePhase::Overdue;
             let Some(mut pending) = self.pending.take() else { return NextStep::Wait };
-            self.on_unknown_outcome(&mut pending, format!("no answer to a write for {OVERDUE}"), asks, out, now);
+            self.on_unknown_outcome(&mut pending, format!("no answer to a write for {OVERDUE}"), commands, out, now);
             pending.observed_since = true;
             self.pending = Some(pending);
             return NextStep::Observe;
@@ -244,7 +248,7 @@ impl Committer {
     }
 
     /// Advances to the revision of a committed write, and ends the back-off.
-    fn kept(&mut self, pending: PendingWrite, revision: u64) -> CommitOutcome {
+    fn on_committed(&mut self, pending: PendingWrite, revision: u64) -> CommitOutcome {
         self.end_revision = revision;
         self.backoff.safety = None;
         if !(pending.safety && matches!(self.store, StoreState::Full { .. })) {
@@ -256,7 +260,7 @@ impl Committer {
     }
 
     /// Updates the store's health from the answer to a heartbeat.
-    pub(crate) fn beaten(&mut self, answer: &WriteResult) {
+    pub(crate) fn on_heartbeat_result(&mut self, answer: &WriteResult) {
         match answer {
             // A pending write is better evidence.
             _ if self.pending.is_some() => {}

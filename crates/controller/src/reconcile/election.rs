@@ -13,7 +13,7 @@ use tidegate_domain::{Millis, Mono};
 use tidegate_store::record::LeaderRow;
 
 /// Interval between the leader's heartbeats.
-const BEAT: Millis = Millis(500);
+const HEARTBEAT_INTERVAL: Millis = Millis(500);
 /// A follower may take over after this much silence: two heartbeats lost and the third late.
 const ELECTION_TIMEOUT: Millis = Millis(1_500);
 /// Extra election delay for a server that receives reports from too few probers.
@@ -32,14 +32,14 @@ const PROBER_SILENCE: Millis = Millis(2_000);
 
 /// This server's role in the election.
 #[derive(Debug, Default)]
-enum Part {
+enum ElectionRole {
     /// The only server of its store.
     #[default]
     Standalone,
     /// Another server is the leader, or there is none yet.
     Follower {
         me: ServerIdentity,
-        seen: Seen,
+        observed: ObservedLeader,
         /// Earliest time of the next takeover attempt.
         next_attempt: Mono,
         /// A takeover attempt went unanswered and may have succeeded.
@@ -49,10 +49,10 @@ enum Part {
     Leader {
         me: ServerIdentity,
         next: Mono,
-        in_flight: Option<Asked>,
+        in_flight: Option<PendingHeartbeat>,
         /// A new leader does not step down before this time, so that prober reports can reach it.
         grace_until: Mono,
-        /// Its last heartbeat said that it receives reports from too few probers.
+        /// Its last heartbeat reported that it hears from too few probers.
         stepping_down: bool,
         /// Its last heartbeat went unanswered.
         unanswered: bool,
@@ -61,27 +61,27 @@ enum Part {
 
 /// A heartbeat in flight.
 #[derive(Debug, Clone, Copy)]
-struct Asked {
+struct PendingHeartbeat {
     number: u64,
     at: Mono,
 }
-impl Asked {
+impl PendingHeartbeat {
     /// Whether it still delays the next heartbeat.
-    fn waits(in_flight: Option<Self>, now: Now) -> bool {
+    fn delays_next(in_flight: Option<Self>, now: Now) -> bool {
         in_flight.is_some_and(|a| now.mono.since(a.at) < OVERDUE)
     }
 }
 
 /// The leader row as last seen.
 #[derive(Debug, Default)]
-struct Seen {
+struct ObservedLeader {
     /// The revision that wrote it, or 0 if there is no row. `None` until it is first read.
     revision: Option<u64>,
     leader: Option<LeaderRow>,
     /// When this process last saw it change.
     at: Mono,
 }
-impl Seen {
+impl ObservedLeader {
     /// Returns the leader as seen by the follower `me`. Rows outlive their servers, so a long-silent row is ignored. So
     /// is one that names `me`, left by an unanswered takeover or a previous incarnation.
     fn leader(&self, me: &ServerIdentity, now: Mono) -> Option<&LeaderRow> {
@@ -101,7 +101,7 @@ impl Seen {
 #[derive(Debug)]
 pub(crate) struct Takeover {
     /// This server's name.
-    pub(crate) who: String,
+    pub(crate) name: String,
     pub(crate) term: u64,
     pub(crate) loaded: Box<LoadedState>,
 }
@@ -109,8 +109,7 @@ pub(crate) struct Takeover {
 /// This server's role and term.
 #[derive(Debug, Default)]
 pub(crate) struct Election {
-    /// This server's role in leader election.
-    role: Part,
+    role: ElectionRole,
     pub(crate) term: u64,
     /// The highest term seen from any server. Tracked here because the store may lose it.
     term_seen: u64,
@@ -120,29 +119,34 @@ pub(crate) struct Election {
 
 impl Election {
     /// Starts as a follower.
-    pub(crate) fn among(me: ServerIdentity) -> Self {
+    pub(crate) fn follower(me: ServerIdentity) -> Self {
         Self {
-            role: Part::Follower { me, seen: Seen::default(), next_attempt: Mono(0), may_have_won: false },
+            role: ElectionRole::Follower {
+                me,
+                observed: ObservedLeader::default(),
+                next_attempt: Mono(0),
+                may_have_won: false,
+            },
             ..Self::default()
         }
     }
 
     /// Whether this is the only server of its store.
-    pub(crate) fn is_alone(&self) -> bool {
-        matches!(self.role, Part::Standalone)
+    pub(crate) fn is_standalone(&self) -> bool {
+        matches!(self.role, ElectionRole::Standalone)
     }
 
     /// Whether this server is the leader, or the only server.
-    pub(crate) fn drives(&self) -> bool {
-        !matches!(self.role, Part::Follower { .. })
+    pub(crate) fn is_leader(&self) -> bool {
+        !matches!(self.role, ElectionRole::Follower { .. })
     }
 
     /// The leader as of the last cycle.
-    pub(crate) fn driver(&self, schedule: &Schedule) -> Option<LeaderRow> {
+    pub(crate) fn leader(&self, schedule: &Schedule) -> Option<LeaderRow> {
         match &self.role {
-            Part::Follower { me, seen, .. } => seen.leader(me, schedule.cycled).cloned(),
-            Part::Leader { me, stepping_down, .. } => Some(self.row(me, *stepping_down, schedule)),
-            Part::Standalone => None,
+            ElectionRole::Follower { me, observed, .. } => observed.leader(me, schedule.cycled).cloned(),
+            ElectionRole::Leader { me, stepping_down, .. } => Some(self.row(me, *stepping_down, schedule)),
+            ElectionRole::Standalone => None,
         }
     }
 
@@ -157,8 +161,8 @@ impl Election {
 
     /// On a follower, returns a denial that redirects to the leader or explains why there is none.
     pub(crate) fn follower_denial(&self, store: &StoreState, now: Now) -> Option<Denial> {
-        let Part::Follower { me, seen, .. } = &self.role else { return None };
-        if let Some(LeaderRow { name, api, .. }) = seen.leader(me, now.mono) {
+        let ElectionRole::Follower { me, observed, .. } = &self.role else { return None };
+        if let Some(LeaderRow { name, api, .. }) = observed.leader(me, now.mono) {
             let (why, remedy) = (format!("this server is a follower; {name} is the leader"), format!("ask {api}"));
             return Some(Denial { leader_url: Some(api.clone()), ..Denial::new(DenialKind::NotLeader, why, remedy) });
         }
@@ -180,39 +184,39 @@ impl Election {
 
     /// Whether at least half of the fleet's probers have reported recently.
     fn has_prober_reports(reports: &Reports, now: Now) -> bool {
-        let lately = reports.newest.iter().flatten().filter(|r| r.arrived + PROBER_SILENCE >= now.mono);
-        lately.count() * 2 >= reports.newest.len()
+        let recent = reports.newest.iter().flatten().filter(|r| r.arrived + PROBER_SILENCE >= now.mono);
+        recent.count() * 2 >= reports.newest.len()
     }
 
     /// Sends a heartbeat or attempts a takeover if one is due. A leader cut off from its probers cannot see outages, so
     /// its heartbeats offer to step down and a server that receives their reports takes over. If there is none, it
     /// stays the leader.
     pub(crate) fn run_election(&mut self, reports: &Reports, schedule: &Schedule, out: &mut Outbox, now: Now) {
-        let (number, sees_probers) = (out.number(), Self::has_prober_reports(reports, now));
+        let (number, sees_probers) = (out.next_number(), Self::has_prober_reports(reports, now));
         match &mut self.role {
-            Part::Standalone => {}
-            Part::Follower { me, seen, next_attempt, may_have_won } => {
-                let Some(revision) = seen.revision else { return };
-                let silent = seen.silent_at(me, *may_have_won) <= now.mono;
-                let stepping_down = sees_probers && seen.leader.as_ref().is_some_and(|d| d.stepping_down);
+            ElectionRole::Standalone => {}
+            ElectionRole::Follower { me, observed, next_attempt, may_have_won } => {
+                let Some(revision) = observed.revision else { return };
+                let silent = observed.silent_at(me, *may_have_won) <= now.mono;
+                let stepping_down = sees_probers && observed.leader.as_ref().is_some_and(|d| d.stepping_down);
                 if *next_attempt > now.mono || !(silent || stepping_down) {
                     return;
                 }
-                let others = seen.at + ELECTION_TIMEOUT + LOW_VISIBILITY_DELAY;
+                let others = observed.at + ELECTION_TIMEOUT + LOW_VISIBILITY_DELAY;
                 if !sees_probers && revision > 0 && now.mono < others {
                     *next_attempt = others;
                     return;
                 }
                 *next_attempt = now.mono + CAMPAIGN_TIMEOUT;
-                let seen = LeaderClaim { row: silent.then_some(revision), above: self.term_seen };
-                out.push(Effect::Campaign { seen, me: me.clone() });
+                let observed = LeaderClaim { row: silent.then_some(revision), above: self.term_seen };
+                out.push(Effect::Campaign { claim: observed, me: me.clone() });
             }
-            Part::Leader { me, next, in_flight, grace_until, stepping_down, unanswered } => {
-                if Asked::waits(*in_flight, now) || *next > now.mono {
+            ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered } => {
+                if PendingHeartbeat::delays_next(*in_flight, now) || *next > now.mono {
                     return;
                 }
-                *next = now.mono + BEAT;
-                *in_flight = Some(Asked { number, at: now.mono });
+                *next = now.mono + HEARTBEAT_INTERVAL;
+                *in_flight = Some(PendingHeartbeat { number, at: now.mono });
                 *stepping_down = !sees_probers && *grace_until <= now.mono;
                 // Offer to step down after an unanswered heartbeat, since this one too could land unanswered and reset
                 // the followers' timeouts.
@@ -225,14 +229,15 @@ impl Election {
 
     /// When [`Self::run_election`] next has work if no input arrives.
     pub(crate) fn election_deadline(&self) -> Option<Mono> {
-        let after = |in_flight: &Option<Asked>, due: Mono| in_flight.map_or(due, |a| (a.at + OVERDUE).max(due));
+        let after =
+            |in_flight: &Option<PendingHeartbeat>, due: Mono| in_flight.map_or(due, |a| (a.at + OVERDUE).max(due));
         match &self.role {
-            Part::Standalone => None,
-            Part::Follower { seen: Seen { revision: None, .. }, .. } => None,
-            Part::Follower { me, seen, next_attempt, may_have_won } => {
-                Some(seen.silent_at(me, *may_have_won).max(*next_attempt))
+            ElectionRole::Standalone => None,
+            ElectionRole::Follower { observed: ObservedLeader { revision: None, .. }, .. } => None,
+            ElectionRole::Follower { me, observed, next_attempt, may_have_won } => {
+                Some(observed.silent_at(me, *may_have_won).max(*next_attempt))
             }
-            Part::Leader { next, in_flight, .. } => Some(after(in_flight, *next)),
+            ElectionRole::Leader { next, in_flight, .. } => Some(after(in_flight, *next)),
         }
     }
 
@@ -240,29 +245,29 @@ impl Election {
     /// its count.
     pub(crate) fn on_leader_row(&mut self, revision: u64, leader: Option<LeaderRow>, now: Now) {
         self.observe_term(leader.as_ref().map_or(0, |leader| leader.term));
-        if let Part::Follower { seen, .. } = &mut self.role
-            && seen.revision != Some(revision)
+        if let ElectionRole::Follower { observed, .. } = &mut self.role
+            && observed.revision != Some(revision)
         {
-            *seen = Seen { revision: Some(revision), leader, at: now.mono };
+            *observed = ObservedLeader { revision: Some(revision), leader, at: now.mono };
         }
     }
 
     /// Handles the result of a takeover attempt.
-    pub(crate) fn led(&mut self, answer: CampaignResult, generation: u64, now: Now) -> Option<Takeover> {
-        let Part::Follower { me, seen, next_attempt, may_have_won } = &mut self.role else { return None };
+    pub(crate) fn on_campaign_result(&mut self, answer: CampaignResult, generation: u64, now: Now) -> Option<Takeover> {
+        let ElectionRole::Follower { me, observed, next_attempt, may_have_won } = &mut self.role else { return None };
         match answer {
             CampaignResult::Won { term, loaded }
-                if seen.leader.as_ref().is_some_and(|d| d.term > term)
+                if observed.leader.as_ref().is_some_and(|d| d.term > term)
                     || loaded.committed.as_ref().is_some_and(|c| c.generation < generation) =>
             {
                 // This server stalled after taking the term, and another leader has since moved on.
-                *next_attempt = now.mono + BEAT;
+                *next_attempt = now.mono + HEARTBEAT_INTERVAL;
             }
             CampaignResult::Won { term, loaded } => {
                 let me = std::mem::take(me);
-                let (who, grace_until) = (me.name.clone(), now.mono + PROBER_SILENCE);
-                // Become the leader first, so that another server's canary is not served. It is rolled back below.
-                self.role = Part::Leader {
+                let (name, grace_until) = (me.name.clone(), now.mono + PROBER_SILENCE);
+                // Become the leader first, so that another server's canary is not served. The caller rolls it back.
+                self.role = ElectionRole::Leader {
                     me,
                     next: now.mono,
                     in_flight: None,
@@ -270,18 +275,20 @@ impl Election {
                     stepping_down: false,
                     unanswered: false,
                 };
-                return Some(Takeover { who, term, loaded });
+                return Some(Takeover { name, term, loaded });
             }
             // Another server's heartbeat or takeover came first, and its row will arrive.
-            CampaignResult::Lost => *next_attempt = now.mono + BEAT,
-            CampaignResult::Unavailable { .. } => (*next_attempt, *may_have_won) = (now.mono + BEAT, true),
+            CampaignResult::Lost => *next_attempt = now.mono + HEARTBEAT_INTERVAL,
+            CampaignResult::Unavailable { .. } => {
+                (*next_attempt, *may_have_won) = (now.mono + HEARTBEAT_INTERVAL, true)
+            }
         }
         None
     }
 
-    /// Takes the store's answer to a heartbeat. Returns false if this server is not the leader, and the answer is stale.
-    pub(crate) fn beaten(&mut self, number: u64, answer: &WriteResult) -> bool {
-        let Part::Leader { in_flight, next, unanswered, .. } = &mut self.role else { return false };
+    /// Handles a heartbeat's result. Returns false if this server is no longer the leader.
+    pub(crate) fn on_heartbeat_result(&mut self, number: u64, answer: &WriteResult) -> bool {
+        let ElectionRole::Leader { in_flight, next, unanswered, .. } = &mut self.role else { return false };
         *unanswered &= matches!(answer, WriteResult::Unavailable { .. });
         if let Some(heartbeat) = in_flight.take_if(|a| a.number == number)
             && matches!(answer, WriteResult::Unavailable { .. })
@@ -293,10 +300,10 @@ impl Election {
 
     /// Becomes a follower. Returns false if this server was not the leader.
     pub(crate) fn step_down(&mut self, now: Now) -> bool {
-        let Part::Leader { me, .. } = &mut self.role else { return false };
+        let ElectionRole::Leader { me, .. } = &mut self.role else { return false };
         let me = std::mem::take(me);
-        let seen = Seen { revision: None, leader: None, at: now.mono };
-        self.role = Part::Follower { me, seen, next_attempt: now.mono, may_have_won: false };
+        let observed = ObservedLeader { revision: None, leader: None, at: now.mono };
+        self.role = ElectionRole::Follower { me, observed, next_attempt: now.mono, may_have_won: false };
         true
     }
 

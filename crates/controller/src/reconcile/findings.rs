@@ -47,9 +47,10 @@ impl Findings {
             providers.chain(regions).chain(endpoints).map(named).collect()
         };
         self.pods = Arc::default();
-        let there = by_name(new);
-        let moved =
-            by_name(old).into_iter().filter_map(|(name, was)| Some((*there.get(&name)?, *self.announced.get(&was)?)));
+        let new_subjects = by_name(new);
+        let moved = by_name(old)
+            .into_iter()
+            .filter_map(|(name, was)| Some((*new_subjects.get(&name)?, *self.announced.get(&was)?)));
         (self.announced, self.reindexed) = (moved.collect(), true);
         let lives = |(a, h): (&Subject, &Health)| matches!(h, Health::Healthy | Health::Degraded).then_some(*a);
         self.seen_alive = self.announced.iter().filter_map(lives).collect();
@@ -98,7 +99,7 @@ impl Findings {
             if changed {
                 out.extend(
                     onsets
-                        .note_detected(&mut self.seen_alive, &live.fleet, verdict, from, &state)
+                        .verdict_latency(&mut self.seen_alive, &live.fleet, verdict, from, &state)
                         .map(Effect::Detected),
                 );
             }
@@ -113,7 +114,7 @@ impl Findings {
                 );
             }
         }
-        out.extend(onsets.note_found(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
+        out.extend(onsets.other_latencies(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
         self.update_findings(&found, decision, out, now);
         self.update_alarms(&live.fleet, &report, out, now);
         self.reannounce = false;
@@ -165,7 +166,7 @@ impl Findings {
     pub(crate) fn with_newer_observations(
         &self,
         output: CycleOutput,
-        observation_driven: &PlannerState,
+        observed: &PlannerState,
         wake: Option<Mono>,
     ) -> CycleOutput {
         // Take plan-related state from the output and keep the newer observations.
@@ -183,10 +184,10 @@ impl Findings {
             apis,
             partition,
             suspected_paths,
-            low_visibility: unreachable,
+            low_visibility,
             followed_failures,
             ..
-        } = observation_driven.clone();
+        } = observed.clone();
         let state = PlannerState {
             endpoints,
             regions,
@@ -206,7 +207,7 @@ impl Findings {
             apis,
             partition,
             suspected_paths,
-            low_visibility: unreachable,
+            low_visibility,
             diversions,
             followed_failures,
             pools,

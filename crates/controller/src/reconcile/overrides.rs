@@ -2,7 +2,7 @@
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::{Now, RampCommand};
-use crate::state::change::{Asked, Requester, StateChange};
+use crate::state::change::{CommandAction, Requester, StateChange};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, Current};
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
@@ -22,39 +22,41 @@ pub(crate) fn request_automation(
     pause: bool,
     (safety, economic): (bool, bool),
     until: Option<Wall>,
-) -> Result<Asked, Denial> {
+) -> Result<CommandAction, Denial> {
     if !safety && !economic {
         let why = "no kind of automation is named";
         return Err(Denial::new(DenialKind::BadRequest, why, "name `safety`, `economic` or both"));
     }
     let to = if pause { intents::paused(&requester.reason, &requester.by, until) } else { AutomationSwitch::On };
     let mut intents = cx.current.intents.clone();
-    let (mut sentences, mut events) = (Vec::new(), Vec::new());
-    let halves = [
+    let (mut messages, mut events) = (Vec::new(), Vec::new());
+    let switches = [
         (safety, MoveKind::Safety, &mut intents.automation.safety),
         (economic, MoveKind::Economic, &mut intents.automation.economic),
     ];
-    for (wanted, kind, switch) in halves {
+    for (wanted, kind, switch) in switches {
         if !wanted || *switch == to {
             continue;
         }
         *switch = to.clone();
-        let (state, what) = if pause {
+        let (state, event_kind) = if pause {
             ("paused", EventKind::AutomationPaused { kind, until })
         } else {
             ("on", EventKind::AutomationResumed { kind })
         };
-        sentences.push(format!("automation of {} moves is {state}", kind.as_str()));
-        events.push(event(&requester.by, &requester.reason, what));
+        messages.push(format!("automation of {} moves is {state}", kind.as_str()));
+        events.push(event(&requester.by, &requester.reason, event_kind));
     }
     if events.is_empty() {
-        return Ok(Asked::Reply(CommandReply::unchanged(vec!["automation is already in that state".to_owned()])));
+        return Ok(CommandAction::Reply(CommandReply::unchanged(vec![
+            "automation is already in that state".to_owned(),
+        ])));
     }
-    let answer = CommandReply::applied(0, sentences);
-    Ok(Asked::set_intents(intents, events, answer))
+    let answer = CommandReply::applied(0, messages);
+    Ok(CommandAction::set_intents(intents, events, answer))
 }
 
-/// Sets or replaces the override of a provider's API health. A `trouble` of `None` clears it.
+/// Sets or replaces the override of a provider's API health. An `impaired` of `None` clears it.
 pub(crate) fn request_provider_api(
     cx: Context,
     live: &ActiveConfig,
@@ -62,7 +64,7 @@ pub(crate) fn request_provider_api(
     name: &str,
     impaired: Option<bool>,
     (duration, wall): (Millis, Wall),
-) -> Result<Asked, Denial> {
+) -> Result<CommandAction, Denial> {
     let fleet = &live.fleet;
     if impaired.is_some() && !(API_OVERRIDE_MIN..=API_OVERRIDE_MAX).contains(&duration) {
         let (why, remedy) = (
@@ -85,7 +87,7 @@ pub(crate) fn request_provider_api(
     let (message, kind) = match impaired {
         None if !existed => {
             let nothing = vec![format!("the API of {name} has no override")];
-            return Ok(Asked::Reply(CommandReply::unchanged(nothing)));
+            return Ok(CommandAction::Reply(CommandReply::unchanged(nothing)));
         }
         None => {
             let message = format!("probes determine the health of the API of {name} again");
@@ -108,12 +110,12 @@ pub(crate) fn request_provider_api(
     };
     let events = vec![event(&requester.by, &requester.reason, kind)];
     let answer = CommandReply::applied(0, vec![message]);
-    Ok(Asked::set_intents(intents, events, answer))
+    Ok(CommandAction::set_intents(intents, events, answer))
 }
 
-pub(crate) fn request_ramp(cx: Context, requester: &Requester, command: RampCommand, now: Now) -> Asked {
+pub(crate) fn request_ramp(cx: Context, requester: &Requester, command: RampCommand, now: Now) -> CommandAction {
     let mut intents = cx.current.intents.clone();
-    let (message, what) = match command {
+    let (message, event_kind) = match command {
         RampCommand::Pause => {
             intents.ramps_paused = true;
             ("ramps are paused; safety moves do not wait", EventKind::RampsPaused)
@@ -129,11 +131,11 @@ pub(crate) fn request_ramp(cx: Context, requester: &Requester, command: RampComm
         }
     };
     if intents == cx.current.intents {
-        return Asked::Reply(CommandReply::unchanged(vec!["ramps are already in that state".to_owned()]));
+        return CommandAction::Reply(CommandReply::unchanged(vec!["ramps are already in that state".to_owned()]));
     }
-    let events = vec![event(&requester.by, &requester.reason, what)];
+    let events = vec![event(&requester.by, &requester.reason, event_kind)];
     let answer = CommandReply::applied(0, vec![message.to_owned()]);
-    Asked::set_intents(intents, events, answer)
+    CommandAction::set_intents(intents, events, answer)
 }
 
 /// Returns a change that removes expired intents, if there are any.

@@ -5,7 +5,7 @@ use crate::observe::config_diff::{self, ChangedItem};
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::{Candidate, ConnectedEdge, Now, RolloutMode};
 use crate::reconcile::rollouts::Rollouts;
-use crate::state::change::{Asked, ConfigSwitch, Requester, StateChange, ValidatedConfig};
+use crate::state::change::{CommandAction, ConfigSwitch, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::current::ActiveConfig;
 use crate::state::intents::{REASON_MAX, SUBJECT_MAX};
@@ -23,12 +23,11 @@ const NAMED_MAX: usize = 8;
 /// back.
 const MIN_EXERCISING_REQUESTS: u64 = 5;
 /// Maximum unexercised changes listed.
-const UNTRIED_MAX: usize = 8;
+const UNEXERCISED_MAX: usize = 8;
 /// Maximum lines of changes in a rollout row, and bytes per line. The row must fit in one store value.
 const CHANGES_MAX: usize = 64;
 const CHANGE_MAX: usize = 300;
 
-/// Options of a reload command.
 #[derive(Debug, Clone)]
 pub(crate) struct ReloadOptions {
     /// The revision that the I/O task compared with.
@@ -37,13 +36,13 @@ pub(crate) struct ReloadOptions {
     pub(crate) yes_remove: bool,
     pub(crate) accept_gap: bool,
     pub(crate) changes: Vec<String>,
-    pub(crate) first: RolloutMode,
+    pub(crate) mode: RolloutMode,
     pub(crate) dry_run: bool,
 }
 
 /// Builds a warning about changes that the canary will not exercise.
 fn warning(edge: &str, untried: &[&str]) -> Option<String> {
-    let named = untried.chunks(UNTRIED_MAX).next()?;
+    let named = untried.chunks(UNEXERCISED_MAX).next()?;
     let more = untried.len() - named.len();
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Some(format!("not tried: edge {edge} has too few requests for {}{more}", named.join(", ")))
@@ -57,13 +56,14 @@ pub(crate) fn request_reload(
     candidate: Candidate,
     options: ReloadOptions,
     now: Now,
-) -> Result<Asked, Denial> {
+) -> Result<CommandAction, Denial> {
     let Candidate { fleet, bundle, sources } = candidate;
     let outcome = bundle.mask(&fleet, None);
     if !outcome.errors.is_empty() {
         let remedy = "fix the policy; the current configuration stays active";
         let mut denial = Denial::new(DenialKind::BadRequest, "the policy does not answer every question", remedy);
-        denial.details = outcome.errors.iter().map(|f| format!("{} to {}: {}", f.class, f.place, f.message)).collect();
+        denial.details =
+            outcome.errors.iter().map(|f| format!("{} to {}: {}", f.class, f.country, f.message)).collect();
         return Err(denial);
     }
     let mask = Arc::new(outcome.mask);
@@ -80,15 +80,15 @@ pub(crate) fn request_reload(
         return Err(Denial { details: options.removals, ..denial });
     }
     if fleet.revision == live.fleet.revision && mask == live.mask {
-        let sentences = vec![format!("revision {} and its policy are already active", fleet.revision)];
-        return Ok(Asked::Reply(CommandReply::unchanged(sentences)));
+        let messages = vec![format!("revision {} and its policy are already active", fleet.revision)];
+        return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
     }
     let changed = config_diff::between(&live.fleet, &fleet);
-    let edge = first(cx, rollouts, (&live.fleet, &fleet), &changed, &options.first, now)?;
+    let edge = canary_edge(cx, rollouts, (&live.fleet, &fleet), &changed, &options.mode, now)?;
     let gaps = tidegate_planner::gaps(&fleet, &mask);
     if !gaps.is_empty() && !options.accept_gap {
         let why = format!("under revision {} {} losses have no authorised plan", fleet.revision, gaps.len());
-        let remedy = "add capacity or a permitted place for these classes, or accept the gap with --accept-gap";
+        let remedy = "add capacity or a permitted region for these classes, or accept the gap with --accept-gap";
         return Err(Denial { details: gaps, ..Denial::new(DenialKind::Gap, why, remedy) });
     }
     let lifted = crate::policy::lifted_denials((&live.fleet, &live.mask), (&fleet, &mask));
@@ -106,22 +106,22 @@ pub(crate) fn request_reload(
     let validated =
         ValidatedConfig { config_change, row, yes_remove: options.yes_remove, accept_gap: options.accept_gap };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
-    answer.sentences.extend(widens);
+    answer.messages.extend(widens);
     if !validated.row.edge.is_empty() {
-        answer.sentences.insert(0, format!("edge {} tries it first", validated.row.edge));
-        answer.sentences.extend(warning(&validated.row.edge, &untried(cx, &changed, &validated.row.edge, now)));
+        answer.messages.insert(0, format!("edge {} tries it first", validated.row.edge));
+        answer.messages.extend(warning(&validated.row.edge, &unexercised(cx, &changed, &validated.row.edge, now)));
     }
     if options.dry_run {
-        return Ok(Asked::Reply(CommandReply::unchanged(answer.sentences)));
+        return Ok(CommandAction::Reply(CommandReply::unchanged(answer.messages)));
     }
     if validated.row.edge.is_empty() {
-        return Ok(Asked::Persist(Box::new(change), answer));
+        return Ok(CommandAction::Persist(Box::new(change), answer));
     }
-    Ok(Asked::Canary(Box::new((validated, change)), answer))
+    Ok(CommandAction::Canary(Box::new((validated, change)), answer))
 }
 
 /// Chooses the canary edge. An empty name means that all edges get the configuration at once.
-fn first(
+fn canary_edge(
     cx: Context,
     rollouts: &Rollouts,
     fleets: (&Fleet, &Fleet),
@@ -137,12 +137,12 @@ fn first(
         return Err(Denial::new(DenialKind::CanaryRunning, why, remedy));
     }
     let stats = |edge: &str| cx.observed.window.request_stats(edge, now.mono);
-    let untried = |edge: &str| untried(cx, changed, edge, now).len();
+    let untried = |edge: &str| unexercised(cx, changed, edge, now).len();
     canary::choose(fleets, named.as_deref(), edges, stats, untried).cloned()
 }
 
 /// Returns the changes that a canary on `edge` would not exercise.
-fn untried<'a>(cx: Context, changed: &'a [ChangedItem], edge: &str, now: Now) -> Vec<&'a str> {
+fn unexercised<'a>(cx: Context, changed: &'a [ChangedItem], edge: &str, now: Now) -> Vec<&'a str> {
     let too_few = |which| cx.observed.window.issued(edge, which, now.mono) < MIN_EXERCISING_REQUESTS;
     changed.iter().filter(|c| c.exercised_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
 }
@@ -195,19 +195,19 @@ fn apply_config_change(
     let ValidatedConfig { config_change, row, yes_remove, accept_gap } = validated;
     let (from, to) = (live.fleet.revision, config_change.live.fleet.revision);
     let gaps = config_change.live.gaps.to_vec();
-    let mut sentences = vec![format!("revision {to} replaces {from}")];
-    sentences.extend(gaps.iter().map(|f| format!("not protected: {f}")));
+    let mut messages = vec![format!("revision {to} replaces {from}")];
+    messages.extend(gaps.iter().map(|f| format!("not protected: {f}")));
     let named = NamedIntents::of(&cx.current.intents, &live.fleet);
     let (intents, gone) = named.resolve(&config_change.live.fleet);
-    sentences.extend(gone.iter().map(|id| format!("drain #{id} ends: its place is gone")));
+    messages.extend(gone.iter().map(|id| format!("drain #{id} ends: its location was removed")));
     let kind = EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps };
     let mut events = vec![event(&requester.by, &requester.reason, kind)];
     let ended = named.drains.into_iter().filter(|d| gone.contains(&d.id)).take(NAMED_MAX);
     events.extend(ended.map(|d| {
         let kind = EventKind::DrainExpired { id: d.id, location: d.location, service: d.service };
-        event(&requester.by, "the new configuration no longer has its place", kind)
+        event(&requester.by, "the new configuration no longer has its location", kind)
     }));
-    let answer = CommandReply::applied(row.id, sentences);
+    let answer = CommandReply::applied(row.id, messages);
     let rollout = Some(Rollout { stage: RolloutStage::Complete, ended: Some(now.wall), ..row });
     (
         StateChange {
@@ -226,13 +226,13 @@ pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<St
     let mut validated = rollouts.canary.as_ref().filter(|t| t.passes)?.config.clone();
     let live = cx.current.live.as_ref()?;
     let Rollout { by, reason, to, .. } = &validated.row;
-    let reply = format!("the configuration {to}");
-    let requester = Requester { ticket: None, by: by.0.clone(), reason: reason.clone(), description: reply };
+    let description = format!("the configuration {to}");
+    let requester = Requester { ticket: None, by: by.0.clone(), reason: reason.clone(), description };
     validated.row.why =
         stages::next(validated.row.stage, CanaryEvent::Healthy).map_or("", |step| step.message).to_owned();
-    let Rollout { id, to, edge, why: api_overrides, decision, .. } = validated.row.clone();
+    let Rollout { id, to, edge, why: message, decision, .. } = validated.row.clone();
     let (mut change, answer) = apply_config_change(cx, live, &requester, validated, now);
-    let kind = EventKind::RolloutMoved { id, to, edge, stage: Complete, message: api_overrides };
+    let kind = EventKind::RolloutMoved { id, to, edge, stage: Complete, message };
     change.events.push(Event { decision: Some(decision), ..event("server", "", kind) });
     Some(StateChange { reply: Some((requester, answer)), ..change })
 }

@@ -2,7 +2,7 @@
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::Now;
-use crate::state::change::{Asked, Requester};
+use crate::state::change::{CommandAction, Requester};
 use crate::state::context::Context;
 use crate::state::current::ActiveConfig;
 use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
@@ -21,18 +21,18 @@ pub(crate) fn request_drain(
     (duration, grace): (Option<Millis>, Millis),
     dry_run: bool,
     now: Now,
-) -> Result<Asked, Denial> {
+) -> Result<CommandAction, Denial> {
     let scope = intents::scope(&live.fleet, location)?;
     let service = intents::service(&live.fleet, service)?;
     let same = cx.current.intents.drains.iter().find(|d| d.scope == scope && d.service == service);
     if let Some(same) = same.filter(|d| d.until.is_none() && duration.is_none()) {
         let (id, by, why) = (same.id, &same.by.0, &same.reason);
         let message = format!("drain #{id} of {} is already active (by {by}: {why})", location);
-        return Ok(Asked::Reply(CommandReply { id, ..CommandReply::unchanged(vec![message]) }));
+        return Ok(CommandAction::Reply(CommandReply { id, ..CommandReply::unchanged(vec![message]) }));
     }
     if same.is_none() && cx.current.intents.drains.len() >= intents::DRAINS_MAX {
         let why = format!("{} drains are already active", intents::DRAINS_MAX);
-        return Err(Denial::new(DenialKind::TooMany, why, "restore a place, or drain a provider as a whole"));
+        return Err(Denial::new(DenialKind::TooMany, why, "restore a location, or drain a provider as a whole"));
     }
     let until = duration.map(|l| now.wall + l);
     let drain = Drain {
@@ -49,13 +49,13 @@ pub(crate) fn request_drain(
     let view = cx.view(&cx.current.intents, now);
     let preview = tidegate_planner::drain_check(&live.fleet, &live.mask, &cx.current.state, &view, &drain, now.mono)
         .map_err(|refusal| unsafe_drain(&refusal))?;
-    let mut sentences = steps(&preview, &live.fleet, location);
+    let mut messages = steps(&preview, &live.fleet, location);
     if same.is_some() {
-        sentences.insert(0, extension_message(&drain, location, now.wall));
+        messages.insert(0, extension_message(&drain, location, now.wall));
     }
     let plans = cx.decisions.published.clone().map(|now| (now, Arc::new(preview.plan)));
     if dry_run {
-        return Ok(Asked::Reply(CommandReply { plans, ..CommandReply::unchanged(sentences) }));
+        return Ok(CommandAction::Reply(CommandReply { plans, ..CommandReply::unchanged(messages) }));
     }
     let location = parse_location(location)?;
     let of = service.map(|s| live.fleet.services[s.at()].name.clone());
@@ -63,11 +63,11 @@ pub(crate) fn request_drain(
     let mut intents = cx.current.intents.clone();
     intents.restores.retain(|r| r.scope != scope || r.service != service);
     intents.drains.retain(|d| d.id != drain.id);
-    let answer = CommandReply { id: drain.id, sentences, plans, changed: true };
+    let answer = CommandReply { id: drain.id, messages, plans, changed: true };
     intents.drains.push(drain);
     intents.drains.sort_by_key(|d| d.id);
     let events = vec![event(&requester.by, &requester.reason, kind)];
-    Ok(Asked::set_intents(intents, events, answer))
+    Ok(CommandAction::set_intents(intents, events, answer))
 }
 
 /// Records the invitation without changing the plan. The I/O task creates the token.
@@ -78,7 +78,7 @@ pub(crate) fn request_invite(
     until: Wall,
     out: &mut Outbox,
     now: Now,
-) -> Result<Asked, Denial> {
+) -> Result<CommandAction, Denial> {
     let found = fleet.vantages.iter().find(|v| v.name.as_str() == vantage).map(|v| v.name.clone());
     let Some(vantage) = found else {
         let known: Vec<&str> = fleet.vantages.iter().map(|v| v.name.as_str()).collect();
@@ -87,7 +87,7 @@ pub(crate) fn request_invite(
     };
     let message = format!("the token lets one prober join as {vantage}, once");
     out.note(now, &requester.by, &requester.reason, EventKind::ProberInvited { vantage, until });
-    Ok(Asked::Reply(CommandReply::applied(0, vec![message])))
+    Ok(CommandAction::Reply(CommandReply::applied(0, vec![message])))
 }
 
 pub(crate) fn request_restore(
@@ -97,7 +97,7 @@ pub(crate) fn request_restore(
     (location, service): (&str, Option<&str>),
     dry_run: bool,
     now: Now,
-) -> Result<Asked, Denial> {
+) -> Result<CommandAction, Denial> {
     let scope = intents::scope(&live.fleet, location)?;
     let service = intents::service(&live.fleet, service)?;
     if let Some(wider) = intents::broader_drain(&live.fleet, &cx.current.intents.drains, scope, service) {
@@ -112,7 +112,7 @@ pub(crate) fn request_restore(
     }
     let mut intents = cx.current.intents.clone();
     let ended = intents::restore(&live.fleet, &mut intents, scope, service, now.wall);
-    let mut sentences: Vec<String> = ended
+    let mut messages: Vec<String> = ended
         .iter()
         .map(|d| {
             let of = intents::scope_name(&live.fleet, d.scope);
@@ -120,12 +120,12 @@ pub(crate) fn request_restore(
         })
         .collect();
     if ended.is_empty() {
-        sentences.push(format!("no drain of {location} is active"));
+        messages.push(format!("no drain of {location} is active"));
     }
-    let leave = "may receive traffic again once it is healthy, by the slow ramp, without waiting for the dwell time";
-    sentences.push(format!("{location} {leave}"));
+    let outcome = "may receive traffic again once it is healthy, by the slow ramp, without waiting for the dwell time";
+    messages.push(format!("{location} {outcome}"));
     if dry_run {
-        return Ok(Asked::Reply(CommandReply::unchanged(sentences)));
+        return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
     }
     let of = service.map(|s| live.fleet.services[s.at()].name.clone());
     let events = vec![event(
@@ -133,15 +133,15 @@ pub(crate) fn request_restore(
         &requester.reason,
         EventKind::Restored { location: parse_location(location)?, service: of },
     )];
-    let answer = CommandReply::applied(0, sentences);
-    Ok(Asked::set_intents(intents, events, answer))
+    let answer = CommandReply::applied(0, messages);
+    Ok(CommandAction::set_intents(intents, events, answer))
 }
 
 /// Journals a database command; the caller forwards it once it is stored.
-pub(crate) fn ask_database(cx: Context, requester: &Requester, database: String, order: String) -> Asked {
-    let events = vec![event(&requester.by, &requester.reason, EventKind::DatabaseCommand { database, command: order })];
+pub(crate) fn request_database(cx: Context, requester: &Requester, database: String, command: String) -> CommandAction {
+    let events = vec![event(&requester.by, &requester.reason, EventKind::DatabaseCommand { database, command })];
     // Include the unchanged intents, because only a change with intents is answered after its write.
-    Asked::set_intents(cx.current.intents.clone(), events, CommandReply::unchanged(Vec::new()))
+    CommandAction::set_intents(cx.current.intents.clone(), events, CommandReply::unchanged(Vec::new()))
 }
 
 fn parse_location(location: &str) -> Result<Location, Denial> {
@@ -158,8 +158,8 @@ fn extension_message(drain: &Drain, location: &str, now: Wall) -> String {
 
 /// Splits the refusal at its last semicolon into the reason and the remedy.
 fn unsafe_drain(refusal: &DrainError) -> Denial {
-    let api_overrides = refusal.to_string();
-    let (why, remedy) = api_overrides.rsplit_once("; ").unwrap_or((&api_overrides, ""));
+    let text = refusal.to_string();
+    let (why, remedy) = text.rsplit_once("; ").unwrap_or((&text, ""));
     Denial::new(DenialKind::Unsafe, why, remedy)
 }
 
@@ -168,13 +168,13 @@ fn steps(preview: &DrainPreview, fleet: &Fleet, location: &str) -> Vec<String> {
     if preview.steps.is_empty() {
         return vec![format!("{location} carries no traffic now; the drain keeps it empty")];
     }
-    let mut sentences = Vec::new();
+    let mut messages = Vec::new();
     for (number, step) in preview.steps.iter().enumerate() {
         let mut classes: Vec<String> = Vec::new();
         for m in &step.moves {
             classes.push(format!("{} at {} {}", fleet.class_name(m.class), fleet.groups[m.group.at()].name, m.share));
         }
-        sentences.push(format!("step {} after {}: {}", number + 1, step.after, classes.join(", ")));
+        messages.push(format!("step {} after {}: {}", number + 1, step.after, classes.join(", ")));
     }
-    sentences
+    messages
 }

@@ -7,7 +7,7 @@ use crate::observe::canary::{self, CanaryCooldown};
 use crate::observe::window::TrafficWindow;
 use crate::protocol::effect::{CanaryPlan, CommandReply, Denial, DenialKind, Effect};
 use crate::protocol::input::{CanaryEdgeState, LoadEvent, Now};
-use crate::state::change::{Asked, Requester, ValidatedConfig};
+use crate::state::change::{CommandAction, Requester, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::stages::{self, CanaryEvent};
 use crate::storage::journal::{clip, decision_notification};
@@ -41,18 +41,18 @@ pub(crate) struct Rollouts {
     unwritten: Vec<Rollout>,
     /// Rollouts completed and rolled back since startup.
     pub(crate) ended: (u64, u64),
-    after: Option<CanaryCooldown>,
+    cooldown: Option<CanaryCooldown>,
     /// Expiry of a canary run by another server, whose edge may be connected here.
     remote_canary_until: Option<Mono>,
 }
 
 /// Builds the canary plan for the edge of `row`.
-fn served(row: &Rollout, fleet: Arc<Fleet>, plan: Arc<Plan>) -> CanaryPlan {
+fn canary_plan(row: &Rollout, fleet: Arc<Fleet>, plan: Arc<Plan>) -> CanaryPlan {
     let Rollout { id, edge, group, .. } = row.clone();
     CanaryPlan { id, edge, group, fleet, plan }
 }
 
-/// The plan served to a canary edge.
+/// The canary in progress.
 #[derive(Debug)]
 pub(crate) struct RunningCanary {
     pub(crate) config: ValidatedConfig,
@@ -101,7 +101,7 @@ impl Rollouts {
     }
 
     /// Drops unwritten rows, because another server now writes them.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn drop_unwritten(&mut self) {
         self.unwritten.clear();
     }
 
@@ -122,7 +122,7 @@ impl Rollouts {
         let LoadEvent::Reported { edge, classes, .. } = load else { return false };
         if let Some(canary) = self.canary.as_mut().filter(|t| t.config.row.edge == *edge) {
             let stats = canary::request_stats(classes);
-            if canary.acked.is_some_and(|taken| taken + stats.period <= at) {
+            if canary.acked.is_some_and(|acked_at| acked_at + stats.period <= at) {
                 canary.since.append(stats);
                 for of in classes {
                     if let Some((_, since)) = canary.classes.get_mut(&of.class) {
@@ -132,16 +132,16 @@ impl Rollouts {
             }
             return true;
         }
-        self.after.as_ref().is_some_and(|a| a.edge == *edge && at < a.until)
+        self.cooldown.as_ref().is_some_and(|a| a.edge == *edge && at < a.until)
     }
 
     /// Applies a canary event according to the transition table.
-    pub(crate) fn said(&mut self, trigger: CanaryEvent, options: &str, out: &mut Outbox, now: Now) {
+    pub(crate) fn on_event(&mut self, trigger: CanaryEvent, detail: &str, out: &mut Outbox, now: Now) {
         let Some(canary) = &mut self.canary else { return };
         let Some(step) = stages::next(canary.config.row.stage, trigger) else { return };
-        let options = if options.is_empty() { String::new() } else { format!(": {options}") };
+        let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
         canary.config.row.stage = step.to;
-        canary.config.row.why = clip(&format!("{}{options}", step.message), WHY_MAX);
+        canary.config.row.why = clip(&format!("{}{detail}", step.message), WHY_MAX);
         canary.acked = Some(now.mono);
         let mut row = canary.config.row.clone();
         if step.to == RolledBack {
@@ -162,8 +162,11 @@ impl Rollouts {
         out: &mut Outbox,
         now: Now,
     ) {
-        let served =
-            served(&canary.config.row, Arc::clone(&canary.config.config_change.live.fleet), Arc::clone(&canary.plan));
+        let served = canary_plan(
+            &canary.config.row,
+            Arc::clone(&canary.config.config_change.live.fleet),
+            Arc::clone(&canary.plan),
+        );
         (canary.sent, canary.before) = (now.mono, window.request_stats(&served.edge, now.mono));
         let before = fleet.into_iter().flat_map(|fleet| window.request_stats_by_class(fleet, &served.edge, now.mono));
         canary.classes = before.map(|(class, stats)| (class, (stats, RequestStats::default()))).collect();
@@ -175,7 +178,7 @@ impl Rollouts {
     /// Returns the canary edge to the common plan.
     pub(crate) fn end_canary(&mut self, out: &mut Outbox, now: Now) {
         let Some(canary) = self.canary.take() else { return };
-        self.after = Some(CanaryCooldown { edge: canary.config.row.edge, until: now.mono + REPORT_LAG });
+        self.cooldown = Some(CanaryCooldown { edge: canary.config.row.edge, until: now.mono + REPORT_LAG });
         out.push(Effect::Canary(None));
     }
 
@@ -207,7 +210,7 @@ impl Rollouts {
         now: Now,
     ) {
         let remote = self.newest.as_ref().zip(canary);
-        let remote = remote.map(|(row, (plan, fleet))| served(row, Arc::new(fleet), Arc::new(plan.plan)));
+        let remote = remote.map(|(row, (plan, fleet))| canary_plan(row, Arc::new(fleet), Arc::new(plan.plan)));
         if remote.is_some() || self.remote_canary_until.is_some() {
             let settle = fleet.map_or(Millis(0), |fleet| fleet.rules.settle);
             self.remote_canary_until = remote.as_ref().map(|_| now.mono + REMOTE_CANARY_TTL + settle);
@@ -222,9 +225,9 @@ impl Rollouts {
         }
     }
 
-    /// Handles a change in the canary edge's state.
-    pub(crate) fn tried(&self, id: u64, seen: CanaryEdgeState) -> Option<(CanaryEvent, String)> {
-        self.canary.as_ref().filter(|t| t.config.row.id == id).map(|_| match seen {
+    /// Maps a change in the canary edge's state to an event.
+    pub(crate) fn edge_event(&self, id: u64, state: CanaryEdgeState) -> Option<(CanaryEvent, String)> {
+        self.canary.as_ref().filter(|t| t.config.row.id == id).map(|_| match state {
             CanaryEdgeState::Acked => (CanaryEvent::Acked, String::new()),
             CanaryEdgeState::Untranslatable { message } => (CanaryEvent::Untranslatable, message),
             CanaryEdgeState::Disconnected => (CanaryEvent::Left, String::new()),
@@ -237,21 +240,21 @@ impl Rollouts {
         row.filter(|r| r.edge == node).map(|r| r.decision)
     }
 
-    /// Checks the canary's request statistics, and rolls back immediately on a regression.
+    /// Checks the canary's request statistics. Returns an event on a timeout or a regression.
     pub(crate) fn watch_canary(&mut self, fleet: Option<&Fleet>, now: Now) -> Option<(CanaryEvent, String)> {
         let watch = fleet.map_or(WATCH_MIN, |fleet| fleet.rules.settle.max(WATCH_MIN));
         // Keep checking after it has passed, because promotion may have to wait for the store.
         let canary = self.canary.as_mut()?;
-        let taken = canary.acked.filter(|_| canary.config.row.stage == CanaryRunning);
-        match taken {
+        let acked_at = canary.acked.filter(|_| canary.config.row.stage == CanaryRunning);
+        match acked_at {
             None if canary.sent + ACK_TIMEOUT > now.mono => None,
             None => Some((CanaryEvent::Silent, format!("no answer for {ACK_TIMEOUT}"))),
-            Some(taken) => match canary.regression(now.mono.since(taken)) {
+            Some(acked_at) => match canary.regression(now.mono.since(acked_at)) {
                 None => {
-                    canary.passes = taken + watch <= now.mono;
+                    canary.passes = acked_at + watch <= now.mono;
                     None
                 }
-                Some(options) => Some((CanaryEvent::Worse, options)),
+                Some(detail) => Some((CanaryEvent::Worse, detail)),
             },
         }
     }
@@ -263,7 +266,7 @@ impl Rollouts {
         id: Option<u64>,
         out: &mut Outbox,
         now: Now,
-    ) -> Result<Asked, Denial> {
+    ) -> Result<CommandAction, Denial> {
         let row = self.canary.as_ref().map(|t| &t.config.row).filter(|r| id.is_none_or(|id| id == r.id));
         let Some(Rollout { id, to, edge, .. }) = row else {
             let remedy = "`tidegate config history` shows the outcome of each rollout";
@@ -271,8 +274,8 @@ impl Rollouts {
         };
         let sentences = vec![format!("configuration {to} is taken back at edge {edge}; no other edge has seen it")];
         let answer = CommandReply::applied(*id, sentences);
-        self.said(CanaryEvent::Withdrawn, &format!("{}: {}", requester.by, requester.reason), out, now);
-        Ok(Asked::Reply(answer))
+        self.on_event(CanaryEvent::Withdrawn, &format!("{}: {}", requester.by, requester.reason), out, now);
+        Ok(CommandAction::Reply(answer))
     }
 
     /// Returns the rollout rows to include in a write. If there is no history yet, the current configuration becomes

@@ -26,7 +26,7 @@ const SUMMARY_MAX: usize = 2_000;
 /// A write that is ready to be sent.
 pub(crate) struct Transaction {
     pub(crate) draft: Draft,
-    pub(crate) bodies: BlobBatch,
+    pub(crate) blobs: BlobBatch,
     pub(crate) pending: PendingWrite,
 }
 
@@ -124,7 +124,7 @@ impl BlobBatch {
 /// Why a cycle's result could not be encoded, and what is needed to report it.
 pub(crate) struct EncodeFailure {
     pub(crate) error: BlobError,
-    pub(crate) asked: Option<(Requester, CommandReply)>,
+    pub(crate) reply: Option<(Requester, CommandReply)>,
     pub(crate) outcome: CycleOutcome,
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn prepare(
     let (blobs, decision, documents) =
         match fill(cx, term, &mut draft, config_change.as_ref(), intents.as_ref(), &outcome) {
             Ok(filled) => filled,
-            Err(error) => return Err(Box::new(EncodeFailure { error, asked: reply, outcome })),
+            Err(error) => return Err(Box::new(EncodeFailure { error, reply: reply, outcome })),
         };
     let CycleOutcome { input, output, safety, .. } = outcome;
     let cycled = input.now;
@@ -160,7 +160,7 @@ pub(crate) fn prepare(
         rows: rollout.into_iter().collect(),
         ..PendingWrite::of_events()
     };
-    Ok(Transaction { draft, bodies: blobs, pending })
+    Ok(Transaction { draft, blobs: blobs, pending })
 }
 
 /// Plans with a validated configuration, records the plan, and starts a canary on one edge.
@@ -191,7 +191,7 @@ pub(crate) fn propose_canary(
         Ok(made) => made,
         Err(error) => {
             let remedy = "nothing was changed; split the fleet, or shorten its files";
-            let why = format!("it cannot be recorded: {error}");
+            let why = format!("the decision cannot be recorded: {error}");
             return Err(Denial::new(DenialKind::BadRequest, why, remedy));
         }
     };
@@ -203,7 +203,7 @@ pub(crate) fn propose_canary(
     let mut pending = PendingWrite::of_events();
     (pending.canary, pending.rows) = (Some(Box::new(canary)), vec![row]);
     pending.decision = Some(decision);
-    Ok(Transaction { draft, bodies: blobs, pending })
+    Ok(Transaction { draft, blobs: blobs, pending })
 }
 
 /// Adds the changed head keys to the draft. Returns their blobs, the decision, and whether documents are included.
@@ -300,11 +300,12 @@ pub(crate) fn summary(live: &ActiveConfig, before: Option<&Plan>, output: &Cycle
     if moves.is_empty() {
         // Indexes of different fleets are not comparable, so the whole plan counts as new.
         let comparable = before.zip(output.state.plan.as_ref()).filter(|(b, a)| b.fleet == a.fleet);
-        let besides = comparable.map(|(b, a)| tidegate_planner::why::change_message(b, a, fleet)).unwrap_or_default();
-        return match (before, besides.as_str()) {
+        let other_changes =
+            comparable.map(|(b, a)| tidegate_planner::why::change_message(b, a, fleet)).unwrap_or_default();
+        return match (before, other_changes.as_str()) {
             (None, _) => "the first plan is set".to_owned(),
             (Some(_), "") => "the plan is rebuilt; no weight moves".to_owned(),
-            (Some(_), besides) => format!("no weight moves: {}", clip(besides, SUMMARY_MAX)),
+            (Some(_), other_changes) => format!("no weight moves: {}", clip(other_changes, SUMMARY_MAX)),
         };
     }
     let mut causes: Vec<(MoveKind, String, Vec<String>)> = Vec::new();

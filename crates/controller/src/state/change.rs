@@ -29,13 +29,12 @@ impl Requester {
 
     /// Rejects the command and records the rejection.
     pub(crate) fn refuse(&self, denial: Denial, out: &mut Outbox, now: Now) {
-        let (reply, why) = (self.description.clone(), denial.describe());
-        out.note(now, &self.by, &self.reason, EventKind::Refused { request: reply, why });
+        let (request, why) = (self.description.clone(), denial.describe());
+        out.note(now, &self.by, &self.reason, EventKind::Refused { request, why });
         self.deny(denial, out);
     }
 }
 
-/// A queued command.
 #[derive(Debug)]
 pub(crate) struct QueuedCommand {
     pub(crate) requester: Requester,
@@ -43,7 +42,7 @@ pub(crate) struct QueuedCommand {
 }
 
 /// The result of evaluating a command.
-pub(crate) enum Asked {
+pub(crate) enum CommandAction {
     /// Nothing changes; reply immediately.
     Reply(CommandReply),
     /// Persist the change, then reply.
@@ -52,8 +51,8 @@ pub(crate) enum Asked {
     Canary(Box<(ValidatedConfig, StateChange)>, CommandReply),
 }
 
-impl Asked {
-    /// Stores `intents` and journals `events`, then gives `answer`.
+impl CommandAction {
+    /// Stores `intents` and journals `events`, then replies with `answer`.
     pub(crate) fn set_intents(intents: Intents, events: Vec<Event>, answer: CommandReply) -> Self {
         Self::Persist(Box::new(StateChange { intents: Some(intents), events, ..StateChange::default() }), answer)
     }

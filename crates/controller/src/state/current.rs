@@ -39,7 +39,7 @@ impl Current {
     }
 
     /// Announces, once each, overrides that expire within 15 minutes.
-    pub(crate) fn announce(&mut self, out: &mut Outbox, now: Now) {
+    pub(crate) fn announce_expiries(&mut self, out: &mut Outbox, now: Now) {
         let Some(live) = &self.live else { return };
         let soon = intents::ending_soon(&live.fleet, &self.intents, now.wall);
         let fresh: Vec<String> =

@@ -16,7 +16,6 @@ const DECISIONS_MAX: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastDecision {
     pub id: u64,
-    /// Wall-clock time.
     pub at: Wall,
     /// Time of the cycle that made it, by this process's clock. `None` if another process made it.
     pub mono: Option<Mono>,
@@ -62,7 +61,14 @@ impl Decisions {
     }
 
     /// Records that all edges have acknowledged the current generation, once they have.
-    pub(crate) fn progress(&mut self, generation: u64, acked: u32, outstanding: &[String], out: &mut Outbox, now: Now) {
+    pub(crate) fn on_progress(
+        &mut self,
+        generation: u64,
+        acked: u32,
+        outstanding: &[String],
+        out: &mut Outbox,
+        now: Now,
+    ) {
         if generation != self.generation || !outstanding.is_empty() {
             return;
         }
@@ -86,7 +92,7 @@ impl Decisions {
     }
 
     /// Records a committed decision and publishes its plan.
-    pub(crate) fn committed(
+    pub(crate) fn on_committed(
         &mut self,
         decision: &Decision,
         fleet: Arc<Fleet>,

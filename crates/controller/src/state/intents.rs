@@ -53,7 +53,6 @@ pub(crate) fn service(fleet: &Fleet, name: Option<&str>) -> Result<Option<Servic
     })
 }
 
-/// Returns the name of a scope.
 pub(crate) fn scope_name(fleet: &Fleet, scope: Scope) -> String {
     match scope {
         Scope::Provider(p) => fleet.providers[p.at()].name.to_string(),
@@ -97,8 +96,8 @@ pub(crate) fn restore(
     service: Option<ServiceIx>,
     at: Wall,
 ) -> Vec<Drain> {
-    let (ended, saved) = intents.drains.drain(..).partition(|d| ended_by(fleet, d, scope, service));
-    intents.drains = saved;
+    let (ended, remaining_drains) = intents.drains.drain(..).partition(|d| ended_by(fleet, d, scope, service));
+    intents.drains = remaining_drains;
     intents.restores.retain(|r| (r.scope, r.service) != (scope, service));
     if intents.restores.len() >= RESTORES_MAX {
         intents.restores.remove(0);
@@ -107,7 +106,6 @@ pub(crate) fn restore(
     ended
 }
 
-/// Intents that have expired.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExpiredIntents {
     pub(crate) drains: Vec<Drain>,
@@ -143,12 +141,12 @@ pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> ExpiredIntents {
     let mut ended = ExpiredIntents::default();
     let mut remaining = EXPIRED_MAX;
     let over = |d: &Drain| d.until.is_some_and(|u| u <= wall);
-    let (gone, saved) = intents.drains.drain(..).partition(|d| {
+    let (gone, remaining_drains) = intents.drains.drain(..).partition(|d| {
         let ends = over(d) && remaining > 0;
         remaining -= usize::from(ends);
         ends
     });
-    intents.drains = saved;
+    intents.drains = remaining_drains;
     ended.drains = gone;
     let Automation { safety, economic } = &mut intents.automation;
     for (kind, switch) in [(MoveKind::Safety, safety), (MoveKind::Economic, economic)] {
@@ -193,8 +191,8 @@ pub(crate) fn next_ends(intents: &Intents, wall: Wall) -> BTreeMap<&'static str,
         ramps_aborted_until,
         api_overrides,
     } = intents;
-    let words = api_overrides.iter().map(|w| ("api_word", Some(w.until)));
-    let drains = drains.iter().map(|d| ("drain", d.until)).chain(words);
+    let overrides = api_overrides.iter().map(|w| ("api_word", Some(w.until)));
+    let drains = drains.iter().map(|d| ("drain", d.until)).chain(overrides);
     let others = [
         ("drain", None),
         ("safety_pause", until(safety)),
@@ -244,7 +242,6 @@ pub(crate) fn ending_soon(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<(
     drains.chain(pauses).chain(api_overrides).chain(abort).collect()
 }
 
-/// A paused switch.
 pub(crate) fn paused(reason: &str, by: &str, until: Option<Wall>) -> AutomationSwitch {
     AutomationSwitch::Paused { reason: reason.to_owned(), by: Principal(by.to_owned()), until }
 }

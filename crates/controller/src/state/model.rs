@@ -18,7 +18,6 @@ use tidegate_store::record::{LeaderRow, Rollout};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlarmLine {
     pub alarm: Alarm,
-    /// Human-readable description.
     pub text: String,
     /// When it was raised.
     pub since: Mono,
@@ -39,7 +38,6 @@ pub struct EdgeMeasurements {
 #[derive(Debug, Clone)]
 pub struct Model {
     pub fleet: Arc<Fleet>,
-    /// The policy mask.
     pub mask: Arc<PolicyMask>,
     /// The committed plan; none before the first.
     pub plan: Option<Arc<Plan>>,
@@ -51,7 +49,6 @@ pub struct Model {
     pub is_leader: bool,
     /// The current leader. `None` if this server is standalone or has seen no leader for some seconds.
     pub leader: Option<LeaderRow>,
-    /// The planner's state.
     pub state: Arc<PlannerState>,
     /// Verdicts of the last cycle.
     pub verdicts: Arc<Vec<Verdict>>,
@@ -67,7 +64,6 @@ pub struct Model {
     pub loads: Arc<Loads>,
     /// Prices, cost state and cost decisions.
     pub economy: Arc<Economy>,
-    /// Active intents.
     pub intents: Arc<Intents>,
     /// The newest decision.
     pub decision: Option<LastDecision>,
@@ -75,7 +71,6 @@ pub struct Model {
     pub rollout: Option<Rollout>,
     /// Rollouts completed and canaries rolled back since startup.
     pub rollouts: (u64, u64),
-    /// Active alarms.
     pub alarms: Vec<AlarmLine>,
     /// Descriptions of the failures for which no plan serves all demand.
     pub gaps: Arc<Vec<String>>,
@@ -94,10 +89,9 @@ pub struct Model {
     /// Configured vantages that have dropped out of the gossip.
     pub lost_members: Vec<LostMember>,
     /// Discarded reports, by reason.
-    pub unused: BTreeMap<DiscardReason, u64>,
+    pub discarded_reports: BTreeMap<DiscardReason, u64>,
     /// Journal entries lost.
     pub journal_dropped: u64,
-    /// Store health.
     pub store: StoreState,
 }
 
@@ -113,8 +107,8 @@ impl Model {
     pub fn economic_moves_allowed(&self) -> bool {
         let (wall, intents) = (self.cycled_at, &self.intents);
         let frozen = self.fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&wall));
-        let stored = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall);
-        intents.automation.economic.is_on(wall) && intents.automation.safety.is_on(wall) && !frozen && !stored
+        let ramps_held = intents.ramps_paused || intents.ramps_aborted_until.is_some_and(|until| until > wall);
+        intents.automation.economic.is_on(wall) && intents.automation.safety.is_on(wall) && !frozen && !ramps_held
     }
 
     /// Whether this edge is running a canary configuration.
@@ -164,10 +158,10 @@ impl Model {
         let mut all: Vec<String> = Vec::new();
         let not_permitted = |r: &Reason| matches!(r, Reason::NotPermitted { .. });
         let forbidden = |s: &SplitReport| {
-            let places =
+            let all_forbidden =
                 s.regions.iter().all(|r| r.disposition == Disposition::Excluded && r.reasons.iter().any(not_permitted));
             let serving = self.plan.as_ref().and_then(|p| p.split(s.class, s.group)).map(|s| s.serving);
-            serving == Some(Serving::WrongJurisdiction) || (!s.regions.is_empty() && places)
+            serving == Some(Serving::WrongJurisdiction) || (!s.regions.is_empty() && all_forbidden)
         };
         for split in self.report.splits.iter().filter(|s| !forbidden(s)) {
             let first = all.len();
@@ -182,10 +176,7 @@ impl Model {
         all
     }
 
-    /// Checks whether a vantage is eligible to vote.
-    ///
-    /// # Errors
-    /// The reason that it is not.
+    /// Checks whether a vantage is eligible to vote, and returns the reason if not.
     pub fn vantage_state(&self, vantage: usize, now: Mono) -> Result<(), String> {
         let Some(report) = self.reports.get(vantage).and_then(Option::as_ref) else {
             return Err("never reported".to_owned());

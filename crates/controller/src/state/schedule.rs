@@ -4,7 +4,7 @@ use crate::protocol::input::Now;
 use tidegate_domain::{Millis, Mono, Wall};
 
 /// Maximum time between cycles, so that staleness and alarms are noticed.
-const BEAT: Millis = Millis(1_000);
+const CYCLE_INTERVAL: Millis = Millis(1_000);
 
 /// When the last cycle ran and when the next is due.
 #[derive(Debug, Default)]
@@ -18,13 +18,13 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn beat(&self) -> Mono {
-        let next_cycle = self.cycled + BEAT;
+    pub(crate) fn next_cycle(&self) -> Mono {
+        let next_cycle = self.cycled + CYCLE_INTERVAL;
         self.wake.map_or(next_cycle, |w| w.max(self.cycled + Millis(1)).min(next_cycle))
     }
 
     pub(crate) fn due(&self, now: Now) -> bool {
-        self.dirty || self.beat() <= now.mono
+        self.dirty || self.next_cycle() <= now.mono
     }
 
     /// Makes the next step run a cycle.

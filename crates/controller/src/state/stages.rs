@@ -1,4 +1,4 @@
-//! The canary rollout's state transition table, with a message for each transition. `rollout` produces the events.
+//! The canary rollout's state transition table, with a message for each transition. `rollouts` produces the events.
 
 use tidegate_domain::RolloutStage::{self, CanaryRunning, CanarySent, Complete, RolledBack};
 
@@ -29,7 +29,6 @@ pub enum CanaryEvent {
     Orphaned,
 }
 impl CanaryEvent {
-    /// All events.
     pub const ALL: [Self; 11] = [
         Self::Acked,
         Self::Untranslatable,
@@ -45,14 +44,11 @@ impl CanaryEvent {
     ];
 }
 
-/// One transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CanaryTransition {
     pub from: RolloutStage,
-    /// The triggering event.
     pub event: CanaryEvent,
     pub to: RolloutStage,
-    /// Human-readable description.
     pub message: &'static str,
 }
 
@@ -87,7 +83,7 @@ pub const TRANSITIONS: [CanaryTransition; 16] = [
     step(CanaryRunning, CanaryEvent::Healthy, Complete, "the canary was healthy, and all edges take it"),
 ];
 
-/// Returns the transition for `word`, if there is one.
+/// Returns the transition for `event`, if there is one.
 #[must_use]
 pub fn next(from: RolloutStage, event: CanaryEvent) -> Option<CanaryTransition> {
     TRANSITIONS.into_iter().find(|s| (s.from, s.event) == (from, event))

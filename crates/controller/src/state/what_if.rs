@@ -37,9 +37,9 @@ const WORK_MAX: usize = 10_000_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PriceChange {
     /// `azure` or `azure/westeurope`.
-    pub place: String,
+    pub location: String,
     /// Percentage of the current price: 300 means three times as much.
-    pub per_cent: u32,
+    pub percent: u32,
 }
 
 /// An economic move that would start.
@@ -69,9 +69,6 @@ pub struct WhatIfForecast {
 impl Model {
     /// Returns the plan that would follow if these providers and regions were all confirmed lost at `now`. Drains,
     /// verdicts, measured demand and automation switches stay as they are.
-    ///
-    /// # Errors
-    /// When no location is given, a location is not in the fleet, or there is no plan yet.
     pub fn what_if(&self, lose: &[String], now: Now) -> Result<WhatIf, Denial> {
         let lost = self.lost(lose)?;
         if lost.is_empty() {
@@ -83,9 +80,6 @@ impl Model {
 
     /// Like `what_if`, with price changes (either list may be empty), and with the next day's economic moves under the
     /// production rule and the current cost state. Takes up to a few seconds for a large fleet.
-    ///
-    /// # Errors
-    /// When a location is not in the fleet or has no pool, the fleet has no economics, or there is no plan yet.
     pub fn forecast(&self, lose: &[String], prices: &[PriceChange], now: Now) -> Result<WhatIfForecast, Denial> {
         let Some(economics) = &self.fleet.economics else {
             let remedy = "declare pools and workloads: docs/concepts/cost.md";
@@ -97,7 +91,7 @@ impl Model {
         economy.quotes = self.repriced(economics, prices, now.wall)?;
         let mut cost_state = economy.cost_state.as_ref().clone();
         input.view.cost.cheapest =
-            cost::evaluate(&scene(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;
+            cost::evaluate(&cost_input(&input, &economy.quotes), &mut cost_state, &[], Millis(0)).cheapest;
         let immediate = self.immediate_effect(&input, &lost)?;
         input.state = tidegate_planner::simulate_cycle(&input, &lost).state;
         let then = hourly(&cost_breakdowns(&input, &economy));
@@ -106,12 +100,12 @@ impl Model {
         let tick = Millis(economics.hour.0 * (HORIZON.0.0 / Millis::HOUR.0) / steps).max(Millis(1));
         let mut moves = Vec::new();
         for step in 0..steps {
-            economy.evaluate(scene(&input, &[]), tick);
+            economy.evaluate(cost_input(&input, &[]), tick);
             input.view.cost = economy.evaluation.clone();
             let output = tidegate_planner::simulate_cycle(&input, &lost);
-            let goes_on =
+            let continues =
                 |m: &Move| input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (m.class, m.group, m.kind));
-            for begun in output.report.moves.into_iter().filter(|m| !goes_on(m)) {
+            for begun in output.report.moves.into_iter().filter(|m| !continues(m)) {
                 if let Reason::Cost(decision) = begun.cause {
                     moves.push(ForecastMove { after: Millis(HORIZON.0.0 * step / steps), decision: *decision });
                 }
@@ -132,7 +126,7 @@ impl Model {
     /// Returns the cost breakdown by region, for one service or all.
     #[must_use]
     pub fn cost_breakdowns(&self, service: Option<ServiceIx>, now: Now) -> Vec<CostBreakdown> {
-        cost::breakdowns(&scene(&self.input(now), &self.economy.quotes), &self.economy.cost_state, service)
+        cost::breakdowns(&cost_input(&self.input(now), &self.economy.quotes), &self.economy.cost_state, service)
     }
 
     fn lost(&self, lose: &[String]) -> Result<Vec<Subject>, Denial> {
@@ -152,13 +146,13 @@ impl Model {
     fn repriced(&self, economics: &Economics, prices: &[PriceChange], now: Wall) -> Result<Vec<Quote>, Denial> {
         let mut quotes = self.economy.quotes.clone();
         quotes.resize(self.fleet.regions.len(), Quote::default());
-        let ever = Wall(i64::MAX);
+        let never = Wall(i64::MAX);
         for Quote { on_demand, spot, available, carbon } in &mut quotes {
             let prices = [on_demand, spot].map(|price| price.as_mut().map(|f| &mut f.fresh_until));
             let others = [available.as_mut().map(|f| &mut f.fresh_until), carbon.as_mut().map(|f| &mut f.fresh_until)];
-            prices.into_iter().chain(others).flatten().filter(|until| **until > now).for_each(|until| *until = ever);
+            prices.into_iter().chain(others).flatten().filter(|until| **until > now).for_each(|until| *until = never);
         }
-        for PriceChange { place: location, per_cent } in prices {
+        for PriceChange { location, percent } in prices {
             let scope = intents::scope(&self.fleet, location)?;
             let within = |p: &&InstancePool| {
                 [Scope::Region(p.region), Scope::Provider(self.fleet.provider_of(p.region))].contains(&scope)
@@ -169,10 +163,13 @@ impl Model {
             }
             for pool in economics.pools.iter().filter(within) {
                 let quote = &mut quotes[pool.region.at()];
-                let listed =
-                    quote.on_demand.get_or_insert(AcceptedValue { value: pool.list_price, at: now, fresh_until: ever });
+                let listed = quote.on_demand.get_or_insert(AcceptedValue {
+                    value: pool.list_price,
+                    at: now,
+                    fresh_until: never,
+                });
                 for figure in quote.spot.iter_mut().chain([listed]) {
-                    figure.value = figure.value.mul_div(u64::from(*per_cent), 100);
+                    figure.value = figure.value.mul_div(u64::from(*percent), 100);
                 }
             }
         }
@@ -197,12 +194,12 @@ impl Model {
     }
 }
 
-fn scene<'a>(CycleInput { fleet, mask, state, view, now }: &'a CycleInput, quotes: &'a [Quote]) -> CostInput<'a> {
+fn cost_input<'a>(CycleInput { fleet, mask, state, view, now }: &'a CycleInput, quotes: &'a [Quote]) -> CostInput<'a> {
     CostInput { fleet, mask, state, view, quotes, now: *now }
 }
 
 fn cost_breakdowns(input: &CycleInput, economy: &Economy) -> Vec<CostBreakdown> {
-    cost::breakdowns(&scene(input, &economy.quotes), &economy.cost_state, None)
+    cost::breakdowns(&cost_input(input, &economy.quotes), &economy.cost_state, None)
 }
 
 fn hourly(breakdowns: &[CostBreakdown]) -> PicoDollars {

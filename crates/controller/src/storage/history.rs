@@ -17,24 +17,17 @@ const BLOCK_BITS: u32 = 8;
 /// Why the journal cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalReadError {
-    /// The store did not answer.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// An entry cannot be decoded.
     #[error("entry {sequence} of the journal is damaged: {why}")]
-    Entry {
-        /// The entry's sequence number.
-        sequence: u64,
-        /// The decoder's error.
-        why: RecordError,
-    },
+    Entry { sequence: u64, why: RecordError },
     /// A restore was interrupted.
     #[error("the store is half restored: run `xds-server --restore` on it again")]
     HalfRestored,
     /// The store was rolled back to an older copy while servers held newer state.
     #[error(
-        "{what}: it was put back from an older copy. Take what it holds by `tidegate store backup FILE`, restore that into another prefix \
-         by `xds-server --restore`, and start all servers there"
+        "{what}: it was put back from an older copy. Save its contents with `tidegate store backup FILE`, restore that into another prefix \
+        with `xds-server --restore`, and start all servers there"
     )]
     RolledBack {
         /// Description of the lost state.
@@ -42,28 +35,25 @@ pub enum JournalReadError {
     },
     /// A metadata value in the store is malformed.
     #[error("{what} is damaged in the store; restore a copy of the store")]
-    Damaged {
-        /// Description of the value.
-        what: String,
-    },
+    Damaged { what: String },
 }
 
-/// Returns up to `limit` rows under `prefix` whose number is in `among`, in order. Gaps are cheap to skip.
+/// Returns up to `limit` rows under `prefix` whose number is in `numbers`, in order. Gaps are cheap to skip.
 fn numbered(
     store: &dyn Store,
     prefix: &str,
-    among: RangeInclusive<u64>,
+    numbers: RangeInclusive<u64>,
     limit: usize,
 ) -> Result<Vec<(u64, Row)>, JournalReadError> {
     let mut found = Vec::new();
-    let (mut block, last) = (*among.start() >> BLOCK_BITS, *among.end() >> BLOCK_BITS);
+    let (mut block, last) = (*numbers.start() >> BLOCK_BITS, *numbers.end() >> BLOCK_BITS);
     let digits = 16 - BLOCK_BITS as usize / 4;
-    while block <= last && found.len() < limit && !among.is_empty() {
+    while block <= last && found.len() < limit && !numbers.is_empty() {
         let (_, rows) = store.range(&format!("{prefix}{block:0digits$x}"))?;
         for (key, row) in rows {
             let number = key.strip_prefix(prefix).and_then(|n| u64::from_str_radix(n, 16).ok());
             let number = number.ok_or_else(|| JournalReadError::Damaged { what: format!("the key `{key}`") })?;
-            if among.contains(&number) && found.len() < limit {
+            if numbers.contains(&number) && found.len() < limit {
                 found.push((number, row));
             }
         }
@@ -83,9 +73,6 @@ fn slice(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<(
 }
 
 /// Returns the end of the journal.
-///
-/// # Errors
-/// When the store does not answer or the end cannot be decoded.
 pub fn end(store: &dyn Store) -> Result<ChainLink, JournalReadError> {
     end_at(store).map(|(end, _)| end)
 }
@@ -103,18 +90,15 @@ pub(crate) fn end_of(row: Option<&Row>) -> Result<(ChainLink, u64), JournalReadE
     Ok((end, row.modified))
 }
 
-/// The entries after `after` and up to `last`, in order, `limit` at most and never more than [`SLICE_MAX`].
-///
-/// # Errors
-/// When the store does not answer, or an entry is damaged.
+/// Returns the entries after `after` and up to `last`, in order: at most `limit`, capped at [`SLICE_MAX`].
 pub fn entries(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<Entry>, JournalReadError> {
-    let whole = |(number, entry): (u64, Entry)| match entry.sequence {
+    let check_sequence = |(number, entry): (u64, Entry)| match entry.sequence {
         sequence if sequence == number => Ok(entry),
         other => Err(JournalReadError::Damaged {
             what: format!("entry {number} of the journal, which calls itself {other},"),
         }),
     };
-    slice(store, after, last, limit)?.into_iter().map(whole).collect()
+    slice(store, after, last, limit)?.into_iter().map(check_sequence).collect()
 }
 
 /// A verified page of the journal.
@@ -129,9 +113,6 @@ pub struct VerifiedPage {
 
 /// Returns the page after `after`, verifying its hashes from that entry on. The last page is also compared with the
 /// stored journal end, so reading all pages verifies the whole chain.
-///
-/// # Errors
-/// When the store does not answer, or an entry is damaged.
 pub fn verified_page(store: &dyn Store, after: u64, limit: usize) -> Result<VerifiedPage, JournalReadError> {
     let end = end(store)?;
     let before = match after {
@@ -155,10 +136,7 @@ pub fn verified_page(store: &dyn Store, after: u64, limit: usize) -> Result<Veri
     Ok(VerifiedPage { entries, chain_error, next })
 }
 
-/// The decision of this id, if it is on record.
-///
-/// # Errors
-/// When the store does not answer, or what it holds is damaged.
+/// Returns the decision with this id, if it is recorded.
 pub fn decision(store: &dyn Store, id: u64) -> Result<Option<Decision>, JournalReadError> {
     match store.get(&keys::decision(id))? {
         Some(row) => decision_of(store, id, &row),
@@ -177,10 +155,7 @@ fn decision_of(store: &dyn Store, id: u64, index: &Row) -> Result<Option<Decisio
     }
 }
 
-/// Decisions in order, `limit` at most: those after the id `after`, or the newest up to the id `last`.
-///
-/// # Errors
-/// When the store does not answer, or what it holds is damaged.
+/// Returns up to `limit` decisions in order: those after the id `after`, or the newest up to the id `last`.
 pub fn decisions(
     store: &dyn Store,
     after: Option<u64>,

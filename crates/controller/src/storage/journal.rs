@@ -81,9 +81,9 @@ impl Journal {
         }
         let (last, ahead) = self.in_flight.unwrap_or((self.end.sequence, 0));
         let sequence = last + (self.waiting.len() - ahead) as u64 + 1;
-        let notice = notification(sequence, now, &event);
+        let queued = notification(sequence, now, &event);
         self.waiting.push_back((now, event));
-        notice
+        queued
     }
 
     /// Chains the next entries: queued events, then `own`.

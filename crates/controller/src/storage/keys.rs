@@ -23,7 +23,8 @@ pub const CONFIG: &str = "tidegate/v1/config/";
 /// Last resolved addresses of endpoint host names, as documents of name and address lines. Large sets continue under
 /// `/01` and so on. Written outside the journal, because no decision depends on it.
 pub const RESOLVED: &str = "tidegate/v1/resolved";
-/// Followed by `CLUSTER/NAMESPACE/DEPLOYMENT`: the last known state of a pool, for a server that starts while its agent is away.
+/// Followed by `CLUSTER/NAMESPACE/DEPLOYMENT`: a pool's last known state, for a server that starts while the agent is
+/// down.
 pub const POOLS: &str = "tidegate/v1/pool/";
 /// The store's layout version, four bytes big-endian. Absent in stores that predate versioning.
 pub const LAYOUT: &str = "tidegate/v1/layout";
@@ -55,7 +56,7 @@ pub fn config(id: u64) -> String {
     format!("{CONFIG}{id:016x}")
 }
 
-/// The end of the journal as bytes: format 1, sequence, hash.
+/// Encodes the journal end: format 1, sequence, hash.
 #[must_use]
 pub fn encode_end(end: &ChainLink) -> Vec<u8> {
     let mut bytes = vec![1];
@@ -63,7 +64,7 @@ pub fn encode_end(end: &ChainLink) -> Vec<u8> {
     bytes.extend(end.hash);
     bytes
 }
-/// The end of the journal from bytes; none for another format.
+/// Decodes the journal end. `None` for another format.
 #[must_use]
 pub fn decode_end(bytes: &[u8]) -> Option<ChainLink> {
     let (format, rest) = bytes.split_first()?;
@@ -72,7 +73,7 @@ pub fn decode_end(bytes: &[u8]) -> Option<ChainLink> {
     (*format == 1).then_some(ChainLink { sequence, hash })
 }
 
-/// Documents as bytes: format 1, then name and text, each after its length in four bytes big-endian.
+/// Encodes documents: format 1, then name and text, each after its length in four bytes big-endian.
 #[must_use]
 pub fn encode_documents(documents: &[(String, Vec<u8>)]) -> Vec<u8> {
     let mut bytes = vec![1];
@@ -84,7 +85,7 @@ pub fn encode_documents(documents: &[(String, Vec<u8>)]) -> Vec<u8> {
     }
     bytes
 }
-/// Documents from bytes; none when they are cut short or of another format.
+/// Decodes documents. `None` if they are truncated or of another format.
 #[must_use]
 pub fn decode_documents(bytes: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     let (format, mut rest) = bytes.split_first()?;

@@ -10,39 +10,39 @@ use tidegate_store::record::{Event, EventKind};
 pub(crate) struct Outbox {
     pub(crate) journal: Journal,
     /// Effects that the next call returns.
-    out: Vec<Effect>,
+    effects: Vec<Effect>,
     /// The last number given to a write or a heartbeat.
     numbers: u64,
 }
 
 impl Outbox {
     pub(crate) fn push(&mut self, effect: Effect) {
-        self.out.push(effect);
+        self.effects.push(effect);
     }
 
     pub(crate) fn extend(&mut self, effects: impl IntoIterator<Item = Effect>) {
-        self.out.extend(effects);
+        self.effects.extend(effects);
     }
 
     /// Removes and returns the effects collected so far.
     pub(crate) fn take(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.out)
+        std::mem::take(&mut self.effects)
     }
 
-    pub(crate) fn number(&mut self) -> u64 {
+    pub(crate) fn next_number(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
     }
 
     /// Queues an event for the journal and notifies subscribers.
     pub(crate) fn note(&mut self, now: Now, subject: &str, reason: &str, kind: EventKind) {
-        let told = self.journal.note(now, event(subject, reason, kind));
-        self.out.push(Effect::Notify(told));
+        let notification = self.journal.note(now, event(subject, reason, kind));
+        self.effects.push(Effect::Notify(notification));
     }
 
     /// Like `note`, for an event that belongs to a decision.
     pub(crate) fn note_of(&mut self, now: Now, subject: &str, decision: Option<u64>, kind: EventKind) {
-        let told = self.journal.note(now, Event { decision, ..event(subject, "", kind) });
-        self.out.push(Effect::Notify(told));
+        let notification = self.journal.note(now, Event { decision, ..event(subject, "", kind) });
+        self.effects.push(Effect::Notify(notification));
     }
 }

@@ -13,7 +13,8 @@ use std::net::IpAddr;
 use tidegate_domain::Fleet;
 use tidegate_store::record::{
     BlobError, BlobHash, CommittedPlan, Decision, EntryBody, LeaderRow, Rollout, assemble, chunk,
-    decode_committed_plan, decode_driver, decode_fleet, decode_named_intents, decode_rollout, encode_driver, parts_of,
+    decode_committed_plan, decode_fleet, decode_leader_row, decode_named_intents, decode_rollout, encode_leader_row,
+    parts_of,
 };
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn, Urgency};
 
@@ -47,16 +48,13 @@ pub fn write(
 }
 
 /// Returns the leader row and the revision that wrote it, or 0 if there is no leader.
-///
-/// # Errors
-/// When the store does not answer, or the row is damaged.
 pub fn leader(store: &dyn Store) -> Result<(u64, Option<LeaderRow>), JournalReadError> {
     leader_of(store.get(keys::LEADER)?.as_ref())
 }
 
 fn leader_of(row: Option<&Row>) -> Result<(u64, Option<LeaderRow>), JournalReadError> {
     let Some(row) = row else { return Ok((0, None)) };
-    let leader_row = decode_driver(&row.value).map_err(|why| damaged(format!("the leader's row ({why})")))?;
+    let leader_row = decode_leader_row(&row.value).map_err(|why| damaged(format!("the leader's row ({why})")))?;
     Ok((row.modified, Some(leader_row)))
 }
 
@@ -70,24 +68,15 @@ pub struct HeadSnapshot(BTreeMap<&'static str, Row>);
 
 impl HeadSnapshot {
     /// Reads the current values.
-    ///
-    /// # Errors
-    /// When the store does not answer.
     pub fn read(store: &dyn Store) -> Result<Self, StoreError> {
         let rows = HEAD_KEYS.into_iter().zip(store.get_all(&HEAD_KEYS)?);
         Ok(Self(rows.filter_map(|(key, row)| Some((key, row?))).collect()))
     }
     /// Returns the leader row and the revision that wrote it, or 0 if there was no leader.
-    ///
-    /// # Errors
-    /// When the row is damaged.
     pub fn leader(&self) -> Result<(u64, Option<LeaderRow>), JournalReadError> {
         leader_of(self.0.get(keys::LEADER))
     }
     /// Returns the root hash of the stored configuration documents, or `None` for an empty store.
-    ///
-    /// # Errors
-    /// When the hash is damaged.
     pub fn documents(&self) -> Result<Option<BlobHash>, JournalReadError> {
         self.root(keys::DOCUMENTS)
     }
@@ -119,10 +108,8 @@ pub struct HeadChanges {
 }
 
 impl HeadPoller {
-    /// Polls the store. Each change is reported once, so call [`Self::forget`] if the result could not be used.
-    ///
-    /// # Errors
-    /// When the store does not answer, or the leader row is damaged. Nothing is marked as seen.
+    /// Polls the store. Each change is reported once, so call [`Self::forget`] if the result could not be used. After
+    /// an error nothing is marked as seen.
     pub fn poll(&mut self, store: &dyn Store) -> Result<HeadChanges, JournalReadError> {
         let heads = HeadSnapshot::read(store)?;
         let (revision, leader_row) = heads.leader()?;
@@ -132,9 +119,6 @@ impl HeadPoller {
     }
     /// Polls the store and returns the changes as controller inputs. State is `read` only if `follows`, checked after
     /// the poll, is true, because a leader knows its own writes. After an error the changes are reported again.
-    ///
-    /// # Errors
-    /// Those of [`Self::poll`] and of `read`.
     pub fn poll_inputs<E: From<JournalReadError>>(
         &mut self,
         store: &dyn Store,
@@ -171,9 +155,6 @@ fn revision_is(revision: u64) -> Condition {
 }
 
 /// The term of the newest server; 0 before the first.
-///
-/// # Errors
-/// When the store does not answer, or the term is damaged.
 pub fn term(store: &dyn Store) -> Result<u64, JournalReadError> {
     term_of(store.get(keys::TERM)?.as_ref())
 }
@@ -183,29 +164,26 @@ fn term_of(row: Option<&Row>) -> Result<u64, JournalReadError> {
     Ok(u64::from_be_bytes(row.value.as_slice().try_into().map_err(|_| damaged("the term"))?))
 }
 
-/// Takes the next term if the `seen` claim still holds and nothing was written since `loaded` was read. Rewrites the
-/// journal end, which fences late writes from the previous leader. Returns the term and its state, or `None` if another
-/// server won.
-///
-/// # Errors
-/// When the store does not answer: the term may have been taken.
+/// Takes the next term if `claim` still holds and nothing was written since `loaded` was read. Rewrites the journal
+/// end, which fences late writes from the previous leader. Returns the term and its state, or `None` if another server
+/// won. After an error the term may have been taken.
 pub fn take_term(
     store: &dyn Store,
-    seen: LeaderClaim,
+    claim: LeaderClaim,
     me: &ServerIdentity,
     loaded: LoadedState,
 ) -> Result<Option<(u64, LoadedState)>, JournalReadError> {
-    let term = loaded.term.max(seen.above) + 1;
+    let term = loaded.term.max(claim.above) + 1;
     let before = if loaded.term == 0 { Condition::Absent } else { term_is(loaded.term) };
     let row = LeaderRow { term, heartbeat: 0, name: me.name.clone(), api: me.api.clone(), stepping_down: false };
     let txn = Txn::of(vec![
-        Op::put(keys::LEADER, encode_driver(&row)),
+        Op::put(keys::LEADER, encode_leader_row(&row)),
         Op::put(keys::TERM, term.to_be_bytes()),
         Op::put(keys::END, keys::encode_end(&loaded.end)),
     ]);
     let end = revision_is(loaded.end_revision);
     let txn = txn.when(keys::END, end).when(keys::TERM, before);
-    let txn = seen.row.into_iter().fold(txn, |txn, row| txn.when(keys::LEADER, revision_is(row)));
+    let txn = claim.row.into_iter().fold(txn, |txn, row| txn.when(keys::LEADER, revision_is(row)));
     let outcome = store.txn(txn.urgent())?;
     Ok(outcome.succeeded.then_some((term, LoadedState { end_revision: outcome.revision, term, ..loaded })))
 }
@@ -214,11 +192,11 @@ pub fn take_term(
 /// heartbeats immediately.
 pub fn take_over<E: From<JournalReadError> + Display>(
     store: &dyn Store,
-    seen: LeaderClaim,
+    claim: LeaderClaim,
     me: &ServerIdentity,
     read: impl FnOnce() -> Result<LoadedState, E>,
 ) -> CampaignResult {
-    match read().and_then(|loaded| take_term(store, seen, me, loaded).map_err(E::from)) {
+    match read().and_then(|loaded| take_term(store, claim, me, loaded).map_err(E::from)) {
         Ok(Some((term, loaded))) => CampaignResult::Won { term, loaded: Box::new(loaded) },
         Ok(None) => CampaignResult::Lost,
         Err(error) => CampaignResult::Unavailable { message: format!("{error:#}") },
@@ -228,7 +206,7 @@ pub fn take_over<E: From<JournalReadError> + Display>(
 /// Writes the leader's heartbeat if its term is still current.
 #[must_use]
 pub fn heartbeat(store: &dyn Store, row: &LeaderRow) -> WriteResult {
-    let txn = Txn::of(vec![Op::put(keys::LEADER, encode_driver(row))]);
+    let txn = Txn::of(vec![Op::put(keys::LEADER, encode_leader_row(row))]);
     match store.txn(txn.when(keys::TERM, term_is(row.term)).urgent()) {
         Ok(outcome) if outcome.succeeded => WriteResult::Done { revision: outcome.revision },
         Ok(_) => WriteResult::Conflict,
@@ -236,19 +214,14 @@ pub fn heartbeat(store: &dyn Store, row: &LeaderRow) -> WriteResult {
     }
 }
 
-/// Deletes the leader row so that another server takes over immediately.
-///
-/// # Errors
-/// When the store does not answer. The others then notice the missing heartbeats.
+/// Deletes the leader row so that another server takes over immediately. On failure the others notice the missing
+/// heartbeats.
 pub fn resign(store: &dyn Store, term: u64) -> Result<(), StoreError> {
     let txn = Txn::of(vec![Op::delete(keys::LEADER)]);
     store.txn(txn.when(keys::TERM, term_is(term))).map(|_| ())
 }
 
 /// Computes and stores the next start number of the server `name`.
-///
-/// # Errors
-/// When the write fails.
 pub fn number_start(store: &dyn Store, name: &str, next: impl Fn(Option<u64>) -> u64) -> Result<u64, StoreError> {
     let key = format!("{}{name}", keys::START);
     let last = store.get(&key)?.and_then(|row| Some(u64::from_be_bytes(row.value.try_into().ok()?)));
@@ -275,10 +248,7 @@ fn blobs(store: &dyn Store, wanted: &[BlobHash]) -> Result<BTreeMap<BlobHash, Ve
     Ok(found.filter_map(|(hash, bytes)| Some((hash, bytes?))).collect())
 }
 
-/// Reads a chunked value: first its root, then all chunks in one request.
-///
-/// # Errors
-/// When the store does not answer, or a chunk is missing or does not match its hash.
+/// Reads and verifies a chunked value: first its root, then all chunks in one request.
 pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, JournalReadError> {
     let broken = |why: BlobError| damaged(format!("the blob {root} ({why})"));
     let mut found = blobs(store, &[root])?;
@@ -310,17 +280,11 @@ pub fn root_of(documents: &[(String, Vec<u8>)]) -> Option<BlobHash> {
 }
 
 /// Returns the stored configuration documents.
-///
-/// # Errors
-/// When the store does not answer, or they are damaged.
 pub fn documents(store: &dyn Store) -> Result<Option<Documents>, JournalReadError> {
     root_at(store, keys::DOCUMENTS)?.map(|root| documents_of(store, root)).transpose()
 }
 
-/// The documents of this root.
-///
-/// # Errors
-/// When the store does not answer, or they are missing or damaged.
+/// Returns the documents with this root hash.
 pub fn documents_of(store: &dyn Store, root: BlobHash) -> Result<Documents, JournalReadError> {
     let bytes = body(store, root)?;
     keys::decode_documents(&bytes).ok_or_else(|| damaged("the configuration"))
@@ -346,9 +310,6 @@ pub fn resolved(store: &dyn Store) -> BTreeMap<String, Vec<IpAddr>> {
 
 /// Stores resolved addresses for the next start and for followers, unless `term` has ended. A failure only loses this
 /// cache.
-///
-/// # Errors
-/// When the store is full or does not answer.
 pub fn save_resolved(
     store: &dyn Store,
     resolved: &BTreeMap<String, Vec<IpAddr>>,
@@ -373,27 +334,18 @@ pub fn save_resolved(
     store.txn(term.into_iter().fold(txn, |txn, term| txn.when(keys::TERM, term_is(term)))).map(|_| ())
 }
 
-/// Writes or deletes the last known state of a pool, unless `term` is over.
-///
-/// # Errors
-/// When the store is full or does not answer.
+/// Writes or deletes the last known state of a pool, unless `term` has ended.
 pub fn save_pool(store: &dyn Store, key: &str, value: Option<Vec<u8>>, term: u64) -> Result<(), StoreError> {
     let op = value.map_or_else(|| Op::delete(key), |value| Op::put(key, value));
     store.txn(Txn::of(vec![op]).when(keys::TERM, term_is(term))).map(|_| ())
 }
 
 /// Loads the controller's initial state. `version` is the software version.
-///
-/// # Errors
-/// When the store does not answer, or anything in it is damaged.
 pub fn load(store: &dyn Store, candidate: Candidate, version: &str) -> Result<LoadedState, JournalReadError> {
     load_of(store, &HeadSnapshot::read(store)?, candidate, version)
 }
 
 /// Like [`load`], from head keys that were already read.
-///
-/// # Errors
-/// Those of [`load`].
 pub fn load_of(
     store: &dyn Store,
     heads: &HeadSnapshot,
@@ -443,9 +395,6 @@ pub fn load_of(
 }
 
 /// Returns all rollouts, oldest first.
-///
-/// # Errors
-/// When the store does not answer, or a row is damaged.
 pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, JournalReadError> {
     let (_, rows) = store.range(keys::CONFIG)?;
     let each =
@@ -476,17 +425,11 @@ fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decisio
 }
 
 /// Reads the journal end, to resolve a write with an unknown outcome.
-///
-/// # Errors
-/// When the read fails. The outcome then stays unknown.
 pub fn head(store: &dyn Store) -> Result<HeadRead, JournalReadError> {
     history::end_at(store).map(|(end, revision)| HeadRead::Found { end, revision })
 }
 
 /// Returns the committed plan, or `None` before the first.
-///
-/// # Errors
-/// When the store does not answer, or the plan is damaged.
 pub fn committed(store: &dyn Store) -> Result<Option<CommittedPlan>, JournalReadError> {
     root_at(store, keys::PLAN)?.map(|root| plan(store, root)).transpose()
 }

@@ -57,13 +57,13 @@ impl Store for WithoutBlobs {
 #[test]
 fn blob_read_timeout_is_not_reported_as_damage() {
     let store = WithoutBlobs(Memory::new(ManualClock::default().clock(), 64));
-    let kept = chunk(b"a plan").unwrap();
-    for (_, bytes) in &kept.blobs {
+    let chunked = chunk(b"a plan").unwrap();
+    for (_, bytes) in &chunked.blobs {
         store.put_blob(bytes, Urgency::Ordinary).unwrap();
     }
-    let away = body(&store, kept.root).unwrap_err();
-    assert!(matches!(away, JournalReadError::Store(StoreError::Unavailable { .. })), "{away}");
-    assert_eq!(body(&store.0, kept.root).unwrap(), b"a plan");
+    let timeout = body(&store, chunked.root).unwrap_err();
+    assert!(matches!(timeout, JournalReadError::Store(StoreError::Unavailable { .. })), "{timeout}");
+    assert_eq!(body(&store.0, chunked.root).unwrap(), b"a plan");
     let missing = body(&store.0, BlobHash([7; 32])).unwrap_err();
     assert!(missing.to_string().contains("restore a copy of the store"), "{missing}");
 }

@@ -24,7 +24,7 @@ fn first_plan_is_published_only_after_it_is_persisted() {
     assert!(w.sim_store.load(w.candidate.clone()).documents.is_some());
     w.run(20_000);
     assert_eq!(w.published.last().unwrap().generation, w.sim_store.committed().unwrap().generation);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn a_restart_publishes_the_committed_plan_at_once() {
     assert_eq!(w.plan(), initial, "a restart moves nothing");
     // The dwell time restarts in full, because move times are not persisted.
     assert!(w.model().state.moved.iter().all(Option::is_some));
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn decisions_share_the_fleet_and_the_mask_they_were_made_under() {
         assert!(own.len() < whole.len());
     }
     assert_eq!(w.sim_store.committed().unwrap().fleet_blob, first.fleet, "the committed plan names the same fleet");
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 fn decided(entry: Entry) -> Option<Decision> {
     match entry.body {
@@ -86,7 +86,7 @@ fn waits_start_again_in_full_after_a_restart() {
     w.run(19_500);
     assert_eq!(w.carried("aws"), 0, "dwell time (I10)");
     w.until(40_000, "back", |w| w.share("payroll/eu", "edge-de", "aws") == 6000);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn failback_resumes_after_restart() {
     for (now, then) in w.plan().splits.iter().zip(&initial.splits) {
         assert_eq!(now.weights, then.weights);
     }
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_restart_under_another_fleet_commits_and_publishes_before_anything_happens()
     w.run(1_000);
     let last = w.published.last().unwrap();
     assert_eq!((last.generation, last.plan.fleet), (generation + 1, w.candidate.fleet.revision), "from the reserve");
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn an_outage_is_recorded_as_a_safety_move_on_a_full_disk_and_a_drain_is_refused(
         &|k| matches!(k, EventKind::VerdictChanged { subject: accused, to: Health::Down, .. } if accused == "aws")
     ));
     assert_eq!(w.model().journal_dropped, 0);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -181,12 +181,12 @@ fn writes_to_a_store_without_reserve_back_off() {
     let writes = w.sim_store.writes;
     w.run(10_000);
     assert!((10..=25).contains(&(w.sim_store.writes - writes)), "{} tries in 10 s", w.sim_store.writes - writes);
-    assert_eq!(w.plan(), initial, "what cannot be recorded is not published");
+    assert_eq!(w.plan(), initial, "an unrecorded plan is not published");
     assert!(w.model().verdicts.iter().any(|v| v.health == Health::Down), "health evaluation continues");
     w.fault(StoreFault::None);
     // Without new input, the retry comes with the next periodic cycle.
     w.until(1_200, "aws empty", |w| w.carried("aws") == 0);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -208,15 +208,15 @@ fn unknown_write_outcome_is_resolved_before_the_next_write() {
         assert_eq!(w.model().intents.drains.len(), usize::from(kept), "kept: {kept}");
         w.run(6_000);
         assert_eq!(w.model().store, StoreState::Healthy);
-        checks::whole(&w).unwrap();
+        checks::all_invariants(&w).unwrap();
     }
 }
 
 #[test]
 fn foreign_write_stops_a_standalone_server() {
-    for away in [false, true] {
+    for unreachable in [false, true] {
         let mut w = settled();
-        if away {
+        if unreachable {
             w.fault(StoreFault::Timeout { kept: false, head: true });
         }
         w.sim_store.foreign_write();
@@ -252,7 +252,7 @@ fn a_paused_automation_holds_until_it_is_resumed_or_expires() {
     assert_eq!(w.model().intents.automation, Automation::default());
     let neither = OperatorCommand::Automation { pause: true, safety: false, economic: false, duration: None };
     assert_eq!(w.command(neither).unwrap_err().kind, DenialKind::BadRequest);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn a_drain_is_answered_steps_ends_and_is_announced() {
     let quarter = Millis(16 * 60_000);
     let answer = w.command(drain_for("aws", Some(quarter))).unwrap();
     assert!(answer.changed && answer.id > 0 && answer.plans.is_some());
-    assert!(answer.sentences.len() >= 2 && answer.sentences[0].starts_with("step 1 after 0 ms"), "{answer:?}");
+    assert!(answer.messages.len() >= 2 && answer.messages[0].starts_with("step 1 after 0 ms"), "{answer:?}");
     let half = w.share("payroll/eu", "edge-de", "aws");
     assert!(half > 0 && half < 6000, "one step was taken, {half} left");
     assert_eq!(w.share("payroll/eu", "edge-de", "aws"), half);
@@ -283,7 +283,7 @@ fn a_drain_is_answered_steps_ends_and_is_announced() {
     w.run(10_000);
     assert!(w.model().intents.drains.is_empty());
     assert_eq!(w.notifications_of("expiry").len(), 1);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -329,8 +329,8 @@ fn reload_is_atomic() {
     w.fault(StoreFault::None);
     w.run(6_000);
     // Reports of the old list arrive while the new one is being written.
-    let ask = reload(&new, w.model().fleet.revision);
-    let ticket = w.send_command(ask);
+    let command = reload(&new, w.model().fleet.revision);
+    let ticket = w.send_command(command);
     let reports: Vec<Input> =
         (0..8).map(|v| Input::Report(IncomingReport { sequence: 1 << 30, ..w.report(v) })).collect();
     w.feed(reports);
@@ -351,7 +351,7 @@ fn reload_is_atomic() {
         payroll(&[(r#"decision := {"allow": true, "reason": ""} if permitted"#, "decision := 7 if permitted")]);
     assert_eq!(w.reload(&nonsense).unwrap_err().kind, DenialKind::BadRequest);
     assert_eq!(w.model().fleet.revision, new.fleet.revision);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -415,8 +415,8 @@ fn commands_beyond_the_queue_limit_are_rejected_and_all_get_replies() {
     assert_eq!(w.command(drain("mars")).unwrap_err().kind, DenialKind::NotFound);
     let mut empty = Controller::new();
     let now = w.now();
-    let ask = Input::Command { ticket: Ticket(1), by: String::new(), reason: String::new(), command: drain("aws") };
-    let effects = empty.handle(ask, now);
+    let command = Input::Command { ticket: Ticket(1), by: String::new(), reason: String::new(), command: drain("aws") };
+    let effects = empty.handle(command, now);
     assert!(matches!(&effects[..], [Effect::Reply { answer: Err(d), .. }] if d.kind == DenialKind::NotReady));
 }
 
@@ -492,7 +492,7 @@ fn rejection_records_the_command() {
     w.feed(vec![Input::Refused {
         by: "bob".to_owned(),
         reason: "cheaper".to_owned(),
-        asked: "a configuration reload".to_owned(),
+        request: "a configuration reload".to_owned(),
         why: "it needs the role admin".to_owned(),
     }]);
     w.run(2_000);
@@ -511,28 +511,28 @@ fn rejection_records_the_command() {
 fn reload_is_validated_against_the_current_revision() {
     let mut w = settled();
     let (old, new) = (w.model().fleet.revision, payroll(&[("costPerMillion: $0.18", "costPerMillion: $0.19")]));
-    let ask = |from, yes_remove| OperatorCommand::Reload {
+    let command = |from, yes_remove| OperatorCommand::Reload {
         candidate: Box::new(new.clone()),
         from,
         removals: vec!["payroll/open: the reload drops this residency class".to_owned()],
         yes_remove,
         accept_gap: true,
         changes: Vec::new(),
-        first: RolloutMode::All,
+        mode: RolloutMode::All,
         dry_run: false,
     };
-    assert_eq!(w.command(ask(Revision([3; 32]), true)).unwrap_err().kind, DenialKind::Raced);
-    let denied = w.command(ask(old, false)).unwrap_err();
+    assert_eq!(w.command(command(Revision([3; 32]), true)).unwrap_err().kind, DenialKind::Raced);
+    let denied = w.command(command(old, false)).unwrap_err();
     assert_eq!((denied.kind, denied.details.len()), (DenialKind::Removes, 1));
-    w.command(ask(old, true)).unwrap();
+    w.command(command(old, true)).unwrap();
     let entries = checks::journal(&w.sim_store).unwrap();
-    let leave = entries.iter().find_map(|e| match &e.body {
+    let flags = entries.iter().find_map(|e| match &e.body {
         EntryBody::Event(Event { kind: EventKind::ConfigReloaded { yes_remove, accept_gap, .. }, .. }) => {
             Some((*yes_remove, *accept_gap))
         }
         EntryBody::Event(_) | EntryBody::Decision(_) => None,
     });
-    assert_eq!(leave, Some((true, true)));
+    assert_eq!(flags, Some((true, true)));
 }
 
 #[test]
@@ -545,7 +545,7 @@ fn due_work_precedes_commands_which_run_one_per_step() {
         grace: Millis(0),
         dry_run: true,
     };
-    let asks = |n: u64| {
+    let commands = |n: u64| {
         (0..n).map(|t| Input::Command {
             ticket: Ticket(900 + t),
             by: "ann".to_owned(),
@@ -556,7 +556,7 @@ fn due_work_precedes_commands_which_run_one_per_step() {
     let mut controller = std::mem::take(&mut w.controller);
     let now = w.now();
     let mut replies = 0;
-    for input in asks(3) {
+    for input in commands(3) {
         assert!(controller.handle(input, now).is_empty());
     }
     for left in (0..3).rev() {
@@ -571,7 +571,7 @@ fn due_work_precedes_commands_which_run_one_per_step() {
     w.run(200);
     w.clock += 6_000;
     let mut controller = std::mem::take(&mut w.controller);
-    for input in asks(1) {
+    for input in commands(1) {
         controller.handle(input, w.now());
     }
     let effects = controller.step(w.now());
@@ -597,9 +597,9 @@ mod mutations {
         let mut w = settled();
         w.command(drain("aws")).unwrap();
         w.run(30_000);
-        assert!(checks::whole(&w).unwrap() >= 3);
+        assert!(checks::all_invariants(&w).unwrap() >= 3);
         let last = w.published.last().unwrap().clone();
-        assert!(checks::rises(Some(last.generation), last.generation - 1).is_err());
+        assert!(checks::generation_is_monotonic(Some(last.generation), last.generation - 1).is_err());
         assert!(checks::publish(&w.sim_store, last.generation + 1, &last.plan).is_err());
         let (eu, belgium) = (ClassIx(0), w.region("gcp/europe-west1"));
         let mut plan = (*last.plan).clone();
@@ -619,7 +619,7 @@ mod mutations {
             assert!(checks::journal(&w).is_err(), "entry {at}");
             put(kept).unwrap();
         }
-        checks::whole(&w).unwrap();
+        checks::all_invariants(&w).unwrap();
         let _ = Arc::clone(&last.plan);
     }
 }
@@ -653,5 +653,5 @@ fn hung_disk_does_not_stop_health_evaluation() {
         downs,
         "no verdict is announced twice"
     );
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }

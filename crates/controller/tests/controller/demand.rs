@@ -5,13 +5,13 @@ use tidegate_controller::*;
 use tidegate_domain::*;
 
 /// For `seconds`, one edge per group reports the given percentage of declared demand each second.
-fn report(w: &mut World, seconds: u64, per_cent: impl Fn(u64) -> u64) {
+fn report(w: &mut World, seconds: u64, percent: impl Fn(u64) -> u64) {
     let fleet = w.fleet();
     for second in 0..seconds {
         for (g, group) in fleet.groups.iter().enumerate() {
             let load = |c: usize| {
                 let declared = fleet.demand(ClassIx::from(c), GroupIx::from(g)).0;
-                let issued = declared * per_cent(second) / 100_000;
+                let issued = declared * percent(second) / 100_000;
                 let regions = vec![RegionLoad {
                     region: "aws/us-east-1".to_owned(),
                     issued,
@@ -53,11 +53,11 @@ fn undeclared_overload_sheds_only_the_low_class_until_reports_stop() {
     assert!(shed(&w, "payroll/open", "edge-de") > 0, "{:?}", w.model().reports.len());
     assert_eq!(shed(&w, "payroll/eu", "edge-de"), 0);
     // Decisions based on measured demand replay from their records.
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
     let generation = w.published.last().unwrap().generation;
     report(&mut w, 60, |second| 434 + (second * 7) % 13);
     assert_eq!(w.published.last().unwrap().generation, generation, "noise moves no weight");
     w.run(60_000);
     assert_eq!(shed(&w, "payroll/open", "edge-de"), 0, "after reports go stale, declared demand applies");
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }

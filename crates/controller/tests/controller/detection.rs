@@ -43,10 +43,10 @@ fn latency_counts_from_when_two_providers_agree() {
 #[test]
 fn last_report_of_a_dead_vantage_does_not_affect_the_next_outage() {
     let mut w = settled();
-    let (liar, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
-    w.blind.insert(liar, BTreeSet::from([aws]));
+    let (faulty, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
+    w.blind.insert(faulty, BTreeSet::from([aws]));
     w.run(5_000);
-    w.silent.insert(liar);
+    w.silent.insert(faulty);
     w.run(120_000);
     assert!(w.detected.is_empty(), "{:?}", w.detected);
     w.kill("aws");
@@ -61,8 +61,8 @@ fn last_report_of_a_dead_vantage_does_not_affect_the_next_outage() {
 #[test]
 fn single_vantage_does_not_start_the_clock() {
     let mut w = settled();
-    let (liar, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
-    w.blind.insert(liar, BTreeSet::from([aws]));
+    let (faulty, aws) = (vantage(&w, "outside-1"), w.region("aws/us-east-1"));
+    w.blind.insert(faulty, BTreeSet::from([aws]));
     w.run(60_000);
     w.kill("aws");
     w.run(5_000);
@@ -90,16 +90,16 @@ fn outage_interrupted_by_unknown_is_detected_once() {
 
 #[test]
 fn edge_detections_are_labelled_separately() {
-    let (place, soon) = ("aws/eu-central-1", Millis(10_000));
+    let (region, soon) = ("aws/eu-central-1", Millis(10_000));
     for (per_mille, found) in [(1_000, "down"), (120, "gray")] {
         let mut w = settled();
         w.edges = true;
         w.run(10_000);
-        let at = w.region(place);
+        let at = w.region(region);
         w.error_rates.insert(at, per_mille);
         w.run(12_000);
-        let of_places: Vec<Millis> = of(&w, "place", found, "edges").collect();
-        assert!(of_places.len() == 1 && of_places[0] < soon, "{found}: {:?}", w.detected);
+        let site_latencies: Vec<Millis> = of(&w, "place", found, "edges").collect();
+        assert!(site_latencies.len() == 1 && site_latencies[0] < soon, "{found}: {:?}", w.detected);
         assert_eq!(w.detected.iter().filter(|d| d.by == "probers").count(), 0, "{:?}", w.detected);
     }
 }

@@ -51,7 +51,7 @@ struct ServerCluster {
     store: Arc<Memory>,
     servers: Vec<Server>,
     clock: u64,
-    mails: u64,
+    sent: u64,
     dead: Option<ProviderIx>,
     dead_since: u64,
     /// The highest term of any persisted write.
@@ -87,7 +87,7 @@ impl ServerCluster {
             store: Arc::new(Memory::new(ManualClock::default().clock(), 64)),
             servers: (0..SERVERS).map(server).collect(),
             clock: 0,
-            mails: 0,
+            sent: 0,
             dead: None,
             dead_since: 0,
             term: 0,
@@ -127,8 +127,8 @@ impl ServerCluster {
     }
 
     fn send(&mut self, i: usize, after: u64, input: Input) {
-        self.mails += 1;
-        let at = (self.clock + after, self.mails);
+        self.sent += 1;
+        let at = (self.clock + after, self.sent);
         self.servers[i].inbox.insert(at, input);
     }
 
@@ -147,19 +147,19 @@ impl ServerCluster {
             return self.servers[i].held.push(effect);
         }
         let (store, link) = (Arc::clone(&self.store), self.servers[i].link);
-        let away = || "time-out".to_owned();
+        let timeout = || "time-out".to_owned();
         match effect {
             Effect::Persist { number, end_revision, puts, blobs, safety, term } => {
-                let mut answer = WriteResult::Unavailable { message: away() };
+                let mut answer = WriteResult::Unavailable { message: timeout() };
                 if link != StoreLink::Down {
-                    let kept = persist::write(&*store, end_revision, puts, &blobs, safety, term);
-                    if matches!(kept, WriteResult::Done { .. }) {
+                    let result = persist::write(&*store, end_revision, puts, &blobs, safety, term);
+                    if matches!(result, WriteResult::Done { .. }) {
                         // I2: no effect under a term below the highest seen.
                         let term = term.expect("a clustered server's write carries its term");
                         assert!(term >= self.term, "persisted under term {term}, after term {}", self.term);
                         self.term = term;
                     }
-                    answer = if link == StoreLink::Open { kept } else { answer };
+                    answer = if link == StoreLink::Open { result } else { answer };
                 }
                 self.send(i, STORE_MS, Input::Stored { number, answer });
             }
@@ -167,32 +167,33 @@ impl ServerCluster {
                 let head = if link == StoreLink::Open { persist::head(&*store).unwrap() } else { HeadRead::Unreadable };
                 self.send(i, STORE_MS, Input::Head { number, head });
             }
-            Effect::Campaign { seen, me } => {
+            Effect::Campaign { claim, me } => {
                 let loaded = self.loaded();
                 let taken = if link == StoreLink::Down {
                     None
                 } else {
-                    persist::take_term(&*store, seen, &me, loaded).unwrap()
+                    persist::take_term(&*store, claim, &me, loaded).unwrap()
                 };
                 if let Some((term, _)) = &taken {
                     assert!(*term > self.term, "term {term} was taken after {}", self.term);
                     (self.term, self.terms) = (*term, self.terms + 1);
                 }
                 let answer = match taken {
-                    _ if link != StoreLink::Open => CampaignResult::Unavailable { message: away() },
+                    _ if link != StoreLink::Open => CampaignResult::Unavailable { message: timeout() },
                     Some((term, loaded)) => CampaignResult::Won { term, loaded: Box::new(loaded) },
                     None => CampaignResult::Lost,
                 };
                 self.send(i, self.takeover_ms, Input::CampaignResult(answer));
             }
             Effect::Heartbeat { number, row } => {
-                let kept = if matches!(link, StoreLink::Down | StoreLink::Lossy) {
+                let result = if matches!(link, StoreLink::Down | StoreLink::Lossy) {
                     None
                 } else {
                     Some(persist::heartbeat(&*store, &row))
                 };
-                let answer =
-                    kept.filter(|_| link == StoreLink::Open).unwrap_or(WriteResult::Unavailable { message: away() });
+                let answer = result
+                    .filter(|_| link == StoreLink::Open)
+                    .unwrap_or(WriteResult::Unavailable { message: timeout() });
                 self.send(i, STORE_MS, Input::HeartbeatResult { number, answer });
             }
             Effect::Follow => self.servers[i].heads.forget(),
@@ -268,7 +269,7 @@ impl ServerCluster {
                     incarnation: 1,
                     sequence: self.clock,
                     revision: fleet.revision.short(),
-                    own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+                    local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
                     targets: targets.clone(),
                     rtt: vec![RttClass(4); targets.len()],
                     causes: Vec::new(),
@@ -286,7 +287,7 @@ impl ServerCluster {
         let Some(home) = self.edges_at.filter(|_| self.clock.is_multiple_of(1_000)) else { return };
         let Some(plan) = self.servers[home].controller.model().and_then(|m| m.plan) else { return };
         let (fleet, failing) = (Arc::clone(&self.candidate.fleet), self.failing);
-        let place = |s: &ClassSplit, w: &Weight| {
+        let location = |s: &ClassSplit, w: &Weight| {
             let issued = fleet.demand(s.class, s.group).0 * u64::from(w.share.get()) / 20_000_000;
             let errors = if Some(fleet.provider_of(w.region)) == failing { issued } else { 0 };
             let (region, timed) = (fleet.regions[w.region.at()].name.to_string(), issued - errors);
@@ -296,7 +297,7 @@ impl ServerCluster {
             class: fleet.class_name(s.class),
             interval: Millis(1_000),
             dropped: 0,
-            regions: s.weights.iter().map(|w| place(s, w)).collect(),
+            regions: s.weights.iter().map(|w| location(s, w)).collect(),
         };
         for (g, edge) in (0..fleet.groups.len()).flat_map(|g| [(g, 1), (g, 2)]) {
             let group = fleet.groups[g].name.to_string();
@@ -321,17 +322,17 @@ impl ServerCluster {
     fn until(&mut self, ms: u64, what: &str, done: impl Fn(&Self) -> bool) -> u64 {
         let start = self.clock;
         while !done(self) {
-            assert!(self.clock - start < ms, "after {ms} ms still not: {what}");
+            assert!(self.clock - start < ms, "timed out after {ms} ms waiting until: {what}");
             self.run(STEP_MS);
         }
         self.clock - start
     }
 
-    fn command(&mut self, i: usize, ask: OperatorCommand) -> Result<CommandReply, Denial> {
+    fn command(&mut self, i: usize, command: OperatorCommand) -> Result<CommandReply, Denial> {
         let before = self.answers.len();
         self.feed(
             i,
-            vec![Input::Command { ticket: Ticket(self.clock), by: "ann".into(), reason: "test".into(), command: ask }],
+            vec![Input::Command { ticket: Ticket(self.clock), by: "ann".into(), reason: "test".into(), command }],
         );
         self.until(2_000, "answered", |cluster| cluster.answers.len() > before);
         self.answers.pop().unwrap()
@@ -365,7 +366,7 @@ fn all_servers_serve_the_leaders_plan() {
     let aws = cluster.candidate.fleet.provider(&Name::new("aws").unwrap()).unwrap();
     assert!((0..SERVERS).all(|i| cluster.weight_of(i, aws) > 0));
     (cluster.dead, cluster.dead_since) = (Some(aws), cluster.clock);
-    let took = cluster.until(3_000, "all have left aws", |c| (0..SERVERS).all(|i| c.weight_of(i, aws) == 0));
+    let took = cluster.until(3_000, "no server routes to aws", |c| (0..SERVERS).all(|i| c.weight_of(i, aws) == 0));
     assert!(took >= 700, "not before it could be seen: {took} ms");
     assert_eq!(cluster.terms, 1);
 }
@@ -381,7 +382,7 @@ fn killed_leader_is_replaced_within_three_seconds_and_outage_is_handled() {
     assert!(took > 1_000, "the election timeout was observed: {took} ms");
     let next = cluster.leaders()[0];
     // The new leader has been evaluating health all along, so its first cycle handles the outage.
-    cluster.until(100, "aws is left", |cluster| cluster.weight_of(next, aws) == 0);
+    cluster.until(100, "aws has no weight", |cluster| cluster.weight_of(next, aws) == 0);
     cluster.start(first);
     cluster.run(5_000);
     assert_eq!(cluster.leaders(), [next], "the restarted server is a follower");
@@ -434,7 +435,7 @@ fn leader_without_prober_reports_hands_over() {
     // Its last reports count for two seconds. Its next heartbeat then steps down, so no election timeout is needed.
     let took = cluster.until(2_000, "another server leads", |cluster| cluster.terms == 2);
     assert!(took > 500, "not while its reports are still fresh: {took} ms");
-    cluster.until(500, "aws is left", |cluster| (0..SERVERS).any(|i| cluster.weight_of(i, aws) == 0));
+    cluster.until(500, "aws has no weight", |cluster| (0..SERVERS).any(|i| cluster.weight_of(i, aws) == 0));
     cluster.until(1_000, "all serve that", |cluster| (0..SERVERS).all(|i| cluster.weight_of(i, aws) == 0));
     let next = cluster.leaders()[0];
     assert_ne!(next, first);
@@ -446,7 +447,7 @@ fn leader_without_prober_reports_hands_over() {
     cluster.kill(next);
     let took = cluster.until(3_000, "another server leads", |cluster| cluster.terms == 3);
     assert!(took > 1_000, "the election timeout was observed: {took} ms");
-    cluster.until(500, "it knows", |cluster| !cluster.leaders().is_empty());
+    cluster.until(500, "the new leader sees its win", |cluster| !cluster.leaders().is_empty());
     // This leader never got reports. Another server takes over as soon as it gets them.
     let (third, with_reports) =
         (cluster.leaders()[0], (0..SERVERS).find(|i| cluster.servers[*i].alive && !cluster.leaders().contains(i)));
@@ -465,7 +466,8 @@ fn remote_edge_reports_count_under_every_leader() {
     cluster.run(10_000);
     let initial = cluster.weight_of(first, aws);
     cluster.failing = Some(aws);
-    let took = cluster.until(20_000, "aws is left", |cluster| (0..SERVERS).all(|i| cluster.weight_of(i, aws) == 0));
+    let took =
+        cluster.until(20_000, "aws has no weight", |cluster| (0..SERVERS).all(|i| cluster.weight_of(i, aws) == 0));
     assert!(initial > 0 && took > 1_000, "{took} ms");
 
     // The same again, but the leader dies as the errors begin.
@@ -476,7 +478,7 @@ fn remote_edge_reports_count_under_every_leader() {
     cluster.failing = Some(aws);
     cluster.until(3_000, "another server leads", |cluster| !cluster.leaders().is_empty());
     let next = cluster.leaders()[0];
-    let took = cluster.until(took, "aws is left", |cluster| cluster.weight_of(next, aws) == 0);
+    let took = cluster.until(took, "aws has no weight", |cluster| cluster.weight_of(next, aws) == 0);
     println!("left {took} ms after the takeover");
 }
 
@@ -538,7 +540,7 @@ fn long_silent_leader_is_reported_as_absent() {
     cluster.kill(first);
     cluster.run(4_000);
     assert_eq!(named(&cluster), Some(format!("server-{first}")), "it may only be slow");
-    cluster.until(3_000, "it is named no more", |cluster| named(cluster).is_none());
+    cluster.until(3_000, "no leader is reported", |cluster| named(cluster).is_none());
     assert!(cluster.servers[other].controller.model().unwrap().is_leaderless(), "this raises an alert");
     let denial = cluster.command(other, drain("azure")).unwrap_err();
     assert!(denial.leader_url.is_none() && denial.why == "no server is the leader now", "{denial:?}");
@@ -576,10 +578,12 @@ fn idle_leader_detects_unavailable_store() {
     assert_eq!(store(&cluster), StoreState::Healthy);
     let end = history::end(&*cluster.store).unwrap();
     cluster.servers[first].link = StoreLink::Down;
-    cluster.until(1_000, "it knows", |cluster| matches!(store(cluster), StoreState::Unavailable { .. }));
+    cluster.until(1_000, "the store is reported unavailable", |cluster| {
+        matches!(store(cluster), StoreState::Unavailable { .. })
+    });
     cluster.servers[first].link = StoreLink::Open;
     // It gives the others time to take over before its next heartbeat.
-    cluster.until(4_000, "it knows that the store is back", |cluster| store(cluster) == StoreState::Healthy);
+    cluster.until(4_000, "the store is reported healthy", |cluster| store(cluster) == StoreState::Healthy);
     assert_eq!((cluster.leaders(), history::end(&*cluster.store).unwrap()), (vec![first], end), "nothing was written");
 }
 
@@ -646,8 +650,8 @@ fn stale_leader_writes_nothing() {
     let first = cluster.leaders()[0];
     // The process pauses while a command's write is on its way to the store.
     cluster.servers[first].paused_until = cluster.clock + 6_000;
-    let ask = Input::Command { ticket: Ticket(7), by: "ann".into(), reason: "late".into(), command: drain("aws") };
-    cluster.feed(first, vec![ask]);
+    let command = Input::Command { ticket: Ticket(7), by: "ann".into(), reason: "late".into(), command: drain("aws") };
+    cluster.feed(first, vec![command]);
     assert!(!cluster.servers[first].held.is_empty(), "an effect was delayed by the pause");
     cluster.run(5_000);
     assert_eq!(cluster.terms, 2);
@@ -670,8 +674,9 @@ fn unanswered_write_does_not_revive_an_ended_term() {
         cluster.takeover_ms = 1_500;
         cluster.run(phase * 2 * STEP_MS);
         cluster.servers[first].link = StoreLink::Lossy;
-        let ask = Input::Command { ticket: Ticket(7), by: "ann".into(), reason: "r".into(), command: drain("azure") };
-        cluster.feed(first, vec![ask]);
+        let command =
+            Input::Command { ticket: Ticket(7), by: "ann".into(), reason: "r".into(), command: drain("azure") };
+        cluster.feed(first, vec![command]);
         cluster.until(4_000, "another has the term", |cluster| cluster.terms == 2);
         cluster.servers[first].link = StoreLink::Open;
         cluster.run(5_000);
@@ -683,33 +688,36 @@ fn unanswered_write_does_not_revive_an_ended_term() {
 /// A random fault: (action, server, duration).
 type RandomFault = (u8, u8, u16);
 
-fn apply(cluster: &mut ServerCluster, (what, who, lasts): RandomFault) {
-    let i = usize::from(who) % SERVERS;
+fn apply(cluster: &mut ServerCluster, (what, server, duration): RandomFault) {
+    let i = usize::from(server) % SERVERS;
     let providers = cluster.candidate.fleet.providers.len();
     match what {
         0 => cluster.kill(i),
         1 | 2 => cluster.start(i),
-        3 | 4 => cluster.servers[i].paused_until = cluster.clock + u64::from(lasts) * 4,
+        3 | 4 => cluster.servers[i].paused_until = cluster.clock + u64::from(duration) * 4,
         5 => cluster.servers[i].link = StoreLink::Down,
-        6 => cluster.servers[i].link = if who % 2 == 0 { StoreLink::NoResponses } else { StoreLink::Lossy },
+        6 => cluster.servers[i].link = if server % 2 == 0 { StoreLink::NoResponses } else { StoreLink::Lossy },
         7 | 8 => cluster.servers[i].link = StoreLink::Open,
-        9 => (cluster.dead, cluster.dead_since) = (Some(ProviderIx::from(usize::from(who) % providers)), cluster.clock),
+        9 => {
+            (cluster.dead, cluster.dead_since) =
+                (Some(ProviderIx::from(usize::from(server) % providers)), cluster.clock)
+        }
         10 => cluster.dead = None,
         _ if cluster.servers[i].alive && cluster.servers[i].paused_until <= cluster.clock => {
-            let place = ["aws", "azure", "gcp"][usize::from(who) % 3];
-            let ask = drain_or_not(place, lasts);
+            let location = ["aws", "azure", "gcp"][usize::from(server) % 3];
+            let command = drain_or_restore(location, duration);
             cluster.feed(
                 i,
-                vec![Input::Command { ticket: Ticket(0), by: "ann".into(), reason: "random".into(), command: ask }],
+                vec![Input::Command { ticket: Ticket(0), by: "ann".into(), reason: "random".into(), command }],
             );
         }
         _ => {}
     }
-    cluster.run(u64::from(lasts));
+    cluster.run(u64::from(duration));
 }
 
-fn drain_or_not(place: &str, lasts: u16) -> OperatorCommand {
-    if lasts.is_multiple_of(2) { drain(place) } else { crate::world::restore(place) }
+fn drain_or_restore(location: &str, duration: u16) -> OperatorCommand {
+    if duration.is_multiple_of(2) { drain(location) } else { crate::world::restore(location) }
 }
 
 /// Under simultaneous leaders, pauses and lost responses, no write uses an old term (I2, checked in `run_effect`) and

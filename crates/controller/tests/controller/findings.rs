@@ -36,10 +36,10 @@ fn api_override_blocks_drains_and_expires() {
     let texts: Vec<&str> = api_events.iter().map(|t| t.text.as_str()).collect();
     assert!(texts[0].starts_with("ann said that the API of aws is in trouble until"), "{texts:?}");
     assert!(texts[1].starts_with("expiry ended the override for the API of aws"), "{texts:?}");
-    assert_eq!(finding_events.len(), 2, "begun and over");
+    assert_eq!(finding_events.len(), 2, "one event at the start, one at the end");
     w.command(drain("aws")).unwrap();
     w.until(60_000, "aws empty", |w| w.carried("aws") == 0);
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn api_override_survives_restart_and_can_be_cleared() {
     assert!(w.command(api_override(None, 1)).unwrap().changed);
     w.run(1_000);
     assert!(findings(&w).is_empty());
-    assert!(!w.command(api_override(None, 1)).unwrap().changed, "nothing to take back");
-    checks::whole(&w).unwrap();
+    assert!(!w.command(api_override(None, 1)).unwrap().changed, "no override to clear");
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn lost_members_in_healthy_regions_indicate_a_partition() {
     w.feed(vec![all]);
     w.run(2_000);
     assert!(findings(&w).is_empty());
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn replaced_vantage_host_is_accepted_after_a_silence() {
     let mut w = settled();
     let ahead = IncomingReport { incarnation: 9, ..w.report(0) };
     w.feed(vec![Input::Report(ahead)]);
-    let old = |w: &World| w.model().unused.get(&DiscardReason::Old).copied().unwrap_or(0);
+    let old = |w: &World| w.model().discarded_reports.get(&DiscardReason::Old).copied().unwrap_or(0);
     let before = old(&w);
     w.run(20_000);
     let refused = old(&w);

@@ -11,20 +11,20 @@ use tidegate_domain::*;
 /// (action, location, milliseconds to run afterwards)
 type RandomAction = (u8, u8, u16);
 
-const PLACES: [&str; 6] = ["aws", "azure", "gcp", "aws/eu-central-1", "azure/westeurope", "gcp/europe-west4"];
+const LOCATIONS: [&str; 6] = ["aws", "azure", "gcp", "aws/eu-central-1", "azure/westeurope", "gcp/europe-west4"];
 
-fn apply(w: &mut World, (what, place, _): RandomAction) {
-    let at = usize::from(place);
-    let name = PLACES[at % PLACES.len()];
-    let duration = (place % 2 == 0).then_some(Millis(4_000 + 100 * u64::from(place)));
+fn apply(w: &mut World, (what, target, _): RandomAction) {
+    let at = usize::from(target);
+    let name = LOCATIONS[at % LOCATIONS.len()];
+    let duration = (target % 2 == 0).then_some(Millis(4_000 + 100 * u64::from(target)));
     match what {
         0 => w.kill(["aws", "azure", "gcp"][at % 3]),
-        1 => _ = w.dead.insert(w.region(PLACES[3 + at % 3])),
+        1 => _ = w.dead.insert(w.region(LOCATIONS[3 + at % 3])),
         2 | 3 => w.dead.clear(),
         4 | 5 => _ = w.send_command(drain_for(name, duration)),
         6 => _ = w.send_command(restore(name)),
         7 => {
-            let (pause, safety) = (place % 3 > 0, place % 2 == 0);
+            let (pause, safety) = (target % 3 > 0, target % 2 == 0);
             w.send_command(OperatorCommand::Automation { pause, safety, economic: !safety, duration });
         }
         8 => {
@@ -53,8 +53,8 @@ fn apply(w: &mut World, (what, place, _): RandomAction) {
             };
             // The directory has changed even if the server rejects the reload, and a later restart picks it up.
             let from = w.model().fleet.revision;
-            let ask = match reload(&new, from) {
-                OperatorCommand::Reload { candidate, from, removals, yes_remove, changes, first, dry_run, .. } => {
+            let command = match reload(&new, from) {
+                OperatorCommand::Reload { candidate, from, removals, yes_remove, changes, mode, dry_run, .. } => {
                     OperatorCommand::Reload {
                         candidate,
                         from,
@@ -62,13 +62,13 @@ fn apply(w: &mut World, (what, place, _): RandomAction) {
                         yes_remove,
                         accept_gap: true,
                         changes,
-                        first,
+                        mode,
                         dry_run,
                     }
                 }
                 other => other,
             };
-            w.send_command(ask);
+            w.send_command(command);
             w.candidate = new;
         }
         14 => w.wrong_path = !w.wrong_path,
@@ -76,13 +76,13 @@ fn apply(w: &mut World, (what, place, _): RandomAction) {
     }
 }
 
-fn history(actions: &[RandomAction], breaks: fn(&mut World)) -> Result<(), TestCaseError> {
+fn history(actions: &[RandomAction], inject_defect: fn(&mut World)) -> Result<(), TestCaseError> {
     let mut w = World::settled(payroll(&[]));
-    breaks(&mut w);
-    let mut asked = 0;
+    inject_defect(&mut w);
+    let mut sent = 0;
     for action in actions {
         apply(&mut w, *action);
-        asked += usize::from((4..=8).contains(&action.0) || action.0 == 13);
+        sent += usize::from((4..=8).contains(&action.0) || action.0 == 13);
         w.run(u64::from(action.2));
         checks::journal(&w.sim_store).map_err(TestCaseError::fail)?;
         prop_assert!(!w.stopped, "only another server stops this one");
@@ -95,24 +95,24 @@ fn history(actions: &[RandomAction], breaks: fn(&mut World)) -> Result<(), TestC
     w.dead.clear();
     w.silent.clear();
     w.run(8_000);
-    checks::whole(&w).map_err(TestCaseError::fail)?;
+    checks::all_invariants(&w).map_err(TestCaseError::fail)?;
     let (last, committed) = (w.published.last().unwrap(), w.sim_store.committed().unwrap());
     prop_assert_eq!((last.generation, &*last.plan), (committed.generation, &committed.plan));
     prop_assert_eq!(w.model().store, StoreState::Healthy);
     let restarts = actions.iter().filter(|d| d.0 == 12).count();
-    prop_assert!(restarts > 0 || w.answers.len() == asked, "{} of {} were answered", w.answers.len(), asked);
+    prop_assert!(restarts > 0 || w.answers.len() == sent, "{} of {} were answered", w.answers.len(), sent);
     let stored = w.sim_store.intents().unwrap_or_default();
     let named = tidegate_store::record::NamedIntents::of(&w.model().intents, &w.model().fleet);
     prop_assert_eq!(stored, named, "stored intents match the active ones");
     Ok(())
 }
 
-fn run(cases: u32, breaks: fn(&mut World)) -> Result<(), String> {
+fn run(cases: u32, inject_defect: fn(&mut World)) -> Result<(), String> {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
     let rng = TestRng::deterministic_rng(config.rng_algorithm);
     let actions = prop::collection::vec((0_u8..16, any::<u8>(), 20_u16..6_000), 5..25);
     let mut runner = TestRunner::new_with_rng(config, rng);
-    runner.run(&actions, |actions| history(&actions, breaks)).map_err(|e| e.to_string())
+    runner.run(&actions, |actions| history(&actions, inject_defect)).map_err(|e| e.to_string())
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn published_plans_are_always_recorded_and_permitted() {
 
 #[test]
 fn checker_detects_intents_lost_on_restart() {
-    let found = run(64, |w| w.forgetful = true).unwrap_err();
+    let found = run(64, |w| w.ignores_stored_intents = true).unwrap_err();
     assert!(found.contains("stored intents match the active ones"), "{found}");
 }
 

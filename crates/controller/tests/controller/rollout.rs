@@ -29,8 +29,8 @@ fn settled() -> World {
 fn begin(w: &mut World, new: &Candidate) -> u64 {
     let from = w.model().fleet.revision;
     let answer = w.command(reload_first(new, from, RolloutMode::Canary { named: None, edges: edges() })).unwrap();
-    let canary = running_canary(w).expect("an edge tries it");
-    assert!(answer.sentences[0].contains(&format!("{} tries it first", canary.edge)), "{:?}", answer.sentences);
+    let canary = running_canary(w).expect("a canary is running");
+    assert!(answer.messages[0].contains(&format!("{} tries it first", canary.edge)), "{:?}", answer.messages);
     assert_eq!((canary.id, canary.group.as_str()), (answer.id, "edge-de"));
     assert_eq!((canary.fleet.revision, canary.plan.fleet), (new.fleet.revision, new.fleet.revision));
     assert_eq!(w.model().fleet.revision, from, "all other edges keep the current configuration");
@@ -42,7 +42,7 @@ fn running_canary(w: &World) -> Option<CanaryPlan> {
 }
 
 fn acknowledge(w: &mut World, id: u64) {
-    w.feed(vec![Input::Canary { id, seen: CanaryEdgeState::Acked }]);
+    w.feed(vec![Input::Canary { id, state: CanaryEdgeState::Acked }]);
 }
 
 fn row(w: &World) -> Rollout {
@@ -52,14 +52,14 @@ fn row(w: &World) -> Rollout {
 /// Asserts that the canary was rolled back and that the record is consistent.
 #[track_caller]
 fn assert_rolled_back(w: &mut World, old: Revision, fragment: &str) {
-    assert!(running_canary(w).is_none(), "the edge is served as all others");
+    assert!(running_canary(w).is_none(), "the edge is back on the common plan");
     w.run(1_500);
     let row = row(w);
     assert_eq!(row.stage, RolloutStage::RolledBack);
     assert!(row.why.contains(fragment) && row.ended.is_some(), "{row:?}");
     assert_eq!(w.model().fleet.revision, old);
     assert!(w.published.iter().all(|p| p.fleet.revision == old), "no other edge has seen it");
-    checks::whole(w).unwrap();
+    checks::all_invariants(w).unwrap();
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn healthy_canary_is_promoted_to_all_edges() {
     let expected = |e: &Entry| e.sentence().starts_with(&expected);
     assert_eq!(checks::journal(&w.sim_store).unwrap().iter().filter(|e| expected(e)).count(), 1, "the journal says so");
     assert!(w.targets >= 2, "probers are given the new list");
-    checks::whole(&w).unwrap();
+    checks::all_invariants(&w).unwrap();
     let rows = persist::rollouts(&*w.sim_store.store).unwrap();
     assert_eq!(rows.len(), 2, "the initial configuration has a row too: {rows:?}");
     let old = persist::documents_of(&*w.sim_store.store, rows[0].documents).unwrap();
@@ -106,19 +106,19 @@ fn configuration_rejected_by_the_canary_reaches_no_other_edge() {
 fn silent_or_disconnected_canary_is_rolled_back() {
     let (mut w, old) = (settled(), payroll(&[]).fleet.revision);
     begin(&mut w, &repriced());
-    let took = w.until(15_000, "it was taken back", |w| running_canary(w).is_none());
+    let took = w.until(15_000, "the canary is rolled back", |w| running_canary(w).is_none());
     assert!((9_500..=11_500).contains(&took), "{took}");
     assert_rolled_back(&mut w, old, "did not take it in time");
     let id = begin(&mut w, &repriced());
-    w.feed(vec![Input::Canary { id: id + 1, seen: CanaryEdgeState::Disconnected }]);
+    w.feed(vec![Input::Canary { id: id + 1, state: CanaryEdgeState::Disconnected }]);
     assert!(running_canary(&w).is_some(), "an event for another rollout is ignored");
-    w.feed(vec![Input::Canary { id, seen: CanaryEdgeState::Disconnected }]);
+    w.feed(vec![Input::Canary { id, state: CanaryEdgeState::Disconnected }]);
     assert_rolled_back(&mut w, old, "went away");
 }
 
 /// One second of the canary edge's requests, with `errors` failures in every region.
 fn failing_report(fleet: &Fleet, errors: u64) -> Input {
-    let place = |r: &Region| RegionLoad {
+    let region_load = |r: &Region| RegionLoad {
         region: r.name.to_string(),
         issued: 50,
         errors,
@@ -126,7 +126,7 @@ fn failing_report(fleet: &Fleet, errors: u64) -> Input {
         timed: 50 - errors,
         took: Millis(1_000),
     };
-    let regions = fleet.regions.iter().filter(|r| !r.vantage_only).map(place).collect();
+    let regions = fleet.regions.iter().filter(|r| !r.vantage_only).map(region_load).collect();
     let class = ClassLoad { class: "payroll/eu".to_owned(), interval: Millis(1_000), dropped: 0, regions };
     Input::Load(LoadEvent::Reported {
         edge: "edge-de-1".to_owned(),
@@ -183,7 +183,7 @@ fn failover_never_waits_for_a_canary() {
             acknowledge(&mut w, id);
         }
         w.kill("aws");
-        let took = w.until(10_000, "aws is left", |w| w.carried("aws") == 0);
+        let took = w.until(10_000, "aws has no weight", |w| w.carried("aws") == 0);
         if canary {
             assert_rolled_back(&mut w, old, "had to be published to all edges meanwhile");
         }
@@ -228,7 +228,7 @@ fn rollback_needs_no_store() {
 
 /// Kills the server at each write of a rollout, with the write either persisted or lost.
 #[test]
-fn a_kill_at_any_write_leaves_the_old_or_the_new() {
+fn crash_at_any_write_leaves_old_or_new_configuration() {
     let (old, new) = (payroll(&[]), repriced());
     let (mut olds, mut news) = (0, 0);
     for at in 1..=8 {
@@ -257,7 +257,7 @@ fn a_kill_at_any_write_leaves_the_old_or_the_new() {
             }
             assert!(running_canary(&w).is_none());
             assert_eq!(w.published.last().unwrap().fleet.revision, w.candidate.fleet.revision);
-            checks::whole(&w).unwrap();
+            checks::all_invariants(&w).unwrap();
             (olds, news) = (olds + i32::from(!is_new), news + i32::from(is_new));
         }
     }
@@ -275,12 +275,12 @@ fn a_reload_for_all_at_once_has_a_row_too() {
 }
 
 /// Returns the reply to submitting the edited example, with one eligible edge per group.
-fn offered(edit: (&str, &str), named: Option<&str>) -> Vec<String> {
+fn reply_to_edit(edit: (&str, &str), named: Option<&str>) -> Vec<String> {
     let mut w = settled();
     let here = |group: &str| ConnectedEdge { name: format!("{group}-1"), group: group.to_owned(), remote: false };
     let first = RolloutMode::Canary { named: named.map(str::to_owned), edges: vec![here("edge-de"), here("edge-us")] };
     let from = w.model().fleet.revision;
-    w.command(reload_first(&payroll(&[edit]), from, first)).unwrap().sentences
+    w.command(reload_first(&payroll(&[edit]), from, first)).unwrap().messages
 }
 
 #[test]
@@ -291,10 +291,10 @@ fn canary_exercises_the_change_or_the_reply_warns() {
         (("127.0.11.11,", "127.0.11.99,"), "edge-de-1", "edge-us-1", "the endpoints of payroll in aws/eu-central-1"),
         (("127.0.12.11,", "127.0.12.99,"), "edge-us-1", "edge-de-1", "the endpoints of payroll in aws/us-east-1"),
     ] {
-        let reply = offered(edit, None);
+        let reply = reply_to_edit(edit, None);
         assert_eq!(reply[0], format!("edge {edge} tries it first"), "{what}");
         assert!(!reply.iter().any(|s| s.starts_with("not tried")), "{reply:?}");
-        let reply = offered(edit, Some(other));
+        let reply = reply_to_edit(edit, Some(other));
         assert!(reply.contains(&format!("not tried: edge {other} has too few requests for {what}")), "{reply:?}");
     }
 }

@@ -48,7 +48,7 @@ fn sender() -> Id {
 /// A member's first message.
 fn announcement(sender: &Id) -> Vec<u8> {
     let (whole, rest) = (Some((sender.clone(), START_MS + 2)), ContentBody::Updates(Vec::new()));
-    wire::write(&Content { whole, incarnation: 0, tag: tag_of(&Said::Announce), number: 0, about: None, rest })
+    wire::write(&Content { sender: whole, incarnation: 0, tag: tag_of(&Said::Announce), number: 0, about: None, rest })
 }
 
 /// Feeds `data` as a raw datagram (an unauthenticated peer) and as sealed content (a key holder). The node must keep
@@ -61,21 +61,22 @@ pub fn datagram(data: &[u8]) -> bool {
     node.handle(Event::Datagram { from: address(2), bytes: data }, NOW);
     let forged = node.counters().dropped(DropReason::Forged);
     let mut accepted = node.counters().received > 0;
-    let fits = &data[..data.len().min(MAX_DATAGRAM - OVERHEAD)];
+    let truncated = &data[..data.len().min(MAX_DATAGRAM - OVERHEAD)];
     let sender = sender();
     let mut sealer = Sealer::new(keyring, sender.hash());
     let own = node.foca().identity().clone();
     let by_address = Id::at(own.addr);
     let announce = announcement(&sender);
     // Send to our address and to our full identity, then again after the sender has announced itself.
-    for (content, to) in [(fits, &by_address), (fits, &own), (&announce[..], &by_address), (fits, &own)] {
+    for (content, to) in [(truncated, &by_address), (truncated, &own), (&announce[..], &by_address), (truncated, &own)]
+    {
         let Some(sealed) = sealer.seal(content, to.hash()) else { continue };
         let counted = |node: &Node| (node.counters().received, node.counters().dropped(DropReason::Malformed));
         let before = counted(&node);
         node.handle(Event::Datagram { from: sender.addr, bytes: &sealed }, NOW);
         let once = counted(&node);
         // Decrypted, and foca did not reject it.
-        accepted |= content == fits && once == (before.0 + 1, before.1);
+        accepted |= content == truncated && once == (before.0 + 1, before.1);
         node.handle(Event::Datagram { from: sender.addr, bytes: &sealed }, NOW);
         assert!(once.0 <= before.0 + 1 && node.counters().received == once.0, "once");
         assert_eq!(node.counters().dropped(DropReason::Forged), forged, "a datagram sealed with the key must decrypt");

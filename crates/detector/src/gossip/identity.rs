@@ -198,24 +198,24 @@ pub(crate) const LAST_TAG: u8 = 10;
 pub(crate) fn parts_of(message: &Message<Id>) -> (Option<u8>, Option<&Id>) {
     match message {
         Message::Ping(n) | Message::Ack(n) => (Some(*n), None),
-        Message::PingReq { target: who, probe_number }
-        | Message::IndirectPing { origin: who, probe_number }
-        | Message::IndirectAck { target: who, probe_number }
-        | Message::ForwardedAck { origin: who, probe_number } => (Some(*probe_number), Some(who)),
+        Message::PingReq { target: member, probe_number }
+        | Message::IndirectPing { origin: member, probe_number }
+        | Message::IndirectAck { target: member, probe_number }
+        | Message::ForwardedAck { origin: member, probe_number } => (Some(*probe_number), Some(member)),
         Message::Announce | Message::Feed | Message::Gossip | Message::Broadcast | Message::TurnUndead => (None, None),
     }
 }
 
 /// Builds a message from its parts, ignoring those it does not use.
-pub(crate) fn message_of(tag: u8, number: u8, who: Option<Id>) -> Result<Message<Id>, CodecError> {
-    let who = || who.ok_or(CodecError::Short);
+pub(crate) fn message_of(tag: u8, number: u8, member: Option<Id>) -> Result<Message<Id>, CodecError> {
+    let member = || member.ok_or(CodecError::Short);
     Ok(match tag {
         0 => Message::Ping(number),
         1 => Message::Ack(number),
-        2 => Message::PingReq { probe_number: number, target: who()? },
-        3 => Message::IndirectPing { probe_number: number, origin: who()? },
-        4 => Message::IndirectAck { probe_number: number, target: who()? },
-        5 => Message::ForwardedAck { probe_number: number, origin: who()? },
+        2 => Message::PingReq { probe_number: number, target: member()? },
+        3 => Message::IndirectPing { probe_number: number, origin: member()? },
+        4 => Message::IndirectAck { probe_number: number, target: member()? },
+        5 => Message::ForwardedAck { probe_number: number, origin: member()? },
         FIRST_PLAIN => Message::Announce,
         7 => Message::Feed,
         8 => Message::Gossip,
@@ -252,10 +252,10 @@ impl Codec<Id> for WireCodec {
         put_id(&mut out, &header.src);
         out.put_u16(header.src_incarnation);
         out.push(tag_of(&header.message));
-        let (number, who) = parts_of(&header.message);
+        let (number, member) = parts_of(&header.message);
         out.extend(number);
-        if let Some(who) = who {
-            put_id(&mut out, who);
+        if let Some(member) = member {
+            put_id(&mut out, member);
         }
         put_all(buf, &out)
     }
@@ -266,8 +266,8 @@ impl Codec<Id> for WireCodec {
         let src_incarnation = buf.try_get_u16()?;
         let tag = buf.try_get_u8()?;
         let number = if tag < FIRST_PLAIN { buf.try_get_u8()? } else { 0 };
-        let who = if (2..FIRST_PLAIN).contains(&tag) { Some(get_id(&mut buf)?) } else { None };
-        let message = message_of(tag, number, who)?;
+        let member = if (2..FIRST_PLAIN).contains(&tag) { Some(get_id(&mut buf)?) } else { None };
+        let message = message_of(tag, number, member)?;
         Ok(Header { src, src_incarnation, dst, message })
     }
 

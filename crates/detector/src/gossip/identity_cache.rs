@@ -11,18 +11,18 @@ const PROPAGATION_TIME: Millis = Millis(10_000);
 /// Time per member for a new node to learn the whole membership.
 const LEARN_TIME_PER_MEMBER: Millis = Millis(600);
 /// Capacity of the cache. When full it is cleared and refilled on demand.
-const NAMES_MAX: usize = 8_192;
+const CAPACITY: usize = 8_192;
 
 #[derive(Debug, Default)]
 pub(crate) struct IdentityCache(BTreeMap<u64, (Id, Mono)>);
 
 impl IdentityCache {
-    /// Resolves a hash. `among` searches foca's members.
-    pub(crate) fn find(&mut self, hash: u64, among: &dyn Fn(u64) -> Option<Id>, now: Mono) -> Option<Id> {
+    /// Resolves a hash, falling back to a search of foca's members.
+    pub(crate) fn find(&mut self, hash: u64, search: &dyn Fn(u64) -> Option<Id>, now: Mono) -> Option<Id> {
         if let Some((id, _)) = self.0.get(&hash) {
             return Some(id.clone());
         }
-        let id = among(hash)?;
+        let id = search(hash)?;
         self.learn(hash, &id, now);
         Some(id)
     }
@@ -56,8 +56,8 @@ impl IdentityCache {
     /// it in turn.
     pub(crate) fn knows_all(&self, hash: u64, now: Mono) -> bool {
         let all = u64::try_from(self.0.len()).unwrap_or(u64::MAX);
-        let heard_of_all = Millis(LEARN_TIME_PER_MEMBER.0.saturating_mul(all)).max(PROPAGATION_TIME);
-        self.0.get(&hash).is_some_and(|(_, since)| now.since(*since) >= heard_of_all)
+        let learn_time = Millis(LEARN_TIME_PER_MEMBER.0.saturating_mul(all)).max(PROPAGATION_TIME);
+        self.0.get(&hash).is_some_and(|(_, since)| now.since(*since) >= learn_time)
     }
 
     #[cfg(test)]
@@ -66,7 +66,7 @@ impl IdentityCache {
     }
 
     fn learn(&mut self, hash: u64, id: &Id, now: Mono) {
-        if self.0.len() >= NAMES_MAX {
+        if self.0.len() >= CAPACITY {
             self.0.clear();
         }
         self.0.insert(hash, (id.clone(), now));

@@ -120,9 +120,6 @@ pub struct JoinTokens(BTreeMap<Vec<u8>, IssuedToken>);
 
 impl JoinTokens {
     /// Issues a token for one vantage, to be shown once. `random` must be unguessable.
-    ///
-    /// # Errors
-    /// If too many tokens are outstanding or the lifetime is out of range. Nothing changes.
     pub fn issue(
         &mut self,
         vantage: Name,
@@ -144,9 +141,6 @@ impl JoinTokens {
     }
 
     /// Redeems a token once and returns the sealed `keyring` text. A wrong proof does not consume the token.
-    ///
-    /// # Errors
-    /// If the token is unknown or used, or the proof is wrong.
     pub fn redeem(
         &mut self,
         request: &JoinRequest,
@@ -184,9 +178,6 @@ pub struct JoinAttempt {
 
 impl JoinAttempt {
     /// Prepares a request from the operator's `token` and a random `nonce`.
-    ///
-    /// # Errors
-    /// If the token is malformed.
     pub fn new(token: &str, vantage: &Name, nonce: [u8; NONCE_BYTES]) -> Result<Self, JoinError> {
         let digits = token.trim().strip_prefix(PREFIX).ok_or(JoinError::Malformed)?;
         let bytes: [u8; TOKEN_BYTES] = hex(digits).ok_or(JoinError::Malformed)?;
@@ -209,9 +200,6 @@ impl JoinAttempt {
     }
 
     /// Decrypts the reply and returns the validated keyring text.
-    ///
-    /// # Errors
-    /// If the reply is not from the issuing server or holds no valid keyring.
     pub fn open(&self, reply: &JoinReply) -> Result<String, JoinError> {
         let mut sealed = reply.sealed.clone();
         let key = self.secret.sealing(&self.request.nonce).ok_or(JoinError::Forged)?;

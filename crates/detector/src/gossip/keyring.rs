@@ -84,10 +84,7 @@ pub(crate) fn hex_of(bytes: &[u8]) -> String {
 }
 
 impl Keyring {
-    /// Parses a keyring: one key of 64 hexadecimal digits per line; `#` starts a comment.
-    ///
-    /// # Errors
-    /// If a line is not a key, a key repeats, or there are none or more than eight.
+    /// Parses a keyring: one to eight distinct keys of 64 hexadecimal digits, one per line. `#` starts a comment.
     pub fn parse(text: &str) -> Result<Self, KeyringError> {
         let mut keys: Vec<(u32, LessSafeKey)> = Vec::new();
         for (at, line) in text.lines().enumerate() {
@@ -148,23 +145,17 @@ impl FileStamp {
 pub struct KeyFile {
     path: PathBuf,
     /// `None` if the file did not exist.
-    seen: Option<FileStamp>,
+    stamp: Option<FileStamp>,
 }
 
 impl KeyFile {
-    /// Reads the file for the first time.
-    ///
-    /// # Errors
-    /// If it is unreadable, has group or other permission bits, or is not a valid keyring.
+    /// Reads the file for the first time, rejecting it if it has group or other permission bits.
     pub fn open(path: &Path) -> Result<(Self, Keyring), KeyringError> {
-        let (seen, read) = read(path);
-        Ok((Self { path: path.to_owned(), seen }, read?))
+        let (stamp, read) = read(path);
+        Ok((Self { path: path.to_owned(), stamp }, read?))
     }
 
     /// Returns the file's validated text, to send to a joining prober.
-    ///
-    /// # Errors
-    /// As [`KeyFile::open`].
     pub fn text(path: &Path) -> Result<String, KeyringError> {
         let (_, read) = read_text(path);
         let text = read?;
@@ -177,18 +168,14 @@ impl KeyFile {
         &self.path
     }
 
-    /// Rereads the file if it has changed, otherwise returns `None`. Each version is reported once, valid or not.
-    /// Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// As [`KeyFile::open`]. The keys in use are unaffected.
+    /// Rereads the file if it has changed. Each version is reported once, valid or not. Blocks on disk I/O.
     pub fn reload_if_changed(&mut self) -> Option<Result<Keyring, KeyringError>> {
         let now = std::fs::metadata(&self.path).ok().map(|metadata| FileStamp::of(&metadata));
-        if now == self.seen {
+        if now == self.stamp {
             return None;
         }
-        let (seen, read) = read(&self.path);
-        self.seen = seen;
+        let (stamp, read) = read(&self.path);
+        self.stamp = stamp;
         Some(read)
     }
 }

@@ -126,7 +126,7 @@ impl Suspicions {
         true
     }
 
-    /// Starts a direct check of `accused` and returns its number. Any earlier check is superseded.
+    /// Starts a direct check of the suspect and returns its number. Any earlier check is superseded.
     pub(crate) fn start_confirm(&mut self, suspect_id: &SuspectId) -> Option<u64> {
         let suspicion = self.waiting.get_mut(suspect_id)?;
         self.last_confirm += 1;

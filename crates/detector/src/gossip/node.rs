@@ -122,7 +122,7 @@ pub struct Node {
     timers: BTreeMap<(Mono, u64), NodeTimer>,
     submitted: u64,
     /// foca's gossip timer and its due time, parked while there are no updates.
-    quiet: Option<(Mono, Timer<Id>)>,
+    parked_gossip: Option<(Mono, Timer<Id>)>,
     left: bool,
     own: ReportState,
     flood: FloodLimiter,
@@ -149,10 +149,10 @@ impl Node {
         let choices = StdRng::from_rng(&mut rng);
         let (text, salt) = (Arc::from(name.as_str()), rng.random());
         let id = Id { name: text, addr: advertise, generation: incarnation, role, salt };
-        let spread = ReportCache::new(name.clone(), role, received_tx);
+        let cache = ReportCache::new(name.clone(), role, received_tx);
         let transport = Transport::new(keyring, id.clone());
         let mut node = Self {
-            foca: Foca::with_custom_broadcast(id, foca_config(), choices, WireCodec, spread),
+            foca: Foca::with_custom_broadcast(id, foca_config(), choices, WireCodec, cache),
             name,
             incarnation,
             wall: (now, wall_ms),
@@ -164,7 +164,7 @@ impl Node {
             received,
             timers: BTreeMap::new(),
             submitted: 0,
-            quiet: None,
+            parked_gossip: None,
             left: false,
             own: ReportState::default(),
             flood: FloodLimiter::new(now),
@@ -281,7 +281,7 @@ impl Node {
         Ok(())
     }
 
-    fn moment(&self, now: Mono) -> ClockReading {
+    fn clock(&self, now: Mono) -> ClockReading {
         let (at, wall_ms) = self.wall;
         ClockReading { now, wall_ms: wall_ms.saturating_add(now.since(at).0) }
     }
@@ -323,7 +323,7 @@ impl Node {
             NodeTimer::Confirm(suspect_id) => self.confirm_suspect(suspect_id, now, effects),
             NodeTimer::SuspicionEnds(suspect_id) => self.suspicion_ends(suspect_id, now, effects),
             NodeTimer::Seeds => {
-                self.renew_if_spent(now, effects);
+                self.renew_if_exhausted(now, effects);
                 self.announce(now, effects);
                 let alone = self.foca.num_members() == 0;
                 self.after(if alone { SEEDS_EVERY_ALONE } else { SEEDS_EVERY }, NodeTimer::Seeds, now);
@@ -429,7 +429,7 @@ impl Node {
 
     /// Queues foca's timers, adding the direct check for a suspicion and the deadlines for a probe.
     fn schedule(&mut self, timers: Vec<(Timer<Id>, Duration)>, sends: &[(SocketAddr, Vec<u8>)], now: Mono) {
-        let (mut failed, mut ask) = (None, None);
+        let (mut failed, mut indirect) = (None, None);
         for (timer, after) in timers {
             let nanos = u64::try_from(after.as_nanos()).unwrap_or(u64::MAX);
             let at = Mono(now.0.saturating_add(nanos));
@@ -440,30 +440,30 @@ impl Node {
                     let suspect_id = SuspectId { addr, generation, incarnation: *incarnation };
                     if self.suspicions.raise(suspect_id, timer) {
                         self.counters.suspicions += 1;
-                        let ask = at.0.saturating_sub(CONFIRM_WITHIN.0 * 1_000_000);
-                        self.at(Mono(ask.max(now.0)), NodeTimer::Confirm(suspect_id));
+                        let indirect = at.0.saturating_sub(CONFIRM_WITHIN.0 * 1_000_000);
+                        self.at(Mono(indirect.max(now.0)), NodeTimer::Confirm(suspect_id));
                         self.at(at, NodeTimer::SuspicionEnds(suspect_id));
                     }
                     continue;
                 }
                 // With no updates this timer would only rearm itself ten times a second, so park it.
                 Timer::PeriodicGossip(_) => {
-                    self.quiet = Some((at, timer));
+                    self.parked_gossip = Some((at, timer));
                     continue;
                 }
                 // A probe begins, so the previous one has ended. If that failed, its suspicion timer came just before.
                 Timer::SendIndirectProbe { probed_id, .. } => {
                     self.health.probed(failed.take(), self.probe_took, now);
                     let probed = probed_id.clone();
-                    ask = Some((timer, probed));
+                    indirect = Some((timer, probed));
                     continue;
                 }
                 Timer::ProbeRandomMember(_) => {
-                    for void in self.probing.abandon() {
-                        self.at(now, NodeTimer::Foca(void));
+                    for stale in self.probing.abandon() {
+                        self.at(now, NodeTimer::Foca(stale));
                     }
-                    if let Some((ask, probed)) = ask.take() {
-                        let begun = self.probing.begin((probed, ask, timer), PROBE_PERIOD, sends, now);
+                    if let Some((indirect, probed)) = indirect.take() {
+                        let begun = self.probing.begin((probed, indirect, timer), PROBE_PERIOD, sends, now);
                         self.at(begun.indirect, NodeTimer::IndirectProbe(begun.serial));
                         self.at(begun.over, NodeTimer::ProbeOver(begun.serial));
                         continue;
@@ -480,7 +480,7 @@ impl Node {
         if self.foca.updates_backlog() == 0 {
             return;
         }
-        if let Some((at, timer)) = self.quiet.take() {
+        if let Some((at, timer)) = self.parked_gossip.take() {
             let every = u64::try_from(GOSSIP_EVERY.as_nanos()).unwrap_or(u64::MAX);
             let missed = now.0.saturating_sub(at.0).div_ceil(every);
             self.at(Mono(at.0.saturating_add(missed.saturating_mul(every))), NodeTimer::Foca(timer));
@@ -491,7 +491,7 @@ impl Node {
     pub(crate) fn process_output(&mut self, output: FocaOutput, now: Mono, effects: &mut Vec<Effect>) {
         self.schedule(output.timers, &output.sends, now);
         self.resume_gossip(now);
-        let at = self.moment(now);
+        let at = self.clock(now);
         self.transport.set_own(self.foca.identity());
         for (to, sent) in output.sends {
             let Some(Sealed { bytes, payload }) = self.transport.seal(&sent, at) else { continue };
@@ -554,7 +554,7 @@ impl Node {
         if !self.flood.may_try(from.ip(), now) {
             return self.counters.drop_one(DropReason::Flood);
         }
-        let at = self.moment(now);
+        let at = self.clock(now);
         let members = || self.foca.iter_membership_state().map(foca::Member::id);
         let find = |hash| members().find(|id| id.hash() == hash).cloned();
         let Inbound { payload, unknown_updates } = match self.transport.open(bytes, &find, at) {
@@ -605,7 +605,7 @@ impl Node {
     }
 
     /// Takes a new identity before the send counter wraps, after about four billion datagrams.
-    fn renew_if_spent(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+    fn renew_if_exhausted(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if let Some(renewed) = self.transport.is_exhausted().then(|| self.foca.identity().renew()).flatten() {
             let mut output = FocaOutput::default();
             if let Err(error) = self.foca.change_identity(renewed, &mut output) {

@@ -90,23 +90,23 @@ impl PeerTable {
     /// Admits a datagram that carries the sender's full identity. Clocks are in milliseconds since 1970.
     pub(crate) fn admit_full_identity(
         &mut self,
-        mark: DatagramMeta,
+        meta: DatagramMeta,
         id: &Id,
         (theirs, ours): (u64, u64),
         now: Mono,
     ) -> Result<(), DropReason> {
         // The nonce must be derived from this sender, or two senders could reuse one.
-        if id.hash() != mark.from {
+        if id.hash() != meta.from {
             return Err(DropReason::Malformed);
         }
-        if !self.senders.contains_key(&mark.from) {
+        if !self.senders.contains_key(&meta.from) {
             self.check_generation(id)?;
             if theirs.abs_diff(ours) > SKEW_MAX_MS {
                 return Err(DropReason::Clock);
             }
-            self.insert(id.clone(), mark.from);
+            self.insert(id.clone(), meta.from);
         }
-        self.admit_known(mark, now).map(|_| ())
+        self.admit_known(meta, now).map(|_| ())
     }
 
     /// Admits a datagram that identifies its sender by hash only, and returns the sender. `find` looks up members that
@@ -114,28 +114,28 @@ impl PeerTable {
     /// is newer than our own start.
     pub(crate) fn admit_known_or(
         &mut self,
-        mark: DatagramMeta,
+        meta: DatagramMeta,
         find: impl FnOnce() -> Option<Id>,
         now: Mono,
     ) -> Result<Id, DropReason> {
-        if !self.senders.contains_key(&mark.from) {
+        if !self.senders.contains_key(&meta.from) {
             // An evicted sender could be replayed, so after an eviction we require the full identity and clock.
-            let may_find = mark.addressed_by_identity && !self.evicted;
+            let may_find = meta.addressed_by_identity && !self.evicted;
             let id = may_find.then(find).flatten().ok_or(DropReason::UnknownMember)?;
             self.check_generation(&id)?;
-            self.insert(id, mark.from);
+            self.insert(id, meta.from);
         }
-        self.admit_known(mark, now)
+        self.admit_known(meta, now)
     }
 
-    fn admit_known(&mut self, mark: DatagramMeta, now: Mono) -> Result<Id, DropReason> {
-        let sender = self.senders.get_mut(&mark.from).ok_or(DropReason::UnknownMember)?;
-        if !sender.window.mark(mark.counter) {
+    fn admit_known(&mut self, meta: DatagramMeta, now: Mono) -> Result<Id, DropReason> {
+        let sender = self.senders.get_mut(&meta.from).ok_or(DropReason::UnknownMember)?;
+        if !sender.window.mark(meta.counter) {
             return Err(DropReason::Replayed);
         }
         self.admitted += 1;
         sender.last_seen = self.admitted;
-        if mark.addressed_by_identity {
+        if meta.addressed_by_identity {
             sender.addressed_us_at = Some(now);
         }
         Ok(sender.id.clone())
@@ -162,7 +162,6 @@ impl PeerTable {
         self.senders.insert(hash, sender);
     }
 
-    /// Looks up a sender by hash.
     pub(crate) fn get(&self, hash: u64) -> Option<&Id> {
         self.senders.get(&hash).map(|sender| &sender.id)
     }

@@ -49,7 +49,7 @@ pub struct ReceivedReport {
     pub own: VantageHealth,
     /// Per target index.
     pub states: Vec<TargetState>,
-    /// Per target index; empty where the report had no room for it.
+    /// Per target index; empty if it did not fit in the report.
     pub rtt: Vec<RttClass>,
     /// As [`OwnReport::causes`].
     pub causes: Vec<(u32, ProbeFailure)>,

@@ -14,7 +14,7 @@ use tidegate_domain::Name;
 /// Maximum vantages tracked. Far above any fleet; only a misbehaving key holder could exceed it.
 const VANTAGES_MAX: usize = 4096;
 
-/// foca never rebroadcasts reports. A prober that receives one first-hand relays it once ([`crate::gossip::pass`]).
+/// foca never rebroadcasts reports. A prober that receives one first-hand relays it once ([`crate::gossip::relay`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NoRebroadcast {}
 impl Invalidates for NoRebroadcast {

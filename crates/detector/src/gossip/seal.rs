@@ -3,7 +3,7 @@
 //! Format version 2: version (1 byte), key hint (2), receiver hint (2), sender hash (8) and counter (4), then the
 //! content under ChaCha20-Poly1305. The sender hash and counter form the nonce. The receiver's full hash is
 //! authenticated but not sent. Nonces never repeat: the sender hash covers 32 bits that are random per process, and the
-//! identity changes before the counter wraps. Replay is checked in [`crate::gossip::peers`]. Version 1 is
+//! identity changes before the counter wraps. Replay is checked in [`crate::gossip::peer_table`]. Version 1 is
 //! recognised and rejected.
 
 use crate::gossip::keyring::Keyring;

@@ -35,7 +35,7 @@ const ACCEPTS: usize = 256;
 /// Maximum concurrent TCP checks. Further ones are skipped, and their suspicions simply expire.
 const CONFIRMS_MAX: usize = 64;
 /// Attempts to find a port that is free for both UDP and TCP.
-const PORTS_TRIED: usize = 32;
+const BIND_ATTEMPTS: usize = 32;
 /// Snapshot refresh interval. The refresh happens on the next event.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Shorter refresh interval after a membership change, which the server's control loop waits for.
@@ -52,7 +52,6 @@ impl Clock {
     pub fn start() -> Self {
         Self(Instant::now() - Duration::from_secs(1))
     }
-    /// The current time.
     #[must_use]
     pub fn now(&self) -> Mono {
         Mono(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
@@ -67,7 +66,6 @@ impl Clock {
 pub struct Snapshot {
     /// Members that are up or suspect.
     pub members: Vec<MemberInfo>,
-    /// The node's counters.
     pub counters: Counters,
     /// Outputs dropped because the program did not fetch them.
     pub outputs_dropped: u64,
@@ -168,9 +166,6 @@ pub struct RunningGossip {
 }
 
 /// Binds the socket and runs a node on it. Must be called within a tokio runtime.
-///
-/// # Errors
-/// If the address cannot be bound or advertised.
 pub async fn start(start: GossipOptions, clock: Clock) -> Result<RunningGossip, StartError> {
     let GossipOptions { name, incarnation, bind, advertise, seeds, keys: (file, keyring), role } = start;
     let refused = |source| StartError::Bind { address: bind, source };
@@ -203,7 +198,7 @@ pub(crate) struct Ports {
 impl Ports {
     /// Binds both to `address`. Port 0 picks one that is free for both. With an explicit port, UDP alone is enough.
     pub(crate) async fn bind(address: SocketAddr) -> std::io::Result<Self> {
-        let mut left = if address.port() == 0 { PORTS_TRIED } else { 1 };
+        let mut left = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
         loop {
             left -= 1;
             let socket = UdpSocket::bind(address).await?;

@@ -48,7 +48,7 @@ pub(crate) struct Transport {
     ours: [u64; 2],
     sealer: Sealer,
     peers: PeerTable,
-    names: IdentityCache,
+    identities: IdentityCache,
 }
 
 fn hashes(own: &Id) -> [u64; 2] {
@@ -59,7 +59,7 @@ impl Transport {
     pub(crate) fn new(keyring: Keyring, own: Id) -> Self {
         let ours = hashes(&own);
         let (sealer, peers) = (Sealer::new(keyring, ours[0]), PeerTable::default());
-        Self { sealer, own, ours, peers, names: IdentityCache::default() }
+        Self { sealer, own, ours, peers, identities: IdentityCache::default() }
     }
 
     /// See [`Sealer::set_keyring`].
@@ -79,16 +79,16 @@ impl Transport {
 
     /// Records a live member.
     pub(crate) fn mark_up(&mut self, id: &Id, now: Mono) {
-        self.names.mark_up(id, now);
+        self.identities.mark_up(id, now);
     }
 
     /// Removes an identity that has been superseded.
     pub(crate) fn remove(&mut self, id: &Id) {
-        self.names.remove(id);
+        self.identities.remove(id);
     }
     #[cfg(test)]
-    pub(crate) fn names_known(&self) -> usize {
-        self.names.known()
+    pub(crate) fn cached_identities(&self) -> usize {
+        self.identities.known()
     }
 
     /// Whether the send counter is nearly exhausted, so a new identity is needed.
@@ -116,23 +116,23 @@ impl Transport {
             // Both ends of an indirect probe already know the member it is about.
             Message::IndirectAck { .. } | Message::ForwardedAck { .. } => MemberRef::Hash(id.hash()),
             // A new member that could not resolve the hash would be suspected or unable to help.
-            _ if !self.names.knows_all(to, at.now) => MemberRef::Full(id.clone()),
-            _ => self.name(id, at.now),
+            _ if !self.identities.knows_all(to, at.now) => MemberRef::Full(id.clone()),
+            _ => self.member_ref(id, at.now),
         });
         let rest = if message == Message::Broadcast {
             ContentBody::Broadcast(payload)
         } else {
             ContentBody::Updates(self.updates(&message, payload, at.now).ok()?)
         };
-        let whole = (!known).then_some((src, at.wall_ms));
+        let sender = (!known).then_some((src, at.wall_ms));
         let (tag, number) = (tag_of(&message), number.unwrap_or(0));
-        let content = write(&Content { whole, incarnation, tag, number, about, rest });
+        let content = write(&Content { sender, incarnation, tag, number, about, rest });
         let bytes = self.sealer.seal(&content, to)?;
         Some(Sealed { bytes, payload: content.len() + ADDRESSING_BYTES })
     }
 
-    fn name(&mut self, id: &Id, now: Mono) -> MemberRef {
-        self.names.short(id, now).map_or_else(|| MemberRef::Full(id.clone()), MemberRef::Hash)
+    fn member_ref(&mut self, id: &Id, now: Mono) -> MemberRef {
+        self.identities.short(id, now).map_or_else(|| MemberRef::Full(id.clone()), MemberRef::Hash)
     }
 
     /// Parses foca's count-prefixed list of updates.
@@ -143,9 +143,9 @@ impl Transport {
             let member = WireCodec.decode_member(&mut rest)?;
             let who = match message {
                 Message::Feed => MemberRef::Full(member.id().clone()),
-                _ => self.name(member.id(), now),
+                _ => self.member_ref(member.id(), now),
             };
-            updates.push(Update { who, incarnation: member.incarnation(), state: member.state() });
+            updates.push(Update { member: who, incarnation: member.incarnation(), state: member.state() });
         }
         // foca's own broadcasts would follow here, but we never give it any.
         if rest.is_empty() { Ok(updates) } else { Err(CodecError::Tag) }
@@ -157,21 +157,21 @@ impl Transport {
         if opened.from == self.sealer.sender() {
             return Err(DropReason::Malformed);
         }
-        let Content { whole, incarnation, tag, number, about, rest } =
+        let Content { sender, incarnation, tag, number, about, rest } =
             read(&opened.content).map_err(|_| DropReason::Malformed)?;
         let addressed_by_identity = opened.to == self.ours[0];
         if !addressed_by_identity && tag != tag_of(&Message::Announce) {
             return Err(DropReason::Misaddressed);
         }
-        let mark = DatagramMeta { from: opened.from, counter: opened.counter, addressed_by_identity };
-        let src = match whole {
+        let meta = DatagramMeta { from: opened.from, counter: opened.counter, addressed_by_identity };
+        let src = match sender {
             Some((id, wall_ms)) => {
-                self.peers.admit_full_identity(mark, &id, (wall_ms, at.wall_ms), at.now)?;
+                self.peers.admit_full_identity(meta, &id, (wall_ms, at.wall_ms), at.now)?;
                 id
             }
             None => {
-                let names = &mut self.names;
-                self.peers.admit_known_or(mark, || names.find(mark.from, find, at.now), at.now)?
+                let names = &mut self.identities;
+                self.peers.admit_known_or(meta, || names.find(meta.from, find, at.now), at.now)?
             }
         };
         let about = match about {
@@ -182,7 +182,7 @@ impl Transport {
         // An indirect prober may know our identity only from the request, and an announcing node does not have us as a
         // member. Neither could resolve our hash.
         if matches!(message, Message::IndirectPing { .. } | Message::Announce) {
-            self.peers.may_not_know_us(mark.from);
+            self.peers.may_not_know_us(meta.from);
         }
         let header = Header { src, src_incarnation: incarnation, dst: self.own.clone(), message };
         let mut payload = Vec::with_capacity(256);
@@ -206,7 +206,7 @@ impl Transport {
         now: Mono,
     ) -> Result<u64, DropReason> {
         let all = updates.len();
-        let known = updates.into_iter().filter_map(|Update { who, incarnation, state }| {
+        let known = updates.into_iter().filter_map(|Update { member: who, incarnation, state }| {
             Some(Member::new(self.resolve(who, find, now)?, incarnation, state))
         });
         let known: Vec<Member<Id>> = known.collect();
@@ -225,7 +225,7 @@ impl Transport {
             MemberRef::Hash(hash) if hash == self.ours[0] => Some(self.own.clone()),
             MemberRef::Hash(hash) => {
                 let peer = self.peers.get(hash).cloned();
-                peer.or_else(|| self.names.find(hash, find, now))
+                peer.or_else(|| self.identities.find(hash, find, now))
             }
         }
     }

@@ -31,7 +31,7 @@ pub(crate) enum MemberRef {
 /// A membership update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Update {
-    pub(crate) who: MemberRef,
+    pub(crate) member: MemberRef,
     pub(crate) incarnation: u16,
     pub(crate) state: State,
 }
@@ -48,7 +48,7 @@ pub(crate) enum ContentBody<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Content<'a> {
     /// The sender and its wall clock in milliseconds since 1970, for a receiver that may not know it.
-    pub(crate) whole: Option<(Id, u64)>,
+    pub(crate) sender: Option<(Id, u64)>,
     /// The sender's foca incarnation.
     pub(crate) incarnation: u16,
     /// See [`crate::gossip::identity::tag_of`].
@@ -60,7 +60,7 @@ pub(crate) struct Content<'a> {
     pub(crate) rest: ContentBody<'a>,
 }
 
-fn put_named(out: &mut Vec<u8>, named: &MemberRef) {
+fn put_member_ref(out: &mut Vec<u8>, named: &MemberRef) {
     match named {
         MemberRef::Full(id) => put_id(out, id),
         MemberRef::Hash(hash) => {
@@ -70,7 +70,7 @@ fn put_named(out: &mut Vec<u8>, named: &MemberRef) {
     }
 }
 
-fn get_named(bytes: &mut &[u8]) -> Result<MemberRef, CodecError> {
+fn get_member_ref(bytes: &mut &[u8]) -> Result<MemberRef, CodecError> {
     if bytes.first() == Some(&BY_HASH) {
         bytes.advance(1);
         return Ok(MemberRef::Hash(bytes.try_get_u64()?));
@@ -84,10 +84,10 @@ fn optional_fields(tag: u8) -> (bool, bool) {
 }
 
 pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
-    let Content { whole, incarnation, tag, number, about, rest } = content;
+    let Content { sender, incarnation, tag, number, about, rest } = content;
     let mut out = Vec::with_capacity(256);
     out.push(*tag);
-    if let Some((id, wall_ms)) = whole {
+    if let Some((id, wall_ms)) = sender {
         out[0] |= FULL_IDENTITY;
         put_id(&mut out, id);
         put_varint(&mut out, *wall_ms);
@@ -100,14 +100,14 @@ pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
         out.push(*number);
     }
     if let Some(about) = about {
-        put_named(&mut out, about);
+        put_member_ref(&mut out, about);
     }
     let begins = out.len();
     match rest {
         ContentBody::Broadcast(bytes) => out.extend_from_slice(bytes),
         ContentBody::Updates(updates) => {
-            for Update { who, incarnation, state } in updates {
-                put_named(&mut out, who);
+            for Update { member, incarnation, state } in updates {
+                put_member_ref(&mut out, member);
                 put_varint(&mut out, u64::from(*incarnation) << 2 | state_tag(*state));
             }
         }
@@ -124,7 +124,7 @@ pub(crate) fn read(mut bytes: &[u8]) -> Result<Content<'_>, CodecError> {
     if first & !(TAG | FULL_IDENTITY | INCARNATION | REST) != 0 || tag > LAST_TAG {
         return Err(CodecError::Tag);
     }
-    let whole = match first & FULL_IDENTITY {
+    let sender = match first & FULL_IDENTITY {
         0 => None,
         _ => Some((get_id(&mut bytes)?, get_varint(&mut bytes)?)),
     };
@@ -134,21 +134,21 @@ pub(crate) fn read(mut bytes: &[u8]) -> Result<Content<'_>, CodecError> {
     };
     let (numbered, has_about) = optional_fields(tag);
     let number = if numbered { bytes.try_get_u8()? } else { 0 };
-    let about = if has_about { Some(get_named(&mut bytes)?) } else { None };
+    let about = if has_about { Some(get_member_ref(&mut bytes)?) } else { None };
     if (first & REST == 0) != bytes.is_empty() {
         return Err(CodecError::Tag);
     }
     let rest = if tag == BROADCAST { ContentBody::Broadcast(bytes) } else { ContentBody::Updates(get_updates(bytes)?) };
-    Ok(Content { whole, incarnation, tag, number, about, rest })
+    Ok(Content { sender, incarnation, tag, number, about, rest })
 }
 
 fn get_updates(mut bytes: &[u8]) -> Result<Vec<Update>, CodecError> {
     let mut updates = Vec::new();
     while !bytes.is_empty() {
-        let who = get_named(&mut bytes)?;
+        let member = get_member_ref(&mut bytes)?;
         let number = get_varint(&mut bytes)?;
         let incarnation = u16::try_from(number >> 2).map_err(|_| CodecError::Tag)?;
-        updates.push(Update { who, incarnation, state: state_of(number)? });
+        updates.push(Update { member, incarnation, state: state_of(number)? });
     }
     Ok(updates)
 }

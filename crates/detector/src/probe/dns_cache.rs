@@ -25,12 +25,12 @@ pub(crate) struct DnsCache {
 
 impl DnsCache {
     /// The address to use for `host`, round-robin if it has several. `None` until it is resolved.
-    pub(crate) fn address(&self, host: &str, turn: usize) -> Option<IpAddr> {
+    pub(crate) fn address(&self, host: &str, round: usize) -> Option<IpAddr> {
         if let Ok(ip) = host.parse() {
             return Some(ip);
         }
         let known = self.known.get(host)?;
-        known.addresses.get(turn % known.addresses.len().max(1)).copied()
+        known.addresses.get(round % known.addresses.len().max(1)).copied()
     }
 
     /// Tracks exactly the host names in `list`.
@@ -46,14 +46,14 @@ impl DnsCache {
     }
 
     /// Returns up to `room` names that are due for lookup, and marks them in flight.
-    pub(crate) fn due(&mut self, now: Mono, room: usize) -> Vec<String> {
+    pub(crate) fn due(&mut self, now: Mono, limit: usize) -> Vec<String> {
         let due = self.known.iter_mut().filter(|(_, known)| !known.in_flight && known.refresh_at <= now);
-        let ask = |(host, known): (&String, &mut DnsEntry)| {
+        let start = |(host, known): (&String, &mut DnsEntry)| {
             known.in_flight = true;
             known.refresh_at = now + RESOLVE_RETRY;
             host.clone()
         };
-        due.take(room).map(ask).collect()
+        due.take(limit).map(start).collect()
     }
 
     /// Records an answer. An empty one keeps the previous addresses.

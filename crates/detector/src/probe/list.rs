@@ -76,10 +76,10 @@ pub enum ListError {
     /// Over the limit.
     #[error("the list has {0} targets, over the limit of {TARGETS_MAX}")]
     TooMany(usize),
-    /// A target by name, and what is wrong with it.
+    /// The target's name and the problem.
     #[error("target `{0}`: {1}")]
     Target(String, &'static str),
-    /// A reference by name, and its address.
+    /// The reference's name and address.
     #[error("reference `{0}`: `{1}` is not `host:port`")]
     Reference(String, String),
 }

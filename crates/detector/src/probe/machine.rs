@@ -234,7 +234,7 @@ pub struct Prober {
     round: Millis,
     health: ProbeSet,
     user_path: ProbeSet,
-    names: DnsCache,
+    dns: DnsCache,
     self_check: SelfCheck,
     running: usize,
     references_at: Mono,
@@ -253,7 +253,7 @@ impl Prober {
             round: IDLE_ROUND,
             health: ProbeSet::default(),
             user_path: ProbeSet::default(),
-            names: DnsCache::default(),
+            dns: DnsCache::default(),
             self_check: SelfCheck::default(),
             running: 0,
             references_at: Mono(0),
@@ -301,7 +301,7 @@ impl Prober {
             }
             Event::Resolved { host, addresses } => {
                 self.running = self.running.saturating_sub(1);
-                self.names.learn(&host, addresses, now);
+                self.dns.learn(&host, addresses, now);
             }
         }
         effects
@@ -314,11 +314,11 @@ impl Prober {
         if self.list_number == 0 {
             return Some(last_event + IDLE_TICK_INTERVAL);
         }
-        let turn = last_event + TICK_INTERVAL;
+        let next_tick = last_event + TICK_INTERVAL;
         if self.changed {
             return Some(last_event);
         }
-        let next = turn.min(self.references_at).min(self.confirm_at);
+        let next = next_tick.min(self.references_at).min(self.confirm_at);
         Some([&self.health, &self.user_path].into_iter().filter_map(|set| set.schedule.next()).fold(next, Mono::min))
     }
 
@@ -394,7 +394,7 @@ impl Prober {
         if self.list.references != list.references {
             self.self_check.set_references(list.references.iter().map(|r| r.network.clone()).collect());
         }
-        self.names.follow(&list, now);
+        self.dns.follow(&list, now);
         self.list = list;
         self.list_number += 1;
         self.references_at = now;
@@ -406,8 +406,7 @@ impl Prober {
         let target = &list.targets[start.target];
         let probes = self.probe_set(kind).slots[start.target].probes;
         let sampled = target.sample.get(probes % target.sample.len().max(1)).copied();
-        let Some(to) =
-            sampled.or_else(|| Some(SocketAddr::new(self.names.address(&target.host, probes)?, target.port)))
+        let Some(to) = sampled.or_else(|| Some(SocketAddr::new(self.dns.address(&target.host, probes)?, target.port)))
         else {
             return Effect::Skipped(kind, SkipReason::Unresolved);
         };
@@ -429,13 +428,13 @@ impl Prober {
     fn check_references(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let (list, timeout) = (self.list_number, REFERENCE_TIMEOUT);
         let known = self.list.references.iter().enumerate().filter_map(|(index, reference)| {
-            let ip = self.names.address(&reference.host, 0)?;
+            let ip = self.dns.address(&reference.host, 0)?;
             Some(Effect::Reference { list, index, to: SocketAddr::new(ip, reference.port), timeout })
         });
         let before = effects.len();
         effects.extend(known.take(RUNNING_MAX.saturating_sub(self.running)));
         self.running += effects.len() - before;
-        let hosts = self.names.due(now, RUNNING_MAX.saturating_sub(self.running));
+        let hosts = self.dns.due(now, RUNNING_MAX.saturating_sub(self.running));
         self.running += hosts.len();
         effects.extend(hosts.into_iter().map(|host| Effect::Resolve { host }));
     }

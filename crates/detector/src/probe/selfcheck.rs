@@ -103,7 +103,6 @@ impl SelfCheck {
         self.void_before = now;
     }
 
-    /// Time of the last event.
     pub(crate) fn last_event(&self) -> Option<Mono> {
         self.last_event
     }

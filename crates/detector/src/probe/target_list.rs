@@ -1,4 +1,4 @@
-//! Builds the target list that servers send to a vantage. [`crate::probe::List`] is the receiving side.
+//! Builds the target list that servers send to a vantage. [`crate::probe::ProbeList`] is the receiving side.
 
 use crate::probe::list::DISCOVERED_HOST;
 use tidegate_domain::{CheckKind, Discovered, Fleet, Millis, ProviderApi};
@@ -19,7 +19,12 @@ pub struct Assignment {
 /// Builds one vantage's list: the endpoints, then the provider APIs, named `api/PROVIDER` (which no endpoint can be).
 /// `servers` are gossip addresses in addition to the vantages'.
 #[must_use]
-pub fn build_target_list(fleet: &Fleet, mine: &Assignment, servers: &[String], discovered: &Discovered) -> TargetList {
+pub fn build_target_list(
+    fleet: &Fleet,
+    assignment: &Assignment,
+    servers: &[String],
+    discovered: &Discovered,
+) -> TargetList {
     let references = fleet.references.iter().map(|r| ReferenceHost {
         name: r.name.to_string(),
         address: r.address.clone(),
@@ -28,7 +33,7 @@ pub fn build_target_list(fleet: &Fleet, mine: &Assignment, servers: &[String], d
     let peers = fleet.vantages.iter().map(|v| v.gossip.clone()).chain(servers.iter().cloned());
     let is = |of: &[bool], at: usize| of.get(at).copied().unwrap_or(false);
     let endpoints = fleet.endpoints.iter().map(|e| {
-        let (service, assigned) = (&fleet.services[e.service.at()], is(&mine.regions, e.region.at()));
+        let (service, assigned) = (&fleet.services[e.service.at()], is(&assignment.regions, e.region.at()));
         if !e.is_discovered() {
             return target(e.name.to_string(), (&e.host, e.port), &service.check, assigned);
         }
@@ -49,7 +54,7 @@ pub fn build_target_list(fleet: &Fleet, mine: &Assignment, servers: &[String], d
     }
     let apis = fleet.apis.iter().enumerate().map(|(i, ProviderApi { provider, host, port, check })| {
         let name = format!("api/{}", fleet.providers[provider.at()].name);
-        target(name, (host, *port), check, is(&mine.apis, i))
+        target(name, (host, *port), check, is(&assignment.apis, i))
     });
     TargetList {
         format: FORMAT,

@@ -60,7 +60,6 @@ pub(crate) struct TargetTracker {
 }
 
 impl TargetTracker {
-    /// The current state.
     pub(crate) fn state(&self) -> TargetState {
         self.state
     }

@@ -1,5 +1,4 @@
-//! The state that a failover coordinator keeps between steps: its stage timer, the agents' responses, and signs of
-//! life.
+//! A failover coordinator's state between steps: its stage timer, the agents' responses, and signs of life.
 //!
 //! Decisions are made by [`crate::core::step`]. A coordinator that takes over starts with empty state, so that it
 //! measures every wait itself.
@@ -13,15 +12,13 @@ use tidegate_domain::{
     DatabaseRecord, Health, Incarnation, Jurisdiction, MemberId, MilliRps, Millis, Mono, PrimarySample, Wall,
 };
 
-/// After not reading the record for this long, the coordinator has missed any renewals too, and restarts its wait for
-/// one.
+/// After this long without reading the record, the coordinator may have missed renewals and restarts its wait.
 const READ_GAP_MAX: Millis = Millis(1000);
 
 /// The facts about a member that do not come from its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberInfo {
     pub id: MemberId,
-    /// Its jurisdiction.
     pub jurisdiction: Jurisdiction,
     /// Whether this data is permitted there.
     pub permitted: bool,
@@ -82,7 +79,6 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates a coordinator with empty state.
     #[must_use]
     pub fn new(times: LeaseTimes, limits: FailoverLimits, now: Mono) -> Self {
         let (response, unanswered) = (BTreeMap::new(), BTreeMap::new());
@@ -174,7 +170,6 @@ impl Coordinator {
         verdict(location, Liveness { serves, unanswered, silent, unreachable, unleased })
     }
 
-    /// Computes the next step.
     #[must_use]
     pub fn step(
         &self,
@@ -186,8 +181,7 @@ impl Coordinator {
         self.with_query(record, store, input, now, |query| query.step())
     }
 
-    /// Builds the planner's query from everything known, and passes it to `ask`. Used for operator requests and
-    /// outlooks.
+    /// Builds a query from everything known and passes it to `run`. Used for operator requests and outlooks.
     pub fn with_query<T>(
         &self,
         record: &DatabaseRecord,
@@ -339,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_primary_is_lost_when_it_neither_answers_nor_renews_while_the_store_is_there() {
+    fn primary_is_down_without_responses_or_renewals_while_store_is_up() {
         let mut record = DatabaseRecord { phase: FailoverPhase::Steady, ..fencing() };
         let primary = MemberId(0);
         let mut coordinator = Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0));

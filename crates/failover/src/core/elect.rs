@@ -7,9 +7,7 @@ use tidegate_domain::{
     PrimarySample, PromotionDecision, WalPosition, Wall,
 };
 
-/// The result of an election.
 pub(crate) enum Election {
-    /// A member was chosen.
     Chosen(PromotionDecision),
     /// More responses may arrive until this time.
     Wait(Mono),
@@ -45,8 +43,8 @@ impl CandidateRank {
     }
 }
 
-/// Evaluates every member once the fence is proven, and chooses the best unrejected one from `among`.
-pub(crate) fn elect(q: &FailoverQuery, among: Option<MemberSet>) -> Election {
+/// Evaluates every member once the fence is proven, and chooses the best unrejected one of `candidates`.
+pub(crate) fn elect(q: &FailoverQuery, candidates: Option<MemberSet>) -> Election {
     let waited = q.since + q.times.wait();
     let deadline = response_deadline(q);
     let otherwise = |blocker: FailoverBlocker| match q.now {
@@ -63,17 +61,17 @@ pub(crate) fn elect(q: &FailoverQuery, among: Option<MemberSet>) -> Election {
     };
     let evaluated: Vec<(MemberId, Vec<CandidateRejection>)> =
         q.facts.members.iter().map(|m| (m.id, rejections(q, m, furthest))).collect();
-    let wanted = || evaluated.iter().filter(|(id, _)| among.is_none_or(|among| among.contains(*id)));
-    let free = wanted().filter(|(_, reasons)| reasons.is_empty()).filter_map(|(id, _)| q.facts.member(*id));
+    let wanted = || evaluated.iter().filter(|(id, _)| candidates.is_none_or(|candidates| candidates.contains(*id)));
+    let unrejected = wanted().filter(|(_, reasons)| reasons.is_empty()).filter_map(|(id, _)| q.facts.member(*id));
     // Among equals the first is preferred, but `max_by_key` returns the last.
-    let best = free.rev().max_by_key(|m| CandidateRank::of(q, m));
+    let best = unrejected.rev().max_by_key(|m| CandidateRank::of(q, m));
     // Unless the best position is known, a member that has not responded yet may be better.
     let only_late = |r: &[CandidateRejection]| {
         !r.is_empty() && r.iter().all(|r| matches!(r, CandidateRejection::Unresponsive | CandidateRejection::Promised))
     };
     let awaited = |id: MemberId| furthest.is_none() || switchover_target(q) == Some(id);
-    let may_come = q.now < deadline && wanted().any(|(id, r)| awaited(*id) && only_late(r));
-    match best.filter(|_| !may_come).and_then(|m| decision(q, m, furthest.is_some(), &evaluated)) {
+    let awaits_response = q.now < deadline && wanted().any(|(id, r)| awaited(*id) && only_late(r));
+    match best.filter(|_| !awaits_response).and_then(|m| decision(q, m, furthest.is_some(), &evaluated)) {
         Some(choice) => Election::Chosen(choice),
         None => otherwise(FailoverBlocker::NoCandidate(wanted().cloned().collect())),
     }
@@ -89,31 +87,30 @@ fn switchover_target(q: &FailoverQuery) -> Option<MemberId> {
     q.record.switchover_target.filter(|target| !q.record.tried.contains(*target))
 }
 
-/// Builds the record of choosing `m`. `compared` means that it was compared with a member that has every acknowledged
-/// write.
+/// Builds the decision for `m`. `compared` means that it was compared with a member that has every acknowledged write.
 fn decision(
     q: &FailoverQuery,
     m: &MemberFacts,
     compared: bool,
     evaluated: &[(MemberId, Vec<CandidateRejection>)],
 ) -> Option<PromotionDecision> {
-    let whole = compared && q.facts.loss_accepted(q.record.stamp) != Some(LossBound::Unbounded);
+    let lossless = compared && q.facts.loss_accepted(q.record.stamp) != Some(LossBound::Unbounded);
     let has = replica(q, m).ok()?.position()?;
     let branched = q.record.sample.is_some_and(|sample| has.timeline > sample.position.timeline);
     // A timeline started by an earlier candidate looks ahead of all others, but lacks whatever that candidate lacked.
     let loss = match q.record.last_promotion.as_ref().filter(|earlier| branched && q.record.tried.contains(earlier.to))
     {
         _ if is_intact_old_primary(q, m.id, has) => DataLoss::Nothing,
-        Some(earlier) if earlier.to == m.id || (whole && earlier.loss == DataLoss::Nothing) => earlier.loss,
+        Some(earlier) if earlier.to == m.id || (lossless && earlier.loss == DataLoss::Nothing) => earlier.loss,
         Some(_) => DataLoss::Unknown,
-        None if whole => DataLoss::Nothing,
+        None if lossless => DataLoss::Nothing,
         None => loss_bound(q, m).unwrap_or(DataLoss::Unknown),
     };
     Some(PromotionDecision {
         epoch: q.record.stamp.epoch,
         from: q.record.primary,
         to: m.id,
-        planned: whole && loss == DataLoss::Nothing && q.record.switchover_target.is_some(),
+        planned: lossless && loss == DataLoss::Nothing && q.record.switchover_target.is_some(),
         proof: fence::proof(q, m, &m.status?)?,
         loss,
         passed_over: evaluated.iter().filter(|(id, _)| *id != m.id).cloned().collect(),
@@ -125,7 +122,7 @@ fn loss_bound(q: &FailoverQuery, m: &MemberFacts) -> Option<DataLoss> {
     // A restored record does not reflect the primary's most recent activity.
     let sample = q.record.primary.and(q.record.sample)?;
     let replica = replica(q, m).ok()?;
-    let safe_until = held_until(&sample, &replica)?;
+    let safe_until = replicated_until(&sample, &replica)?;
     let last = last_alive(q, &sample).max(safe_until) + q.times.lease;
     let unrecorded = q.record.peak_rate.saturating_mul((last - sample.taken_at).0).div_ceil(1000);
     let bytes = sample.position.lsn.bytes_since(replica.position()?.lsn).saturating_add(unrecorded);
@@ -180,8 +177,8 @@ fn furthest(q: &FailoverQuery) -> Result<Option<(MemberId, WalPosition)>, Failov
     };
     let read: Vec<(MemberId, WalPosition)> = sync.standbys.iter().filter_map(position).collect();
     if let Some(old) = q.record.primary.filter(|_| q.record.switchover_target.is_some()) {
-        // Only the old primary knows where its WAL ends. Wait for it while it is alive, unless the end is known some
-        // other way.
+        // Only the old primary knows where its WAL ends. Wait for it while it is alive, unless the end is otherwise
+        // known.
         if let Some(end) = position(old) {
             return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
         }
@@ -249,7 +246,7 @@ fn rejections(
 /// The reasons to reject `m` that do not depend on its WAL.
 fn static_rejections(q: &FailoverQuery, m: &MemberFacts) -> Vec<CandidateRejection> {
     let capacity = match (m.capacity, q.facts.load) {
-        (Some(has), Some(needs)) => (has < needs).then_some(CandidateRejection::TooSmall { has, needs }),
+        (Some(has), Some(needs)) => (has < needs).then_some(CandidateRejection::TooSmall { capacity: has, needs }),
         (None, _) | (_, None) => Some(CandidateRejection::CapacityUnknown),
     };
     let counted = q.record.membership.acknowledged.contains(m.id);
@@ -296,11 +293,11 @@ fn diverged(q: &FailoverQuery, member: MemberId, replica: &ReplicaStatus) -> Opt
 /// record does not know the latest timeline.
 fn is_explained(q: &FailoverQuery, member: MemberId, timeline: u32) -> bool {
     let (record, epoch) = (q.record, Epoch(timeline.into()));
-    let given_away = record
+    let used_by_other = record
         .last_promotion
         .as_ref()
         .is_some_and(|c| c.epoch == epoch && c.to != member && record.tried.contains(c.to));
-    epoch < record.stamp.epoch && !given_away && (record.tried.contains(member) || record.primary.is_none())
+    epoch < record.stamp.epoch && !used_by_other && (record.tried.contains(member) || record.primary.is_none())
 }
 
 /// Checks whether it may be missing writes that another standby acknowledged.
@@ -313,7 +310,7 @@ fn behind(has: WalPosition, (of, furthest): (MemberId, WalPosition)) -> Option<C
 /// has no heartbeat.
 #[must_use]
 pub fn behind_by(sample: &PrimarySample, alive: Wall, replica: &ReplicaStatus) -> Option<Millis> {
-    held_until(sample, replica).map(|newest| alive - newest)
+    replicated_until(sample, replica).map(|newest| alive - newest)
 }
 
 /// When the primary was last seen alive, by its own clock.
@@ -322,12 +319,11 @@ fn last_alive(q: &FailoverQuery, sample: &PrimarySample) -> Wall {
 }
 
 /// The time before which the standby has everything that the primary wrote.
-fn held_until(sample: &PrimarySample, replica: &ReplicaStatus) -> Option<Wall> {
+fn replicated_until(sample: &PrimarySample, replica: &ReplicaStatus) -> Option<Wall> {
     // Received WAL counts even if it is not replayed yet, so the recorded position can be more informative than the
     // heartbeat row.
     let recorded = replica.position().filter(|has| *has >= sample.position).map(|_| sample.taken_at);
-    // A heartbeat from before that position but with a later timestamp means that the clock was set back, so ignore the
-    // row.
+    // A heartbeat from before that position with a later timestamp means that the clock was set back, so ignore it.
     replica.heartbeat.filter(|dated| recorded.is_some() || *dated <= sample.taken_at).max(recorded)
 }
 

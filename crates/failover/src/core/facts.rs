@@ -1,4 +1,4 @@
-//! The inputs to one step of the failover coordinator. The executor collects them; nothing is evaluated here.
+//! The inputs to one step of the failover coordinator.
 
 use super::table::FailoverStage;
 use tidegate_domain::{
@@ -35,7 +35,6 @@ impl StageTimer {
 /// The replication status of a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaStatus {
-    /// Its system identifier.
     pub system_id: u64,
     /// The timeline that it follows.
     pub timeline: u32,
@@ -58,10 +57,8 @@ impl ReplicaStatus {
 /// The state of the PostgreSQL server that an agent manages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PostgresState {
-    /// PostgreSQL is not running.
     Stopped,
-    /// A standby. Its position is read after the agent has committed to its response, and reread until two readings
-    /// match.
+    /// A standby. Its position is read after the agent has committed to its response, until two readings match.
     Standby(ReplicaStatus),
     /// PostgreSQL accepts writes, or is about to.
     Primary,
@@ -80,7 +77,6 @@ pub struct AgentStatus {
     pub promised: bool,
     /// It holds a lease.
     pub leased: bool,
-    /// The state of its PostgreSQL.
     pub postgres: PostgresState,
 }
 impl AgentStatus {
@@ -95,7 +91,6 @@ impl AgentStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberFacts {
     pub id: MemberId,
-    /// Its jurisdiction.
     pub jurisdiction: Jurisdiction,
     /// Whether this data is permitted there. False if unknown.
     pub permitted: bool,
@@ -134,8 +129,7 @@ impl ProxyConfirmations {
     }
 }
 
-/// An operator's acceptance of data loss. It is valid for one epoch, and never overrides residency or an unproven
-/// fence.
+/// An operator's acceptance of data loss. Valid for one epoch; never overrides residency or an unproven fence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BreakGlass {
     /// The blocked epoch.
@@ -159,12 +153,10 @@ pub struct FailoverFacts<'a> {
     pub proxies: ProxyConfirmations,
     /// The loss that an operator has accepted, if any.
     pub break_glass: Option<BreakGlass>,
-    /// An operator has paused safety moves, so no failover starts automatically. One that has already started
-    /// continues.
+    /// An operator has paused safety moves, so no failover starts automatically. A running one continues.
     pub paused: bool,
 }
 impl FailoverFacts<'_> {
-    /// What is known of `id`.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&MemberFacts> {
         self.members.iter().find(|m| m.id == id)

@@ -1,13 +1,12 @@
 //! Proves that the old primary can no longer acknowledge writes.
 //!
-//! INVARIANT: a position that was read before the proof never counts. See counterexample 1 in
-//! `crates/promotion/tests/model`.
+//! INVARIANT: a position that was read before the proof never counts. See counterexample 1 in `tests/model`.
 
 use super::FailoverQuery;
 use super::facts::{AgentStatus, MemberFacts};
 use tidegate_domain::{FenceProof, FencedBy, MemberId, MemberSet, Mono};
 
-/// The proof of fencing that already held when `answer` was requested, if any.
+/// The proof of fencing that already held when `status` was requested, if any.
 pub(crate) fn proof(q: &FailoverQuery, member: &MemberFacts, status: &AgentStatus) -> Option<FenceProof> {
     // Equal timestamps do not establish an order, so only a strictly later request counts.
     let after = |proof: Option<Mono>| proof.is_some_and(|at| status.sent_at > at);
@@ -38,8 +37,7 @@ fn is_waited_out(q: &FailoverQuery, member: &MemberFacts, status: &AgentStatus) 
     status.sent_at >= q.since + q.times.wait() && confirms_nothing && are_all_sealed_after_a_restore(q)
 }
 
-/// After a restore, neither the real primary nor the members that it depends on are known, so every member must be
-/// sealed.
+/// After a restore, the real primary and the members that it depends on are unknown, so all members must be sealed.
 fn are_all_sealed_after_a_restore(q: &FailoverQuery) -> bool {
     let sealed = |m: MemberId| q.facts.member(m).and_then(|m| m.status).is_some_and(|a| is_sealed(q, &a));
     q.record.primary.is_some() || q.record.membership.members.iter().all(sealed)

@@ -1,9 +1,8 @@
-//! The failover state machine for one database: from the stored record and the known facts to the next record and its
-//! effects.
+//! The failover state machine for one database: from the stored record and known facts to the next record and effects.
 //!
 //! Covers the transition table, the proof of fencing, candidate election and lease renewal. It performs no I/O: the
-//! failover coordinator calls [`step`], stores the record by compare-and-set, and only then runs the effects. Each rule
-//! was model-checked before it was implemented, and `crates/promotion/tests/model` checks this code too.
+//! failover coordinator calls [`step`], stores the record by compare-and-set, and only then runs the effects.
+//! `tests/model` model-checks this code.
 
 pub mod agent;
 pub mod coordinator;
@@ -32,8 +31,7 @@ use tidegate_domain::{
     LossBound, MemberId, MemberSet, Mono, PromotionDecision, SyncMode,
 };
 
-/// An action to run once the record is stored. Effects are idempotent, because a coordinator that takes over runs them
-/// again.
+/// An action to run once the record is stored. Idempotent, because a coordinator that takes over runs it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FailoverEffect {
     /// The incarnation and epoch. An agent that has seen a newer stamp ignores the effect.
@@ -41,7 +39,6 @@ pub struct FailoverEffect {
     pub action: FailoverAction,
 }
 
-/// The action of an [`FailoverEffect`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FailoverAction {
     /// Query which epochs these agents have seen, without committing them to anything.
@@ -124,8 +121,8 @@ pub fn step(
 }
 
 impl<'a> FailoverQuery<'a> {
-    /// `watch` is this coordinator's own timer. If it belongs to another epoch, stage or store incarnation, it is
-    /// ignored and all waits start now.
+    /// `timer` is this coordinator's own. If it belongs to another epoch, stage or store incarnation, all waits start
+    /// now.
     #[must_use]
     pub fn new(
         record: &'a DatabaseRecord,
@@ -142,7 +139,7 @@ impl<'a> FailoverQuery<'a> {
     /// The step that follows from the facts alone, without an operator request.
     #[must_use]
     pub fn step(&self) -> FailoverStep {
-        observe(self).and_then(|event| self.take(event).ok_or_else(NoEvent::default)).unwrap_or_else(
+        observe(self).and_then(|event| self.transition(event).ok_or_else(NoEvent::default)).unwrap_or_else(
             |NoEvent { wake, held }| FailoverStep {
                 transition: None,
                 record: None,
@@ -160,7 +157,7 @@ impl<'a> FailoverQuery<'a> {
     }
 
     /// Applies `event`. Returns `None` if the table has no such transition.
-    fn take(&self, event: FailoverEvent) -> Option<FailoverStep> {
+    fn transition(&self, event: FailoverEvent) -> Option<FailoverStep> {
         let row = table::find(FailoverStage::of(&self.record.phase), event.trigger())?;
         let next = apply(self, event);
         Some(FailoverStep {
@@ -190,7 +187,7 @@ fn observe(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
         },
         FailoverPhase::Promoting(candidate) => {
             let until = q.since + q.limits.promotion;
-            let dead = q.facts.member(*candidate).is_none_or(|m| m.health == Health::Down || is_spent(q, m));
+            let dead = q.facts.member(*candidate).is_none_or(|m| m.health == Health::Down || has_used_epoch(q, m));
             if dead || until <= q.now {
                 Ok(FailoverEvent::Overdue)
             } else {
@@ -202,7 +199,7 @@ fn observe(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
 
 /// Whether the candidate started this epoch's timeline, stopped before its first lease, and is a standby again.
 /// Promoting it then requires a new epoch.
-fn is_spent(q: &FailoverQuery, m: &MemberFacts) -> bool {
+fn has_used_epoch(q: &FailoverQuery, m: &MemberFacts) -> bool {
     m.status.is_some_and(
         |a| matches!(a.postgres, PostgresState::Standby(r) if Epoch(r.timeline.into()) == q.record.stamp.epoch),
     )
@@ -307,9 +304,8 @@ fn apply(q: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
             next.accepted_loss = None;
             next.switchover_target = None;
             next.tried = MemberSet::NONE;
-            // The restored record may name the wrong primary and members, so query all of them and trust none. An
-            // acknowledged write is on the real primary as well as on the quorum of standbys, so the quorum grows by
-            // one.
+            // The restored record may name the wrong primary and members, so query all and trust none. An acknowledged
+            // write is on the real primary as well as on the quorum of standbys, so the quorum grows by one.
             next.primary = None;
             let quorum = old.sync.quorum + u8::from(old.primary.is_some());
             let known: MemberSet = q.facts.members.iter().map(|m| m.id).collect();

@@ -84,16 +84,18 @@ impl fmt::Display for LeaseDeniedError {
             Self::Restored => {
                 f.write_str("the store was restored, and the record belongs to another incarnation of it")
             }
-            Self::Superseded(stamp) => write!(f, "epoch {} is in force", stamp.epoch),
+            Self::Superseded(stamp) => write!(f, "superseded by epoch {}", stamp.epoch),
             Self::StoreRolledBack(stamp) => write!(
                 f,
-                "the store is back at epoch {}, and has forgotten what came since (`tidegate explain runbook restore`)",
+                "the store was rolled back to epoch {} and has lost later changes (`tidegate explain runbook restore`)",
                 stamp.epoch
             ),
             Self::NotPrimary => f.write_str("the record names another primary, or none yet"),
             Self::Overtaken => f.write_str("a later claim was recorded first"),
-            Self::WalRegressed => f.write_str("the log here ends before the recorded position: is this an old copy?"),
-            Self::OtherSystem => f.write_str("the data here has another system identifier than the database"),
+            Self::WalRegressed => {
+                f.write_str("this member's WAL ends before the recorded position: is this an old copy?")
+            }
+            Self::OtherSystem => f.write_str("this member's data has a different system identifier from the database"),
             Self::Miscounted(members) => write!(f, "the claim miscounts {members}"),
         }
     }
@@ -102,9 +104,6 @@ impl std::error::Error for LeaseDeniedError {}
 
 /// Returns the record that grants `claim` its lease, to be stored by compare-and-set. The lease runs from just before
 /// the claim was sent.
-///
-/// # Errors
-/// When the lease is denied. The record is then unchanged.
 pub fn renew(
     record: &DatabaseRecord,
     store: Incarnation,
@@ -134,34 +133,33 @@ pub fn renew(
         | FailoverPhase::Blocked(_) => return Err(LeaseDeniedError::NotPrimary),
     };
     let membership = record.membership;
-    // A new primary starts with the members that it has seen catch up. After that, it may drop only members marked as
-    // leaving.
-    let must =
+    // A new primary starts with the members that it has seen catch up. Later it may drop only those marked as leaving.
+    let required =
         if first { MemberSet::only(claim.member) } else { membership.acknowledged.difference(membership.leaving) };
     let wrong = claim.sync.standbys.union(MemberSet::only(claim.member)).difference(claim.acknowledged);
     if !wrong.is_empty() {
         return Err(LeaseDeniedError::Miscounted(wrong));
     }
-    if claim.sample.zip(record.sample).is_some_and(|(has, wants)| has.system_id != wants.system_id) {
+    if claim.sample.zip(record.sample).is_some_and(|(has, recorded)| has.system_id != recorded.system_id) {
         return Err(LeaseDeniedError::OtherSystem);
     }
-    let is_overtaken = |(claimed, kept): (PrimarySample, PrimarySample)| {
-        claimed.position < kept.position && claimed.taken_at < kept.taken_at
+    let is_overtaken = |(claimed, stored): (PrimarySample, PrimarySample)| {
+        claimed.position < stored.position && claimed.taken_at < stored.taken_at
     };
     if !first && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
         // The loss bound depends on the later claim's sample. An old copy with a slow clock looks the same.
         return Err(LeaseDeniedError::Overtaken);
     }
-    if !first && claim.sample.zip(record.sample).is_some_and(|(claimed, kept)| claimed.position < kept.position) {
+    if !first && claim.sample.zip(record.sample).is_some_and(|(claimed, stored)| claimed.position < stored.position) {
         return Err(LeaseDeniedError::WalRegressed);
     }
     // A primary learns the membership only from its renewals. A claim based on an old membership is therefore
     // corrected; if it were denied, it would be retried forever.
     let mut next = record.clone();
-    next.membership.acknowledged = claim.acknowledged.intersection(membership.members).union(must);
+    next.membership.acknowledged = claim.acknowledged.intersection(membership.members).union(required);
     next.membership.leaving = membership.leaving.difference(MemberSet::only(claim.member));
-    let kept = record.sync.standbys.intersection(must.difference(claim.acknowledged));
-    next.sync = SyncMode { standbys: claim.sync.standbys.intersection(membership.members).union(kept), ..claim.sync };
+    let stored = record.sync.standbys.intersection(required.difference(claim.acknowledged));
+    next.sync = SyncMode { standbys: claim.sync.standbys.intersection(membership.members).union(stored), ..claim.sync };
     next.sample = claim.sample.or(record.sample);
     next.peak_rate = peak_rate(record, claim.sample);
     if first {

@@ -18,12 +18,11 @@ pub enum OperatorRequest {
     /// Promote a member because the database has no working primary.
     Promote {
         /// The allowed candidates. `None` means any.
-        among: Option<MemberSet>,
+        candidates: Option<MemberSet>,
         /// The accepted data loss. It applies only once the fence is proven, when the loss can be quantified.
         loss: Option<LossBound>,
     },
-    /// After a restore of the store: attests that these members are destroyed and will never return with their old
-    /// state.
+    /// After a store restore: attests that these members are destroyed and will never return with their old state.
     AttestDestroyed(MemberSet),
 }
 
@@ -49,10 +48,7 @@ pub enum RequestDeclinedError {
 }
 
 impl FailoverQuery<'_> {
-    /// Returns the step that fulfils `wish`. It must be stored like any other step.
-    ///
-    /// # Errors
-    /// When the request is declined.
+    /// Returns the step that fulfils `request`. It must be stored like any other step.
     pub fn grant(&self, request: OperatorRequest) -> Result<FailoverStep, RequestDeclinedError> {
         let in_progress = || RequestDeclinedError::InProgress(FailoverStage::of(&self.record.phase));
         let step = match (request, &self.record.phase) {
@@ -63,15 +59,17 @@ impl FailoverQuery<'_> {
             _ if self.record.stamp.incarnation != self.facts.store => None,
             (_, FailoverPhase::Fencing | FailoverPhase::Promoting(_)) => None,
             (OperatorRequest::Switchover(_), FailoverPhase::Blocked(_)) => return Err(RequestDeclinedError::NoPrimary),
-            (OperatorRequest::Promote { among, loss }, FailoverPhase::Blocked(_)) => self.unblock(among, loss)?,
+            (OperatorRequest::Promote { candidates, loss }, FailoverPhase::Blocked(_)) => {
+                self.unblock(candidates, loss)?
+            }
             (
                 OperatorRequest::Switchover(to),
                 FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding,
             ) => self.switch(to)?,
             (
-                OperatorRequest::Promote { among, loss: _ },
+                OperatorRequest::Promote { candidates, loss: _ },
                 FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding,
-            ) => self.fence(among)?,
+            ) => self.fence(candidates)?,
         };
         step.ok_or_else(in_progress)
     }
@@ -81,11 +79,11 @@ impl FailoverQuery<'_> {
     }
 
     /// Picks the switchover target. This happens before fencing, so that a refusal does not interrupt writes.
-    fn switchover_target(&self, among: MemberSet) -> Result<MemberId, RequestDeclinedError> {
+    fn switchover_target(&self, candidates: MemberSet) -> Result<MemberId, RequestDeclinedError> {
         let mut evaluated = self.outlook();
-        evaluated.retain(|(id, _)| among.contains(*id));
-        let free = evaluated.iter().find(|(_, rejections)| rejections.is_empty()).map(|(id, _)| *id);
-        free.ok_or(RequestDeclinedError::Blocked(FailoverBlocker::NoCandidate(evaluated)))
+        evaluated.retain(|(id, _)| candidates.contains(*id));
+        let unrejected = evaluated.iter().find(|(_, rejections)| rejections.is_empty()).map(|(id, _)| *id);
+        unrejected.ok_or(RequestDeclinedError::Blocked(FailoverBlocker::NoCandidate(evaluated)))
     }
 
     fn switch(&self, to: MemberSet) -> Result<Option<FailoverStep>, RequestDeclinedError> {
@@ -100,7 +98,7 @@ impl FailoverQuery<'_> {
             let ready = to.iter().filter(|id| self.backlog(*id).is_none()).collect();
             target = self.switchover_target(ready).map_err(|_| RequestDeclinedError::Backlog(target, backlog))?;
         }
-        Ok(self.take(FailoverEvent::Requested(Some(target))))
+        Ok(self.transition(FailoverEvent::Requested(Some(target))))
     }
 
     /// A standby's replay lag in the primary's time, if it is too large for a switchover.
@@ -112,7 +110,7 @@ impl FailoverQuery<'_> {
     }
 
     /// Starts the failover that automation would have started.
-    fn fence(&self, among: Option<MemberSet>) -> Result<Option<FailoverStep>, RequestDeclinedError> {
+    fn fence(&self, candidates: Option<MemberSet>) -> Result<Option<FailoverStep>, RequestDeclinedError> {
         if !self.is_primary_down() {
             return Err(RequestDeclinedError::PrimaryServing);
         }
@@ -120,21 +118,23 @@ impl FailoverQuery<'_> {
             return Err(RequestDeclinedError::Blocked(blocker));
         }
         let unleased = self.record.primary.and_then(|p| self.facts.member(p)?.status).is_some_and(|a| !a.leased);
-        if among.is_some() && self.record.sync.quorum == 0 && unleased {
+        if candidates.is_some() && self.record.sync.quorum == 0 && unleased {
             return Err(RequestDeclinedError::WalEndUnknown);
         }
-        Ok(self.take(FailoverEvent::Requested(among.map(|among| self.switchover_target(among)).transpose()?)))
+        Ok(self.transition(FailoverEvent::Requested(
+            candidates.map(|candidates| self.switchover_target(candidates)).transpose()?,
+        )))
     }
 
     fn unblock(
         &self,
-        among: Option<MemberSet>,
+        candidates: Option<MemberSet>,
         loss: Option<LossBound>,
     ) -> Result<Option<FailoverStep>, RequestDeclinedError> {
         let break_glass = loss.map(|bound| BreakGlass { stamp: self.record.stamp, bound });
         let q = FailoverQuery { facts: &FailoverFacts { break_glass, ..*self.facts }, ..*self };
-        match elect::elect(&q, among) {
-            Election::Chosen(choice) => Ok(q.take(FailoverEvent::Chosen(choice))),
+        match elect::elect(&q, candidates) {
+            Election::Chosen(choice) => Ok(q.transition(FailoverEvent::Chosen(choice))),
             // This coordinator has just taken over, and must prove the fence again.
             Election::Wait(_) => Err(RequestDeclinedError::InProgress(FailoverStage::Fencing)),
             Election::Blocked(blocker) => Err(RequestDeclinedError::Blocked(blocker)),
@@ -155,7 +155,7 @@ impl FailoverQuery<'_> {
             Ok(FailoverEvent::MembersUnreachable(rest)) => {
                 Err(RequestDeclinedError::Blocked(FailoverBlocker::MembersUnreachable(rest)))
             }
-            Ok(restored) => Ok(q.take(restored)),
+            Ok(restored) => Ok(q.transition(restored)),
             Err(_) => Err(RequestDeclinedError::Blocked(FailoverBlocker::MembersUnreachable(silent))),
         }
     }

@@ -19,7 +19,6 @@ pub enum FailoverStage {
     Blocked,
 }
 impl FailoverStage {
-    /// The stage of `phase`.
     #[must_use]
     pub fn of(phase: &FailoverPhase) -> Self {
         match phase {
@@ -78,7 +77,6 @@ pub enum FailoverTrigger {
     Restored,
 }
 
-/// One transition.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FailoverTransition {
     pub from: FailoverStage,
@@ -173,7 +171,7 @@ pub const TRANSITIONS: &[FailoverTransition] = &[
     row(FailoverStage::Blocked, FailoverTrigger::Restored, FailoverStage::Fencing, RESTORED),
 ];
 
-/// The transition for `cue` in stage `from`, if there is one.
+/// The transition for `trigger` in stage `from`, if there is one.
 pub(crate) fn find(from: FailoverStage, trigger: FailoverTrigger) -> Option<&'static FailoverTransition> {
     TRANSITIONS.iter().find(|r| (r.from, r.trigger) == (from, trigger))
 }

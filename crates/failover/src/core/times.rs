@@ -25,8 +25,7 @@ impl LeaseTimes {
     pub fn wait(&self) -> Millis {
         self.outlasts(self.lease, self.watchdog)
     }
-    /// How long an agent keeps a promise, counted from the request. This is longer than the requesting primary may rely
-    /// on it.
+    /// How long an agent keeps a promise, counted from the request. This is longer than the primary may rely on it.
     #[must_use]
     pub fn promise(&self) -> Millis {
         self.outlasts(self.lease, Millis(0))

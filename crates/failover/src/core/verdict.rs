@@ -6,8 +6,7 @@ use tidegate_domain::{Health, Millis};
 const UNANSWERED_MIN: u32 = 2;
 /// The time without a sign of life that is also required. A primary renews its lease twice within it.
 const SILENCE: Millis = Millis(1000);
-/// Replaces [`SILENCE`] when a primary's responses and renewals stop together. One renewal that is half an interval
-/// late is then enough.
+/// Replaces [`SILENCE`] when a primary's responses and renewals stop together: one renewal half an interval late.
 const SUDDEN_SILENCE: Millis = Millis(750);
 /// Time allowed for a crashed PostgreSQL to restart in place.
 const RESTART: Millis = Millis(2500);

@@ -212,7 +212,7 @@ fn an_unknown_primary_stays() {
 }
 
 #[test]
-fn the_most_advanced_is_promoted_once_the_wait_is_over() {
+fn most_advanced_standby_is_promoted_after_the_wait() {
     let case = Case::fencing();
     let step = case.step();
     assert_eq!(step.record.unwrap().phase, FailoverPhase::Promoting(B));
@@ -346,7 +346,10 @@ fn every_candidate_rejection_is_reported() {
     check(&|c| c.record.sample = None, CandidateRejection::NothingRecorded);
     check(&|c| c.of(B).capacity = None, CandidateRejection::CapacityUnknown);
     check(&|c| c.load = None, CandidateRejection::CapacityUnknown);
-    check(&|c| c.load = Some(MilliRps(501)), CandidateRejection::TooSmall { has: MilliRps(500), needs: MilliRps(501) });
+    check(
+        &|c| c.load = Some(MilliRps(501)),
+        CandidateRejection::TooSmall { capacity: MilliRps(500), needs: MilliRps(501) },
+    );
 }
 
 #[test]
@@ -373,7 +376,7 @@ fn lag_is_the_age_of_the_heartbeat_at_the_last_sign_of_life() {
 }
 
 #[test]
-fn a_standby_that_restarted_holds_what_it_replayed() {
+fn restarted_standby_counts_its_replayed_wal() {
     let mut case = Case::fencing();
     case.edit_replica(B, |r| (r.received, r.replayed, r.heartbeat) = (Some(Lsn(512)), Some(Lsn(1000)), None));
     assert_eq!(case.phase(), FailoverPhase::Promoting(B));
@@ -438,14 +441,14 @@ fn a_loss_is_accepted_for_one_epoch_and_within_its_bound() {
 
 #[test]
 fn break_glass_cannot_bypass_residency_or_fencing() {
-    let whatever = Some(BreakGlass { stamp: stamp(5), bound: LossBound::Unbounded });
-    let mut case = Case { break_glass: whatever, ..Case::fencing() };
+    let unbounded = Some(BreakGlass { stamp: stamp(5), bound: LossBound::Unbounded });
+    let mut case = Case { break_glass: unbounded, ..Case::fencing() };
     case.of(B).permitted = false;
     assert_eq!(only(&case.rejections(B)), CandidateRejection::Forbidden(Jurisdiction::new("DE").unwrap()));
-    let mut case = Case { break_glass: whatever, ..Case::fencing() };
+    let mut case = Case { break_glass: unbounded, ..Case::fencing() };
     case.status(B).sent_at = BEGUN;
     assert_eq!(only(&case.rejections(B)), CandidateRejection::Unresponsive);
-    let mut case = Case { break_glass: whatever, ..Case::fencing() };
+    let mut case = Case { break_glass: unbounded, ..Case::fencing() };
     case.record.fenced_by = FencedBy::Routes;
     assert_eq!(case.phase(), FailoverPhase::Blocked(FailoverBlocker::ProxiesUnconfirmed(1)));
 }
@@ -642,7 +645,7 @@ fn overtaken_claim_is_denied() {
 }
 
 #[test]
-fn a_candidate_whose_data_was_exchanged_gets_no_lease() {
+fn candidate_with_another_system_id_gets_no_lease() {
     let record = Case::new(FailoverPhase::Promoting(B)).record;
     let sample = record.sample.map(|sample| PrimarySample { system_id: 8, ..sample });
     assert_eq!(
@@ -656,7 +659,7 @@ fn old_primary_with_intact_wal_is_promoted_without_loss() {
     for mut case in [Case::fencing(), Case::sync()] {
         (case.alive, case.of(C).status) = (Some(Wall(99_000)), None);
         *case.of(A) = member(A, 990);
-        assert!(matches!(case.phase(), FailoverPhase::Blocked(_)), "it is back with less than it recorded");
+        assert!(matches!(case.phase(), FailoverPhase::Blocked(_)), "it returned with less WAL than it recorded");
         *case.of(A) = member(A, 1100);
         assert_eq!((case.choice().to, case.choice().loss), (A, DataLoss::Nothing));
     }
@@ -756,7 +759,7 @@ fn switchover_is_validated_before_any_writer_is_cut() {
     case.of(A).health = Health::Healthy;
     assert_eq!(to(&case, &[A, B]), Err(RequestDeclinedError::AlreadyPrimary));
     assert_eq!(
-        case.grant(OperatorRequest::Promote { among: None, loss: None }),
+        case.grant(OperatorRequest::Promote { candidates: None, loss: None }),
         Err(RequestDeclinedError::PrimaryServing)
     );
     case.of(B).permitted = false;
@@ -802,7 +805,7 @@ fn switchover_target_is_promoted_only_with_all_wal() {
     case.of(A).health = Health::Down;
     assert!(
         matches!(case.choice(), PromotionDecision { planned: false, loss: DataLoss::Bounded { .. }, .. }),
-        "a failover now"
+        "the switchover has become a failover"
     );
 }
 
@@ -810,7 +813,7 @@ fn switchover_target_is_promoted_only_with_all_wal() {
 fn operator_can_start_a_failover_while_automation_is_paused() {
     let case = Case { paused: true, ..Case::new(FailoverPhase::Steady) };
     assert_eq!(case.step().record, None);
-    let record = case.grant(OperatorRequest::Promote { among: None, loss: Some(LossBound::Unbounded) }).unwrap();
+    let record = case.grant(OperatorRequest::Promote { candidates: None, loss: Some(LossBound::Unbounded) }).unwrap();
     assert_eq!(
         (record.phase, record.accepted_loss),
         (FailoverPhase::Fencing, None),
@@ -824,7 +827,7 @@ fn operator_unblocks_failover_by_accepting_the_loss() {
     let mut case = Case::fencing();
     case.alive = Some(Wall(71_000));
     case.record.phase = case.phase();
-    let with = |loss| case.grant(OperatorRequest::Promote { among: Some(set(&[C])), loss });
+    let with = |loss| case.grant(OperatorRequest::Promote { candidates: Some(set(&[C])), loss });
     assert!(matches!(with(None), Err(RequestDeclinedError::Blocked(_))));
     assert!(matches!(with(Some(LossBound::UpTo(Millis(15_000)))), Err(RequestDeclinedError::Blocked(_))));
     let loss = Some(LossBound::UpTo(Millis(30_000)));
@@ -878,8 +881,8 @@ fn named_target_is_declined_if_the_old_postgres_is_dead() {
     let mut case = Case::new(FailoverPhase::Steady);
     case.of(A).status = Some(AgentStatus { postgres: PostgresState::Stopped, ..*case.status(B) });
     assert_eq!(
-        case.grant(OperatorRequest::Promote { among: Some(set(&[B])), loss: None }),
+        case.grant(OperatorRequest::Promote { candidates: Some(set(&[B])), loss: None }),
         Err(RequestDeclinedError::WalEndUnknown)
     );
-    assert!(case.grant(OperatorRequest::Promote { among: None, loss: None }).is_ok());
+    assert!(case.grant(OperatorRequest::Promote { candidates: None, loss: None }).is_ok());
 }

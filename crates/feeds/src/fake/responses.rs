@@ -4,7 +4,7 @@ use super::{Failure, RequestSnapshot, http_date};
 use crate::clock::iso;
 use crate::decimal::{MILLI, show};
 use crate::kind::FeedKind;
-use crate::sigv4::{Credentials, Signed};
+use crate::sigv4::{Credentials, SignedRequest};
 use crate::trace::Measure;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -52,13 +52,13 @@ impl FakeRequest {
         let given = self.header("authorization");
         let region = given.split('/').nth(2)?;
         let headers = &between(given, "SignedHeaders=", ",").split(';').map(|name| (name, self.header(name))).collect();
-        let signed = Signed { method: "POST", path: self.head.uri.path(), query: "", headers, body: &self.body };
-        let who = Credentials { id: "FAKE", secret: &snapshot.key, session: None };
+        let signed = SignedRequest { method: "POST", path: self.head.uri.path(), query: "", headers, body: &self.body };
+        let credentials = Credentials { id: "FAKE", secret: &snapshot.key, session: None };
         let [early, late] = [-300_000, 300_000].map(|ms| iso(Wall(snapshot.clock.0 + ms)).replace(['-', ':'], ""));
         let timely = (early.as_str()..late.as_str()).contains(headers.get("x-amz-date")?);
         let whole =
             headers.contains_key("host") && *headers.get("x-amz-security-token")? == format!("{}=", snapshot.key);
-        (timely && whole && given == signed.authorization(&who, region, service)).then_some(region)
+        (timely && whole && given == signed.authorization(&credentials, region, service)).then_some(region)
     }
 }
 
@@ -76,8 +76,8 @@ fn number(value: i128) -> String {
 }
 
 impl RequestSnapshot {
-    fn figure(&self, measure: Measure, name: &str) -> Option<i128> {
-        self.figures.get(&(measure, name.to_owned())).copied()
+    fn value(&self, measure: Measure, name: &str) -> Option<i128> {
+        self.values.get(&(measure, name.to_owned())).copied()
     }
 
     /// Every list has two pages. The token needs escaping, as real ones do.
@@ -91,7 +91,7 @@ impl RequestSnapshot {
         iso(self.dated).replace('Z', &format!(".{:03}Z", self.dated.0 % 1000))
     }
 
-    fn days_on(&self, days: i64) -> String {
+    fn days_later(&self, days: i64) -> String {
         iso(Wall(self.dated.0 + days * 86_400_000))
     }
 }
@@ -164,10 +164,10 @@ fn aws_spot(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
              <spotPrice>{}</spotPrice><timestamp>{}</timestamp><availabilityZone>{region}{zone}</availabilityZone></item>",
             fake_request.pair("InstanceType.1"),
             show(price),
-            snapshot.days_on(days)
+            snapshot.days_later(days)
         )
     };
-    let items: Vec<_> = snapshot.figure(Measure::Spot, region).into_iter().flat_map(points).map(item).collect();
+    let items: Vec<_> = snapshot.value(Measure::Spot, region).into_iter().flat_map(points).map(item).collect();
     let (items, next) = snapshot.page(&items, fake_request.pair("NextToken"));
     let body = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
@@ -191,7 +191,7 @@ fn aws_products(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
         let terms = json!({"OnDemand": term("Hrs", price), "Reserved": term("Quantity", price * 5000)});
         json!({"product": {"attributes": {"regionCode": region, "marketoption": market}}, "terms": terms}).to_string()
     };
-    let price = snapshot.figure(Measure::OnDemand, region);
+    let price = snapshot.value(Measure::OnDemand, region);
     let all: Vec<_> =
         price.into_iter().flat_map(|price| [("CapacityBlock", 0), ("OnDemand", price)]).map(product).collect();
     let (products, next) = snapshot.page(&all, request["NextToken"].as_str().unwrap_or(""));
@@ -202,20 +202,20 @@ fn azure_prices(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
     let filter = fake_request.pair("$filter");
     let [region, machine] = ["armRegionName eq '", "armSkuName eq '"].map(|field| between(filter, field, "'"));
     let mut all = Vec::new();
-    for (measure, sold) in [(Measure::OnDemand, ""), (Measure::Spot, " Spot")] {
-        let Some(price) = snapshot.figure(measure, region) else { continue };
-        for (system, sold, price, days) in [
-            (" Windows", sold, price * 2, -10),
+    for (measure, purchase_option) in [(Measure::OnDemand, ""), (Measure::Spot, " Spot")] {
+        let Some(price) = snapshot.value(measure, region) else { continue };
+        for (system, purchase_option, price, days) in [
+            (" Windows", purchase_option, price * 2, -10),
             ("", " Low Priority", price / 5, -10),
-            ("", sold, price, -20),
-            ("", sold, price * 4, -50),
-            ("", sold, price * 6, 10),
+            ("", purchase_option, price, -20),
+            ("", purchase_option, price * 4, -50),
+            ("", purchase_option, price * 6, 10),
         ] {
             all.push(json!({
                 "currencyCode": "USD", "retailPrice": number(price), "unitPrice": number(price), "unitOfMeasure": "1 Hour",
-                "armRegionName": region, "armSkuName": machine, "skuName": format!("{machine}{sold}"),
+                "armRegionName": region, "armSkuName": machine, "skuName": format!("{machine}{purchase_option}"),
                 "productName": format!("Virtual Machines Dsv5 Series{system}"), "serviceName": "Virtual Machines",
-                "effectiveStartDate": snapshot.days_on(days), "type": "Consumption", "isPrimaryMeterRegion": true,
+                "effectiveStartDate": snapshot.days_later(days), "type": "Consumption", "isPrimaryMeterRegion": true,
             }));
         }
     }
@@ -228,8 +228,8 @@ fn azure_prices(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
 /// The set value is the price of 2 cores and 8 GiB of N2.
 fn gcp_skus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let mut all = Vec::new();
-    for ((measure, region), price) in &snapshot.figures {
-        let (usage, sold) = match measure {
+    for ((measure, region), price) in &snapshot.values {
+        let (usage, purchase_option) = match measure {
             Measure::OnDemand => ("OnDemand", ""),
             Measure::Spot => ("Preemptible", "Spot Preemptible "),
             _ => continue,
@@ -245,7 +245,7 @@ fn gcp_skus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
             let rate =
                 json!({"startUsageAmount": 0, "unitPrice": {"currencyCode": "USD", "units": units, "nanos": nanos}});
             all.push(json!({
-                "description": format!("{sold}{what} running in {region}"), "serviceRegions": [region],
+                "description": format!("{purchase_option}{what} running in {region}"), "serviceRegions": [region],
                 "category": {"resourceFamily": "Compute", "usageType": usage},
                 "pricingInfo": [{"pricingExpression": {"usageUnit": unit, "tieredRates": [rate]}}],
             }));
@@ -262,7 +262,7 @@ fn electricity_maps(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> R
     };
     let zone = fake_request.pair("zone");
     ok(&json!({
-        "zone": zone, "carbonIntensity": snapshot.figure(Measure::Carbon(method), zone).map(number),
+        "zone": zone, "carbonIntensity": snapshot.value(Measure::Carbon(method), zone).map(number),
         "datetime": snapshot.datetime(), "updatedAt": iso(snapshot.date), "emissionFactorType": factor,
         "isEstimated": snapshot.failure != Some(Failure::Revised),
     }))
@@ -272,7 +272,7 @@ fn watttime(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let (region, at) = (fake_request.pair("region"), snapshot.datetime().replace('Z', "+00:00"));
     // Pounds per kilogram. Deliberately not the poller's constant, so that each checks the other.
     let point = |grams: i128| json!({"point_time": at, "value": number(grams * 2_204_622_621_849 / 1_000_000_000_000)});
-    let data = snapshot.figure(Measure::Carbon(CarbonMethod::Marginal), region).map(point);
+    let data = snapshot.value(Measure::Carbon(CarbonMethod::Marginal), region).map(point);
     let meta = json!({"region": region, "signal_type": fake_request.pair("signal_type"), "units": "lbs_co2_per_mwh"});
     ok(&json!({"data": data.as_slice(), "meta": meta}))
 }
@@ -284,11 +284,11 @@ fn azure_events(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
         ("Redeploy", &fake_request.endpoint, snapshot.date + Millis(86_400_000)),
     ];
     let all = own.into_iter().chain(snapshot.notices.iter().map(|(endpoint, end)| ("Preempt", endpoint, *end)));
-    let event = |(sort, endpoint, end): (&str, &String, Wall)| {
+    let event = |(event_type, endpoint, end): (&str, &String, Wall)| {
         let (status, from) =
             if end > snapshot.date { ("Scheduled", http_date(end)) } else { ("Started", String::new()) };
         json!({
-            "EventId": format!("{sort}-{endpoint}"), "EventType": sort, "ResourceType": "VirtualMachine",
+            "EventId": format!("{event_type}-{endpoint}"), "EventType": event_type, "ResourceType": "VirtualMachine",
             "Resources": [format!("vm_{endpoint}")], "EventStatus": status, "NotBefore": from,
         })
     };
@@ -298,6 +298,6 @@ fn azure_events(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
 fn prometheus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let measure = if fake_request.kind == FeedKind::PrometheusDemand { Measure::Demand } else { Measure::Available };
     let series = |value| json!({"metric": {}, "value": [number(i128::from(snapshot.dated.0) * MILLI), show(value)]});
-    let result = snapshot.figure(measure, between(fake_request.pair("query"), "of=\"", "\"")).map(series);
+    let result = snapshot.value(measure, between(fake_request.pair("query"), "of=\"", "\"")).map(series);
     ok(&json!({"status": "success", "data": {"resultType": "vector", "result": result.as_slice()}}))
 }

@@ -71,13 +71,13 @@ pub(super) struct PrometheusHistory {
 }
 
 impl PrometheusHistory {
-    pub(super) fn new(place: &PrometheusSettings, server: &str) -> Result<Self, FeedError> {
-        let http = |url| RateLimitedClient::new(url, &place.access, 128 << 20, Duration::from_secs(60));
+    pub(super) fn new(settings: &PrometheusSettings, server: &str) -> Result<Self, FeedError> {
+        let http = |url| RateLimitedClient::new(url, &settings.access, 128 << 20, Duration::from_secs(60));
         Ok(Self {
-            settings: place.clone(),
+            settings: settings.clone(),
             server: server.into(),
-            writer: http(&place.write)?,
-            reader: http(&place.query)?,
+            writer: http(&settings.write)?,
+            reader: http(&settings.query)?,
         })
     }
 
@@ -99,7 +99,12 @@ impl PrometheusHistory {
                 Entry::Reading(reading) => {
                     let (subject, (measure, value)) = trace::parts(&reading.fact);
                     let values = [float(value), reading.at.0 as f64, reading.fresh_until.0 as f64];
-                    put(&READING, &[("subject", &subject), ("signal", measure.word())], reading.available_at, &values);
+                    put(
+                        &READING,
+                        &[("subject", &subject), ("signal", measure.as_str())],
+                        reading.available_at,
+                        &values,
+                    );
                 }
                 Entry::Cost(CostRecord { start, end, service, class, region, term, cost }) => {
                     let region = region.to_string();
@@ -139,7 +144,9 @@ impl PrometheusHistory {
     ) -> Result<Vec<T>, FeedError> {
         let to = to.min(clock::now().0 + DAY);
         if to.saturating_sub(from) > 400 * DAY {
-            return Err(FeedErrorKind::Refused.error("more than 400 days of history are asked", "name a later start"));
+            return Err(
+                FeedErrorKind::Refused.error("more than 400 days of history were requested", "use a later start time")
+            );
         }
         let mut all = Vec::new();
         for start in (from..to).step_by(WINDOW as usize) {
@@ -154,8 +161,8 @@ impl PrometheusHistory {
                 "api/v1/query",
                 &[("query", &query), ("time", &time), NO_PARTIAL_RESPONSE],
             );
-            let answer = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.ensure_success()?;
-            let mut ranges: Vec<Range> = prometheus::result(&answer)?;
+            let response = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.ensure_success()?;
+            let mut ranges: Vec<Range> = prometheus::result(&response)?;
             let mut joined = BTreeMap::<(i64, &Labels), [String; N]>::new();
             for Range { metric, values } in &mut ranges {
                 let name = metric.remove("__name__").unwrap_or_default();
@@ -170,7 +177,7 @@ impl PrometheusHistory {
             for ((at, labels), parts) in joined {
                 all.push(
                     read(at, labels, parts)
-                        .ok_or_else(|| malformed(format!("a series of {} is not ours", names[0])))?,
+                        .ok_or_else(|| malformed(format!("a {} series was not written by Tidegate", names[0])))?,
                 );
             }
         }
@@ -178,9 +185,9 @@ impl PrometheusHistory {
     }
 
     pub(super) async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
-        self.records(READING, (from.0, to.0), |came, labels, [value, at, until]| {
+        self.records(READING, (from.0, to.0), |available_at, labels, [value, at, until]| {
             trace::from_row(&format!(
-                "{at},{came},{until},{},{},{value}",
+                "{at},{available_at},{until},{},{},{value}",
                 labels.get("subject")?,
                 labels.get("signal")?
             ))

@@ -50,7 +50,7 @@ fn sizes(directory: &Path) -> Result<BTreeMap<i64, u64>, FeedError> {
     for entry in fs::read_dir(directory).map_err(failed(directory))? {
         let entry = entry.map_err(failed(directory))?;
         if let Some(hour) = entry.file_name().to_str().and_then(|name| name.strip_suffix(".v1")?.parse().ok()) {
-            sizes.insert(hour, entry.metadata().map_or(0, |about| about.len()));
+            sizes.insert(hour, entry.metadata().map_or(0, |metadata| metadata.len()));
         }
     }
     Ok(sizes)
@@ -59,12 +59,12 @@ fn sizes(directory: &Path) -> Result<BTreeMap<i64, u64>, FeedError> {
 /// The ring's writer. Readings and costs each get half of the space, so neither evicts the other.
 #[derive(Debug)]
 pub(super) struct Ring {
-    halves: [Half; 2],
+    halves: [RingHalf; 2],
     _lock: File,
 }
 
 #[derive(Debug)]
-struct Half {
+struct RingHalf {
     directory: PathBuf,
     max_bytes: u64,
     sizes: BTreeMap<i64, u64>,
@@ -82,7 +82,7 @@ impl Ring {
         let half = |name| {
             let directory = directory.join(name);
             fs::create_dir_all(&directory).map_err(failed(&directory))?;
-            Ok::<_, FeedError>(Half { sizes: sizes(&directory)?, directory, max_bytes: bytes / 2 })
+            Ok::<_, FeedError>(RingHalf { sizes: sizes(&directory)?, directory, max_bytes: bytes / 2 })
         };
         Ok(Self { halves: [half(READINGS)?, half(COSTS)?], _lock: lock })
     }
@@ -102,7 +102,7 @@ impl Ring {
     }
 }
 
-impl Half {
+impl RingHalf {
     fn append(&mut self, hour: i64, text: &str) -> Result<(), FeedError> {
         let path = file_of(&self.directory, hour);
         // One extra byte for the newline that may be needed after a torn line.
@@ -120,7 +120,7 @@ impl Half {
             };
         }
         let written = self.write(&path, text);
-        self.sizes.insert(hour, fs::metadata(&path).map_or(0, |about| about.len()));
+        self.sizes.insert(hour, fs::metadata(&path).map_or(0, |metadata| metadata.len()));
         written.map_err(failed(&path))
     }
 
@@ -144,16 +144,12 @@ impl Half {
 pub struct RingReader(PathBuf);
 
 impl RingReader {
-    /// Creates a reader for the history directory.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         Self(directory.into())
     }
 
     /// Like [`History::readings`](crate::History::readings). Damaged lines are skipped, with a warning in the log.
-    ///
-    /// # Errors
-    /// The directory is not a ring, or cannot be read.
     pub fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
         let mut all = self.rows(READINGS, from, to, trace::from_row)?;
         all.retain(|reading| (from..to).contains(&reading.available_at));
@@ -162,9 +158,6 @@ impl RingReader {
     }
 
     /// Like [`History::costs`](crate::History::costs).
-    ///
-    /// # Errors
-    /// The directory is not a ring, or cannot be read.
     pub fn costs(&self, from: Wall, to: Wall) -> Result<Vec<CostRecord>, FeedError> {
         let mut all = self.rows(COSTS, from, to, CostRecord::from_row)?;
         all.retain(|record| from < record.end && record.end <= to);

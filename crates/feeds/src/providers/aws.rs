@@ -1,10 +1,10 @@
 //! EC2 `DescribeSpotPriceHistory` (Query API 2016-11-15) and Price List `GetProducts` (JSON 1.1), for Linux.
 
-use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, moment, number, too_many_pages};
+use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, number, timestamp, too_many_pages};
 use crate::error::{FeedError, malformed};
 use crate::http::{ProviderResponse, join_url};
 use crate::settings::FeedSubject;
-use crate::sigv4::{Credentials, Signed};
+use crate::sigv4::{Credentials, SignedRequest};
 use crate::{clock, secret};
 use reqwest::{Method, Url};
 use roxmltree::{Document, Node};
@@ -13,36 +13,37 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_domain::Wall;
 
-fn provider_now(caller: &ProviderClient) -> String {
-    clock::iso(Wall(clock::now().0 + caller.refused_ahead))
+fn provider_now(client: &ProviderClient) -> String {
+    clock::iso(Wall(clock::now().0 + client.rejection_skew_ms))
 }
 
 async fn post(
-    caller: &mut ProviderClient,
+    client: &mut ProviderClient,
     url: &Url,
     (region, service): (&str, &str),
     headers: &[(&str, &str)],
     body: String,
 ) -> Result<ProviderResponse, FeedError> {
-    let mut request = caller.http().request(Method::POST, url.clone()).await;
-    let (key, stamp) = (caller.http().key()?, provider_now(caller).replace(['-', ':'], ""));
-    let who = Credentials::parse(&key)?;
+    let mut request = client.http().request(Method::POST, url.clone()).await;
+    let (key, stamp) = (client.http().key()?, provider_now(client).replace(['-', ':'], ""));
+    let credentials = Credentials::parse(&key)?;
     let mut headers: BTreeMap<&str, &str> = headers.iter().copied().collect();
     headers.insert("x-amz-date", &stamp);
-    headers.extend(who.session.map(|token| ("x-amz-security-token", token)));
+    headers.extend(credentials.session.map(|token| ("x-amz-security-token", token)));
     for (name, value) in &headers {
         request = request.header(*name, secret::header(value)?);
     }
     headers.insert("host", url.authority());
-    let signed = Signed { method: "POST", path: url.path(), query: "", headers: &headers, body: body.as_bytes() };
-    let authorization = secret::header(&signed.authorization(&who, region, service))?;
-    caller.send(request.header("authorization", authorization).body(body)).await?.ensure_success()
+    let signed =
+        SignedRequest { method: "POST", path: url.path(), query: "", headers: &headers, body: body.as_bytes() };
+    let authorization = secret::header(&signed.authorization(&credentials, region, service))?;
+    client.send(request.header("authorization", authorization).body(body)).await?.ensure_success()
 }
 
 /// The mean of each zone's newest price: a pool is spread over its zones.
-pub(super) async fn spot(caller: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
+pub(super) async fn spot(client: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     // Starting from now returns the current price in each zone, however long ago it was set.
-    let (start, mut token, mut zones) = (provider_now(caller), String::new(), BTreeMap::new());
+    let (start, mut token, mut zones) = (provider_now(client), String::new(), BTreeMap::new());
     for _ in 0..PAGES_MAX {
         let form = [
             ("Action", "DescribeSpotPriceHistory"),
@@ -54,8 +55,8 @@ pub(super) async fn spot(caller: &mut ProviderClient, subject: &FeedSubject) -> 
         ];
         let body = join_url(&subject.url, "", &form).query().unwrap_or_default().to_owned();
         let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8")];
-        let answer = post(caller, &subject.url, (&subject.provider_key, "ec2"), &headers, body).await?;
-        token = spot_page(answer.text(), subject, &mut zones)?;
+        let response = post(client, &subject.url, (&subject.provider_key, "ec2"), &headers, body).await?;
+        token = spot_page(response.text(), subject, &mut zones)?;
         if token.is_empty() {
             let prices = || zones.values().map(|(_, price)| *price);
             let mean = prices().fold(0, i128::saturating_add).checked_div(zones.len() as i128);
@@ -76,10 +77,11 @@ fn spot_page(
     subject: &FeedSubject,
     zones: &mut BTreeMap<String, (Wall, i128)>,
 ) -> Result<String, FeedError> {
-    let document = Document::parse(xml).map_err(|e| malformed(format!("the answer is no XML at {}", e.pos())))?;
+    let document =
+        Document::parse(xml).map_err(|e| malformed(format!("the response is not valid XML at {}", e.pos())))?;
     let root = document.root_element();
     let set = root.children().find(|node| node.tag_name().name() == "spotPriceHistorySet");
-    for item in set.ok_or_else(|| malformed("the answer has no spotPriceHistorySet"))?.children() {
+    for item in set.ok_or_else(|| malformed("the response has no spotPriceHistorySet"))?.children() {
         let names = [child(item, "availabilityZone"), child(item, "availabilityZoneId")];
         let wanted = subject.zones.is_empty() || subject.zones.iter().any(|zone| names.contains(&zone.as_str()));
         if wanted
@@ -87,7 +89,7 @@ fn spot_page(
             && child(item, "productDescription").starts_with("Linux/UNIX")
         {
             let point =
-                (moment(child(item, "timestamp"), "timestamp")?, number(child(item, "spotPrice"), "spotPrice")?);
+                (timestamp(child(item, "timestamp"), "timestamp")?, number(child(item, "spotPrice"), "spotPrice")?);
             let newest = zones.entry(names[0].to_owned()).or_insert(point);
             *newest = point.max(*newest);
         }
@@ -103,7 +105,7 @@ struct Products {
     next_token: Option<String>,
 }
 
-pub(super) async fn on_demand(caller: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
+pub(super) async fn on_demand(client: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     let filters = [
         ("instanceType", subject.machine.as_str()),
         ("regionCode", &subject.provider_key),
@@ -120,7 +122,7 @@ pub(super) async fn on_demand(caller: &mut ProviderClient, subject: &FeedSubject
     let mut price = None;
     for _ in 0..PAGES_MAX {
         let page: Products =
-            post(caller, &subject.url, (served, "pricing"), &headers, body.to_string()).await?.json()?;
+            post(client, &subject.url, (served, "pricing"), &headers, body.to_string()).await?.json()?;
         for product in &page.price_list {
             // Take the highest price: Capacity Blocks match the same filters and are listed at $0.
             price = price.max(hourly(product)?);
@@ -137,7 +139,8 @@ fn hourly(product: &str) -> Result<Option<i128>, FeedError> {
     fn each(map: &Value) -> impl Iterator<Item = &Value> {
         map.as_object().into_iter().flat_map(|map| map.values())
     }
-    let product: Value = serde_json::from_str(product).map_err(|_| malformed("a product of PriceList is no JSON"))?;
+    let product: Value =
+        serde_json::from_str(product).map_err(|_| malformed("a product in PriceList is not valid JSON"))?;
     let mut price = None;
     for rate in each(&product["terms"]["OnDemand"]).flat_map(|term| each(&term["priceDimensions"])) {
         let dollars = rate["pricePerUnit"]["USD"].as_str();

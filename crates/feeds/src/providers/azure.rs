@@ -1,6 +1,6 @@
 //! Azure Retail Prices (2023-01-01-preview), for Linux.
 
-use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, moment, number, too_many_pages};
+use super::{PAGES_MAX, PollResult, ProviderClient, expect, listed, number, timestamp, too_many_pages};
 use crate::error::malformed;
 use crate::http::join_url;
 use crate::settings::FeedSubject;
@@ -29,8 +29,8 @@ struct Item {
 }
 
 impl Item {
-    /// The same machine is listed with Windows, as a Cloud Service and for Batch too.
-    fn is_of(&self, subject: &FeedSubject) -> bool {
+    /// The same instance type is also listed for Windows, Cloud Services and Batch.
+    fn matches(&self, subject: &FeedSubject) -> bool {
         self.arm_region_name == subject.provider_key
             && self.arm_sku_name == subject.machine
             && self.r#type == "Consumption"
@@ -39,7 +39,7 @@ impl Item {
     }
 }
 
-pub(super) async fn prices(caller: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
+pub(super) async fn prices(client: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     let filter = format!(
         "serviceName eq 'Virtual Machines' and priceType eq 'Consumption' and armRegionName eq '{}' and armSkuName eq '{}'",
         subject.provider_key, subject.machine
@@ -48,14 +48,14 @@ pub(super) async fn prices(caller: &mut ProviderClient, subject: &FeedSubject) -
         join_url(&subject.url, "api/retail/prices", &[("api-version", "2023-01-01-preview"), ("$filter", &filter)]);
     let (mut on_demand, mut spot) = (None, None);
     for _ in 0..PAGES_MAX {
-        let request = caller.get(url.clone()).await;
-        let answer = caller.send(request).await?.ensure_success()?;
-        let page: Page = answer.json()?;
-        for item in page.items.iter().filter(|item| item.is_of(subject)) {
+        let request = client.get(url.clone()).await;
+        let response = client.send(request).await?.ensure_success()?;
+        let page: Page = response.json()?;
+        for item in page.items.iter().filter(|item| item.matches(subject)) {
             expect("currencyCode", &item.currency_code, "USD")?;
             expect("unitOfMeasure", &item.unit_of_measure, "1 Hour")?;
-            let from = moment(&item.effective_start_date, "effectiveStartDate")?;
-            if from <= answer.date.unwrap_or(answer.received_at) {
+            let from = timestamp(&item.effective_start_date, "effectiveStartDate")?;
+            if from <= response.date.unwrap_or(response.received_at) {
                 let newest = if item.sku_name.ends_with(" Spot") { &mut spot } else { &mut on_demand };
                 *newest = Some((from, number(item.retail_price.get(), "retailPrice")?)).max(*newest);
             }
@@ -64,7 +64,7 @@ pub(super) async fn prices(caller: &mut ProviderClient, subject: &FeedSubject) -
             return listed(subject, on_demand.map(|(_, price)| price), spot.map(|(_, price)| price));
         };
         // Use only the link's query, so a response cannot choose the next host, and paging works through a mirror.
-        let next = url.join(&link).map_err(|_| malformed("the answer's NextPageLink is no URL"))?;
+        let next = url.join(&link).map_err(|_| malformed("the response's NextPageLink is not a valid URL"))?;
         url.set_query(next.query());
     }
     Err(too_many_pages())

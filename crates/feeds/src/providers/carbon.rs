@@ -1,6 +1,6 @@
 //! Electricity Maps v3 `carbon-intensity/latest` and WattTime v3 `forecast`.
 
-use super::{PollResult, ProviderClient, expect, moment, number};
+use super::{PollResult, ProviderClient, expect, number, timestamp};
 use crate::error::{FeedError, FeedErrorKind};
 use crate::http::join_url;
 use crate::secret;
@@ -13,7 +13,7 @@ use tidegate_domain::CarbonMethod;
 
 fn no_value(subject: &FeedSubject) -> FeedError {
     FeedErrorKind::Missing
-        .error(format!("there is no figure for {}", subject.provider_key), "if it lasts, check `grid`")
+        .error(format!("there is no value for {}", subject.provider_key), "if it persists, check `grid`")
 }
 
 #[derive(Deserialize)]
@@ -25,7 +25,7 @@ struct Latest {
     emission_factor_type: String,
 }
 
-pub(super) async fn electricity_maps(caller: &mut ProviderClient, subject: &FeedSubject, direct: bool) -> PollResult {
+pub(super) async fn electricity_maps(client: &mut ProviderClient, subject: &FeedSubject, direct: bool) -> PollResult {
     let (factor, method) =
         if direct { ("direct", CarbonMethod::AverageDirect) } else { ("lifecycle", CarbonMethod::AverageLifecycle) };
     let url = join_url(
@@ -33,8 +33,8 @@ pub(super) async fn electricity_maps(caller: &mut ProviderClient, subject: &Feed
         "v3/carbon-intensity/latest",
         &[("zone", &subject.provider_key), ("emissionFactorType", factor)],
     );
-    let request = caller.get(url).await.header("auth-token", secret::header(&caller.http().key()?)?);
-    let latest: Latest = caller.send(request).await?.ensure_success()?.json()?;
+    let request = client.get(url).await.header("auth-token", secret::header(&client.http().key()?)?);
+    let latest: Latest = client.send(request).await?.ensure_success()?.json()?;
     // For an unknown zone, the API may respond with the caller's own zone.
     expect("zone", &latest.zone, &subject.provider_key)?;
     expect("emissionFactorType", &latest.emission_factor_type, factor)?;
@@ -42,7 +42,7 @@ pub(super) async fn electricity_maps(caller: &mut ProviderClient, subject: &Feed
     Ok(vec![ProviderValue {
         measure: Measure::Carbon(method),
         value,
-        when: ValueTime::MeasuredAt(moment(&latest.datetime, "datetime")?),
+        when: ValueTime::MeasuredAt(timestamp(&latest.datetime, "datetime")?),
     }])
 }
 
@@ -70,27 +70,27 @@ struct Meta {
     units: String,
 }
 
-async fn login(caller: &ProviderClient, subject: &FeedSubject) -> Result<String, FeedError> {
-    let key = caller.http().key()?;
+async fn login(client: &ProviderClient, subject: &FeedSubject) -> Result<String, FeedError> {
+    let key = client.http().key()?;
     let (user, password) = key
         .split_once(':')
         .ok_or_else(|| FeedErrorKind::Key.error("`keyFile` has no colon", "write it as user:password"))?;
-    let request = caller.get(join_url(&subject.url, "login", &[])).await.basic_auth(user, Some(password));
-    Ok(caller.http().send(request).await?.ensure_success()?.json::<Login>()?.token)
+    let request = client.get(join_url(&subject.url, "login", &[])).await.basic_auth(user, Some(password));
+    Ok(client.http().send(request).await?.ensure_success()?.json::<Login>()?.token)
 }
 
 /// The first point of a forecast is the present.
-pub(super) async fn watttime(caller: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
-    let bearer = secret::header(&format!("Bearer {}", caller.provider.token(login(caller, subject)).await?))?;
+pub(super) async fn watttime(client: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
+    let bearer = secret::header(&format!("Bearer {}", client.provider.token(login(client, subject)).await?))?;
     let query = [("region", subject.provider_key.as_str()), ("signal_type", "co2_moer"), ("horizon_hours", "0")];
-    let request = caller.get(join_url(&subject.url, "v3/forecast", &query)).await.header("authorization", bearer);
-    let Forecast { data, meta } = caller.send(request).await?.ensure_success()?.json()?;
+    let request = client.get(join_url(&subject.url, "v3/forecast", &query)).await.header("authorization", bearer);
+    let Forecast { data, meta } = client.send(request).await?.ensure_success()?.json()?;
     expect("region", &meta.region, &subject.provider_key)?;
     expect("signal_type", &meta.signal_type, "co2_moer")?;
     expect("units", &meta.units, "lbs_co2_per_mwh")?;
     let point = data.first().ok_or_else(|| no_value(subject))?;
     // A pound is 453.59237 g by definition.
     let value = number(point.value.get(), "value")?.saturating_mul(45_359_237) / 100_000_000;
-    let when = ValueTime::MeasuredAt(moment(&point.point_time, "point_time")?);
+    let when = ValueTime::MeasuredAt(timestamp(&point.point_time, "point_time")?);
     Ok(vec![ProviderValue { measure: Measure::Carbon(CarbonMethod::Marginal), value, when }])
 }

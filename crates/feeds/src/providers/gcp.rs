@@ -10,7 +10,7 @@ use serde::Deserialize;
 /// Path of the Compute Engine SKUs.
 const SKUS: &str = "v1/services/6F81-5844-456A/skus";
 
-// The JSON of protobuf may leave out what is zero or empty.
+// Protobuf JSON may omit zero and empty fields.
 #[derive(Deserialize, Default)]
 #[serde(default, rename_all = "camelCase")]
 struct Page {
@@ -61,8 +61,8 @@ struct Money {
 }
 
 impl Sku {
-    /// What follows the family in its description, if it is of this subject.
-    fn part(&self, subject: &FeedSubject) -> Option<&str> {
+    /// The rest of the description after the machine family, if this SKU belongs to the subject.
+    fn description_suffix(&self, subject: &FeedSubject) -> Option<&str> {
         let plain = self.description.trim_start_matches("Spot ").trim_start_matches("Preemptible ");
         plain.strip_prefix(&subject.machine).filter(|_| self.service_regions.contains(&subject.provider_key))
     }
@@ -79,32 +79,39 @@ impl Sku {
 }
 
 pub(super) async fn prices(
-    caller: &mut ProviderClient,
+    client: &mut ProviderClient,
     subjects: &[FeedSubject],
 ) -> Result<Vec<PollResult>, FeedError> {
     let (mut token, mut skus) = (String::new(), Vec::new());
     for _ in 0..PAGES_MAX {
         let url =
             join_url(&subjects[0].url, SKUS, &[("currencyCode", "USD"), ("pageSize", "5000"), ("pageToken", &token)]);
-        let request = caller.get(url).await.header("x-goog-api-key", secret::header(&caller.http().key()?)?);
-        let answer = caller.send(request).await?.ensure_success()?;
+        let request = client.get(url).await.header("x-goog-api-key", secret::header(&client.http().key()?)?);
+        let response = client.send(request).await?.ensure_success()?;
         // Parse off the async threads, which also serve edges: a page is megabytes.
-        let page = tokio::task::spawn_blocking(move || answer.json::<Page>());
-        let page = page.await.map_err(|_| malformed("the answer was not read to its end"))??;
-        skus.extend(page.skus.into_iter().filter(|sku| subjects.iter().any(|subject| sku.part(subject).is_some())));
+        let page = tokio::task::spawn_blocking(move || response.json::<Page>());
+        let page = page.await.map_err(|_| malformed("parsing the response was interrupted"))??;
+        skus.extend(
+            page.skus
+                .into_iter()
+                .filter(|sku| subjects.iter().any(|subject| sku.description_suffix(subject).is_some())),
+        );
         token = page.next_page_token;
         if token.is_empty() {
-            let both = |of| listed(of, machine(&skus, of, "OnDemand")?, machine(&skus, of, "Preemptible")?);
+            let both =
+                |of| listed(of, instance_price(&skus, of, "OnDemand")?, instance_price(&skus, of, "Preemptible")?);
             return Ok(subjects.iter().map(both).collect());
         }
     }
     Err(too_many_pages())
 }
 
-fn machine(skus: &[Sku], subject: &FeedSubject, usage: &str) -> Result<Option<i128>, FeedError> {
+fn instance_price(skus: &[Sku], subject: &FeedSubject, usage: &str) -> Result<Option<i128>, FeedError> {
     let rate = |part: &str, unit| {
         skus.iter()
-            .filter(|sku| sku.category.usage_type == usage && sku.part(subject).is_some_and(|p| p.starts_with(part)))
+            .filter(|sku| {
+                sku.category.usage_type == usage && sku.description_suffix(subject).is_some_and(|p| p.starts_with(part))
+            })
             .try_fold(None, |most: Option<i128>, sku| sku.price(unit).map(|price| most.max(Some(price))))
     };
     let [cores, gib] = subject.size.map(i128::from);
@@ -115,6 +122,6 @@ fn machine(skus: &[Sku], subject: &FeedSubject, usage: &str) -> Result<Option<i1
         // One part at $0 must not hide in a sum that looks like a bargain.
         (Some(core), Some(ram)) if core <= 0 || ram <= 0 => Ok(Some(0)),
         (Some(core), Some(ram)) => Ok(Some(core.saturating_mul(cores).saturating_add(ram.saturating_mul(gib)) / 1000)),
-        _ => Err(FeedErrorKind::Missing.error(format!("of Core and Ram only one is listed as {usage}"), "check `sku`")),
+        _ => Err(FeedErrorKind::Missing.error(format!("only one of Core and Ram is listed as {usage}"), "check `sku`")),
     }
 }

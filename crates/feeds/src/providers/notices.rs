@@ -16,15 +16,15 @@ fn notice(left: Millis) -> Vec<ProviderValue> {
     vec![ProviderValue { measure: Measure::Eviction, value: ONE, when: ValueTime::DueIn(left) }]
 }
 
-fn left(deadline: Option<Wall>, answer: &ProviderResponse) -> Millis {
-    deadline.map_or(Millis(0), |deadline| deadline - answer.date.unwrap_or(answer.received_at))
+fn left(deadline: Option<Wall>, response: &ProviderResponse) -> Millis {
+    deadline.map_or(Millis(0), |deadline| deadline - response.date.unwrap_or(response.received_at))
 }
 
 /// Validates a token or instance name. It is cached, so a bad value would persist.
-fn one_word(answer: &ProviderResponse) -> Result<String, FeedError> {
-    let text = answer.text();
+fn validated_text(response: &ProviderResponse) -> Result<String, FeedError> {
+    let text = response.text();
     let plain = (1..=1024).contains(&text.len()) && !text.contains(|c: char| c.is_control() || "<{".contains(c));
-    plain.then(|| text.to_owned()).ok_or_else(|| malformed("the answer is not the documented text"))
+    plain.then(|| text.to_owned()).ok_or_else(|| malformed("the response is not in the documented format"))
 }
 
 #[derive(Deserialize)]
@@ -34,23 +34,25 @@ struct Action {
 }
 
 /// IMDSv2, `spot/instance-action`: 404 until two minutes before the end.
-pub(super) async fn aws(caller: &mut ProviderClient, base: &Url) -> PollResult {
-    let http = caller.http();
+pub(super) async fn aws(client: &mut ProviderClient, base: &Url) -> PollResult {
+    let http = client.http();
     let login = async {
         let request = http.request(Method::PUT, join_url(base, "latest/api/token", &[])).await;
-        one_word(&http.send(request.header("x-aws-ec2-metadata-token-ttl-seconds", "21600")).await?.ensure_success()?)
+        validated_text(
+            &http.send(request.header("x-aws-ec2-metadata-token-ttl-seconds", "21600")).await?.ensure_success()?,
+        )
     };
-    let token = secret::header(&caller.provider.token(login).await?)?;
-    let request = caller.get(join_url(base, "latest/meta-data/spot/instance-action", &[])).await;
-    let answer = caller.send(request.header("x-aws-ec2-metadata-token", token)).await?;
-    if answer.status == 404 {
+    let token = secret::header(&client.provider.token(login).await?)?;
+    let request = client.get(join_url(base, "latest/meta-data/spot/instance-action", &[])).await;
+    let response = client.send(request.header("x-aws-ec2-metadata-token", token)).await?;
+    if response.status == 404 {
         return Ok(Vec::new());
     }
-    let answer = answer.ensure_success()?;
-    let Action { action, time } = answer.json()?;
+    let response = response.ensure_success()?;
+    let Action { action, time } = response.json()?;
     match action.as_str() {
-        "terminate" | "stop" | "hibernate" => Ok(notice(left(clock::from_iso(&time), &answer))),
-        _ => Err(malformed("the answer's action is not terminate, stop or hibernate")),
+        "terminate" | "stop" | "hibernate" => Ok(notice(left(clock::from_iso(&time), &response))),
+        _ => Err(malformed("the response's action is not terminate, stop or hibernate")),
     }
 }
 
@@ -71,21 +73,26 @@ struct Event {
 
 /// Scheduled Events (2020-07-01). Events cover all instances of a set, so the instance's name is fetched to filter
 /// them. Events are never approved, since that would bring them forward.
-pub(super) async fn azure(caller: &mut ProviderClient, base: &Url) -> PollResult {
-    let http = caller.http();
+pub(super) async fn azure(client: &mut ProviderClient, base: &Url) -> PollResult {
+    let http = client.http();
     let fetch_name = async {
         let url =
             join_url(base, "metadata/instance/compute/name", &[("api-version", "2021-02-01"), ("format", "text")]);
-        one_word(&http.send(http.request(Method::GET, url).await.header("metadata", "true")).await?.ensure_success()?)
+        validated_text(
+            &http.send(http.request(Method::GET, url).await.header("metadata", "true")).await?.ensure_success()?,
+        )
     };
-    let name = caller.provider.token(fetch_name).await?;
-    let request = caller.get(join_url(base, "metadata/scheduledevents", &[("api-version", "2020-07-01")])).await;
-    let answer =
-        caller.send(request.header("metadata", "true")).await.inspect_err(|_| forget(caller))?.ensure_success()?;
-    let last = (answer.json::<Scheduled>()?.events.iter())
+    let name = client.provider.token(fetch_name).await?;
+    let request = client.get(join_url(base, "metadata/scheduledevents", &[("api-version", "2020-07-01")])).await;
+    let response = client
+        .send(request.header("metadata", "true"))
+        .await
+        .inspect_err(|_| clear_cached_name(client))?
+        .ensure_success()?;
+    let last = (response.json::<Scheduled>()?.events.iter())
         .filter(|event| ["Preempt", "Terminate", "Reboot", "Redeploy"].contains(&event.event_type.as_str()))
         .filter(|event| event.resources.iter().any(|resource| resource.eq_ignore_ascii_case(&name)))
-        .map(|event| left(event.not_before.as_deref().and_then(clock::from_http), &answer))
+        .map(|event| left(event.not_before.as_deref().and_then(clock::from_http), &response))
         // Failing hardware is announced days ahead.
         .filter(|left| *left <= NOTICE_MAX)
         .max();
@@ -93,18 +100,18 @@ pub(super) async fn azure(caller: &mut ProviderClient, base: &Url) -> PollResult
 }
 
 /// Clears the cached name: after an outage, another instance may have the address.
-fn forget(caller: &ProviderClient) {
-    if let Ok(mut name) = caller.provider.session.try_lock() {
+fn clear_cached_name(client: &ProviderClient) {
+    if let Ok(mut name) = client.provider.session.try_lock() {
         *name = None;
     }
 }
 
 /// `instance/preempted`: `TRUE` for the last 30 s.
-pub(super) async fn gcp(caller: &mut ProviderClient, base: &Url) -> PollResult {
-    let request = caller.get(join_url(base, "computeMetadata/v1/instance/preempted", &[])).await;
-    match caller.send(request.header("metadata-flavor", "Google")).await?.ensure_success()?.text() {
+pub(super) async fn gcp(client: &mut ProviderClient, base: &Url) -> PollResult {
+    let request = client.get(join_url(base, "computeMetadata/v1/instance/preempted", &[])).await;
+    match client.send(request.header("metadata-flavor", "Google")).await?.ensure_success()?.text() {
         "TRUE" => Ok(notice(Millis(30_000))),
         "FALSE" => Ok(Vec::new()),
-        _ => Err(malformed("the answer is neither TRUE nor FALSE")),
+        _ => Err(malformed("the response is neither TRUE nor FALSE")),
     }
 }

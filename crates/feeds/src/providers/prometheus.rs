@@ -35,7 +35,7 @@ pub(crate) struct Sample(Box<RawValue>, pub(crate) String);
 impl Sample {
     pub(crate) fn at(&self) -> Result<Wall, FeedError> {
         let ms = decimal::parse(self.0.get()).and_then(|seconds| i64::try_from(seconds / decimal::MILLI).ok());
-        ms.map(Wall).ok_or_else(|| malformed("a sample of the answer has no time"))
+        ms.map(Wall).ok_or_else(|| malformed("a sample in the response has no timestamp"))
     }
 }
 
@@ -44,29 +44,31 @@ struct Series {
     value: Sample,
 }
 
-pub(crate) fn result<'a, T: Deserialize<'a>>(answer: &'a ProviderResponse) -> Result<T, FeedError> {
-    Ok(answer.json::<Envelope<T>>()?.data.result)
+pub(crate) fn result<'a, T: Deserialize<'a>>(response: &'a ProviderResponse) -> Result<T, FeedError> {
+    Ok(response.json::<Envelope<T>>()?.data.result)
 }
 
-pub(super) async fn instant(caller: &mut ProviderClient, subject: &FeedSubject, measure: Measure) -> PollResult {
+pub(super) async fn instant(client: &mut ProviderClient, subject: &FeedSubject, measure: Measure) -> PollResult {
     let url = join_url(&subject.url, "api/v1/query", &[("query", &subject.provider_key), NO_PARTIAL_RESPONSE]);
-    let request = caller.http().prometheus(Method::GET, url).await?;
-    let answer = caller.send(request).await?.ensure_success()?;
-    let samples = match answer.json::<Envelope<IgnoredAny>>()?.data.result_type.as_str() {
-        "scalar" => vec![result::<Sample>(&answer)?],
-        "vector" => result::<Vec<Series>>(&answer)?.into_iter().map(|series| series.value).collect(),
+    let request = client.http().prometheus(Method::GET, url).await?;
+    let response = client.send(request).await?.ensure_success()?;
+    let samples = match response.json::<Envelope<IgnoredAny>>()?.data.result_type.as_str() {
+        "scalar" => vec![result::<Sample>(&response)?],
+        "vector" => result::<Vec<Series>>(&response)?.into_iter().map(|series| series.value).collect(),
         _ => {
-            return Err(FeedErrorKind::Missing
-                .error("the query gives a range or a text", "make it a number, as by sum(rate(…))"));
+            return Err(FeedErrorKind::Missing.error(
+                "the query returns a range or a string",
+                "make it return a number, for example with sum(rate(…))",
+            ));
         }
     };
     // An empty result is not zero: a failed scrape must not remove demand.
     let [sample] = &samples[..] else {
-        let what = format!("the query gives {} series, not one", samples.len());
-        return Err(FeedErrorKind::Missing.error(what, "check its labels, and put it into sum(…)"));
+        let what = format!("the query returns {} series instead of one", samples.len());
+        return Err(FeedErrorKind::Missing.error(what, "check its labels, and wrap it in sum(…)"));
     };
     let value = decimal::parse(&sample.1).ok_or_else(|| {
-        FeedErrorKind::Implausible.error("the query gives NaN or infinity", "look for a division by zero")
+        FeedErrorKind::Implausible.error("the query returns NaN or infinity", "look for a division by zero")
     })?;
     Ok(vec![ProviderValue { measure, value, when: ValueTime::MeasuredAt(sample.at()?) }])
 }

@@ -12,18 +12,18 @@ const DATED: [FeedKind; 4] =
 const THREE_HOURS: Millis = Millis(3 * 3_600_000);
 
 /// Checks that the failure is reported, no reading is delivered and the feed recovers, both at startup and after login.
-async fn refused(kind: FeedKind, failure: Failure, cause: FeedErrorKind) {
+async fn assert_fails_and_recovers(kind: FeedKind, failure: Failure, cause: FeedErrorKind) {
     let timeout = if failure == Failure::Slow { "timeout: 1s" } else { "timeout: 30s" };
-    let mut rig = FeedFixture::new(kind, &[("timeout: 5s", timeout)]).await;
+    let mut fixture = FeedFixture::new(kind, &[("timeout: 5s", timeout)]).await;
     for round in 0..2 {
-        rig.fake.fail(kind, failure.clone());
-        rig.fails(cause).await;
-        while let Ok(earlier) = rig.batches.try_recv() {
+        fixture.fake.fail(kind, failure.clone());
+        fixture.fails(cause).await;
+        while let Ok(earlier) = fixture.batches.try_recv() {
             assert_eq!((round, facts(&earlier.readings)), (1, expected_facts(kind)), "{kind:?} {failure:?}");
         }
-        rig.fake.clear_failure(kind);
-        assert_eq!(facts(&rig.next().await), expected_facts(kind));
-        let status = rig.status();
+        fixture.fake.clear_failure(kind);
+        assert_eq!(facts(&fixture.next().await), expected_facts(kind));
+        let status = fixture.status();
         assert!(status.failing.is_empty() && status.failures[&cause] > round, "{status:?}");
         assert!(status.last_success.unwrap() >= status.last_error.unwrap().0);
     }
@@ -39,31 +39,31 @@ async fn broken_response_is_reported_and_feed_recovers() {
         (Failure::Html, FeedErrorKind::Malformed),
     ];
     let all = FeedKind::ALL.into_iter().flat_map(|kind| failures.clone().map(|failure| (kind, failure)));
-    each(all, |(kind, (failure, cause))| refused(kind, failure, cause)).await;
+    each(all, |(kind, (failure, cause))| assert_fails_and_recovers(kind, failure, cause)).await;
 }
 
 #[tokio::test]
 async fn retry_after_is_waited_for() {
     each(FeedKind::ALL, async |kind| {
-        let (mut rig, start) = (FeedFixture::new(kind, &[]).await, Instant::now());
-        rig.fake.fail(kind, Failure::Throttled(2));
-        rig.fails(FeedErrorKind::Throttled).await;
-        rig.fake.clear_failure(kind);
-        rig.next().await;
+        let (mut fixture, start) = (FeedFixture::new(kind, &[]).await, Instant::now());
+        fixture.fake.fail(kind, Failure::Throttled(2));
+        fixture.fails(FeedErrorKind::Throttled).await;
+        fixture.fake.clear_failure(kind);
+        fixture.next().await;
         assert!(start.elapsed() >= Duration::from_secs(2), "{kind:?}");
     })
     .await;
 }
 
 #[tokio::test]
-async fn zero_is_refused_where_it_cannot_be_true() {
+async fn implausible_zero_is_rejected() {
     each(FeedKind::ALL, async |kind| {
         if PRICES.contains(&kind) || kind == FeedKind::ElectricityMaps {
-            return refused(kind, Failure::Zero, FeedErrorKind::Implausible).await;
+            return assert_fails_and_recovers(kind, Failure::Zero, FeedErrorKind::Implausible).await;
         }
-        let mut rig = FeedFixture::new(kind, &[]).await;
-        rig.fake.fail(kind, Failure::Zero);
-        assert_eq!(facts(&rig.next().await), scaled(kind, 0));
+        let mut fixture = FeedFixture::new(kind, &[]).await;
+        fixture.fake.fail(kind, Failure::Zero);
+        assert_eq!(facts(&fixture.next().await), scaled(kind, 0));
     })
     .await;
 }
@@ -71,14 +71,14 @@ async fn zero_is_refused_where_it_cannot_be_true() {
 #[tokio::test]
 async fn clock_skew_is_measured_and_corrected() {
     each(FeedKind::ALL.into_iter().flat_map(|kind| [(kind, 7_200_000), (kind, -7_200_000)]), async |(kind, skew)| {
-        let mut rig = FeedFixture::new(kind, &[]).await;
-        rig.fake.fail(kind, Failure::Skew(skew));
-        let readings = rig.next().await;
+        let mut fixture = FeedFixture::new(kind, &[]).await;
+        fixture.fake.fail(kind, Failure::Skew(skew));
+        let readings = fixture.next().await;
         assert_eq!(facts(&readings), expected_facts(kind));
         let first = &readings[0];
         assert!(first.at <= first.available_at && now() - first.at < Millis(30_000), "{kind:?} {first:?}");
         assert!((FRESH.0..FRESH.0 + 122_000).contains(&(first.fresh_until - first.at).0), "{kind:?} {first:?}");
-        until("the skew is shown", async || ((rig.status().skew_ms - skew).abs() < 3000).then_some(())).await;
+        until("the skew is shown", async || ((fixture.status().skew_ms - skew).abs() < 3000).then_some(())).await;
     })
     .await;
 }
@@ -86,33 +86,33 @@ async fn clock_skew_is_measured_and_corrected() {
 #[tokio::test]
 async fn revised_value_keeps_its_timestamp() {
     each(FeedKind::ALL, async |kind| {
-        let mut rig = FeedFixture::new(kind, &[]).await;
-        let mut moments = vec![rig.next().await[0].at];
-        rig.fake.fail(kind, Failure::Revised);
+        let mut fixture = FeedFixture::new(kind, &[]).await;
+        let mut timestamps = vec![fixture.next().await[0].at];
+        fixture.fake.fail(kind, Failure::Revised);
         if !DATED.contains(&kind) {
-            return assert_eq!(facts(&rig.next_fresh().await), scaled(kind, 11));
+            return assert_eq!(facts(&fixture.next_fresh().await), scaled(kind, 11));
         }
-        until("a revision", async || (rig.status().revised == 1).then_some(())).await;
-        while let Ok(batch) = rig.batches.try_recv() {
-            moments.extend(batch.readings.iter().filter(|r| expected_facts(kind).contains(&r.fact)).map(|r| r.at));
+        until("a revision", async || (fixture.status().revised == 1).then_some(())).await;
+        while let Ok(batch) = fixture.batches.try_recv() {
+            timestamps.extend(batch.readings.iter().filter(|r| expected_facts(kind).contains(&r.fact)).map(|r| r.at));
         }
-        let revised = rig.next().await;
-        assert_eq!((facts(&revised), Some(&revised[0].at)), (scaled(kind, 11), moments.last()));
-        assert_eq!(rig.status().revised, 1);
+        let revised = fixture.next().await;
+        assert_eq!((facts(&revised), Some(&revised[0].at)), (scaled(kind, 11), timestamps.last()));
+        assert_eq!(fixture.status().revised, 1);
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_cache_frozen_for_three_hours_yields_no_figure_and_hides_no_notice() {
+async fn frozen_cache_yields_no_values_but_still_delivers_notices() {
     each(FeedKind::ALL, async |kind| {
         if !kind.is_notices() {
-            return refused(kind, Failure::Frozen(THREE_HOURS), FeedErrorKind::Frozen).await;
+            return assert_fails_and_recovers(kind, Failure::Frozen(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
-        let mut rig = FeedFixture::new(kind, &[]).await;
-        rig.fake.fail(kind, Failure::Frozen(THREE_HOURS));
-        rig.fails(FeedErrorKind::Frozen).await;
-        assert!(rig.next().await[0].fresh_until > now());
+        let mut fixture = FeedFixture::new(kind, &[]).await;
+        fixture.fake.fail(kind, Failure::Frozen(THREE_HOURS));
+        fixture.fails(FeedErrorKind::Frozen).await;
+        assert!(fixture.next().await[0].fresh_until > now());
     })
     .await;
 }
@@ -121,11 +121,11 @@ async fn a_cache_frozen_for_three_hours_yields_no_figure_and_hides_no_notice() {
 async fn an_old_measurement_is_frozen_and_an_old_price_is_confirmed() {
     each(FeedKind::ALL, async |kind| {
         if DATED.contains(&kind) {
-            return refused(kind, Failure::Stuck(THREE_HOURS), FeedErrorKind::Frozen).await;
+            return assert_fails_and_recovers(kind, Failure::Stuck(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
-        let mut rig = FeedFixture::new(kind, &[]).await;
-        rig.fake.fail(kind, Failure::Stuck(THREE_HOURS));
-        assert!(rig.next().await[0].at < rig.next_fresh().await[0].at);
+        let mut fixture = FeedFixture::new(kind, &[]).await;
+        fixture.fake.fail(kind, Failure::Stuck(THREE_HOURS));
+        assert!(fixture.next().await[0].at < fixture.next_fresh().await[0].at);
     })
     .await;
 }
@@ -133,10 +133,10 @@ async fn an_old_measurement_is_frozen_and_an_old_price_is_confirmed() {
 #[tokio::test]
 async fn feed_that_freezes_goes_stale() {
     each(FeedKind::ALL, async |kind| {
-        let mut rig = FeedFixture::new(kind, &[("600000ms", "500ms")]).await;
-        rig.next().await;
-        rig.fake.fail(kind, Failure::Frozen(Millis(0)));
-        rig.fails(FeedErrorKind::Frozen).await;
+        let mut fixture = FeedFixture::new(kind, &[("600000ms", "500ms")]).await;
+        fixture.next().await;
+        fixture.fake.fail(kind, Failure::Frozen(Millis(0)));
+        fixture.fails(FeedErrorKind::Frozen).await;
     })
     .await;
 }
@@ -146,10 +146,10 @@ async fn pages_and_bodies_are_bounded() {
     let endless = PRICES.map(|kind| (kind, Failure::Endless, "50 pages"));
     let huge = [(FeedKind::GcpPrices, Failure::Huge, "32 MiB"), (FeedKind::GcpNotices, Failure::Huge, "4 MiB")];
     each(endless.into_iter().chain(huge), async |(kind, failure, fragment)| {
-        let rig = FeedFixture::new(kind, &[]).await;
-        rig.fake.fail(kind, failure);
-        assert!(rig.fails(FeedErrorKind::Malformed).await.what.contains(fragment));
-        assert!(rig.batches.is_empty());
+        let fixture = FeedFixture::new(kind, &[]).await;
+        fixture.fake.fail(kind, failure);
+        assert!(fixture.fails(FeedErrorKind::Malformed).await.what.contains(fragment));
+        assert!(fixture.batches.is_empty());
     })
     .await;
 }
@@ -158,11 +158,11 @@ async fn pages_and_bodies_are_bounded() {
 async fn no_redirect_and_no_link_leads_to_another_host() {
     each(FeedKind::ALL, async |kind| {
         let other = FakeFeeds::start().await.unwrap();
-        refused(kind, Failure::Redirect(other.url(kind)), FeedErrorKind::Refused).await;
+        assert_fails_and_recovers(kind, Failure::Redirect(other.url(kind)), FeedErrorKind::Refused).await;
         if kind == FeedKind::AzurePrices {
-            let mut rig = FeedFixture::new(kind, &[]).await;
-            rig.fake.fail(kind, Failure::Edited(rig.fake.url(kind), other.url(kind)));
-            assert_eq!(facts(&rig.next().await), expected_facts(kind));
+            let mut fixture = FeedFixture::new(kind, &[]).await;
+            fixture.fake.fail(kind, Failure::Edited(fixture.fake.url(kind), other.url(kind)));
+            assert_eq!(facts(&fixture.next().await), expected_facts(kind));
         }
         assert_eq!(other.requests(kind), 0);
     })
@@ -188,12 +188,14 @@ async fn wrong_unit_method_region_or_range_is_rejected() {
         (FeedKind::PrometheusDemand, "\"120.25", "\"NaN"),
         (FeedKind::PrometheusDemand, "\"120.25", "\"-1"),
     ];
-    each(edits, |(kind, old, new)| refused(kind, Failure::Edited(old.into(), new.into()), FeedErrorKind::Implausible))
-        .await;
+    each(edits, |(kind, old, new)| {
+        assert_fails_and_recovers(kind, Failure::Edited(old.into(), new.into()), FeedErrorKind::Implausible)
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn key_echoed_in_a_response_is_not_quoted() {
     let echo = Failure::Edited("\"skus\":".into(), "\"skus\":\"fake-secret-0\",\"rest\":".into());
-    refused(FeedKind::GcpPrices, echo, FeedErrorKind::Malformed).await;
+    assert_fails_and_recovers(FeedKind::GcpPrices, echo, FeedErrorKind::Malformed).await;
 }

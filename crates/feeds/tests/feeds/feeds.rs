@@ -1,6 +1,6 @@
 //! Feeds with healthy providers.
 
-use crate::fixture::{BOUND, FRESH, FeedFixture, REGION, each, expected_facts, facts, of_region, scaled, until};
+use crate::fixture::{FRESH, FeedFixture, REGION, TIMEOUT, each, expected_facts, facts, of_region, scaled, until};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 use tidegate_domain::{CarbonMethod, FeedFact, FeedValue, Millis, PicoDollars};
@@ -10,17 +10,17 @@ use tidegate_feeds::{Feed, FeedErrorKind, FeedKind, Feeds};
 #[tokio::test]
 async fn values_are_exact_and_a_spike_is_accepted_immediately() {
     each(FeedKind::ALL, async |kind| {
-        let mut rig = FeedFixture::new(kind, &[("timeout: 5s", "timeout: 30s")]).await;
-        assert_eq!(facts(&rig.next().await), expected_facts(kind));
+        let mut fixture = FeedFixture::new(kind, &[("timeout: 5s", "timeout: 30s")]).await;
+        assert_eq!(facts(&fixture.next().await), expected_facts(kind));
         for fact in scaled(kind, 30) {
             match fact {
-                FeedFact::Region(_, signal) => rig.fake.set(REGION, signal),
-                FeedFact::Demand { load, .. } => rig.fake.set_demand("payroll/eu@de", load),
+                FeedFact::Region(_, signal) => fixture.fake.set(REGION, signal),
+                FeedFact::Demand { load, .. } => fixture.fake.set_demand("payroll/eu@de", load),
                 FeedFact::Eviction { .. } => {}
             }
         }
-        assert_eq!(facts(&rig.next_fresh().await), scaled(kind, 30));
-        assert_eq!(rig.status().last_error, None);
+        assert_eq!(facts(&fixture.next_fresh().await), scaled(kind, 30));
+        assert_eq!(fixture.status().last_error, None);
     })
     .await;
 }
@@ -46,9 +46,9 @@ async fn zones_sizes_names_and_methods_follow_the_settings() {
         (FeedKind::ElectricityMaps, "timeout: 5s", "method: average-direct", direct),
     ];
     each(cases, |(kind, old, new, signal)| async move {
-        let mut rig = FeedFixture::new(kind, &[(old, new)]).await;
-        rig.fake.set(REGION, direct);
-        assert_eq!(rig.next().await[0].fact, of_region(signal));
+        let mut fixture = FeedFixture::new(kind, &[(old, new)]).await;
+        fixture.fake.set(REGION, direct);
+        assert_eq!(fixture.next().await[0].fact, of_region(signal));
     })
     .await;
 }
@@ -58,10 +58,10 @@ async fn region_without_a_value_is_reported_and_blocks_no_other() {
     each(
         FeedKind::ALL.into_iter().filter(|kind| matches!(expected_facts(*kind)[0], FeedFact::Region(..))),
         async |kind| {
-            let mut rig = FeedFixture::of(kind, &["cloud/nowhere", REGION], &[]).await;
-            rig.fails(FeedErrorKind::Missing).await;
-            assert_eq!(facts(&rig.next_fresh().await), expected_facts(kind));
-            assert_eq!(rig.status().failing.into_keys().collect::<Vec<_>>(), ["cloud/nowhere"]);
+            let mut fixture = FeedFixture::of(kind, &["cloud/nowhere", REGION], &[]).await;
+            fixture.fails(FeedErrorKind::Missing).await;
+            assert_eq!(facts(&fixture.next_fresh().await), expected_facts(kind));
+            assert_eq!(fixture.status().failing.into_keys().collect::<Vec<_>>(), ["cloud/nowhere"]);
         },
     )
     .await;
@@ -69,25 +69,26 @@ async fn region_without_a_value_is_reported_and_blocks_no_other() {
 
 #[tokio::test]
 async fn zero_ram_price_rejects_spot_but_not_on_demand() {
-    let mut rig = FeedFixture::new(FeedKind::GcpPrices, &[]).await;
-    rig.fake.fail(FeedKind::GcpPrices, Failure::Edited("\"nanos\":1300000,".into(), String::new()));
-    assert_eq!(facts(&rig.next().await), expected_facts(FeedKind::AwsOnDemand));
-    rig.fails(FeedErrorKind::Implausible).await;
+    let mut fixture = FeedFixture::new(FeedKind::GcpPrices, &[]).await;
+    fixture.fake.fail(FeedKind::GcpPrices, Failure::Edited("\"nanos\":1300000,".into(), String::new()));
+    assert_eq!(facts(&fixture.next().await), expected_facts(FeedKind::AwsOnDemand));
+    fixture.fails(FeedErrorKind::Implausible).await;
 }
 
 #[tokio::test]
 async fn rotated_key_is_used_unless_readable_by_others() {
     each(FeedKind::ALL.into_iter().filter(|kind| !kind.is_notices() && *kind != FeedKind::AzurePrices), async |kind| {
-        let mut rig = FeedFixture::new(kind, &[]).await;
-        let file = rig.directory.path().join(format!("{}.key", kind.word()));
-        rig.next().await;
-        rig.fake.rotate_keys();
-        rig.fails(FeedErrorKind::Key).await;
-        rig.fake.write_keys(rig.directory.path()).unwrap();
+        let mut fixture = FeedFixture::new(kind, &[]).await;
+        let file = fixture.directory.path().join(format!("{}.key", kind.as_str()));
+        fixture.next().await;
+        fixture.fake.rotate_keys();
+        fixture.fails(FeedErrorKind::Key).await;
+        fixture.fake.write_keys(fixture.directory.path()).unwrap();
         std::fs::set_permissions(&file, PermissionsExt::from_mode(0o640)).unwrap();
-        until("chmod", async || rig.fails(FeedErrorKind::Key).await.fix.starts_with("chmod 600").then_some(())).await;
+        until("chmod", async || fixture.fails(FeedErrorKind::Key).await.fix.starts_with("chmod 600").then_some(()))
+            .await;
         std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
-        assert_eq!(facts(&rig.next_fresh().await), expected_facts(kind));
+        assert_eq!(facts(&fixture.next_fresh().await), expected_facts(kind));
     })
     .await;
 }
@@ -96,12 +97,12 @@ async fn rotated_key_is_used_unless_readable_by_others() {
 async fn subjects_share_one_rate_limit_and_one_login() {
     let start = Instant::now();
     let edits = [("Minute: 60000", "Minute: 240"), ("every: 200ms", "every: 5m")];
-    let mut rig =
+    let mut fixture =
         FeedFixture::of(FeedKind::WattTime, &["a/north-1", "b/north-1", "c/north-1", "d/north-1"], &edits).await;
     for _ in 0..4 {
-        rig.next().await;
+        fixture.next().await;
     }
-    assert_eq!(rig.fake.requests(FeedKind::WattTime), 5);
+    assert_eq!(fixture.fake.requests(FeedKind::WattTime), 5);
     assert!(start.elapsed() >= Duration::from_secs(1));
 }
 
@@ -110,13 +111,13 @@ async fn notice_applies_to_its_own_instance_and_outlasts_its_deadline() {
     each(
         [(FeedKind::AwsNotices, 120_000), (FeedKind::AzureNotices, 120_000), (FeedKind::GcpNotices, 30_000)],
         async |(kind, left)| {
-            let mut rig = FeedFixture::of(kind, &["web-2"], &[]).await;
-            until("a poll", async || rig.status().last_success).await;
-            assert!(rig.batches.is_empty(), "{kind:?}");
+            let mut fixture = FeedFixture::of(kind, &["web-2"], &[]).await;
+            until("a poll", async || fixture.status().last_success).await;
+            assert!(fixture.batches.is_empty(), "{kind:?}");
             // An expired IMDSv2 token is replaced.
-            rig.fake.rotate_keys();
-            rig.fake.evict("web-2", Millis(left));
-            let notice = rig.next().await.remove(0);
+            fixture.fake.rotate_keys();
+            fixture.fake.evict("web-2", Millis(left));
+            let notice = fixture.next().await.remove(0);
             assert_eq!(notice.fact, FeedFact::Eviction { endpoint: "web-2".into() });
             assert!((notice.fresh_until - notice.at).0.abs_diff(left + FRESH.0) < 20_000, "{notice:?}");
         },
@@ -131,7 +132,7 @@ async fn a_watcher_needs_no_file_and_ends_when_it_is_dropped() {
     let feed = Feed::notices(kind, "web-1", Some(&fake.notices_url(kind, "web-1"))).unwrap();
     let (feeds, mut batches) = Feeds::start(&[feed]).unwrap();
     assert_eq!(
-        facts(&tokio::time::timeout(BOUND, batches.recv()).await.unwrap().unwrap().readings),
+        facts(&tokio::time::timeout(TIMEOUT, batches.recv()).await.unwrap().unwrap().readings),
         expected_facts(kind)
     );
     drop(feeds);

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::Receiver;
 
 pub(crate) const REGION: &str = "cloud/north-1";
 pub(crate) const FRESH: Millis = Millis(600_000);
-pub(crate) const BOUND: Duration = Duration::from_secs(40);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(40);
 const ON_DEMAND: FeedValue = FeedValue::OnDemand(PicoDollars(115_200_000_000));
 const SPOT: FeedValue = FeedValue::Spot(PicoDollars(41_600_000_000));
 const AVERAGE: FeedValue = FeedValue::Carbon(302_500, CarbonMethod::AverageLifecycle);
@@ -28,7 +28,7 @@ pub(crate) async fn until<T>(what: &str, mut found: impl AsyncFnMut() -> Option<
         if let Some(it) = found().await {
             return it;
         }
-        assert!(start.elapsed() < BOUND, "never: {what}");
+        assert!(start.elapsed() < TIMEOUT, "never: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -87,7 +87,7 @@ pub(crate) fn facts(readings: &[FeedReading]) -> Vec<FeedFact> {
     readings.iter().map(|reading| reading.fact.clone()).collect()
 }
 
-/// Runs a test for all of them side by side, on one thread.
+/// Runs a test for every item concurrently, on one thread.
 pub(crate) async fn each<T, F: Future<Output = ()> + 'static>(all: impl IntoIterator<Item = T>, test: impl Fn(T) -> F) {
     let local = tokio::task::LocalSet::new();
     let tasks: Vec<_> = all.into_iter().map(|one| local.spawn_local(test(one))).collect();
@@ -141,7 +141,7 @@ impl FeedFixture {
     }
 
     pub(crate) async fn next(&mut self) -> Vec<FeedReading> {
-        let batch = tokio::time::timeout(BOUND, self.batches.recv()).await;
+        let batch = tokio::time::timeout(TIMEOUT, self.batches.recv()).await;
         batch.unwrap_or_else(|_| panic!("nothing came: {:?}", self.status())).unwrap().readings
     }
 

@@ -1,6 +1,6 @@
 //! The on-disk ring, and the files exported from a history.
 
-use crate::fixture::{BOUND, expected_facts, load, until};
+use crate::fixture::{TIMEOUT, expected_facts, load, until};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -163,7 +163,7 @@ async fn a_writer_is_read_while_it_writes_and_a_kill_loses_nothing_that_was_flus
     if let Some(directory) = std::env::var_os("TIDEGATE_TEST_RING") {
         let (history, start) = (open(directory.as_ref()), std::time::Instant::now());
         let mut count = stored_readings(directory.as_ref()).len() as i64;
-        while start.elapsed() < BOUND {
+        while start.elapsed() < TIMEOUT {
             history.record_readings(&readings(T0 + count * 10_000, 10_000, 50));
             history.flush().await.unwrap();
             count += 50;

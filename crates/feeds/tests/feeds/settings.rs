@@ -51,8 +51,8 @@ async fn every_error_has_file_line_field_and_fix() {
         ("19: spec.history.maxSize", "512MiB"),
     ];
     assert_eq!(errors.len(), wanted.len(), "{errors:#?}");
-    for (error, (place, fix)) in errors.iter().zip(wanted) {
-        assert!(error.contains(&format!("signals.yaml:{place}: ")) && error.contains(fix), "{error}");
+    for (error, (position, fix)) in errors.iter().zip(wanted) {
+        assert!(error.contains(&format!("signals.yaml:{position}: ")) && error.contains(fix), "{error}");
         assert!(!error.contains("hunter2"));
     }
 }
@@ -67,7 +67,7 @@ fn inline_key_is_rejected_and_not_echoed() {
 }
 
 #[test]
-fn a_rate_that_keeps_nothing_fresh_is_refused() {
+fn rate_limit_too_low_for_freshness_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let spec = "feeds: [{ kind: azure-prices, every: 200ms, freshFor: 2s, subjects: [{ region: a/b, machine: D2 }] }]";
     assert!(

@@ -15,7 +15,7 @@ mod workers;
 pub(crate) use estimate::{assumed_view, late, pod_starts};
 pub use supply::is_forbidden;
 
-use crate::place::{PlanQuery, PlanningContext};
+use crate::context::{PlanQuery, PlanningContext};
 use crate::pods::Assume;
 use need::Needs;
 use scale::Sizer;

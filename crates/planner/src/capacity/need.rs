@@ -2,7 +2,7 @@
 
 use super::supply::pods_for;
 use super::{standby, workers};
-use crate::place::PlanningContext;
+use crate::context::PlanningContext;
 use crate::pods::{Need, Supply, WorkloadStatus};
 use tidegate_domain::{PlacementIx, Plan, PoolIx, RegionIx, WorkloadRole};
 
@@ -34,7 +34,7 @@ impl Needs {
                 needs.divide(cx, index, region, loads.map(|load| pods_for(cx, index, region, load)));
             }
             let splits = || placement.classes.iter().flat_map(|c| c.at() * cx.groups..(c.at() + 1) * cx.groups);
-            let stuck = |plan: &Plan, drains: bool| {
+            let strands_load = |plan: &Plan, drains: bool| {
                 cx.sheds(plan, index)
                     || splits().any(|split| {
                         let left =
@@ -44,9 +44,9 @@ impl Needs {
             };
             let moving = cx.q.fleet.pools_of(index).any(|p| needs.pools[p.at()].planned > needs.pools[p.at()].serving);
             needs.workloads.push(WorkloadStatus {
-                unserved: stuck(plan, false),
+                unserved: strands_load(plan, false),
                 moving,
-                out_of_capacity: stuck(goal, true),
+                out_of_capacity: strands_load(goal, true),
             });
         }
         needs

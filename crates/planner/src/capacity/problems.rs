@@ -2,7 +2,7 @@
 
 use super::need::Needs;
 use super::scale::Sizer;
-use crate::place::PlanningContext;
+use crate::context::PlanningContext;
 use crate::pods::Ceiling;
 use tidegate_domain::{Alarm, Cluster, Millis, PoolIx, PoolProblem, PoolStatus, ProblemKind, WorkloadRole};
 
@@ -51,7 +51,7 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
     if !observed.fresh {
         return found;
     }
-    if sizer.memory[pool.at()].stalled.is_some() {
+    if sizer.states[pool.at()].stalled.is_some() {
         add(
             ProblemKind::Stalled,
             format!(
@@ -60,7 +60,7 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
         );
     }
     let index = fleet.kubernetes.pools[pool.at()].placement;
-    let idle = sizer.memory[pool.at()].idle;
+    let idle = sizer.states[pool.at()].idle;
     if cx.pods.carrying[cx.pod_cell(index, cluster.region)]
         && observed.ready == 0
         && !idle
@@ -73,8 +73,8 @@ fn problems(cx: &PlanningContext, needs: &Needs, sizer: &Sizer, pool: PoolIx) ->
             ),
         );
     }
-    let (need, situation) = (needs.pools[pool.at()], needs.workloads[index.at()]);
-    let wants_more = need.short || situation.out_of_capacity || placement.min_replicas > supply.max();
+    let (need, workload) = (needs.pools[pool.at()], needs.workloads[index.at()]);
+    let wants_more = need.short || workload.out_of_capacity || placement.min_replicas > supply.max();
     if supply.fixed.is_none()
         && wants_more
         && need.planned.max(placement.min_replicas) >= supply.max()
@@ -105,12 +105,12 @@ fn ceiling_fix(ceiling: Ceiling, cluster: &Cluster, namespace: &str) -> (Problem
 fn unplaced(cx: &PlanningContext, needs: &Needs, pool: PoolIx) -> Option<PoolProblem> {
     let (fleet, supply, index) =
         (cx.q.fleet, &cx.pods.supply[pool.at()], cx.q.fleet.kubernetes.pools[pool.at()].placement);
-    let (placement, situation) = (fleet.placement_of(pool), needs.workloads[index.at()]);
-    let changed = cx.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
+    let (placement, workload) = (fleet.placement_of(pool), needs.workloads[index.at()]);
+    let changed = cx.q.state.pools.get(pool.at()).and_then(|state| state.changed);
     let (deployment, overdue) =
         (&placement.deployment, changed.is_some_and(|at| cx.q.now >= at + placement.ready_timeout));
     let message = match (&placement.role, supply.fixed) {
-        (WorkloadRole::Worker { .. }, None) if situation.out_of_capacity => {
+        (WorkloadRole::Worker { .. }, None) if workload.out_of_capacity => {
             format!(
                 "not all replicas of Deployment {deployment} can be placed. Add capacity, or restore a drained cluster"
             )
@@ -128,7 +128,7 @@ fn unplaced(cx: &PlanningContext, needs: &Needs, pool: PoolIx) -> Option<PoolPro
             )
         }
         (WorkloadRole::Server { .. }, None)
-            if needs.standby_short[cx.pod_cell(index, fleet.cluster_of(pool).region)] && !situation.out_of_capacity =>
+            if needs.standby_short[cx.pod_cell(index, fleet.cluster_of(pool).region)] && !workload.out_of_capacity =>
         {
             format!(
                 "Deployment {deployment} cannot grow enough to take over in an outage, so its standby falls short. Add nodes, or raise `podsMax`, the quota or the region's `capacity`"

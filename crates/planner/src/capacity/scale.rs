@@ -2,8 +2,8 @@
 
 use super::need::Needs;
 use super::supply::current;
+use crate::context::PlanningContext;
 use crate::pace::steps_paused;
-use crate::place::PlanningContext;
 use crate::pods::Supply;
 use tidegate_domain::{
     Bps, ClassIx, GroupIx, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas,
@@ -20,10 +20,10 @@ const FORBIDDEN_GRACE: Millis = Millis(30_000);
 /// Computes the replicas for one cycle. Tables are indexed by pool unless noted.
 #[derive(Debug)]
 pub(super) struct Sizer<'a> {
-    g: &'a PlanningContext<'a>,
+    cx: &'a PlanningContext<'a>,
     needs: &'a Needs,
     pub(super) wanted: Vec<Option<u32>>,
-    pub(super) memory: Vec<PoolState>,
+    pub(super) states: Vec<PoolState>,
     status: Vec<PoolStatus>,
     /// The pool gave up replicas to a higher-priority workload in this cycle.
     reclaimed: Vec<bool>,
@@ -32,26 +32,26 @@ pub(super) struct Sizer<'a> {
 }
 
 impl<'a> Sizer<'a> {
-    pub(super) fn new(g: &'a PlanningContext<'a>, needs: &'a Needs) -> Self {
-        let (fleet, supplies) = (g.q.fleet, &g.pods.supply);
-        let mut memory = g.q.state.pools.clone();
-        memory.resize(supplies.len(), PoolState::default());
-        for (i, (memory, supply)) in memory.iter_mut().zip(supplies).enumerate() {
-            memory.idle = g.q.health.idle.get(i).copied().unwrap_or(false);
+    pub(super) fn new(cx: &'a PlanningContext<'a>, needs: &'a Needs) -> Self {
+        let (fleet, supplies) = (cx.q.fleet, &cx.pods.supply);
+        let mut states = cx.q.state.pools.clone();
+        states.resize(supplies.len(), PoolState::default());
+        for (i, (states, supply)) in states.iter_mut().zip(supplies).enumerate() {
+            states.idle = cx.q.health.idle.get(i).copied().unwrap_or(false);
             // Without a history, every running pod may have been ready.
-            let running = if memory.changed.is_none() { supply.observed.running } else { 0 };
-            memory.established = memory.established.max(supply.observed.ready).max(running);
+            let running = if states.changed.is_none() { supply.observed.running } else { 0 };
+            states.established = states.established.max(supply.observed.ready).max(running);
             if supply.observed.fresh {
-                memory.changed.get_or_insert(g.q.now);
+                states.changed.get_or_insert(cx.q.now);
             }
-            memory.stalled = memory.stalled.filter(|_| supply.stalled);
+            states.stalled = states.stalled.filter(|_| supply.stalled);
         }
         let wanted = fleet.pools().map(|(pool, _)| current(fleet.placement_of(pool).scaled_by, &supplies[pool.at()]));
         Self {
-            g,
+            cx,
             needs,
             wanted: wanted.collect(),
-            memory,
+            states,
             status: supplies.iter().map(|supply| supply.fixed.unwrap_or(PoolStatus::Steady)).collect(),
             reclaimed: vec![false; supplies.len()],
             granted: vec![0; fleet.kubernetes.clusters.len()],
@@ -59,13 +59,13 @@ impl<'a> Sizer<'a> {
     }
 
     pub(super) fn run(&mut self) {
-        let (g, fleet) = (self.g, self.g.q.fleet);
+        let (cx, fleet) = (self.cx, self.cx.q.fleet);
         let mut scalable: Vec<PoolIx> = Vec::new();
         for (pool, _) in fleet.pools() {
             match self.supply(pool).fixed {
                 None => scalable.push(pool),
                 Some(PoolStatus::Forbidden) => self.evict(pool),
-                Some(_) => (self.memory[pool.at()].surplus_since, self.memory[pool.at()].progress) = (None, None),
+                Some(_) => (self.states[pool.at()].surplus_since, self.states[pool.at()].progress) = (None, None),
             }
         }
         scalable.sort_by_key(|pool| fleet.workload_priority(fleet.placement_of(*pool)));
@@ -88,11 +88,11 @@ impl<'a> Sizer<'a> {
             self.watch_progress(pool);
             self.status[pool.at()] = self.lower(pool);
         }
-        for ((memory, wanted), supply) in self.memory.iter_mut().zip(&self.wanted).zip(&g.pods.supply) {
+        for ((states, wanted), supply) in self.states.iter_mut().zip(&self.wanted).zip(&cx.pods.supply) {
             if *wanted != supply.wanted {
-                memory.changed = Some(g.q.now);
+                states.changed = Some(cx.q.now);
             }
-            memory.established = memory.established.min(wanted.unwrap_or(supply.observed.replicas));
+            states.established = states.established.min(wanted.unwrap_or(supply.observed.replicas));
         }
     }
 
@@ -105,17 +105,17 @@ impl<'a> Sizer<'a> {
             standby: need.with_standby - need.planned,
             status,
         });
-        (replicas.collect(), self.memory, reports.collect())
+        (replicas.collect(), self.states, reports.collect())
     }
 
     fn supply(&self, pool: PoolIx) -> &'a Supply {
-        &self.g.pods.supply[pool.at()]
+        &self.cx.pods.supply[pool.at()]
     }
 
     /// Raises the pool to `count`, as far as its cluster has capacity left.
     fn raise(&mut self, pool: PoolIx, count: u32) {
         let (supply, before) = (self.supply(pool), self.wanted[pool.at()].unwrap_or(0));
-        let cluster = self.g.q.fleet.kubernetes.pools[pool.at()].cluster.at();
+        let cluster = self.cx.q.fleet.kubernetes.pools[pool.at()].cluster.at();
         if self.reclaimed[pool.at()] {
             return;
         }
@@ -129,13 +129,13 @@ impl<'a> Sizer<'a> {
 
     /// For an unserved workload, takes up to `missing` replicas that carry no load from less important ones.
     fn reclaim(&mut self, pool: PoolIx, missing: u32) -> u32 {
-        let (fleet, mut left) = (self.g.q.fleet, missing);
+        let (fleet, mut left) = (self.cx.q.fleet, missing);
         if missing == 0 || !self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved {
             return 0;
         }
-        for other in self.g.lower_priorities(pool) {
+        for other in self.cx.lower_priorities(pool) {
             let (need, wanted) = (self.needs.pools[other.at()], self.wanted[other.at()].unwrap_or(0));
-            let taken = left.min(wanted.saturating_sub(need.serving.max(self.g.reclaim_floor(other))));
+            let taken = left.min(wanted.saturating_sub(need.serving.max(self.cx.reclaim_floor(other))));
             if taken > 0 && !need.short {
                 (self.wanted[other.at()], self.reclaimed[other.at()], left) =
                     (Some(wanted - taken), true, left - taken);
@@ -146,36 +146,36 @@ impl<'a> Sizer<'a> {
 
     /// Abandons a scale-up whose pods do not become ready, so that the next plan looks elsewhere.
     fn watch_progress(&mut self, pool: PoolIx) {
-        let (fleet, now, supply) = (self.g.q.fleet, self.g.q.now, self.supply(pool));
+        let (fleet, now, supply) = (self.cx.q.fleet, self.cx.q.now, self.supply(pool));
         let (wanted, ready) = (self.wanted[pool.at()].unwrap_or(0), supply.observed.ready);
-        let memory = &mut self.memory[pool.at()];
-        if ready >= wanted || memory.stalled.is_some() {
-            memory.progress = None;
+        let states = &mut self.states[pool.at()];
+        if ready >= wanted || states.stalled.is_some() {
+            states.progress = None;
             return;
         }
         let (since, _) =
-            *memory.progress.insert(memory.progress.filter(|(_, most)| ready <= *most).unwrap_or((now, ready)));
+            *states.progress.insert(states.progress.filter(|(_, most)| ready <= *most).unwrap_or((now, ready)));
         let timeout = fleet.placement_of(pool).ready_timeout;
         // While load is unserved there is no time to wait for an image that is known to be broken.
         let unserved = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved;
         let broken = unserved && ready == 0 && supply.observed.has(ProblemKind::NotStarting);
         if broken || now >= since + timeout {
-            (memory.stalled, memory.progress) = (Some((now + timeout + timeout, wanted)), None);
+            (states.stalled, states.progress) = (Some((now + timeout + timeout, wanted)), None);
         }
     }
 
     /// Removes one step of the pool's surplus unless something blocks it.
     fn lower(&mut self, pool: PoolIx) -> PoolStatus {
-        let (fleet, now, supply) = (self.g.q.fleet, self.g.q.now, self.supply(pool));
+        let (fleet, now, supply) = (self.cx.q.fleet, self.cx.q.now, self.supply(pool));
         let (placement, need) = (fleet.placement_of(pool), self.needs.pools[pool.at()]);
-        let situation = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()];
+        let workload = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()];
         let floor = need.with_standby.max(placement.min_replicas).max(self.cover_for_siblings(pool));
         let wanted = self.wanted[pool.at()].unwrap_or(0);
-        let since = self.memory[pool.at()].surplus_since.take().unwrap_or(now);
+        let since = self.states[pool.at()].surplus_since.take().unwrap_or(now);
         if supply.stalled && wanted > supply.observed.ready {
             // Remove only pods that never became ready, and keep even those while nothing else can take the load.
-            if !(need.short || (situation.unserved && situation.out_of_capacity)) {
-                self.wanted[pool.at()] = Some(floor.max(self.memory[pool.at()].established).min(wanted));
+            if !(need.short || (workload.unserved && workload.out_of_capacity)) {
+                self.wanted[pool.at()] = Some(floor.max(self.states[pool.at()].established).min(wanted));
             }
             return PoolStatus::Stalled;
         }
@@ -189,17 +189,17 @@ impl<'a> Sizer<'a> {
                 false => PoolStatus::Steady,
             };
         }
-        if let Some(status) = self.surplus_is_held(pool, situation.moving) {
+        if let Some(status) = self.scale_down_blocker(pool, workload.moving) {
             return status;
         }
-        self.memory[pool.at()].surplus_since = Some(since);
+        self.states[pool.at()].surplus_since = Some(since);
         let due = since + placement.scale_down_after;
-        let (pods, emptied) = (&self.g.q.view.pods, !self.carries(pool));
+        let (pods, emptied) = (&self.cx.q.view.pods, !self.carries(pool));
         let open = emptied && self.is_used(pool, &pods.in_flight) && now < due + STREAM_GRACE;
         if placement.per_pod().is_some() && (open || !pods.plan_acknowledged) {
             return PoolStatus::AwaitingDrain;
         }
-        let settled = self.memory[pool.at()].changed.is_none_or(|at| now >= at + fleet.rules.settle);
+        let settled = self.states[pool.at()].changed.is_none_or(|at| now >= at + fleet.rules.settle);
         let applied = match supply.observed.autoscaler_min {
             Some(floor) => floor <= wanted.max(1),
             None => supply.observed.replicas.max(supply.observed.ready) <= wanted,
@@ -217,7 +217,7 @@ impl<'a> Sizer<'a> {
 
     /// The pods that the pool's region needs, and that its other clusters do not have ready.
     fn cover_for_siblings(&self, pool: PoolIx) -> u32 {
-        let fleet = self.g.q.fleet;
+        let fleet = self.cx.q.fleet;
         let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
         let pools = fleet.pools_of(fleet.kubernetes.pools[pool.at()].placement);
         let pools = pools.filter(|other| placement.per_pod().is_some() && fleet.cluster_of(*other).region == region);
@@ -230,42 +230,42 @@ impl<'a> Sizer<'a> {
     }
 
     /// The reason the surplus must be kept, if any. The wait for the first step restarts afterwards.
-    fn surplus_is_held(&self, pool: PoolIx, moving: bool) -> Option<PoolStatus> {
-        let placement = self.g.q.fleet.placement_of(pool);
-        if steps_paused(self.g).is_some() || !self.g.safety_on {
+    fn scale_down_blocker(&self, pool: PoolIx, moving: bool) -> Option<PoolStatus> {
+        let placement = self.cx.q.fleet.placement_of(pool);
+        if steps_paused(self.cx).is_some() || !self.cx.safety_on {
             return Some(PoolStatus::Paused);
         }
         if moving {
             return Some(PoolStatus::AwaitingMove);
         }
         let WorkloadRole::Server { standby, .. } = placement.role else { return None };
-        let region = self.g.q.fleet.cluster_of(pool).region;
-        let drained = self.g.location(placement.classes[0].at() * self.g.groups, region).drain.is_some();
+        let region = self.cx.q.fleet.cluster_of(pool).region;
+        let drained = self.cx.location(placement.classes[0].at() * self.cx.groups, region).drain.is_some();
         if (self.carries(pool) || (standby > Bps::ZERO && !drained)) && !self.demand_is_known(&placement.classes) {
             return Some(PoolStatus::AwaitingDemand);
         }
-        (!self.carries(pool) && self.is_used(pool, &self.g.q.view.pods.receiving)).then_some(PoolStatus::AwaitingDrain)
+        (!self.carries(pool) && self.is_used(pool, &self.cx.q.view.pods.receiving)).then_some(PoolStatus::AwaitingDrain)
     }
 
     /// Whether every client group that may have demand for these classes reports its load.
     fn demand_is_known(&self, classes: &[ClassIx]) -> bool {
-        let (q, pods) = (self.g.q, &self.g.q.view.pods);
+        let (q, pods) = (self.cx.q, &self.cx.q.view.pods);
         let routed = |class: ClassIx, group: GroupIx| {
             let split = q.state.plan.as_ref().and_then(|plan| plan.split(class, group));
             split.is_some_and(|s| matches!(s.serving, Serving::Routed { .. }))
         };
-        let groups = || (0..self.g.groups).map(GroupIx::from);
-        let splits = || classes.iter().flat_map(|c| groups().map(|g| (*c, g))).filter(|(c, g)| routed(*c, *g));
+        let groups = || (0..self.cx.groups).map(GroupIx::from);
+        let splits = || classes.iter().flat_map(|c| groups().map(|cx| (*c, cx))).filter(|(c, cx)| routed(*c, *cx));
         let measured = |group: GroupIx| pods.measured_groups.contains(&group);
         let unused = |class, group| q.fleet.demand(class, group).0 == 0 && !pods.silent_groups.contains(&group);
-        splits().any(|(_, g)| measured(g)) && splits().all(|(c, g)| measured(g) || unused(c, g))
+        splits().any(|(_, cx)| measured(cx)) && splits().all(|(c, cx)| measured(cx) || unused(c, cx))
     }
 
     /// Empties a pool that was scaled by the planner before residency came to forbid it (I6). Pods that someone else
     /// starts there are left alone, and reported.
     fn evict(&mut self, pool: PoolIx) {
-        let (q, observed) = (self.g.q, &self.supply(pool).observed);
-        let since = self.memory[pool.at()].surplus_since.unwrap_or(q.now);
+        let (q, observed) = (self.cx.q, &self.supply(pool).observed);
+        let since = self.states[pool.at()].surplus_since.unwrap_or(q.now);
         let used = self.is_used(pool, &q.view.pods.receiving) || self.is_used(pool, &q.view.pods.in_flight);
         let drained = q.view.pods.plan_acknowledged && !used && q.now >= since + q.fleet.rules.settle;
         let worker = q.fleet.placement_of(pool).per_pod().is_none();
@@ -278,18 +278,18 @@ impl<'a> Sizer<'a> {
             Some(_) | None => {}
         }
         let surplus_since = wanted.is_some_and(|count| count > 0).then_some(since);
-        self.memory[pool.at()] = PoolState { surplus_since, progress: None, stalled: None, ..self.memory[pool.at()] };
+        self.states[pool.at()] = PoolState { surplus_since, progress: None, stalled: None, ..self.states[pool.at()] };
     }
 
     fn carries(&self, pool: PoolIx) -> bool {
-        let fleet = self.g.q.fleet;
-        self.g.pods.carrying
-            [self.g.pod_cell(fleet.kubernetes.pools[pool.at()].placement, fleet.cluster_of(pool).region)]
+        let fleet = self.cx.q.fleet;
+        self.cx.pods.carrying
+            [self.cx.pod_cell(fleet.kubernetes.pools[pool.at()].placement, fleet.cluster_of(pool).region)]
     }
 
     /// Whether `reported` names the pool's region for one of its classes.
     fn is_used(&self, pool: PoolIx, reported: &[(ClassIx, RegionIx)]) -> bool {
-        let (placement, region) = (self.g.q.fleet.placement_of(pool), self.g.q.fleet.cluster_of(pool).region);
+        let (placement, region) = (self.cx.q.fleet.placement_of(pool), self.cx.q.fleet.cluster_of(pool).region);
         placement.per_pod().is_some() && placement.classes.iter().any(|c| reported.binary_search(&(*c, region)).is_ok())
     }
 }

@@ -1,7 +1,7 @@
 //! Warm standby: the load that each region would receive in the worst loss of one provider.
 
+use crate::context::PlanningContext;
 use crate::ledger::{self, FillPass, Receivers, quantum, receives};
-use crate::place::PlanningContext;
 use crate::pods::Load;
 use tidegate_domain::{Bps, MoveKind, PlacementIx, Plan, RegionIx, WorkloadRole};
 
@@ -14,18 +14,18 @@ const ROUNDING: u16 = 100;
 /// than fits there.
 pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> (Vec<Load>, Vec<bool>) {
     let fleet = cx.q.fleet;
-    let mut most = vec![0; fleet.kubernetes.placements.len() * cx.regions];
-    let mut full = vec![false; most.len()];
+    let mut peak = vec![0; fleet.kubernetes.placements.len() * cx.regions];
+    let mut full = vec![false; peak.len()];
     let splits: Vec<(usize, PlacementIx, Bps)> = cx.sequence.iter().filter_map(|s| covered(cx, *s)).collect();
     if splits.is_empty() {
-        return (most, full);
+        return (peak, full);
     }
     let base = ledger::of_plan(cx, Some(goal)).0;
     let regions = || (0..cx.regions).map(RegionIx::from);
     let providers = (0..fleet.providers.len()).map(|p| (p.into(), None));
     for (provider, only) in providers.chain(regions().map(|r| (fleet.provider_of(r), Some(r)))) {
         let lost = |r: RegionIx| only.map_or(fleet.provider_of(r) == provider, |only| only == r);
-        let (mut after, mut received) = (base.clone(), vec![0; most.len()]);
+        let (mut after, mut received) = (base.clone(), vec![0; peak.len()]);
         for (split, placement, standby) in splits.iter().copied() {
             let mut left: u16 = regions().filter(|r| lost(*r)).map(|r| base.get(split, r)).sum();
             let order = cx.fill_order(split, MoveKind::Safety).iter().copied();
@@ -44,9 +44,9 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> (Vec<Load>, Vec<bool>)
             }
             survivors.for_each(|region| full[cx.pod_cell(placement, region)] |= left > ROUNDING);
         }
-        most.iter_mut().zip(received).for_each(|(most, received)| *most = received.max(*most));
+        peak.iter_mut().zip(received).for_each(|(peak, received)| *peak = received.max(*peak));
     }
-    (most, full)
+    (peak, full)
 }
 
 /// The split with its placement and standby share, if it has one.

@@ -1,6 +1,6 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
-use crate::place::PlanningContext;
+use crate::context::PlanningContext;
 use crate::pods::{Assume, Ceiling, Load, Supply};
 use tidegate_domain::{
     Bps, Fleet, Health, Millis, MoveKind, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation, PoolStatus,
@@ -13,10 +13,10 @@ pub(super) const LOAD_PER_MILLI_RPS: Load = 100_000_000;
 const WRITE_REPORTED: Millis = Millis(2_000);
 
 /// The pods that `load` needs in a region, in addition to its listed endpoints.
-pub(super) fn pods_for(g: &PlanningContext, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
-    let per_pod = g.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
+pub(super) fn pods_for(cx: &PlanningContext, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
+    let per_pod = cx.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
     let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
-    pods.saturating_sub(g.pods.listed[g.pod_cell(placement, region)])
+    pods.saturating_sub(cx.pods.listed[cx.pod_cell(placement, region)])
 }
 
 /// The replicas that a pool starts this cycle with. A pool that is scaled for the first time keeps its current count.
@@ -146,7 +146,7 @@ impl PlanningContext<'_> {
             Some(_) => observed.reachable(),
         };
         let refused = observed.has(ProblemKind::Quota).then_some(observed.running);
-        let stalled = self.q.state.pools.get(index.at()).and_then(|memory| memory.stalled);
+        let stalled = self.q.state.pools.get(index.at()).and_then(|state| state.stalled);
         // Pods beyond the wanted number are about to be removed, unless an autoscaler keeps them.
         let exact = wanted.filter(|_| fixed.is_none() && fleet.placement_of(index).scaled_by == Scaler::Tidegate);
         Supply {
@@ -167,7 +167,7 @@ impl PlanningContext<'_> {
     fn is_blocked(&self, pool: PoolIx, observed: &PoolObservation, wanted: Option<u32>) -> bool {
         // A refused scale-down does not predict the next scale-up, whose result takes a moment to be reported.
         let lowering = wanted.is_some_and(|wanted| wanted < observed.autoscaler_min.unwrap_or(observed.replicas));
-        let changed = self.q.state.pools.get(pool.at()).and_then(|memory| memory.changed);
+        let changed = self.q.state.pools.get(pool.at()).and_then(|state| state.changed);
         let reported = changed.is_none_or(|at| self.q.now >= at + WRITE_REPORTED);
         let blockers = [ProblemKind::Missing, ProblemKind::Permission, ProblemKind::Conflict];
         blockers.iter().any(|kind| observed.has(*kind))
@@ -226,7 +226,7 @@ impl PlanningContext<'_> {
         let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
         let used = self.pods.carrying[self.pod_cell(fleet.kubernetes.pools[pool.at()].placement, region)]
             || placement.classes.iter().any(|class| self.q.view.pods.receiving.contains(&(*class, region)));
-        let established = self.q.state.pools.get(pool.at()).map_or(observed.running, |memory| memory.established);
+        let established = self.q.state.pools.get(pool.at()).map_or(observed.running, |state| state.established);
         placement.min_replicas.max(if used { established.max(observed.ready) } else { 0 })
     }
 

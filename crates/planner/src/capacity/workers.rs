@@ -4,8 +4,8 @@
 //! and its replicas in an unreachable cluster are never replaced, because they may still be running.
 
 use super::supply::current;
+use crate::context::PlanningContext;
 use crate::pace::{paused, steps_paused};
-use crate::place::PlanningContext;
 use crate::pods::{Need, Supply, WorkloadStatus};
 use tidegate_domain::{MoveKind, PicoDollars, PlacementIx, PoolIx, PoolStatus};
 
@@ -17,7 +17,7 @@ struct Site {
     price: Option<PicoDollars>,
     /// Its current or requested replicas.
     current: u32,
-    /// The part of `has` that may stay.
+    /// The part of `current` that may stay.
     retained: u32,
     /// The maximum it may be given, or `None` if its count cannot be changed.
     limit: Option<u32>,
@@ -28,10 +28,10 @@ pub(super) fn place(
     cx: &PlanningContext,
     placement: PlacementIx,
     replicas: u32,
-    twice: bool,
+    safe_to_run_twice: bool,
     needs: &mut [Need],
 ) -> WorkloadStatus {
-    let mut sites: Vec<Site> = cx.q.fleet.pools_of(placement).map(|pool| site(cx, pool, twice)).collect();
+    let mut sites: Vec<Site> = cx.q.fleet.pools_of(placement).map(|pool| site(cx, pool, safe_to_run_twice)).collect();
     sites.sort_by_key(|site| (site.price.is_none(), site.price, site.pool));
     let mut layout = fill(&sites, replicas, |site| site.retained);
     let placed: u32 = layout.iter().sum();
@@ -62,27 +62,28 @@ pub(super) fn place(
     }
     let supply = |site: &Site| &cx.pods.supply[site.pool.at()];
     let running: u32 = sites.iter().map(|site| site.current.max(supply(site).observed.running)).sum();
-    let mut may_start = if twice { u32::MAX } else { replicas.saturating_sub(running) };
+    let mut may_start = if safe_to_run_twice { u32::MAX } else { replicas.saturating_sub(running) };
     // Its replicas may be in a cluster that has not reported yet, or that may not have received its zero.
     let unknown = |supply: &Supply| {
         !supply.observed.fresh && supply.wanted.is_some() == (supply.fixed == Some(PoolStatus::Forbidden))
     };
-    if !twice && sites.iter().any(|site| unknown(supply(site))) {
+    if !safe_to_run_twice && sites.iter().any(|site| unknown(supply(site))) {
         layout = sites.iter().map(|site| site.current).collect();
     }
-    let mut situation = WorkloadStatus { out_of_capacity: placed < replicas, ..WorkloadStatus::default() };
+    let mut status = WorkloadStatus { out_of_capacity: placed < replicas, ..WorkloadStatus::default() };
     for (site, count) in sites.iter().zip(layout) {
         let more = count.saturating_sub(site.current).min(may_start);
         may_start -= more;
         let count = count.min(site.current + more);
         needs[site.pool.at()] = Need { serving: count, planned: count, with_standby: count, short: false };
-        situation.moving |= twice && site.limit.is_some() && !supply(site).stalled && supply(site).ready < count;
+        status.moving |=
+            safe_to_run_twice && site.limit.is_some() && !supply(site).stalled && supply(site).ready < count;
     }
-    situation.unserved = sites.iter().map(|site| supply(site).ready).sum::<u32>() < replicas;
-    situation
+    status.unserved = sites.iter().map(|site| supply(site).ready).sum::<u32>() < replicas;
+    status
 }
 
-fn site(cx: &PlanningContext, pool: PoolIx, twice: bool) -> Site {
+fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
     let (fleet, supply) = (cx.q.fleet, &cx.pods.supply[pool.at()]);
     let (placement, region) = (fleet.placement_of(pool), fleet.cluster_of(pool).region);
     let current_replicas = current(placement.scaled_by, supply).unwrap_or(supply.observed.replicas);
@@ -90,7 +91,7 @@ fn site(cx: &PlanningContext, pool: PoolIx, twice: bool) -> Site {
     let frozen = cx.q.health.apis.iter().any(|impairment| impairment.provider == fleet.provider_of(region));
     let (retained, limit) = match supply.fixed {
         Some(PoolStatus::Forbidden) => (0, None),
-        Some(PoolStatus::Down) if twice && cx.safety_on => (0, None),
+        Some(PoolStatus::Down) if safe_to_run_twice && cx.safety_on => (0, None),
         Some(_) => (current_replicas, None),
         None if drained && steps_paused(cx).is_none() => (0, Some(0)),
         None if supply.stalled => (current_replicas.min(supply.ready), Some(supply.ready)),
@@ -129,11 +130,11 @@ fn fill(sites: &[Site], replicas: u32, start: impl Fn(&Site) -> u32) -> Vec<u32>
 /// Whether an economic move may begin (I10, I16). A stop-first move that already has a surplus continues.
 fn may_move_for_cost(cx: &PlanningContext, sites: &[Site]) -> bool {
     let memory = |site: &Site| cx.q.state.pools.get(site.pool.at()).copied().unwrap_or_default();
-    let dwelt = |site: &Site| {
+    let past_dwell = |site: &Site| {
         memory(site).changed.map_or(site.limit.is_none(), |at| cx.q.now >= at + cx.q.fleet.rules.min_dwell)
     };
     let under_way =
         sites.iter().any(|site| site.limit.is_some() && site.retained > 0 && memory(site).surplus_since.is_some());
     let allowed = steps_paused(cx).is_none() && paused(cx, MoveKind::Economic).is_none() && cx.safety_on;
-    allowed && (under_way || sites.iter().all(dwelt))
+    allowed && (under_way || sites.iter().all(past_dwell))
 }

@@ -32,7 +32,7 @@ pub(super) fn open(subject: &CostSubject) -> CostAccount {
 /// work function counts `lead` per cent of that move. Layouts stay sorted by their weights.
 pub(super) fn track_layout(
     account: &mut CostAccount,
-    costing: &CostModel,
+    model: &CostModel,
     weights: &[Weight],
     now: Millis,
     lead: u64,
@@ -41,10 +41,10 @@ pub(super) fn track_layout(
         account.layouts[at].last_used = now;
         return at;
     }
-    let ways = || account.layouts.iter().map(|l| (l, distance(costing, &l.weights, weights)));
+    let sources = || account.layouts.iter().map(|l| (l, distance(model, &l.weights, weights)));
     let mut new = Layout { weights: weights.to_vec(), last_used: now, ..Layout::default() };
-    new.work = ways().map(|(l, cost)| l.work + padded(cost).mul_div(lead, 100)).min().unwrap_or_default();
-    if let Some((from, cost)) = ways().min_by_key(|(l, cost)| l.best + *cost) {
+    new.work = sources().map(|(l, cost)| l.work + padded(cost).mul_div(lead, 100)).min().unwrap_or_default();
+    if let Some((from, cost)) = sources().min_by_key(|(l, cost)| l.best + *cost) {
         (new.best, new.history) = (from.best + cost, from.history.clone());
         push_move(&mut new.history, &from.weights, weights, now);
     }
@@ -88,13 +88,13 @@ pub(super) struct ObservedMove<'a> {
 }
 
 /// Records the move, if there was one, and returns its cost. A ramp is charged for its progress so far.
-pub(super) fn record_move(account: &mut CostAccount, costing: &CostModel, observed: ObservedMove) -> PicoDollars {
+pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed: ObservedMove) -> PicoDollars {
     let ObservedMove { to, began, decision, forced, ramping } = observed;
     let rebate = std::mem::take(&mut account.rebate);
     let (was, is) = (&account.layouts[account.active].weights, &account.layouts[to].weights);
     let totals = &mut account.totals;
-    let there = decision.is_some_and(|r| r.goal == *is);
-    if there {
+    let at_goal = decision.is_some_and(|r| r.goal == *is);
+    if at_goal {
         totals.paid = totals.paid - rebate;
     } else if account.tracking {
         totals.allowance += rebate.max(PicoDollars::ZERO);
@@ -102,10 +102,10 @@ pub(super) fn record_move(account: &mut CostAccount, costing: &CostModel, observ
     if to == account.active {
         return PicoDollars::ZERO;
     }
-    let cost = one_way(costing, was, is);
-    if decision.filter(|_| there || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis == MoveBasis::Limits) {
+    let cost = one_way(model, was, is);
+    if decision.filter(|_| at_goal || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis == MoveBasis::Limits) {
         // The cost algorithm did not choose this move, and may have to undo it.
-        totals.allowance += distance(costing, was, is).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
+        totals.allowance += distance(model, was, is).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
     }
     if !forced {
         let flaps = account.history.flaps;

@@ -1,18 +1,16 @@
-//! Builds the cost breakdown: every term for every region, which regions are infeasible and why, and which term is
-//! decisive. Makes no decisions.
+//! Builds the cost breakdown: every term for every region, why a region is infeasible, and which term is decisive.
 
 use super::feasible::{BarReason, CostSubject, Feasible};
 use super::moves::share;
 use super::{CostContext, CostInput};
+use crate::context::LocationStatus;
 use crate::explain;
-use crate::place::LocationStatus;
 use crate::why::reason_message;
 use tidegate_domain::{
     Bps, CostBreakdown, CostLine, CostState, CostTerm, CostTerms, PicoDollars, Reason, RegionIx, ServiceIx, Wall,
 };
 
-/// The breakdowns of one service or of all, sorted by class and group. Empty if no class is cost-managed or there is no
-/// plan.
+/// The breakdowns of one service or of all, sorted by class and group. Empty without a plan or cost-managed classes.
 #[must_use]
 pub fn breakdowns(input: &CostInput, costs: &CostState, service: Option<ServiceIx>) -> Vec<CostBreakdown> {
     CostContext::with(input, |evaluator| {

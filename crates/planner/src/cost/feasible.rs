@@ -3,20 +3,18 @@
 
 use super::CostContext;
 use super::moves::share;
+use crate::context::LocationStatus;
 use crate::ledger::{FillPass, MIN_REGION_SHARE, Receivers, quantum, receives};
-use crate::place::LocationStatus;
 use crate::pods::Load;
 use tidegate_domain::{Bps, ClassIx, GroupIx, Millis, MoveKind, PicoDollars, RegionIx, Weight};
 
 /// Headroom is rounded down to multiples of this many basis points, so that it does not change with every request.
 const GRAIN: u16 = 100;
 
-/// Σ `each[region]` × basis points ≤ `most`.
+/// Σ `coefficients[region]` × basis points ≤ `bound`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinearConstraint {
-    /// Coefficients by region.
     pub coefficients: Vec<u64>,
-    /// The upper bound of the sum.
     pub bound: u64,
 }
 
@@ -109,10 +107,12 @@ impl Feasible {
         this
     }
 
-    /// The total basis points that the matching regions can take, with at most `most` per provider.
-    fn capacity(&self, providers: &[usize], bound: u64, such: impl Fn(usize) -> bool) -> u64 {
+    /// The total basis points that the matching regions can take, with at most `bound` per provider.
+    fn capacity(&self, providers: &[usize], bound: u64, matches: impl Fn(usize) -> bool) -> u64 {
         let max_shares = || {
-            (0..self.max_share.len()).filter(|r| such(*r)).map(|r| (providers[r], u64::from(self.max_share[r].get())))
+            (0..self.max_share.len())
+                .filter(|r| matches(*r))
+                .map(|r| (providers[r], u64::from(self.max_share[r].get())))
         };
         if *self.count.end() == 1 {
             return if max_shares().any(|(_, max_share)| max_share == 10_000) { 10_000 } else { 0 };
@@ -121,8 +121,8 @@ impl Feasible {
         max_shares().for_each(|(provider, max_share)| by[provider] += max_share);
         let missing =
             self.count.start().saturating_sub(max_shares().filter(|(_, max_share)| *max_share > 0).count()) as u64;
-        let footholds = missing * u64::from(MIN_REGION_SHARE);
-        by.into_iter().map(|max_share| max_share.min(bound)).sum::<u64>().min(10_000_u64.saturating_sub(footholds))
+        let reserved = missing * u64::from(MIN_REGION_SHARE);
+        by.into_iter().map(|max_share| max_share.min(bound)).sum::<u64>().min(10_000_u64.saturating_sub(reserved))
     }
 
     /// Adds constraints so that only load that does not fit within a ring goes beyond it.
@@ -142,9 +142,9 @@ impl Feasible {
         }
     }
 
-    /// Whether the weights satisfy every constraint, with a tolerance of `give` in the worst region that they use.
+    /// Whether the weights satisfy every constraint, allowing `tolerance` in the worst region that they use.
     pub(super) fn admits(&self, weights: &[Weight], tolerance: Bps) -> bool {
-        let keeps = |limit: &LinearConstraint| {
+        let satisfies = |limit: &LinearConstraint| {
             let coefficients = || weights.iter().map(|w| (limit.coefficients[w.region.at()], u64::from(w.share.get())));
             let slack =
                 coefficients().map(|(coefficients, _)| coefficients).max().unwrap_or(0) * u64::from(tolerance.get());
@@ -153,7 +153,7 @@ impl Feasible {
         };
         self.count.contains(&weights.len())
             && weights.iter().all(|w| w.share.saturating_sub(tolerance) <= self.max_share[w.region.at()])
-            && self.limits.iter().all(keeps)
+            && self.limits.iter().all(satisfies)
     }
 
     /// Returns `None` if the cheapest region can take everything, so that no solver is needed.
@@ -164,8 +164,7 @@ impl Feasible {
             return None;
         }
         let Self { mut max_share, mut limits, count, .. } = self;
-        // A minimum region count is not a linear constraint. Instead, cap each region so that one region fewer cannot
-        // carry everything.
+        // A minimum region count is not linear, so cap each region such that one region fewer cannot carry everything.
         if let Some(bound) = u64::from(10_000 - MIN_REGION_SHARE).checked_div(*count.start() as u64 - 1) {
             max_share.iter_mut().for_each(|max_share| *max_share = Bps::clamped(bound).min(*max_share));
         }
@@ -189,13 +188,12 @@ fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx)
     {
         return (has, Some(BarReason::Closed(*split)));
     }
-    let counts = w.rtt_max.is_some() || w.rtt_mean_max.is_some() || w.latency_price > PicoDollars::ZERO;
+    let needs_rtt = w.rtt_max.is_some() || w.rtt_mean_max.is_some() || w.latency_price > PicoDollars::ZERO;
     match evaluator.rtt(subject, region) {
         _ if location.evicted > 0 => return (has, Some(BarReason::Evicted)),
         _ if evaluator.fresh_until(region) <= cx.q.view.wall => return (has, Some(BarReason::Stale)),
-        None if counts => return (has, Some(BarReason::Unmeasured)),
-        // Round-trip times are measured in powers of two, so one step over the limit may be noise and is no reason to
-        // leave.
+        None if needs_rtt => return (has, Some(BarReason::Unmeasured)),
+        // Round-trip times are measured in powers of two, so one step over the limit may be noise.
         Some(rtt) if w.rtt_max.is_some_and(|bound| rtt.0 / 2 > bound.0) => {
             return (Bps::ZERO, Some(BarReason::Slow(rtt)));
         }

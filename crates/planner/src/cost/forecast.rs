@@ -57,8 +57,8 @@ pub fn learn<'a>(costs: &mut CostState, prices: impl Iterator<Item = Option<&'a 
     costs.pooled.resize(CELLS, EventTally::default());
     for (history, price) in costs.spot_history.iter_mut().zip(prices) {
         let Some(price) = price.filter(|p| p.with_spot != p.without_spot) else { continue };
-        let goes_on = !history.changes.is_empty() && history.up == price.available;
-        history.age = Millis(if goes_on { history.age.0 + span.0 } else { 0 });
+        let unchanged = !history.changes.is_empty() && history.up == price.available;
+        history.age = Millis(if unchanged { history.age.0 + span.0 } else { 0 });
         history.up = price.available;
         history.changes.resize(CELLS, EventTally::default());
         for _ in 0..samples {
@@ -68,10 +68,10 @@ pub fn learn<'a>(costs: &mut CostState, prices: impl Iterator<Item = Option<&'a 
 }
 
 fn sample(history: &mut SpotHistory, pooled: &mut [EventTally]) {
-    let fade = |sum: u64| sum - sum / (72 * HOUR);
+    let decay = |sum: u64| sum - sum / (72 * HOUR);
     let EventTally { observed, expected } = history.baseline;
     history.baseline =
-        EventTally { observed: fade(observed) + u64::from(history.up) * ONE, expected: fade(expected) + ONE };
+        EventTally { observed: decay(observed) + u64::from(history.up) * ONE, expected: decay(expected) + ONE };
     history.recent.truncate(AHEAD[AHEAD.len() - 1]);
     history.recent.push_front(prior_row(history) as u8);
     let base_rate = baseline(history);

@@ -22,9 +22,9 @@ pub use moves::FLAP_WINDOW;
 pub use breakdown::breakdowns;
 pub use prices::{InstancePrice, accept_reading};
 
+use crate::context::{PlanQuery, PlanningContext, SplitMode};
 use crate::health::{self, HealthAssessment};
 use crate::ledger::{self, Ledger};
-use crate::place::{PlanQuery, PlanningContext, SplitMode};
 use crate::pods::{Assume, Load};
 use feasible::CostSubject;
 use tidegate_domain::{
@@ -49,9 +49,9 @@ pub struct CostInput<'a> {
 /// The result of one cost evaluation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CostOutput {
-    /// For [`tidegate_domain::Weighed::decisions`].
+    /// For [`tidegate_domain::CostEvaluation::decisions`].
     pub decisions: Vec<CostDecision>,
-    /// For [`tidegate_domain::Weighed::cheapest`].
+    /// For [`tidegate_domain::CostEvaluation::cheapest`].
     pub cheapest: Vec<RegionIx>,
     /// For [`tidegate_domain::PodView::prices`].
     pub instance_prices: Vec<(RegionIx, PicoDollars)>,
@@ -60,8 +60,8 @@ pub struct CostOutput {
 }
 
 /// Accounts for the `tick` (in real time) that begins now at current prices, and makes a decision for every
-/// cost-managed split. `proposals` must be sorted by [`LayoutProposal::of`]. The only side effect is on `books`, which must
-/// belong to the input's fleet.
+/// cost-managed split. `proposals` must be sorted by [`LayoutProposal::of`], and `costs` must belong to the input's
+/// fleet.
 #[must_use]
 pub fn evaluate(input: &CostInput, costs: &mut CostState, proposals: &[LayoutProposal], tick: Millis) -> CostOutput {
     CostContext::with(input, |evaluator| tick::run(evaluator, costs, proposals, tick))
@@ -131,7 +131,7 @@ impl<'a> CostContext<'a> {
             CostSubject {
                 of: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
                 splits: splits.to_vec(),
-                model: CostModel { fleet, economics, workload, demand: demand(splits), whole: demand(&all) },
+                model: CostModel { fleet, economics, workload, demand: demand(splits), class_demand: demand(&all) },
                 current,
             }
         };

@@ -11,7 +11,7 @@ use tidegate_domain::{
 /// Hours in a billed month.
 const MONTH: u64 = 730;
 /// Hours for which the snapshot of a move is kept.
-const SNAPSHOT_KEPT: u64 = 24;
+const SNAPSHOT_HOURS: u64 = 24;
 /// Milligrams per tonne.
 pub(super) const TONNE: u64 = 1_000_000_000;
 
@@ -19,14 +19,12 @@ pub(super) const TONNE: u64 = 1_000_000_000;
 #[derive(Debug, Clone, Copy)]
 pub struct CostModel<'a> {
     pub fleet: &'a Fleet,
-    /// The fleet's cost configuration.
     pub economics: &'a Economics,
-    /// The class's resource usage.
     pub workload: &'a Workload,
     /// The load of this part.
     pub demand: MilliRps,
     /// The load of the whole class. Fixed costs are divided in proportion to it.
-    pub whole: MilliRps,
+    pub class_demand: MilliRps,
 }
 
 impl CostModel<'_> {
@@ -46,16 +44,17 @@ impl CostModel<'_> {
         terms[CostTerm::Carbon] = self.instances(self.economics.carbon_price.mul_div(price.carbon, TONNE));
         let Some(tariff) = self.tariff(region) else { return terms };
         let bytes = |load: MilliRps, each: u64| load.0.saturating_mul(each).saturating_mul(36) / 10;
-        terms[CostTerm::Egress] =
-            self.own(tiered(tariff, bytes(self.whole, w.response_bytes).saturating_mul(MONTH))).mul_div(1, MONTH);
+        terms[CostTerm::Egress] = self
+            .prorate(tiered(tariff, bytes(self.class_demand, w.response_bytes).saturating_mul(MONTH)))
+            .mul_div(1, MONTH);
         terms[CostTerm::Dns] = self.per_million(tariff.dns_per_million.share(w.dns_share));
-        terms[CostTerm::Snapshots] = self.own(tariff.snapshot_per_gb.mul_div(w.volume, GB * MONTH));
+        terms[CostTerm::Snapshots] = self.prorate(tariff.snapshot_per_gb.mul_div(w.volume, GB * MONTH));
         let gateway = tariff.nat_hourly.mul_div(u64::from(w.behind_nat || w.nat_bytes > 0), 1);
         let addresses = tariff.address_hourly.mul_div(u64::from(w.addresses), 1);
         terms[CostTerm::Nat] =
-            tariff.nat_per_gb.mul_div(bytes(self.demand, w.nat_bytes), GB) + self.own(gateway + addresses);
+            tariff.nat_per_gb.mul_div(bytes(self.demand, w.nat_bytes), GB) + self.prorate(gateway + addresses);
         for replica in &w.replicas {
-            let (egress, nat) = self.sent(region, *replica, w.replication_bytes.saturating_mul(MONTH));
+            let (egress, nat) = self.transfer_cost(region, *replica, w.replication_bytes.saturating_mul(MONTH));
             terms[CostTerm::Replication] += egress.mul_div(1, MONTH);
             terms[CostTerm::Nat] += nat.mul_div(1, MONTH);
         }
@@ -77,10 +76,10 @@ impl CostModel<'_> {
         if from == to {
             return terms;
         }
-        terms[CostTerm::Migration] = self.declared();
-        (terms[CostTerm::Egress], terms[CostTerm::Nat]) = self.sent(from, to, w.volume);
+        terms[CostTerm::Migration] = self.migration_cost();
+        (terms[CostTerm::Egress], terms[CostTerm::Nat]) = self.transfer_cost(from, to, w.volume);
         let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.mul_div(w.volume, GB));
-        terms[CostTerm::Snapshots] = self.own(snapshot.mul_div(SNAPSHOT_KEPT, MONTH));
+        terms[CostTerm::Snapshots] = self.prorate(snapshot.mul_div(SNAPSHOT_HOURS, MONTH));
         let second = match self.economics.pool(to) {
             Some(pool) => self.instances(pool.list_price),
             None => self.per_million(self.fleet.regions[to.at()].cost_per_million),
@@ -92,7 +91,7 @@ impl CostModel<'_> {
 
     /// The cost of any move, if it does not depend on the source and destination.
     pub(super) fn flat(&self) -> Option<PicoDollars> {
-        (self.workload.volume == 0 && self.workload.overlap == Millis(0)).then(|| self.declared())
+        (self.workload.volume == 0 && self.workload.overlap == Millis(0)).then(|| self.migration_cost())
     }
     /// The extra hourly cost when spot capacity is unavailable.
     pub(super) fn swing(&self, price: &InstancePrice) -> PicoDollars {
@@ -100,11 +99,11 @@ impl CostModel<'_> {
         instances + instances.share(self.workload.replication_cpu)
     }
 
-    fn declared(&self) -> PicoDollars {
-        self.own(self.fleet.classes[self.workload.class.at()].migration_cost)
+    fn migration_cost(&self) -> PicoDollars {
+        self.prorate(self.fleet.classes[self.workload.class.at()].migration_cost)
     }
-    fn own(&self, of_class: PicoDollars) -> PicoDollars {
-        of_class.mul_div(self.demand.0, self.whole.0)
+    fn prorate(&self, of_class: PicoDollars) -> PicoDollars {
+        of_class.mul_div(self.demand.0, self.class_demand.0)
     }
     fn instances(&self, each: PicoDollars) -> PicoDollars {
         each.mul_div(self.demand.0, self.workload.per_instance.0)
@@ -115,17 +114,16 @@ impl CostModel<'_> {
     fn tariff(&self, region: RegionIx) -> Option<&Tariff> {
         self.economics.tariff(self.fleet.provider_of(region))
     }
-    /// Egress and NAT cost of sending `bytes` within a month. The sender pays, and another provider counts as the
-    /// internet.
-    fn sent(&self, from: RegionIx, to: RegionIx, bytes: u64) -> (PicoDollars, PicoDollars) {
+    /// Egress and NAT cost of sending `bytes` in a month. The sender pays; another provider counts as the internet.
+    fn transfer_cost(&self, from: RegionIx, to: RegionIx, bytes: u64) -> (PicoDollars, PicoDollars) {
         let Some(tariff) = self.tariff(from).filter(|_| from != to) else { return Default::default() };
         let (a, b) = (&self.fleet.regions[from.at()], &self.fleet.regions[to.at()]);
         if a.provider == b.provider {
             let per_gb = if a.area == b.area { tariff.same_area } else { tariff.other_area };
-            return (self.own(per_gb.mul_div(bytes, GB)), PicoDollars::ZERO);
+            return (self.prorate(per_gb.mul_div(bytes, GB)), PicoDollars::ZERO);
         }
         let nat = tariff.nat_per_gb.mul_div(if self.workload.behind_nat { bytes } else { 0 }, GB);
-        (self.own(tiered(tariff, bytes)), self.own(nat))
+        (self.prorate(tiered(tariff, bytes)), self.prorate(nat))
     }
 }
 

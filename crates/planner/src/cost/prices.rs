@@ -15,17 +15,14 @@ const PRICE_DIVISOR_MAX: u64 = 50;
 /// Maximum carbon intensity in milligrams per kWh: twice that of lignite.
 const CARBON_MAX: u64 = 2_500_000;
 
-/// Stores a region's reading in `quotes`, which is indexed by region.
-///
-/// # Errors
-/// When the reading is rejected. The stored values are then unchanged.
+/// Stores a region's reading in `quotes`, which is indexed by region. A rejected reading changes no stored value.
 pub fn accept_reading(
     fleet: &Fleet,
     quotes: &mut Vec<Quote>,
     arrived: &AvailableReading,
 ) -> Result<(), ReadingRejection> {
     let reading = arrived.reading();
-    let (Some(economics), FeedFact::Region(name, signal)) = (&fleet.economics, &reading.fact) else {
+    let (Some(economics), FeedFact::Region(name, value)) = (&fleet.economics, &reading.fact) else {
         return Err(ReadingRejection::Unknown);
     };
     let pool = fleet.region(name).and_then(|r| economics.pool(r)).ok_or(ReadingRejection::Unknown)?;
@@ -37,7 +34,7 @@ pub fn accept_reading(
     let plausible = |price| {
         (pool.list_price.mul_div(1, PRICE_DIVISOR_MAX)..=pool.list_price.mul_div(PRICE_FACTOR_MAX, 1)).contains(&price)
     };
-    match *signal {
+    match *value {
         FeedValue::OnDemand(price) | FeedValue::Spot(price) if !plausible(price) => Err(ReadingRejection::Implausible),
         FeedValue::OnDemand(price) => keep(&mut quote.on_demand, price, reading),
         FeedValue::Spot(price) => keep(&mut quote.spot, price, reading),
@@ -48,12 +45,12 @@ pub fn accept_reading(
     }
 }
 
-fn keep<T>(held: &mut Option<AcceptedValue<T>>, value: T, reading: &FeedReading) -> Result<(), ReadingRejection> {
+fn keep<T>(stored: &mut Option<AcceptedValue<T>>, value: T, reading: &FeedReading) -> Result<(), ReadingRejection> {
     // A stale value never blocks a new one, because its timestamp may come from a clock that has since been set back.
-    if held.as_ref().is_some_and(|h| h.at > reading.at && h.fresh_until > reading.available_at) {
+    if stored.as_ref().is_some_and(|h| h.at > reading.at && h.fresh_until > reading.available_at) {
         return Err(ReadingRejection::Late);
     }
-    *held = Some(AcceptedValue { value, at: reading.at, fresh_until: reading.fresh_until });
+    *stored = Some(AcceptedValue { value, at: reading.at, fresh_until: reading.fresh_until });
     Ok(())
 }
 

@@ -1,5 +1,4 @@
-//! One cost evaluation: updates every account, finds the moves that pay off, and applies the rules that restrict
-//! economic moves.
+//! One cost evaluation: updates every account, finds the moves that pay off, and applies the rules that restrict them.
 
 use super::account::{self, ObservedMove};
 use super::feasible::{BarReason, CostSubject, Feasible, LayoutProposal};
@@ -8,10 +7,10 @@ use super::model::TONNE;
 use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
 use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
 use super::{CostContext, CostModel, CostOutput, weights};
+use crate::context::{LocationStatus, SplitMode};
 use crate::cost_goal::is_stepping;
 use crate::ledger::pinned;
 use crate::pace::{paused, step_blocker};
-use crate::place::{LocationStatus, SplitMode};
 use crate::previous::{is_displaced, is_ramping};
 use crate::why::reason_message;
 use tidegate_domain::{
@@ -94,15 +93,15 @@ pub(super) fn run(
         indexes.push(at);
     }
     charge_spare_pods(evaluator, costs, span);
-    let mut promised = costs.spent.clone();
+    let mut committed = costs.spent.clone();
     for (subject, running) in subjects.iter().filter_map(|s| Some((s, tick.running_decision(evaluator, s)?))) {
-        promised[cx.service_of(subject.splits[0]).at()].moves +=
+        committed[cx.service_of(subject.splits[0]).at()].moves +=
             one_way(&subject.model, &subject.current, &running.goal);
     }
     for (subject, at) in subjects.iter().zip(indexes) {
         let service = cx.service_of(subject.splits[0]).at();
-        let decision = tick.decide(evaluator, subject, &mut costs.accounts[at], &mut promised[service]);
-        costs.spent[service].running = promised[service].running;
+        let decision = tick.decide(evaluator, subject, &mut costs.accounts[at], &mut committed[service]);
+        costs.spent[service].running = committed[service].running;
         if decision.stay.is_none() {
             reserve(evaluator, subject, &decision.goal);
         }
@@ -120,7 +119,7 @@ fn charge_spare_pods(evaluator: &CostContext, costs: &mut CostState, span: Milli
     for (placement, region, spare) in evaluator.cx.spare_pod_loads() {
         let classes = &fleet.kubernetes.placements[placement.at()].classes;
         let Some(workload) = classes.iter().find_map(|class| economics.workload(*class)) else { continue };
-        let model = CostModel { fleet, economics, workload, demand: MilliRps(spare), whole: MilliRps(spare) };
+        let model = CostModel { fleet, economics, workload, demand: MilliRps(spare), class_demand: MilliRps(spare) };
         let hourly = model.hourly(region, evaluator.prices[region.at()].as_ref(), None)[CostTerm::Compute];
         costs.spent[fleet.classes[workload.class.at()].service.at()].running += hourly.over(span);
     }
@@ -160,8 +159,7 @@ fn reserve(evaluator: &mut CostContext, subject: &CostSubject, goal: &[Weight]) 
 }
 
 impl CostTick<'_> {
-    /// The last decision while its ramp is running, since a ramp is a single move. A ramp that was held for long is
-    /// evaluated again.
+    /// The last decision while its ramp runs, since a ramp is one move. A long-held ramp is evaluated again.
     fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
         last_move_decision(evaluator, subject)
             .filter(|_| subject.splits.iter().any(|s| is_stepping(evaluator.cx, *s, self.length)))
@@ -224,15 +222,15 @@ impl CostTick<'_> {
             // Record nothing: regret based on a possibly wrong value would later count as evidence.
             return CostDecision { stay: Some(StayReason::Stale(stale.region)), ..decision };
         }
-        self.gather(subject, account, &feasible);
+        self.add_candidates(subject, account, &feasible);
         let margin = cx.q.fleet.rules.economic_margin;
-        let sound = |w: &Weight| {
+        let usable = |w: &Weight| {
             matches!(cx.location(subject.splits[0], w.region).status, LocationStatus::Healthy | LocationStatus::Unknown)
         };
         let task = |(k, l): (usize, &Layout)| match k == account.active || feasible.admits(&l.weights, Bps::ZERO) {
             true => self.task(&l.weights, &rates),
             false => LayoutTick {
-                resting: self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(sound),
+                suspended: self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(usable),
                 ..LayoutTick::default()
             },
         };
@@ -241,7 +239,7 @@ impl CostTick<'_> {
         let violates_limits = !feasible.admits(&subject.current, margin);
         let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violates_limits };
         round.record(account);
-        let less = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
+        let saving = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
         // Whether a rule, rather than the algorithm's own choice, keeps it in place for this tick.
         let mut bound = true;
         if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
@@ -252,29 +250,29 @@ impl CostTick<'_> {
             match stay {
                 None => {
                     (bound, account.rebate, spent.moves) =
-                        (false, less(account.active, to), spent.moves + evidence.cost)
+                        (false, saving(account.active, to), spent.moves + evidence.cost)
                 }
                 Some(StayReason::Best | StayReason::Evidence) => bound = evidence.basis == MoveBasis::Free,
                 Some(StayReason::Regret(_)) => {}
-                Some(_) => account.totals.forgone += less(account.active, to),
+                Some(_) => account.totals.forgone += saving(account.active, to),
             }
             decision =
                 CostDecision { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..decision };
         }
         if account.tracking && bound {
-            account.totals.allowance += less(account.active, account.shadow).max(PicoDollars::ZERO);
+            account.totals.allowance += saving(account.active, account.shadow).max(PicoDollars::ZERO);
         }
         let hourly: u128 = subject.current.iter().map(|w| u128::from(w.share.of(rates[w.region.at()].carbon))).sum();
         let emitted = u64::try_from(hourly * u128::from(self.span.0) / u128::from(Millis::HOUR.0));
         account.totals.carbon = account.totals.carbon.saturating_add(emitted.unwrap_or(u64::MAX));
         account.totals.elapsed.0 += self.span.0;
         self.output.problems.extend(feasible.problem(subject, |r| rates[r].now));
-        let figures = subject.current.iter().chain(&decision.goal).map(|w| evaluator.fresh_until(w.region));
-        CostDecision { until: figures.fold(self.until, Wall::min), ..decision }
+        let expiries = subject.current.iter().chain(&decision.goal).map(|w| evaluator.fresh_until(w.region));
+        CostDecision { until: expiries.fold(self.until, Wall::min), ..decision }
     }
 
     /// Adds the candidate layouts: every region that can carry the load alone, and the solver's proposal.
-    fn gather(&self, subject: &CostSubject, account: &mut CostAccount, feasible: &Feasible) {
+    fn add_candidates(&self, subject: &CostSubject, account: &mut CostAccount, feasible: &Feasible) {
         let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
         let mut offer = |weights: &[Weight]| {
             if feasible.admits(weights, Bps::ZERO) {
@@ -289,8 +287,8 @@ impl CostTick<'_> {
     }
 
     fn task(&self, weights: &[Weight], rates: &[HourlyRate]) -> LayoutTick {
-        let (mut task, mut hourly, mut lacking) =
-            (LayoutTick { open: true, ..LayoutTick::default() }, PicoDollars::ZERO, 0);
+        let (mut task, mut hourly, mut unavailable) =
+            (LayoutTick { feasible: true, ..LayoutTick::default() }, PicoDollars::ZERO, 0);
         for w in weights {
             let rate = &rates[w.region.at()];
             let (now, swing) = (rate.now.share(w.share), rate.swing.share(w.share));
@@ -299,9 +297,9 @@ impl CostTick<'_> {
                 expected.0 += up.0 + ((swing.0 * i128::from(without)) >> SCALE);
             }
             hourly += now;
-            lacking += u64::from(rate.unavailable) * u64::from(w.share.get());
+            unavailable += u64::from(rate.unavailable) * u64::from(w.share.get());
         }
-        LayoutTick { cost: hourly.over(self.span), unavailable: Bps::clamped(lacking), ..task }
+        LayoutTick { cost: hourly.over(self.span), unavailable: Bps::clamped(unavailable), ..task }
     }
 }
 

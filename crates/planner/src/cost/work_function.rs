@@ -28,9 +28,9 @@ const INFEASIBLE: PicoDollars = PicoDollars(1 << 120);
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LayoutTick {
     /// It is feasible, or is the active layout.
-    pub(super) open: bool,
+    pub(super) feasible: bool,
     /// It recently became infeasible although nothing there has failed, so its regret is frozen rather than dropped.
-    pub(super) resting: bool,
+    pub(super) suspended: bool,
     /// The cost of the tick.
     pub(super) cost: PicoDollars,
     /// The share of the layout that has no spot capacity.
@@ -68,7 +68,7 @@ impl AccountTick<'_> {
             .layouts
             .iter()
             .zip(self.tasks)
-            .map(|(l, t)| served(l.work, if t.resting { &self.tasks[account.active] } else { t }))
+            .map(|(l, t)| served(l.work, if t.suspended { &self.tasks[account.active] } else { t }))
             .collect();
         let uncapped = work[account.active];
         self.moves.relax(&mut work, padded, |_, _| {});
@@ -105,7 +105,7 @@ impl AccountTick<'_> {
         let by = |k: &usize| account.layouts[*k].best + self.moves.cost(*k, was);
         let next = self.others(was).min_by_key(by).filter(|k| by(k) <= account.layouts[was].best);
         account.shadow = next.unwrap_or(was);
-        let open = || self.tasks.iter().filter(|t| t.open).map(|t| t.cost);
+        let open = || self.tasks.iter().filter(|t| t.feasible).map(|t| t.cost);
         let floor = open().min().unwrap_or_default();
         totals.shadow += self.moves.cost(was, account.shadow) + self.tasks[account.shadow].cost;
         totals.paid += self.tasks[account.active].cost;
@@ -117,26 +117,25 @@ impl AccountTick<'_> {
     }
 
     fn others(&self, than: usize) -> impl Iterator<Item = usize> {
-        (0..self.tasks.len()).filter(move |k| *k != than && self.tasks[*k].open)
+        (0..self.tasks.len()).filter(move |k| *k != than && self.tasks[*k].feasible)
     }
 
     /// Returns `None` if there is no other feasible layout.
     pub(super) fn choose(&self, account: &CostAccount) -> Option<BestMove> {
         let (at, layouts) = (account.active, &account.layouts);
         let ahead = self.potential();
-        // The optimum must pass through some layout now, so it will have flapped at least as often as the layout with
-        // the fewest flaps.
-        let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.open).map(|(l, _)| l.history.flaps).min();
-        let spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && !self.violates_limits;
+        // The optimum passes through some layout now, so it has at least as many flaps as the one with the fewest.
+        let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.feasible).map(|(l, _)| l.history.flaps).min();
+        let flap_budget_spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && !self.violates_limits;
         let evaluated = self.others(at).map(|to| {
             let (mut choice, rank) = self.evaluate_move(account, to, ahead[at] - ahead[to]);
             let pays = choice.stay.is_none();
             let left = || flap_time_left(&account.history, &layouts[at].weights, &layouts[to].weights, self.now);
-            if pays && spent {
+            if pays && flap_budget_spent {
                 choice.stay = left().map(StayReason::ReturnBudget);
             }
-            // A single-site ramp that has lost its decision also violates a limit. It continues, even though going back
-            // is shorter.
+            // A single-site ramp that lost its decision also violates a limit. It continues even if going back is
+            // shorter.
             let back = self.violates_limits && left().is_some();
             ((choice.stay.is_some(), !pays, choice.stay == Some(StayReason::Best), back, Reverse(rank)), choice)
         });
@@ -145,15 +144,14 @@ impl AccountTick<'_> {
         Some(choice)
     }
 
-    /// Evaluates one move, ignoring the flap budget, and returns its rank among the others. `advised` is its forecast
-    /// advantage.
+    /// Evaluates and ranks one move, ignoring the flap budget. `advised` is its forecast advantage.
     fn evaluate_move(&self, account: &CostAccount, to: usize, advised: PicoDollars) -> (BestMove, PicoDollars) {
         let (here, there) = (&self.tasks[account.active], &self.tasks[to]);
         let cost = self.moves.cost(account.active, to);
         let unit = padded(cost);
         let regret = account.layouts[account.active].work - account.layouts[to].work;
-        let lacking = |task: &LayoutTick| unit.share(task.unavailable).mul_div(UNAVAILABLE, 100);
-        let score = regret + PicoDollars(advised.0 >> 1) + lacking(here) - lacking(there);
+        let spot_penalty = |task: &LayoutTick| unit.share(task.unavailable).mul_div(UNAVAILABLE, 100);
+        let score = regret + PicoDollars(advised.0 >> 1) + spot_penalty(here) - spot_penalty(there);
         let enough = unit.mul_div(EVIDENCE, 100);
         let (basis, accumulated, required) = if self.violates_limits {
             (MoveBasis::Limits, PicoDollars::ZERO, PicoDollars::ZERO)
@@ -192,7 +190,8 @@ impl AccountTick<'_> {
         let mut ahead = vec![PicoDollars::ZERO; self.tasks.len()];
         for (interval, quarters) in QUARTERS.into_iter().enumerate().rev() {
             for (ahead, task) in ahead.iter_mut().zip(self.tasks) {
-                *ahead = if task.open { *ahead + over_quarters(task.expected[interval], quarters) } else { INFEASIBLE };
+                *ahead =
+                    if task.feasible { *ahead + over_quarters(task.expected[interval], quarters) } else { INFEASIBLE };
             }
             self.moves.relax(&mut ahead, |cost| cost, |_, _| {});
         }
@@ -215,7 +214,7 @@ impl AccountTick<'_> {
 }
 
 fn served(before: PicoDollars, task: &LayoutTick) -> PicoDollars {
-    if task.open { before + task.cost } else { INFEASIBLE }
+    if task.feasible { before + task.cost } else { INFEASIBLE }
 }
 
 /// Cannot overflow, because hourly costs are capped at `HOURLY_MAX`.

@@ -43,7 +43,7 @@ pub fn probe_assignments(fleet: &Fleet, vantage: VantageIx) -> (Vec<bool>, Vec<b
 /// Returns the current impairments, and the next time at which they could change without new input.
 ///
 /// INVARIANT: without an operator override, an API is impaired only if a quorum of the probers outside its provider
-/// says so (`tests/api.rs`, `api_is_impaired_only_by_an_outside_quorum`).
+/// sees it failing (test `api_is_impaired_only_by_an_outside_quorum`).
 pub(super) fn evaluate(
     fleet: &Fleet,
     view: &Observations,

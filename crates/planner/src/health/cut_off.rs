@@ -15,12 +15,11 @@ const PROVIDERS_MIN: usize = 2;
 
 /// Marks cut-off probers as ineligible. All are evaluated against the same voter list, so the order does not matter.
 /// The result also includes probers whose report is fresh but who cannot reach the references, and the next time at
-/// which an entry could expire. An entry starts immediately and ends only after `SafetyRules::up_after` without evidence;
-/// otherwise a network with 20% loss would flap.
+/// which an entry could expire. An entry starts immediately and ends only after `SafetyRules::up_after` without
+/// evidence; otherwise a network with 20% loss would flap.
 ///
 /// INVARIANT: a prober is excluded only for targets that two thirds of the others, from two providers, see responding.
-/// None of those targets could be declared Down with its vote (`tests/cut_off.rs`,
-/// `prober_is_excluded_only_by_a_quorum`).
+/// None of those targets could be declared Down with its vote (test `prober_is_excluded_only_by_a_quorum`).
 pub(super) fn exclude(
     fleet: &Fleet,
     view: &Observations,
@@ -49,13 +48,17 @@ pub(super) fn exclude(
     }
     let mut wake = None;
     for old in before {
-        let fit = voters.get(old.vantage.at()).is_some_and(|m| m.targets.is_some());
+        let eligible = voters.get(old.vantage.at()).is_some_and(|m| m.targets.is_some());
         let healthy_since = old.healthy_since.unwrap_or(now);
-        let over = healthy_since + fleet.rules.up_after;
+        let recovered_at = healthy_since + fleet.rules.up_after;
         // A prober that was merely the first to see an outage was never cut off.
-        if fit && now < over && !was_first(fleet, voters, old) && !found.iter().any(|c| c.vantage == old.vantage) {
+        if eligible
+            && now < recovered_at
+            && !was_first(fleet, voters, old)
+            && !found.iter().any(|c| c.vantage == old.vantage)
+        {
             found.push(CutOffProber { healthy_since: Some(healthy_since), ..*old });
-            wake = wake.into_iter().chain([over]).min();
+            wake = wake.into_iter().chain([recovered_at]).min();
         }
     }
     found.sort_unstable();
@@ -69,7 +72,7 @@ pub(super) fn exclude(
 /// Whether a contradicted prober still reports the same failures, and the others now see fewer than half of those
 /// targets healthy. In a large outage, one prober always notices before the rest.
 ///
-/// INVARIANT: no prober loses its vote for noticing first (`tests/cut_off.rs`, `first_prober_to_notice_an_outage_keeps_its_vote`).
+/// INVARIANT: no prober loses its vote for noticing first (test `first_prober_to_notice_an_outage_keeps_its_vote`).
 fn was_first(fleet: &Fleet, voters: &[Voter<'_>], old: &CutOffProber) -> bool {
     let (CutOffCause::Contradicted { failing, .. }, Some(m)) = (old.cause, voters.get(old.vantage.at())) else {
         return false;
@@ -89,8 +92,7 @@ fn references(report: &VantageReport) -> CutOffCause {
 }
 
 /// Checks whether other probers outside each target's region see nearly all of `m`'s failing targets as healthy.
-/// Targets in its own region are ignored: it has no vote on them, and they would not reveal a cut at the region's
-/// border.
+/// Targets in its own region are ignored: it has no vote on them, and they reveal no cut at the region's border.
 fn contradicted(
     fleet: &Fleet,
     voters: &[Voter<'_>],
@@ -102,8 +104,8 @@ fn contradicted(
     let targets = &targets[..targets.len().min(fleet.endpoints.len())];
     let own = |(i, _): &(usize, &TargetState)| fleet.endpoints.get(*i).is_none_or(|e| e.region == m.region);
     let failing = targets.iter().filter(|t| **t == TargetState::Failing).count();
-    let seen = targets.iter().filter(|t| **t != TargetState::Unseen).count();
-    if failing == 0 || (failing as u64) * 100 < (seen.saturating_sub(in_own) as u64) * CONTRADICTED_PERCENT {
+    let probed = targets.iter().filter(|t| **t != TargetState::Unseen).count();
+    if failing == 0 || (failing as u64) * 100 < (probed.saturating_sub(in_own) as u64) * CONTRADICTED_PERCENT {
         return None;
     }
     let mut all = 0_u32;
@@ -139,7 +141,7 @@ fn sizes(fleet: &Fleet) -> Vec<usize> {
 /// providers.
 fn healthy_votes(fleet: &Fleet, voters: &[Voter<'_>], m: &Voter<'_>, target: EndpointIx) -> Option<u16> {
     let region = fleet.endpoints[target.at()].region;
-    let (mut seen, mut healthy) = (0_u16, 0_u16);
+    let (mut probed, mut healthy) = (0_u16, 0_u16);
     let mut first: Option<ProviderIx> = None;
     let mut two = false;
     for other in voters.iter().filter(|o| o.vantage != m.vantage && o.region != region) {
@@ -151,7 +153,7 @@ fn healthy_votes(fleet: &Fleet, voters: &[Voter<'_>], m: &Voter<'_>, target: End
                 two |= *first.get_or_insert(other.provider) != other.provider;
             }
         }
-        seen += 1;
+        probed += 1;
     }
-    (two && u32::from(healthy) * 3 >= u32::from(seen) * 2).then_some(healthy)
+    (two && u32::from(healthy) * 3 >= u32::from(probed) * 2).then_some(healthy)
 }

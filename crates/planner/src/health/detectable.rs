@@ -4,7 +4,7 @@ use super::quorum::assigned;
 use tidegate_domain::{Fleet, ProviderIx, RegionIx};
 
 /// For each provider and region: whether a quorum could detect its loss together with all vantages in it, and a message
-/// that says how or what is missing. Locations without endpoints count as detectable.
+/// that explains why. Locations without endpoints count as detectable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Detectability {
     /// Indexed by provider.
@@ -26,18 +26,18 @@ pub fn detectability(fleet: &Fleet) -> Detectability {
         }
         let mut answers: Vec<(bool, String)> =
             own.iter().map(|r| check_quorum(fleet, *r, |v| fleet.provider_of(v) != p)).collect();
-        let good = answers.iter().filter(|a| a.0).count();
+        let detectable = answers.iter().filter(|a| a.0).count();
         // Report the weakest of the regions that a provider verdict needs.
         answers.sort_by_key(|a| !a.0);
         let (_, message) = answers.swap_remove(own.len().min(2) - 1);
-        (p, good >= own.len().min(2), message)
+        (p, detectable >= own.len().min(2), message)
     };
     let region = |r: &RegionIx| {
         if !has_endpoints(r) {
             return (*r, true, NO_ENDPOINTS.to_owned());
         }
-        let (good, message) = check_quorum(fleet, *r, |v| v != *r);
-        (*r, good, message)
+        let (detectable, message) = check_quorum(fleet, *r, |v| v != *r);
+        (*r, detectable, message)
     };
     Detectability {
         providers: (0..fleet.providers.len()).map(|p| provider(ProviderIx::from(p))).collect(),

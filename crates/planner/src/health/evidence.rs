@@ -1,5 +1,5 @@
-//! Collects the evidence behind each verdict for `explain`: how every voter was counted. It runs after the verdicts are
-//! decided and does not affect them.
+//! Collects the evidence behind each verdict for `explain`: how every voter was counted. It does not affect the
+//! verdicts.
 
 use super::quorum::{EndpointVotes, RegionVoters, Voter};
 use super::{HealthAssessment, transition};
@@ -172,8 +172,7 @@ fn location_verdict(fleet: &Fleet, subject: Subject, current: (Health, Mono), mu
     }
 }
 
-/// The verdict on one endpoint. Votes are included only if it is not Healthy, since a large fleet has sixty thousand
-/// healthy ones.
+/// The verdict on one endpoint. Healthy ones get no votes, since a large fleet has sixty thousand of them.
 fn endpoint_verdict(
     endpoint: EndpointIx,
     panel: &RegionVoters<'_>,

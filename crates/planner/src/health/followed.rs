@@ -8,8 +8,7 @@ use tidegate_domain::{
     Diversion, FollowedFailure, Health, Millis, Mono, PassiveFailure, PlannerState, RegionIx, ServiceIx, TrafficStats,
 };
 
-/// After a failure was last seen to follow the traffic, no new passive failure is recorded for the service for this
-/// long.
+/// How long new passive failures of a service are suppressed after a failure last followed its traffic.
 const SUPPRESSION_TIME: Millis = Millis(60_000);
 /// A receiver is healthy if its excess error rate is less than the origin's divided by this.
 const HEALTHY_DIVISOR: u64 = 8;

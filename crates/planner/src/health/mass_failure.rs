@@ -24,22 +24,22 @@ pub(super) struct MassFailure {
 }
 
 /// Measures how much capacity the proposed Down verdicts would remove from each service.
-pub(super) fn measure(session: &HealthPass<'_>, proposed: &LocationHealth) -> MassFailure {
-    let fleet = session.fleet;
-    let mut newly = session.dirty().filter(|i| !session.was_down(*i) && session.proposed_down(*i, proposed)).peekable();
-    if newly.peek().is_none() {
+pub(super) fn measure(pass: &HealthPass<'_>, proposed: &LocationHealth) -> MassFailure {
+    let fleet = pass.fleet;
+    let mut new_downs = pass.dirty().filter(|i| !pass.was_down(*i) && pass.proposed_down(*i, proposed)).peekable();
+    if new_downs.peek().is_none() {
         return MassFailure::default();
     }
     let mut losing = vec![false; fleet.services.len()];
-    newly.for_each(|i| losing[fleet.endpoints[i].service.at()] = true);
+    new_downs.for_each(|i| losing[fleet.endpoints[i].service.at()] = true);
     // Measure against all regions, and against the undrained ones only. A drained region serves until its drain
     // completes, but is not available afterwards. More than half by either measure is a mass failure.
     let mut all = vec![[0_u128; 2]; fleet.services.len()];
     let mut lost = all.clone();
-    for (i, part) in serving_capacity(session, &losing) {
+    for (i, part) in serving_capacity(pass, &losing) {
         let service = fleet.endpoints[i].service.at();
-        let (was_down, proposed) = (session.was_down(i), session.proposed_down(i, proposed));
-        let recent = was_down && in_window(session, i);
+        let (was_down, proposed) = (pass.was_down(i), pass.proposed_down(i, proposed));
+        let recent = was_down && in_window(pass, i);
         for (measure, weight) in part.into_iter().map(u128::from).enumerate() {
             all[service][measure] += if !was_down || recent { weight } else { 0 };
             lost[service][measure] += if proposed && (!was_down || recent) { weight } else { 0 };
@@ -53,32 +53,32 @@ pub(super) fn measure(session: &HealthPass<'_>, proposed: &LocationHealth) -> Ma
         regions[e.region.at()] = true;
         providers[fleet.provider_of(e.region).at()] = true;
     }
-    let any = mass.contains(&true) || session.visibility.is_required();
+    let any = mass.contains(&true) || pass.visibility.is_required();
     MassFailure { any, mass, regions, providers }
 }
 
 /// The endpoints of `services`, each with its share of its region's capacity: once regardless of drains, and once as
 /// zero if it is drained. The share is zero where configuration or policy allows no class of the service. If the
 /// regions declare no capacity, all endpoints count equally.
-fn serving_capacity(session: &HealthPass<'_>, services: &[bool]) -> Vec<(usize, [u64; 2])> {
-    let (fleet, view) = (session.fleet, session.view);
+fn serving_capacity(pass: &HealthPass<'_>, services: &[bool]) -> Vec<(usize, [u64; 2])> {
+    let (fleet, view) = (pass.fleet, pass.view);
     let width = fleet.regions.len();
     let mut siblings = vec![0_u64; fleet.services.len() * width];
-    let counted = |(i, e): &(usize, &Endpoint)| services[e.service.at()] && !session.counts[*i].idle;
+    let counted = |(i, e): &(usize, &Endpoint)| services[e.service.at()] && !pass.counts[*i].idle;
     let own: Vec<_> = fleet.endpoints.iter().enumerate().filter(counted).collect();
     for (_, e) in &own {
         siblings[e.service.at() * width + e.region.at()] += 1;
     }
     let mut serves = vec![false; siblings.len()];
-    let mut under: BTreeMap<Jurisdiction, Vec<usize>> = BTreeMap::new();
+    let mut regions_by_country: BTreeMap<Jurisdiction, Vec<usize>> = BTreeMap::new();
     for (r, region) in fleet.regions.iter().enumerate() {
-        under.entry(region.jurisdiction).or_default().push(r);
+        regions_by_country.entry(region.jurisdiction).or_default().push(r);
     }
-    for ((class, jurisdiction, _), _) in session.mask.answers.iter().filter(|(_, answer)| answer.allow) {
+    for ((class, jurisdiction, _), _) in pass.mask.answers.iter().filter(|(_, answer)| answer.allow) {
         let class =
             fleet.classes.get(class.at()).filter(|c| services[c.service.at()] && c.permitted.contains(*jurisdiction));
         let Some(class) = class else { continue };
-        for r in under.get(jurisdiction).into_iter().flatten() {
+        for r in regions_by_country.get(jurisdiction).into_iter().flatten() {
             serves[class.service.at() * width + r] = true;
         }
     }
@@ -100,43 +100,43 @@ fn serving_capacity(session: &HealthPass<'_>, services: &[bool]) -> Vec<(usize, 
 }
 
 /// The recorded time of endpoint `i`'s Down, whether it is within the window or still pending.
-fn recorded_at(session: &HealthPass<'_>, i: usize) -> Option<Mono> {
-    let list = &session.before.recent_downs;
+fn recorded_at(pass: &HealthPass<'_>, i: usize) -> Option<Mono> {
+    let list = &pass.before.recent_downs;
     list.binary_search_by_key(&i, |d| d.0.at()).ok().map(|at| list[at].1)
 }
 /// When a Down of endpoint `i` was first proposed, or now if it is new.
-pub(super) fn proposed_at(session: &HealthPass<'_>, i: usize) -> Mono {
-    recorded_at(session, i).unwrap_or(session.now)
+pub(super) fn proposed_at(pass: &HealthPass<'_>, i: usize) -> Mono {
+    recorded_at(pass, i).unwrap_or(pass.now)
 }
 /// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported
 /// since it was first proposed. Otherwise, until they go stale, reports from before a partition would count as the
-/// fleet's current view (`tests/visibility.rs`, `down_waits_for_newer_reports_from_half_the_fleet`). Passive health checks
-/// need no such confirmation.
-fn awaits_fleet_reports(session: &HealthPass<'_>, i: usize) -> bool {
-    let (reported, _) = session.visibility.reported_since(session.fleet, session.region_of(i), proposed_at(session, i));
-    !reported && !session.was_down(i) && session.edges[i].status != Some(Health::Down)
+/// fleet's current view (test `down_waits_for_newer_reports_from_half_the_fleet`). Passive health checks need no such
+/// confirmation.
+fn awaits_fleet_reports(pass: &HealthPass<'_>, i: usize) -> bool {
+    let (reported, _) = pass.visibility.reported_since(pass.fleet, pass.region_of(i), proposed_at(pass, i));
+    !reported && !pass.was_down(i) && pass.edges[i].status != Some(Health::Down)
 }
-fn in_window(session: &HealthPass<'_>, i: usize) -> bool {
-    recorded_at(session, i).is_some_and(|at| session.now <= at + session.fleet.rules.mass_failure_window)
+fn in_window(pass: &HealthPass<'_>, i: usize) -> bool {
+    recorded_at(pass, i).is_some_and(|at| pass.now <= at + pass.fleet.rules.mass_failure_window)
 }
 
 impl MassFailure {
-    /// Returns the edge signals with Down lowered to Degraded wherever edges alone would cause a mass failure. Returns
+    /// Returns the edge signals with Down lowered to Degraded wherever edges alone would cause a mass failure, or
     /// `None` if nothing changes.
     ///
     /// INVARIANT: passive health checks alone never make an endpoint Down if more than half of its service would be
-    /// (`tests/traffic.rs`, `passive_checks_never_remove_most_of_a_service_at_once`).
-    pub(super) fn soften_edge_signals(&self, session: &HealthPass<'_>) -> Option<Vec<PassiveSignal>> {
+    /// (test `passive_checks_never_remove_most_of_a_service_at_once`).
+    pub(super) fn soften_edge_signals(&self, pass: &HealthPass<'_>) -> Option<Vec<PassiveSignal>> {
         if !self.mass.contains(&true) {
             return None;
         }
         let mut softened_signals: Option<Vec<PassiveSignal>> = None;
-        for i in session.dirty() {
-            let new = self.is_mass(session.fleet.endpoints[i].service) && !session.was_down(i);
+        for i in pass.dirty() {
+            let new = self.is_mass(pass.fleet.endpoints[i].service) && !pass.was_down(i);
             if let Some(softened) =
-                session.edges[i].softened().filter(|_| new && !session.counts[i].outside_region.is_strong())
+                pass.edges[i].softened().filter(|_| new && !pass.counts[i].outside_region.is_strong())
             {
-                softened_signals.get_or_insert_with(|| session.edges.to_vec())[i] = softened;
+                softened_signals.get_or_insert_with(|| pass.edges.to_vec())[i] = softened;
             }
         }
         softened_signals
@@ -145,56 +145,54 @@ impl MassFailure {
         self.mass.get(service.at()).copied().unwrap_or(false)
     }
     /// When the proposed Down of endpoint `i` will have waited one probe period. `None` if it is already Down.
-    fn wait_ends(session: &HealthPass<'_>, i: usize) -> Option<Mono> {
-        if session.was_down(i) {
+    fn wait_ends(pass: &HealthPass<'_>, i: usize) -> Option<Mono> {
+        if pass.was_down(i) {
             return None;
         }
-        let interval = session.fleet.services[session.fleet.endpoints[i].service.at()].check.interval;
-        Some(proposed_at(session, i) + interval)
+        let interval = pass.fleet.services[pass.fleet.endpoints[i].service.at()].check.interval;
+        Some(proposed_at(pass, i) + interval)
     }
-    pub(super) fn has_waited(&self, session: &HealthPass<'_>, i: usize) -> bool {
-        Self::wait_ends(session, i).is_none_or(|at| session.now >= at)
+    pub(super) fn has_waited(&self, pass: &HealthPass<'_>, i: usize) -> bool {
+        Self::wait_ends(pass, i).is_none_or(|at| pass.now >= at)
     }
     /// Whether the Down proposed by endpoint `i`'s own votes must wait.
-    pub(super) fn withholds(&self, session: &HealthPass<'_>, i: usize) -> bool {
-        let on_hold = self.is_mass(session.fleet.endpoints[i].service)
-            && !session.was_down(i)
-            && !(session.counts[i].outside_region.is_strong()
-                && session.edges[i].admits_down
-                && self.has_waited(session, i));
-        on_hold || awaits_fleet_reports(session, i)
+    pub(super) fn withholds(&self, pass: &HealthPass<'_>, i: usize) -> bool {
+        let on_hold = self.is_mass(pass.fleet.endpoints[i].service)
+            && !pass.was_down(i)
+            && !(pass.counts[i].outside_region.is_strong() && pass.edges[i].admits_down && self.has_waited(pass, i));
+        on_hold || awaits_fleet_reports(pass, i)
     }
 
     /// Returns the Downs to record, the services under a mass-failure hold, and the next time at which either could
     /// change without new input.
     pub(super) fn record(
         &self,
-        session: &HealthPass<'_>,
+        pass: &HealthPass<'_>,
         proposed: &LocationHealth,
         current: &[EndpointHealth],
     ) -> (Vec<(EndpointIx, Mono)>, Vec<ServiceIx>, Option<Mono>) {
-        let now = session.now;
+        let now = pass.now;
         let mut downs = Vec::new();
         let mut wake: Option<Mono> = None;
         let mut earlier = |at: Mono| wake = Some(wake.map_or(at, |w| w.min(at)));
-        let mut waiting = vec![false; session.fleet.services.len()];
+        let mut waiting = vec![false; pass.fleet.services.len()];
         let mut overdue = waiting.clone();
-        for i in session.dirty() {
+        for i in pass.dirty() {
             let is_down = current[i].health == Health::Down;
-            let service = session.fleet.endpoints[i].service.at();
-            if is_down && session.was_down(i) {
-                if in_window(session, i) {
-                    downs.extend(recorded_at(session, i).map(|at| (EndpointIx::from(i), at)));
+            let service = pass.fleet.endpoints[i].service.at();
+            if is_down && pass.was_down(i) {
+                if in_window(pass, i) {
+                    downs.extend(recorded_at(pass, i).map(|at| (EndpointIx::from(i), at)));
                 }
             } else if is_down {
                 downs.push((EndpointIx::from(i), now));
-            } else if session.proposed_down(i, proposed) {
-                downs.push((EndpointIx::from(i), proposed_at(session, i)));
-                if awaits_fleet_reports(session, i) && !self.is_mass(ServiceIx::from(service)) {
+            } else if pass.proposed_down(i, proposed) {
+                downs.push((EndpointIx::from(i), proposed_at(pass, i)));
+                if awaits_fleet_reports(pass, i) && !self.is_mass(ServiceIx::from(service)) {
                     // This is not a mass-failure hold, and the awaited reports trigger a cycle themselves.
                     continue;
                 }
-                match Self::wait_ends(session, i) {
+                match Self::wait_ends(pass, i) {
                     Some(at) if at > now => {
                         waiting[service] = true;
                         earlier(at);
@@ -205,10 +203,10 @@ impl MassFailure {
         }
         let held = |s: &usize| overdue[*s] && !waiting[*s];
         let held_services: Vec<ServiceIx> = (0..overdue.len()).filter(held).map(ServiceIx::from).collect();
-        if overdue.contains(&true) || session.softened {
+        if overdue.contains(&true) || pass.softened {
             // When an earlier Down leaves the window, the held capacity may drop to half or less.
             for (_, at) in downs.iter().filter(|d| current[d.0.at()].health == Health::Down) {
-                earlier(Mono((*at + session.fleet.rules.mass_failure_window).0.saturating_add(1)));
+                earlier(Mono((*at + pass.fleet.rules.mass_failure_window).0.saturating_add(1)));
             }
         }
         (downs, held_services, wake)

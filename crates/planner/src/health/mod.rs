@@ -69,8 +69,8 @@ pub struct HealthAssessment {
     pub partition: Option<Partition>,
     /// Path failures awaiting confirmation from probers elsewhere, sorted by side and region.
     pub suspected_paths: Vec<SuspectedPath>,
-    /// In a large fleet: providers for which fewer than half of the outside vantages are, or recently were, reporting.
-    /// Sorted by provider.
+    /// In a large fleet: providers for which under half of the outside vantages are, or recently were, reporting.
+    /// Sorted.
     pub low_visibility: Vec<LowVisibility>,
     /// Services whose failures followed their traffic to another region, sorted by service and source.
     pub followed_failures: Vec<FollowedFailure>,
@@ -239,20 +239,20 @@ pub fn evaluate_with_rule(
     // effect now rather than in the next cycle. INVARIANT: evaluating again gives the same result
     // (`repeated_evaluation_changes_nothing`). In the steady state, the first pass is the only one.
     let mut known = (&before.endpoints, &before.regions, &before.providers, &before.recent_downs);
-    let mut memory: PlannerState;
+    let mut state: PlannerState;
     for _ in 1..PASSES_MAX {
         if known == (&assessment.endpoints, &assessment.regions, &assessment.providers, &assessment.recent_downs) {
             break;
         }
-        memory = PlannerState {
+        state = PlannerState {
             endpoints: assessment.endpoints,
             regions: assessment.regions,
             providers: assessment.providers,
             recent_downs: assessment.recent_downs,
             ..PlannerState::default()
         };
-        assessment = checked_pass(&HealthPass { before: &memory, ..first_pass });
-        known = (&memory.endpoints, &memory.regions, &memory.providers, &memory.recent_downs);
+        assessment = checked_pass(&HealthPass { before: &state, ..first_pass });
+        known = (&state.endpoints, &state.regions, &state.providers, &state.recent_downs);
     }
     (assessment.cut_off, assessment.idle) = (cut_off, idle);
     let views = RegionViews::views(fleet, &panels, counts);
@@ -276,34 +276,31 @@ pub fn evaluate_with_rule(
 const PASSES_MAX: usize = 7;
 
 /// Computes the new health from the vote counts and the previous state. The caller fills in verdicts and all-down.
-fn checked_pass(session: &HealthPass<'_>) -> HealthAssessment {
-    let found = run_pass(session);
-    debug_assert_eq!(
-        found,
-        run_pass(&HealthPass { dirty: &DirtyEndpoints::all(session.fleet, session.counts), ..*session })
-    );
+fn checked_pass(pass: &HealthPass<'_>) -> HealthAssessment {
+    let found = run_pass(pass);
+    debug_assert_eq!(found, run_pass(&HealthPass { dirty: &DirtyEndpoints::all(pass.fleet, pass.counts), ..*pass }));
     found
 }
 
-fn run_pass(session: &HealthPass<'_>) -> HealthAssessment {
-    let HealthPass { fleet, before, now, .. } = *session;
-    let proposed = session.location_health(|i| session.contribution(i));
-    let hold = mass_failure::measure(session, &proposed);
-    if let Some(edges) = hold.soften_edge_signals(session) {
-        return run_pass(&HealthPass { edges: &edges, softened: true, ..*session });
+fn run_pass(pass: &HealthPass<'_>) -> HealthAssessment {
+    let HealthPass { fleet, before, now, .. } = *pass;
+    let proposed = pass.location_health(|i| pass.contribution(i));
+    let hold = mass_failure::measure(pass, &proposed);
+    if let Some(edges) = hold.soften_edge_signals(pass) {
+        return run_pass(&HealthPass { edges: &edges, softened: true, ..*pass });
     }
     let confirmed =
-        if hold.any { session.location_health(|i| session.confirmed_contribution(i, &hold)) } else { proposed.clone() };
+        if hold.any { pass.location_health(|i| pass.confirmed_contribution(i, &hold)) } else { proposed.clone() };
 
     let mut endpoints = before.endpoints.clone();
     endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
     let pools = fleet.kubernetes.pools.iter().filter_map(|pool| pool.endpoint);
-    pools.filter(|e| session.counts[e.at()].idle).for_each(|e| endpoints[e.at()] = EndpointHealth::default());
-    session.dirty().for_each(|i| endpoints[i] = session.settle(i, &confirmed, &hold));
-    let (recent_downs, held_services, hold_wake) = hold.record(session, &proposed, &endpoints);
-    let regions = session.since(&confirmed.regions, &before.regions, RegionIx::at);
-    let providers = session.since(&confirmed.providers, &before.providers, |r| fleet.provider_of(r).at());
-    let steps = session.dirty().filter_map(|i| session.evidence(i).step.wake);
+    pools.filter(|e| pass.counts[e.at()].idle).for_each(|e| endpoints[e.at()] = EndpointHealth::default());
+    pass.dirty().for_each(|i| endpoints[i] = pass.settle(i, &confirmed, &hold));
+    let (recent_downs, held_services, hold_wake) = hold.record(pass, &proposed, &endpoints);
+    let regions = pass.since(&confirmed.regions, &before.regions, RegionIx::at);
+    let providers = pass.since(&confirmed.providers, &before.providers, |r| fleet.provider_of(r).at());
+    let steps = pass.dirty().filter_map(|i| pass.evidence(i).step.wake);
     let wake = steps.chain(hold_wake).filter(|w| *w > now).min();
     let (verdicts, all_down, all_unknown) = (Vec::new(), Vec::new(), Vec::new());
     let (cut_off, paths, passive_failures, apis) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -353,8 +350,7 @@ struct HealthPass<'a> {
     /// Indexed by endpoint.
     edges: &'a [PassiveSignal],
     dirty: &'a DirtyEndpoints,
-    /// Some edge signals were lowered from Down to Degraded, because more than half of their service would otherwise be
-    /// Down.
+    /// Some edge signals were lowered from Down to Degraded, so that at most half of their service is Down.
     softened: bool,
 }
 
@@ -479,15 +475,14 @@ impl HealthPass<'_> {
         };
         let providers: Vec<Health> =
             (0..fleet.providers.len()).map(|p| transition::provider_health(regions_of(p))).collect();
-        let regions = fleet.regions.iter().zip(&own).map(|(r, census)| match providers[r.provider.at()] {
-            Health::Down if census.all > 0 => Health::Down,
-            _ => census.health(),
+        let regions = fleet.regions.iter().zip(&own).map(|(r, region_counts)| match providers[r.provider.at()] {
+            Health::Down if region_counts.all > 0 => Health::Down,
+            _ => region_counts.health(),
         });
         LocationHealth { regions: regions.collect(), providers }
     }
 
-    /// Whether endpoint `i` is Down by its own votes or by its region's health in `places`, before the mass-failure
-    /// hold.
+    /// Whether endpoint `i` is Down by its own votes or by its region's health, before the mass-failure hold.
     fn proposed_down(&self, i: usize, locations: &LocationHealth) -> bool {
         let suspected =
             || self.counts[i].outside_region.is_down() || self.edges[i].status.is_some() || self.was_down(i);
@@ -497,14 +492,14 @@ impl HealthPass<'_> {
 
     /// The new verdict for endpoint `i`.
     fn settle(&self, i: usize, confirmed: &LocationHealth, hold: &mass_failure::MassFailure) -> EndpointHealth {
-        let (was, seen) = (self.was(i), self.evidence(i));
-        let mut step = seen.step;
+        let (was, evidence) = (self.was(i), self.evidence(i));
+        let mut step = evidence.step;
         if step.health == Health::Down && hold.withholds(self, i) {
             step = transition::step(&was, VoteOutcome::NoQuorum, self.now, self.fleet.rules.up_after);
         }
         if confirmed.regions[self.region_of(i).at()] == Health::Down && step.health != Health::Down {
             // Its own votes say healthy, so it skips the recovery delay when its region returns.
-            let healthy = step.health == Health::Healthy && !seen.count.outside_provider.is_down();
+            let healthy = step.health == Health::Healthy && !evidence.count.outside_provider.is_down();
             step = Transition { health: Health::Down, healthy_since: healthy.then_some(PRESUMED_HEALTHY), wake: None };
         }
         let same = was.health == step.health && !transition::is_unevaluated(&was);
@@ -523,8 +518,8 @@ impl HealthPass<'_> {
         location_of: impl Fn(RegionIx) -> usize,
     ) -> Vec<(Health, Mono)> {
         let mut has_endpoints = vec![false; healths.len()];
-        let calm = self.dirty.stable.iter().enumerate().filter(|(_, calm)| calm.all > 0);
-        calm.for_each(|(region, _)| has_endpoints[location_of(region.into())] = true);
+        let stable = self.dirty.stable.iter().enumerate().filter(|(_, stable)| stable.all > 0);
+        stable.for_each(|(region, _)| has_endpoints[location_of(region.into())] = true);
         let mut assessment = has_endpoints.clone();
         for i in self.dirty() {
             let location = location_of(self.region_of(i));

@@ -5,7 +5,7 @@
 //! region or provider verdict, and are excluded from the region's passive health statistics.
 
 use super::quorum::EndpointVotes;
-use super::traffic::{EdgeComplaint, EdgeStats, EndpointStats, RegionStats, aged};
+use super::traffic::{EdgeProblem, EdgeStats, EndpointStats, RegionStats, aged};
 use std::collections::BTreeMap;
 use tidegate_domain::{
     EndpointIx, Fleet, Health, Mono, Outlier, PassiveFailure, PlannerState, RegionIx, ServiceIx, TrafficStats,
@@ -29,16 +29,15 @@ impl Siblings {
 /// Returns the current outliers, and the next time at which they could change without new input.
 ///
 /// INVARIANT: an endpoint is newly ejected only if at least two edges and most of those that used it report it, the
-/// difference is far beyond chance, and most of its siblings are healthy (`tests/outliers.rs`,
-/// `ejection_requires_all_outlier_conditions`).
+/// difference is far beyond chance, and most siblings are healthy (test `ejection_requires_all_outlier_conditions`).
 pub(super) fn evaluate(
     fleet: &Fleet,
-    (regions, single): (&RegionStats, &EndpointStats),
+    (regions, endpoint_stats): (&RegionStats, &EndpointStats),
     counts: &[EndpointVotes],
     before: &PlannerState,
     now: Mono,
 ) -> (Vec<Outlier>, Option<Mono>) {
-    if single.is_empty() && before.outliers.is_empty() {
+    if endpoint_stats.is_empty() && before.outliers.is_empty() {
         return (Vec::new(), None);
     }
     // If probers also see it failing, they will see it recover too, so it need not wait out an ejection.
@@ -47,9 +46,9 @@ pub(super) fn evaluate(
     // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
     let mut found: BTreeMap<EndpointIx, PassiveFailure> =
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now, &mut None)?))).collect();
-    let siblings = siblings(fleet, single, &found, counts);
-    for (endpoint, sum) in single.iter().filter(|(e, _)| !is_dead(**e)) {
-        let (Some(of), Some(report)) = (fleet.endpoints.get(endpoint.at()), sum.complaint()) else { continue };
+    let siblings = siblings(fleet, endpoint_stats, &found, counts);
+    for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
+        let (Some(of), Some(report)) = (fleet.endpoints.get(endpoint.at()), sum.problem()) else { continue };
         let site = (of.service, of.region);
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
         if !siblings_healthy || !regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest)) {
@@ -66,14 +65,14 @@ pub(super) fn evaluate(
         }
     }
     let mut wake = None;
-    let kept = found
+    let outliers = found
         .into_iter()
         .filter_map(|(endpoint, failure)| Some(Outlier { endpoint, failure: aged(failure, now, &mut wake)? }));
-    (kept.collect(), wake)
+    (outliers.collect(), wake)
 }
 
 /// Whether the siblings are healthy and chance does not explain the difference from this endpoint.
-fn is_worse(report: &EdgeComplaint, sum: &EdgeStats, rest: &EdgeStats) -> bool {
+fn is_worse(report: &EdgeProblem, sum: &EdgeStats, rest: &EdgeStats) -> bool {
     let slow = report.slowness.is_some();
     let significant = || TrafficStats::is_high_outlier((sum.issued, sum.errors), (rest.issued, rest.errors));
     rest.is_healthy(slow) && (slow || significant())
@@ -82,11 +81,11 @@ fn is_worse(report: &EdgeComplaint, sum: &EdgeStats, rest: &EdgeStats) -> bool {
 /// Sibling counts for each service and region with a current or previous outlier.
 fn siblings(
     fleet: &Fleet,
-    single: &EndpointStats,
+    endpoint_stats: &EndpointStats,
     found: &BTreeMap<EndpointIx, PassiveFailure>,
     counts: &[EndpointVotes],
 ) -> BTreeMap<(ServiceIx, RegionIx), Siblings> {
-    let named = single.keys().chain(found.keys()).filter_map(|e| fleet.endpoints.get(e.at()));
+    let named = endpoint_stats.keys().chain(found.keys()).filter_map(|e| fleet.endpoints.get(e.at()));
     let mut all: BTreeMap<(ServiceIx, RegionIx), Siblings> =
         named.map(|e| ((e.service, e.region), Siblings::default())).collect();
     for (i, e) in fleet.endpoints.iter().enumerate() {
@@ -95,7 +94,7 @@ fn siblings(
         let ejected = found.get(&endpoint).is_some_and(|b| b.health != Health::Healthy);
         let down = counts[i].outside_region.is_down();
         site.all += 1;
-        site.unhealthy += u32::from(ejected || down || single.contains_key(&endpoint));
+        site.unhealthy += u32::from(ejected || down || endpoint_stats.contains_key(&endpoint));
     }
     all
 }

@@ -30,8 +30,7 @@ pub(super) fn evaluate(
         .filter(in_healthy_region)
         .partition(|m| was_partitioned(m) || region_of(m).is_some_and(|r| regions[r.at()].1 + REJOIN_TIME <= now));
     let wake = rejoining.iter().filter_map(|m| Some(regions[region_of(m)?.at()].1 + REJOIN_TIME)).min();
-    // INVARIANT: probers lost weeks apart are not a partition (`tests/partition.rs`,
-    // `probers_lost_one_by_one_are_not_a_partition`).
+    // INVARIANT: probers lost weeks apart are not a partition (test `probers_lost_one_by_one_are_not_a_partition`).
     let near = |a: &LostMember, b: &LostMember| a.since.since(b.since).max(b.since.since(a.since)) <= LOSS_SPREAD_MAX;
     let together = |m: &LostMember| was_partitioned(m) || overdue.iter().any(|o| o.vantage != m.vantage && near(o, m));
     let mut lost: Vec<_> = overdue.iter().filter(|m| together(m)).map(|m| m.vantage).collect();

@@ -72,14 +72,14 @@ pub(super) fn evaluate(
                 }
                 // Probers notice a recovering region one after another, so a path can only fail to a region that was
                 // healthy for all. While the path is suspected, the region's verdict may be Unknown.
-                let ripe = if known.is_some() { Some(since) } else { earliest_failure(fleet, before, to) };
-                let Some(ripe) = ripe else { continue };
-                if ripe > now {
-                    wake = wake.into_iter().chain(Some(ripe)).min();
+                let earliest = if known.is_some() { Some(since) } else { earliest_failure(fleet, before, to) };
+                let Some(earliest) = earliest else { continue };
+                if earliest > now {
+                    wake = wake.into_iter().chain(Some(earliest)).min();
                     continue;
                 }
-                // Probers elsewhere may have gone silent, leaving only old healthy reports. Their next reports trigger
-                // a cycle.
+                // Probers elsewhere may have gone silent, leaving old healthy reports. Their next reports trigger a
+                // cycle.
                 if !count.is_confirmed() {
                     suspected.push(SuspectedPath { from, to, since });
                     continue;
@@ -181,7 +181,7 @@ impl PathVotes {
     }
 
     /// INVARIANT: a path fails only if half of that side is eligible, at least two probers and two thirds of the side
-    /// see the failure, a quorum elsewhere sees the region healthy, and the region is not Down (`tests/paths.rs`,
+    /// see the failure, a quorum elsewhere sees the region healthy, and the region is not Down (test
     /// `path_failure_requires_all_conditions`).
     fn step(
         &self,

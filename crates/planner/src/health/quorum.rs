@@ -62,7 +62,7 @@ pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
     vantages
 }
 
-/// The vantages in regions that are `outside`, with their providers, by rendezvous rank for `place`.
+/// The vantages in regions that are `outside`, with their providers, by rendezvous rank for `location`.
 pub(super) fn ranked(
     fleet: &Fleet,
     location: &str,
@@ -312,15 +312,15 @@ impl VoteTally {
         // Voters that have not seen the target yet do not count against responses that others got. Otherwise restarting
         // probers would make a region Unknown.
         let (answers, seen) = (self.up + self.slow, self.up + self.slow + self.down);
-        let thin = answers > 0 && part(answers, seen, rule.agreeing) && self.answering_providers >= rule.providers;
-        let open = if thin { VoteOutcome::WeaklyHealthy } else { VoteOutcome::NoQuorum };
+        let weakly_healthy =
+            answers > 0 && part(answers, seen, rule.agreeing) && self.answering_providers >= rule.providers;
+        let fallback = if weakly_healthy { VoteOutcome::WeaklyHealthy } else { VoteOutcome::NoQuorum };
         if self.eligible == 0 || !part(self.eligible, self.voters, rule.eligible) {
-            return open;
+            return fallback;
         }
         if agree(self.down, self.down_providers) {
             // INVARIANT: a strong Down needs all eligible voters but at most one, including one from every provider
-            // with an eligible voter, and at least two providers (tests/quorum.rs,
-            // `mass_failure_needs_a_strong_vote`).
+            // with an eligible voter, and at least two providers (`mass_failure_needs_a_strong_vote`).
             let strong = self.down + 1 >= self.eligible
                 && self.down_providers == self.eligible_providers
                 && self.down_providers >= 2;
@@ -330,7 +330,7 @@ impl VoteTally {
         } else if agree(answers, self.answering_providers) {
             VoteOutcome::Healthy
         } else {
-            open
+            fallback
         }
     }
 

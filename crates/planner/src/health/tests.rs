@@ -1,4 +1,4 @@
-//! Unit tests of the health module's parts. The quorum rule as a whole is tested in `tests/quorum.rs`.
+//! Unit tests of the health module's parts. The quorum rule as a whole is tested in `tests/planner/quorum.rs`.
 
 use super::quorum::VoteOutcome;
 use super::transition::{PRESUMED_HEALTHY, RegionCounts, provider_health, step};
@@ -58,9 +58,9 @@ fn weak_vote_keeps_healthy_but_does_not_recover_down() {
 fn weak_vote_does_not_make_a_new_endpoint_healthy() {
     let mut was = EndpointHealth::default();
     for ms in [0, 500, 1_000] {
-        let thin = step(&was, VoteOutcome::WeaklyHealthy, at(ms), UP_AFTER);
-        assert_eq!(thin.health, Health::Unknown);
-        was = EndpointHealth { health: thin.health, since: at(0), healthy_since: thin.healthy_since };
+        let weak = step(&was, VoteOutcome::WeaklyHealthy, at(ms), UP_AFTER);
+        assert_eq!(weak.health, Health::Unknown);
+        was = EndpointHealth { health: weak.health, since: at(0), healthy_since: weak.healthy_since };
     }
     // The first quorum still takes effect immediately.
     assert_eq!(step(&was, VoteOutcome::Healthy, at(1_500), UP_AFTER).health, Health::Healthy);

@@ -1,5 +1,4 @@
-//! Passive health checks: evaluates a service in a region from the edges' real requests, regardless of its health
-//! check.
+//! Passive health checks: evaluates a service in a region from the edges' real requests, regardless of probes.
 //!
 //! A passive failure concerns one service and never produces a verdict on a region or provider.
 
@@ -39,21 +38,20 @@ pub(super) struct EdgeStats {
     slow_requests: u64,
     slow_duration: u64,
     slow_baseline: u64,
-    /// Most edges of some group see significantly fewer errors than the rest, so the region is not the cause of the
-    /// errors.
+    /// Most edges of some group see significantly fewer errors than the rest, so the region is not the cause.
     errors_contradicted: bool,
     /// Most edges of some group see it healthy and fast, so it is not slow either.
     slowness_contradicted: bool,
 }
 
 /// The problem that edges report for a region or endpoint, and how many report it.
-pub(super) struct EdgeComplaint {
+pub(super) struct EdgeProblem {
     health: Health,
     affected: u32,
     pub(super) slowness: Option<Slowness>,
 }
 
-impl EdgeComplaint {
+impl EdgeProblem {
     /// Merges this report with the previous failure. Returns `None` if the previous one stays unchanged.
     pub(super) fn merge(
         &self,
@@ -122,13 +120,13 @@ impl EdgeStats {
         self.slow_duration = self.slow_duration.saturating_add(t.slow_duration.0);
         self.slow_baseline = self.slow_baseline.saturating_add(t.slow_baseline.0);
         let with_errors = t.degraded.saturating_add(t.failing);
-        self.slowness_contradicted |= t.edges > 0 && !most(with_errors.saturating_add(t.slow), t.edges);
+        self.slowness_contradicted |= t.edges > 0 && !is_majority(with_errors.saturating_add(t.slow), t.edges);
     }
     /// Compares one group's edges, which are included in this sum, with all the others. The difference must be
     /// significant, because among many groups a few requests will always succeed somewhere by chance.
     fn compare_group(&mut self, t: &TrafficStats) {
         let others = (self.issued.saturating_sub(t.issued), self.errors.saturating_sub(t.errors));
-        let healthy = !most(t.degraded.saturating_add(t.failing), t.edges);
+        let healthy = !is_majority(t.degraded.saturating_add(t.failing), t.edges);
         self.errors_contradicted |= healthy && TrafficStats::is_low_outlier((t.issued, t.errors), others);
     }
     pub(super) fn rate(&self) -> Bps {
@@ -141,38 +139,38 @@ impl EdgeStats {
     /// Whether the edges do not contradict a Down: at most half of those that sent enough requests are currently
     /// succeeding. The rest see failures or have ejected it, or there were no requests.
     pub(super) fn admits_down(&self) -> bool {
-        !most(self.succeeding, self.edges)
+        !is_majority(self.succeeding, self.edges)
     }
     /// Most edges find it slow.
     pub(super) fn is_slow(&self) -> bool {
-        most(self.slow, self.edges)
+        is_majority(self.slow, self.edges)
     }
-    /// Whether it is healthy enough to take over traffic, by error rate and, if `with_timeout`, also by latency.
-    pub(super) fn is_healthy(&self, in_time: bool) -> bool {
-        self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE && !(in_time && self.is_slow())
+    /// Whether it is healthy enough to take over traffic, by error rate and, if `check_latency`, also by latency.
+    pub(super) fn is_healthy(&self, check_latency: bool) -> bool {
+        self.edges > 0 && self.rate() < TrafficStats::DEGRADED_RATE && !(check_latency && self.is_slow())
     }
     /// The problem that these statistics show on their own, if any. Slowness never makes anything Down.
-    pub(super) fn complaint(&self) -> Option<EdgeComplaint> {
+    pub(super) fn problem(&self) -> Option<EdgeProblem> {
         let enough = self.errors >= ERRORS_MIN;
         let all = self.degraded.saturating_add(self.failing);
         let complaining = self.slow.saturating_add(if enough { all } else { 0 });
-        let fails = |health, affected| Some(EdgeComplaint { health, affected, slowness: None });
+        let fails = |health, affected| Some(EdgeProblem { health, affected, slowness: None });
         if self.edges < EDGES_MIN {
             None
         } else if enough
             && !self.errors_contradicted
-            && most(self.failing, self.edges)
+            && is_majority(self.failing, self.edges)
             && self.rate() >= TrafficStats::FAILING_RATE
         {
             fails(Health::Down, self.failing)
         } else if enough
             && !self.errors_contradicted
-            && most(all, self.edges)
+            && is_majority(all, self.edges)
             && self.rate() >= TrafficStats::DEGRADED_RATE
         {
             fails(Health::Degraded, all)
-        } else if self.slow > 0 && !self.slowness_contradicted && most(complaining, self.edges) {
-            Some(EdgeComplaint { health: Health::Degraded, affected: self.slow, slowness: Some(self.slowness()) })
+        } else if self.slow > 0 && !self.slowness_contradicted && is_majority(complaining, self.edges) {
+            Some(EdgeProblem { health: Health::Degraded, affected: self.slow, slowness: Some(self.slowness()) })
         } else {
             None
         }
@@ -212,7 +210,7 @@ pub(crate) fn ends(b: &PassiveFailure) -> Mono {
     b.last_seen + hold(b)
 }
 
-fn most(n: u32, of: u32) -> bool {
+fn is_majority(n: u32, of: u32) -> bool {
     u64::from(n) * 2 > u64::from(of)
 }
 
@@ -244,7 +242,7 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone)
 /// Returns the current passive failures, and the next time at which they could change without new input.
 ///
 /// INVARIANT: a new failure needs at least two edges and most of those that sent enough requests, no client group with
-/// significantly better results, and a healthy sibling region (`tests/traffic.rs`, `passive_failure_requires_all_conditions`).
+/// significantly better results, and a healthy sibling region (test `passive_failure_requires_all_conditions`).
 pub(super) fn evaluate(
     fleet: &Fleet,
     sums: &RegionStats,
@@ -260,28 +258,27 @@ pub(super) fn evaluate(
     found.retain(|site, _| !is_seen_down(fleet, counts, *site, through(site)));
     for ((service, region), sum) in sums {
         let key = (*service, *region);
-        let Some(complaint) = sum.complaint() else { continue };
+        let Some(problem) = sum.problem() else { continue };
         let is_active = before.iter().any(|b| (b.service, b.region) == key && b.health != Health::Healthy);
         if is_seen_down(fleet, counts, key, sum.gets_through())
-            || (!is_active && suppresses_failure(followed, received, key, complaint.health, now))
-            || !has_healthy_sibling(fleet, counts, sums, before, key, complaint.slowness.is_some())
+            || (!is_active && suppresses_failure(followed, received, key, problem.health, now))
+            || !has_healthy_sibling(fleet, counts, sums, before, key, problem.slowness.is_some())
         {
             continue;
         }
-        if let Some(failure) = complaint.merge(found.get(&key), key, sum, now) {
+        if let Some(failure) = problem.merge(found.get(&key), key, sum, now) {
             found.insert(key, failure);
         }
     }
-    // If the requests fail wherever they go, the original region is no worse than the others and may get its share
-    // back.
+    // If the requests fail wherever they go, the original region is no worse than the others and may be refilled.
     for b in found.values_mut().filter(|b| b.health == Health::Degraded) {
         if followed.iter().any(|f| (f.service, f.from) == (b.service, b.region)) {
             b.health = Health::Healthy;
         }
     }
     let mut wake = None;
-    let kept = found.into_values().filter_map(|b| aged(b, now, &mut wake)).collect();
-    (kept, wake)
+    let active = found.into_values().filter_map(|b| aged(b, now, &mut wake)).collect();
+    (active, wake)
 }
 
 /// Whether a quorum of probers sees every endpoint of the service in the region failing. If requests are getting
@@ -301,7 +298,7 @@ fn is_seen_down(
         })
 }
 
-/// Whether the service is healthy in another region according to the edges (and not slow, if `with_timeout`). If they
+/// Whether the service is healthy in another region according to the edges (and not slow, if `check_latency`). If they
 /// measured no other region, one that probers see healthy and that has no passive failure counts. If every measured
 /// region has errors, the service or its requests are the cause, and moving would not help.
 fn has_healthy_sibling(
@@ -310,11 +307,11 @@ fn has_healthy_sibling(
     sums: &RegionStats,
     before: &[PassiveFailure],
     (service, region): (ServiceIx, RegionIx),
-    in_time: bool,
+    check_latency: bool,
 ) -> bool {
     let mut others = sums.iter().filter(|((s, r), _)| *s == service && *r != region).peekable();
     if others.peek().is_some() {
-        return others.any(|(_, sum)| sum.is_healthy(in_time));
+        return others.any(|(_, sum)| sum.is_healthy(check_latency));
     }
     let failures = |r: RegionIx| before.iter().any(|b| (b.service, b.region) == (service, r));
     let seen_healthy = |(e, c): (&tidegate_domain::Endpoint, &EndpointVotes)| {
@@ -350,9 +347,9 @@ impl PassiveSignal {
 pub(super) fn by_endpoint(
     fleet: &Fleet,
     (failures, outliers): (&[PassiveFailure], &[Outlier]),
-    (sums, single): (&RegionStats, &EndpointStats),
+    (sums, endpoint_stats): (&RegionStats, &EndpointStats),
 ) -> Vec<PassiveSignal> {
-    if failures.is_empty() && outliers.is_empty() && sums.is_empty() && single.is_empty() {
+    if failures.is_empty() && outliers.is_empty() && sums.is_empty() && endpoint_stats.is_empty() {
         return vec![PassiveSignal::NONE; fleet.endpoints.len()];
     }
     let of: BTreeMap<(ServiceIx, RegionIx), Health> =
@@ -367,7 +364,7 @@ pub(super) fn by_endpoint(
         }
     };
     let mut signals: Vec<PassiveSignal> = fleet.endpoints.iter().map(signal).collect();
-    for (endpoint, sum) in single {
+    for (endpoint, sum) in endpoint_stats {
         if let Some(signal) = signals.get_mut(endpoint.at()) {
             (signal.through, signal.admits_down) = (sum.gets_through(), sum.admits_down());
         }

@@ -1,5 +1,4 @@
-//! The state machine from the current vote outcome to the verdict: down quickly, up slowly, and Unknown without a
-//! quorum.
+//! The state machine from vote outcome to verdict: down quickly, up slowly, and Unknown without a quorum.
 //!
 //! Also aggregates endpoint health into region and provider health.
 
@@ -46,8 +45,8 @@ pub(super) fn step(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_aft
         VoteOutcome::Down { .. } => to(Health::Down),
         VoteOutcome::WeaklyHealthy if was_healthy => to(Health::Healthy),
         VoteOutcome::NoQuorum | VoteOutcome::WeaklyHealthy => {
-            let kept = if was_healthy { Some(PRESUMED_HEALTHY) } else { new.then_some(NO_QUORUM_YET) };
-            Transition { healthy_since: kept, ..to(Health::Unknown) }
+            let sentinel = if was_healthy { Some(PRESUMED_HEALTHY) } else { new.then_some(NO_QUORUM_YET) };
+            Transition { healthy_since: sentinel, ..to(Health::Unknown) }
         }
         VoteOutcome::Slow if presumed || was.health == Health::Degraded => to(Health::Degraded),
         // Recovering to Degraded takes as long as recovering to Healthy.
@@ -77,9 +76,9 @@ pub(super) struct RegionCounts {
     unknown: u32,
     degraded: u32,
     service: Option<ServiceIx>,
-    services: bool,
+    several_services: bool,
     down_service: Option<ServiceIx>,
-    down_services: bool,
+    several_down_services: bool,
 }
 
 /// A region is Down when this percentage of its endpoints is.
@@ -93,11 +92,11 @@ pub(super) fn reaches_threshold(n: u32, all: u32) -> bool {
 impl RegionCounts {
     pub(super) fn add(&mut self, service: ServiceIx, health: Health) {
         self.all += 1;
-        self.services |= *self.service.get_or_insert(service) != service;
+        self.several_services |= *self.service.get_or_insert(service) != service;
         match health {
             Health::Down => {
                 self.down += 1;
-                self.down_services |= *self.down_service.get_or_insert(service) != service;
+                self.several_down_services |= *self.down_service.get_or_insert(service) != service;
             }
             Health::Unknown => self.unknown += 1,
             Health::Degraded => self.degraded += 1,
@@ -106,10 +105,10 @@ impl RegionCounts {
     }
     /// A region without endpoints has nothing that could fail: Healthy.
     pub(super) fn health(&self) -> Health {
-        let fallen = reaches_threshold(self.down, self.all);
-        if fallen && (!self.services || self.down_services) {
+        let mostly_down = reaches_threshold(self.down, self.all);
+        if mostly_down && (!self.several_services || self.several_down_services) {
             Health::Down
-        } else if self.unknown > 0 && !fallen && reaches_threshold(self.down + self.unknown, self.all) {
+        } else if self.unknown > 0 && !mostly_down && reaches_threshold(self.down + self.unknown, self.all) {
             Health::Unknown
         } else if reaches_threshold(self.degraded, self.all)
             || (self.degraded > 0 && self.degraded + self.down + self.unknown == self.all)

@@ -8,8 +8,7 @@ use super::quorum::{EndpointVotes, PROBE_FROM_ALL, VoteOutcome, Voter};
 use std::cmp::Reverse;
 use tidegate_domain::{Fleet, LowVisibility, Millis, Mono, PlannerState, ProviderIx, RegionIx};
 
-/// A vantage reports every second. If half of them have missed two reports, findings from that period do not represent
-/// the fleet.
+/// Vantages report every second. If half of them have missed two reports, findings do not represent the fleet.
 const SILENCE_MAX: Millis = Millis(2_000);
 
 /// How recently half of the configured vantages outside each location sent an eligible report.
@@ -69,7 +68,7 @@ impl FleetVisibility {
     }
 
     /// INVARIANT: in a large fleet, a quorum makes nothing newly Down or Degraded while fewer than half of all outside
-    /// vantages are reporting (`tests/visibility.rs`, `minority_side_of_a_partition_marks_nothing_unhealthy`).
+    /// vantages are reporting (test `minority_side_of_a_partition_marks_nothing_unhealthy`).
     pub(super) fn gate(&self, fleet: &Fleet, counts: &mut [EndpointVotes]) {
         let Some(reported) = &self.reported else { return };
         for (e, count) in fleet.endpoints.iter().zip(counts).filter(|(_, c)| !c.all_healthy) {
@@ -86,8 +85,8 @@ impl FleetVisibility {
     /// a partition, probers notice the lost targets one after another, and all have noticed after one probe period.
     /// With up to nine vantages, the smaller side never has enough votes.
     ///
-    /// INVARIANT: in a large fleet, no path failure starts on reports from probers that may not have noticed yet
-    /// (`tests/visibility.rs`, `minority_side_of_a_partition_finds_no_path_failure`).
+    /// INVARIANT: in a large fleet, no path failure starts on reports from probers that may not have noticed yet (test
+    /// `minority_side_of_a_partition_finds_no_path_failure`).
     pub(super) fn noticed_by(fleet: &Fleet, region: RegionIx, since: Mono) -> Mono {
         if fleet.vantages.len() <= PROBE_FROM_ALL {
             return since;

@@ -13,15 +13,15 @@ pub(super) fn check(lint: &mut Lint) {
     let demand = demands(lint);
     let mut load = vec![0_u128; n];
     let mut own = vec![0_u128; lint.sites.len()];
-    let mut excused = vec![lint.paused; n];
+    let mut exempt = vec![lint.paused; n];
     let mut slack = vec![0_u128; n];
     for (i, s) in lint.plan.splits.iter().enumerate() {
-        let excuse = lint.is_held(s.class) || lint.is_all_down(s.class);
+        let is_exempt = lint.is_held(s.class) || lint.is_all_down(s.class);
         for w in &s.weights {
             let here = demand[i] * u128::from(10_000 - shed(s)) * u128::from(w.share.get());
             load[w.region.at()] += here;
             own[lint.backends.of_class(s.class) * n + w.region.at()] += here;
-            excused[w.region.at()] |= excuse && here > 0;
+            exempt[w.region.at()] |= is_exempt && here > 0;
             // Every shed split leaves up to three basis points of its own demand unused there.
             slack[w.region.at()] += if shed(s) > 0 { demand[i] * 30_000 } else { 0 };
         }
@@ -45,9 +45,9 @@ pub(super) fn check(lint: &mut Lint) {
         let over_pods = pods::capacity(lint, at / n, (at % n).into(), false).is_some_and(|c| *here > c.max(before[at]));
         is_over[at % n] |= over_pods || (*here > usable(at / n, at % n) && !keeps(at / n, at % n));
     }
-    let over: Vec<usize> = (0..n).filter(|r| is_over[*r] && !excused[*r]).collect();
+    let over: Vec<usize> = (0..n).filter(|r| is_over[*r] && !exempt[*r]).collect();
     let movable = std::cell::LazyCell::new(|| Movable::of(lint, &demand));
-    let mut unfair = Vec::new();
+    let mut wrongly_shed = Vec::new();
     // A paced step in this same cycle may have freed the headroom after the safety tier ran.
     let unpaced = lint.moves.values().all(|m| m.kind == tidegate_domain::MoveKind::Safety);
     if over.is_empty() && !lint.paused {
@@ -63,7 +63,7 @@ pub(super) fn check(lint: &mut Lint) {
                 let usable = usable(backend, r).min(pods::capacity(lint, backend, r.into(), true).unwrap_or(u128::MAX));
                 let own_headroom = usable.saturating_sub(own[backend * n + r]) + siblings;
                 if total_headroom.min(own_headroom) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
-                    unfair.push((i, r, lower > 0));
+                    wrongly_shed.push((i, r, lower > 0));
                 }
             }
         }
@@ -72,10 +72,10 @@ pub(super) fn check(lint: &mut Lint) {
     for r in over {
         lint.report(LintRule::Limit, None, Some(RegionIx::from(r)), "carries more than its limit");
     }
-    for (i, r, lower) in unfair {
-        let what =
+    for (i, r, lower) in wrongly_shed {
+        let message =
             if lower { "is shed while a lower-priority class is served" } else { "is shed although there is headroom" };
-        lint.report(LintRule::ShedOrder, Some(&lint.plan.splits[i]), Some(RegionIx::from(r)), what);
+        lint.report(LintRule::ShedOrder, Some(&lint.plan.splits[i]), Some(RegionIx::from(r)), message);
     }
 }
 

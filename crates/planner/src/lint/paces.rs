@@ -1,5 +1,4 @@
-//! Checks each change from the previous plan: that it is reported as a move, and that it is allowed now (I9, I10, I13,
-//! I16, E1, E2).
+//! Checks that each change from the previous plan is reported as a move and allowed now (I9, I10, I13, I16, E1, E2).
 
 use super::{Lint, LintRule, demand_share, shed};
 use tidegate_domain::{Bps, ClassSplit, Move, MoveBasis, MoveKind, RegionIx};
@@ -94,7 +93,7 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
     let Some((decision, e)) = decision.and_then(|r| Some((r, r.evidence?))) else {
         return Some("an economic move without a cost decision");
     };
-    let (enough, regretted) = match e.basis {
+    let (enough, has_regret) = match e.basis {
         MoveBasis::Forecast => (e.accumulated >= e.cost.mul_div(115, 100), e.regret >= e.cost.mul_div(45, 100)),
         MoveBasis::Overflow | MoveBasis::RegretLimit => (e.accumulated >= e.cost, e.regret >= e.cost.mul_div(45, 100)),
         MoveBasis::Free => (e.accumulated.0 > 0, e.cost.0 == 0),
@@ -105,7 +104,7 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
     let violations = [
         (decision.until <= view.wall, "an economic move on stale figures"),
         (!enough, "an economic move whose evidence does not cover its cost"),
-        (!regretted, "an economic move without past regret"),
+        (!has_regret, "an economic move without past regret"),
         (s.weights.iter().any(|w| beyond(w.region)), "an economic move beyond the goal of its cost decision"),
     ];
     violations.into_iter().find(|(is, _)| *is).map(|(_, message)| message)
@@ -161,8 +160,7 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
         || old.weights.iter().any(|w| down(w.region) || lint.is_cut(s, w.region) || over[backend * n + w.region.at()])
 }
 
-/// By backend and region: the previous load exceeds the region's limit, or the capacity of the service's live
-/// endpoints.
+/// By backend and region: the previous load exceeds the region's limit or the capacity of the live endpoints.
 fn over_before(lint: &Lint) -> Vec<bool> {
     let f = lint.fleet;
     let n = f.regions.len();

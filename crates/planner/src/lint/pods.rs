@@ -12,8 +12,9 @@ pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bo
     let pods = pools_in(lint, placement, region).filter_map(|pool| {
         let endpoint = fleet.kubernetes.pools[pool.at()].endpoint?;
         let ready = lint.input.view.pods.pools.get(pool.at()).map_or(0, |o| o.reachable());
-        let kept = lint.input.state.plan.as_ref().and_then(|plan| plan.replicas_of(pool)).filter(|_| proven);
-        Some(if counts(endpoint.at()) { u128::from(ready.min(kept.unwrap_or(u32::MAX))) } else { 0 })
+        let planned_replicas =
+            lint.input.state.plan.as_ref().and_then(|plan| plan.replicas_of(pool)).filter(|_| proven);
+        Some(if counts(endpoint.at()) { u128::from(ready.min(planned_replicas.unwrap_or(u32::MAX))) } else { 0 })
     });
     let pods = pods.reduce(|a, b| a + b)?;
     let listed = listed(lint, placement, region).filter(|e| counts(*e)).count() as u128;

@@ -7,7 +7,7 @@ use tidegate_domain::*;
 use tidegate_planner::{DrainError, drain_check, health, why};
 
 /// The example fleet with all three provider APIs probed, and the demo's timings.
-fn probed() -> Fleet {
+fn fleet_with_apis() -> Fleet {
     let mut fleet = payroll();
     for cloud in ["aws", "azure", "gcp"] {
         fleet = FleetBuilder { fleet }.api(cloud).build();
@@ -16,7 +16,7 @@ fn probed() -> Fleet {
     fleet
 }
 
-fn cheap(w: &mut World, region_name: &str) {
+fn make_cheap(w: &mut World, region_name: &str) {
     let at = region(&w.fleet, region_name);
     w.fleet.regions[at.at()].cost_per_million = PicoDollars(10);
 }
@@ -29,7 +29,7 @@ fn findings(w: &World) -> Vec<String> {
 }
 
 /// Shares of every split in the regions of one cloud.
-fn of_cloud(w: &World, cloud: &str) -> Vec<Vec<Weight>> {
+fn cloud_weights(w: &World, cloud: &str) -> Vec<Vec<Weight>> {
     let own = |x: &&Weight| w.fleet.provider_of(x.region) == provider(&w.fleet, cloud);
     w.plan().splits.iter().map(|s| s.weights.iter().filter(own).copied().collect()).collect()
 }
@@ -42,20 +42,20 @@ fn waits_for_api(w: &World, class_name: &str, group_name: &str) -> bool {
 
 #[test]
 fn impaired_api_blocks_economic_moves_until_recovered() {
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.run(30_000);
     w.break_api("azure");
     w.tick(500);
     let expected = "api azure in trouble: 6 of 6 eligible probers outside it, of 6 in all, see it failing";
     assert_eq!(findings(&w), [expected]);
-    let before = of_cloud(&w, "azure");
-    cheap(&mut w, "azure/westeurope");
+    let before = cloud_weights(&w, "azure");
+    make_cheap(&mut w, "azure/westeurope");
     w.run(60_000);
-    assert_eq!(of_cloud(&w, "azure"), before, "held where it is");
+    assert_eq!(cloud_weights(&w, "azure"), before, "held where it is");
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"));
     w.api_failing.clear();
     w.run(4_500);
-    assert_eq!(of_cloud(&w, "azure"), before, "healthy, but not for long enough");
+    assert_eq!(cloud_weights(&w, "azure"), before, "healthy, but not for long enough");
     w.run(120_000);
     assert!(findings(&w).is_empty());
     assert_eq!(w.provider_share("payroll/eu", "edge-de", "azure"), 6_000);
@@ -63,18 +63,18 @@ fn impaired_api_blocks_economic_moves_until_recovered() {
 
 #[test]
 fn impaired_api_refuses_new_drains_and_holds_active_ones() {
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.run(30_000);
     w.break_api("aws");
     w.tick(500);
-    let before = of_cloud(&w, "aws");
+    let before = cloud_weights(&w, "aws");
     let drain = w.drain(1, Scope::Region(region(&w.fleet, "aws/eu-central-1")));
     let (input, _) = w.last.clone().unwrap();
     let refused = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, at(w.clock)).unwrap_err();
     let message = refused.to_string();
     assert!(matches!(refused, DrainError::Held { .. }) && message.contains("the API of aws is impaired"), "{message}");
     w.run(30_000);
-    assert_eq!(of_cloud(&w, "aws"), before);
+    assert_eq!(cloud_weights(&w, "aws"), before);
     assert!(waits_for_api(&w, "payroll/eu", "edge-de"));
     // An operator override lets the drain continue.
     w.override_api("aws", false, 600_000);
@@ -84,17 +84,17 @@ fn impaired_api_refuses_new_drains_and_holds_active_ones() {
 
 #[test]
 fn ramp_pauses_during_impairment_and_resumes() {
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.run(30_000);
     w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));
     while w.provider_share("payroll/eu", "edge-de", "aws") == 6_000 {
         w.tick(500);
     }
-    let (half, ramps) = (of_cloud(&w, "aws"), w.state.ramps.len());
+    let (half, ramps) = (cloud_weights(&w, "aws"), w.state.ramps.len());
     assert!(w.provider_share("payroll/eu", "edge-de", "aws") > 0 && ramps > 0);
     w.break_api("aws");
     w.run(60_000);
-    assert_eq!(of_cloud(&w, "aws"), half);
+    assert_eq!(cloud_weights(&w, "aws"), half);
     assert_eq!(w.state.ramps.len(), ramps, "held, not over");
     w.api_failing.clear();
     w.run(60_000);
@@ -103,14 +103,14 @@ fn ramp_pauses_during_impairment_and_resumes() {
 
 #[test]
 fn impaired_api_does_not_block_safety_moves() {
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.run(30_000);
     w.break_api("aws");
     w.run(5_000);
     w.dead.push(region(&w.fleet, "aws/eu-central-1"));
     w.run(3_000);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), 0, "traffic first");
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.run(30_000);
     let before = w.share("payroll/eu", "edge-de", "aws/eu-central-1");
     w.break_api("aws");
@@ -124,7 +124,7 @@ fn impaired_api_does_not_block_safety_moves() {
 
 #[test]
 fn failback_happens_after_the_impairment_ends() {
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.run(30_000);
     let then = w.plan().splits.clone();
     w.dead.push(region(&w.fleet, "aws/eu-central-1"));
@@ -150,7 +150,7 @@ fn operator_override_beats_probes_until_it_expires() {
     assert_eq!(findings(&w), ["api gcp in trouble: ann says so: their status page"]);
     w.tick(500);
     assert!(findings(&w).is_empty(), "without probes, it ends with the override");
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.break_api("gcp");
     w.override_api("gcp", false, 30_000);
     w.run(29_500);
@@ -161,7 +161,7 @@ fn operator_override_beats_probes_until_it_expires() {
 
 #[test]
 fn long_impairment_schedules_and_raises_an_alarm() {
-    let mut w = World::settled(probed());
+    let mut w = World::settled(fleet_with_apis());
     w.break_api("gcp");
     w.tick(500);
     let alarm = Alarm::ApiImpaired { provider: provider(&w.fleet, "gcp") };
@@ -190,7 +190,7 @@ fn large_fleet_probes_api_from_seven_vantages_in_three_providers() {
 
 #[test]
 fn first_plan_ignores_api_impairments() {
-    let mut fleet = probed();
+    let mut fleet = fleet_with_apis();
     fleet.rules.min_serving_regions = 2;
     for class in &mut fleet.classes {
         class.provider_share_max = Bps::FULL;
@@ -209,7 +209,7 @@ proptest! {
     /// see it failing.
     #[test]
     fn api_is_impaired_only_by_an_outside_quorum(seen in prop::collection::vec(0_u8..3, 8)) {
-        let mut w = World::settled(probed());
+        let mut w = World::settled(fleet_with_apis());
         let aws = provider(&w.fleet, "aws");
         let all = || (0..w.fleet.vantages.len()).map(VantageIx::from);
         let outside = |v: &VantageIx| w.fleet.provider_of(w.fleet.vantages[v.at()].region) != aws;

@@ -30,27 +30,26 @@ fn prober_is_excluded_only_when_broadly_contradicted() {
     let region_of = |e: EndpointIx| fleet.endpoints[e.at()].region;
     let of = |e: EndpointIx| fleet.provider_of(region_of(e));
     let own = region(&fleet, "aws/eu-central-1");
-    type Sight<'a> = &'a dyn Fn(usize, EndpointIx) -> bool;
+    type SeesFailing<'a> = &'a dyn Fn(usize, EndpointIx) -> bool;
     // Each row gives what each prober reports as failing, and which probers are excluded for it.
-    let rows: [(&str, Sight, &[u16]); 8] = [
+    let rows: [(&str, SeesFailing, &[u16]); 8] = [
         ("everything", &|v, _| v == 0, &[0]),
         ("all but its own region", &|v, e| v == 0 && region_of(e) != own, &[0]),
         ("two of one cloud", &|v, _| v < 2, &[0, 1]),
         ("one provider alone is a path, not the prober", &|v, e| v == 0 && of(e) == gcp, &[]),
         ("two thirds of everything", &|v, e| v == 0 && of(e) != aws, &[]),
-        ("what is truly dead", &|_, e| of(e) != gcp, &[]),
-        ("four of eight: who is right?", &|v, _| v < 4, &[]),
+        ("only targets that really are dead", &|_, e| of(e) != gcp, &[]),
+        ("four of eight: no majority either way", &|v, _| v < 4, &[]),
         ("three of eight: the five others are two thirds of the rest", &|v, _| v < 3, &[0, 1, 2]),
     ];
-    for (what, fails, excluded) in rows {
+    for (case, fails, excluded) in rows {
         let j = evaluate_after_healthy(&fleet, &view_of(&fleet, at(1_000), |v, e| sees(fails(v.at(), e))));
         let found: Vec<u16> = j.cut_off.iter().map(|c| c.vantage.0).collect();
-        assert_eq!(found, excluded, "{what}: {:?}", j.cut_off);
+        assert_eq!(found, excluded, "{case}: {:?}", j.cut_off);
     }
 }
 
-/// Two of three clouds fail at once, and one prober notices first. It counts as cut off only until the others notice
-/// too.
+/// Two of three clouds fail at once. The first prober to notice counts as cut off only until the others notice too.
 #[test]
 fn first_prober_to_notice_an_outage_keeps_its_vote() {
     let fleet = payroll();
@@ -93,8 +92,7 @@ fn cut_off_prober_is_ineligible_and_reported() {
     assert_eq!(j.cut_off[0].cause, CutOffCause::References { reached: 1 });
 }
 
-/// A cloud dies while a prober elsewhere is cut off. The outage is detected, and the prober's false votes have no
-/// effect.
+/// A cloud dies while a prober elsewhere is cut off. The outage is detected despite the prober's false votes.
 #[test]
 fn dead_cloud_is_detected_despite_a_cut_off_prober() {
     let fleet = payroll();
@@ -164,23 +162,23 @@ proptest! {
         votes in prop::collection::vec(any_state(), 8 * 18), blind in prop::collection::btree_set(0_u16..8, 0..4),
     ) {
         let fleet = payroll();
-        let said = |v: VantageIx, e: EndpointIx| {
+        let reported = |v: VantageIx, e: EndpointIx| {
             if blind.contains(&v.0) { TargetState::Failing } else { votes[v.at() * 18 + e.at()] }
         };
-        let view = view_of(&fleet, at(1_000), said);
+        let view = view_of(&fleet, at(1_000), reported);
         let j = evaluate_after_healthy(&fleet, &view);
         let mut honest = view.clone();
         for cut in &j.cut_off {
-            let stands = fleet.vantages[cut.vantage.at()].region;
+            let own_region = fleet.vantages[cut.vantage.at()].region;
             let (mut all, mut against) = (0, 0);
-            for (i, endpoint) in fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region != stands) {
+            for (i, endpoint) in fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region != own_region) {
                 let e = EndpointIx::from(i);
-                all += usize::from(said(cut.vantage, e) != TargetState::Unseen);
+                all += usize::from(reported(cut.vantage, e) != TargetState::Unseen);
                 let others: Vec<VantageIx> = (0..8).map(VantageIx).filter(|v| {
-                    *v != cut.vantage && fleet.vantages[v.at()].region != endpoint.region && said(*v, e) != TargetState::Unseen
+                    *v != cut.vantage && fleet.vantages[v.at()].region != endpoint.region && reported(*v, e) != TargetState::Unseen
                 }).collect();
-                let well = others.iter().filter(|v| said(**v, e) != TargetState::Failing).count();
-                against += usize::from(said(cut.vantage, e) == TargetState::Failing && well * 3 >= others.len() * 2);
+                let healthy = others.iter().filter(|v| reported(**v, e) != TargetState::Failing).count();
+                against += usize::from(reported(cut.vantage, e) == TargetState::Failing && healthy * 3 >= others.len() * 2);
             }
             prop_assert!(against * 10 >= all * 8, "{cut:?}: {against} of {all}");
             honest.reports[cut.vantage.at()].as_mut().unwrap().local_health.references_reached = 0;

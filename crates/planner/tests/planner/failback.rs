@@ -8,7 +8,7 @@ use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
 use tidegate_domain::*;
 
 /// Scales all demand to `percent` of what the clouds other than AWS can carry.
-fn raise(w: &mut World, percent: u64) {
+fn raise_demand(w: &mut World, percent: u64) {
     let aws = provider(&w.fleet, "aws");
     let left = w.fleet.regions.iter().filter(|r| r.provider != aws);
     let left: u64 = left.map(|r| r.safe_utilisation.of(r.capacity.0)).sum();
@@ -51,7 +51,7 @@ fn shares_are_restored_after_an_outage_under_raised_demand() {
         {
             let mut w = fast_world();
             let then = weights(&w);
-            raise(&mut w, percent);
+            raise_demand(&mut w, percent);
             w.run(4_000);
             w.kill("aws");
             let died = w.clock;
@@ -83,19 +83,19 @@ fn shares_are_restored_after_any_sequence_of_events() {
     let scenario = |actions: Vec<(u8, u8, u64)>| {
         let mut w = fast_world();
         let then = weights(&w);
-        for (id, (what, which, long)) in actions.into_iter().enumerate() {
-            let region = RegionIx::from(usize::from(which) % 9);
-            match what {
-                0 => w.kill(["aws", "azure", "gcp"][usize::from(which) % 3]),
+        for (id, (kind, target, duration)) in actions.into_iter().enumerate() {
+            let region = RegionIx::from(usize::from(target) % 9);
+            match kind {
+                0 => w.kill(["aws", "azure", "gcp"][usize::from(target) % 3]),
                 1 => w.dead.push(region),
                 2 => w.dead.clear(),
-                3 => raise(&mut w, 40 + u64::from(which) % 80),
+                3 => raise_demand(&mut w, 40 + u64::from(target) % 80),
                 4 => w.demand.clear(),
                 5 => drop(w.drain(id as u64 + 1, Scope::Region(region))),
                 6 => w.intents.drains.clear(),
                 _ => w.restart(),
             }
-            w.run(long);
+            w.run(duration);
         }
         w.dead.clear();
         w.demand.clear();
@@ -117,7 +117,7 @@ fn restart_during_failback_does_not_change_the_outcome() {
     }
     let mut w = World::settled(fleet);
     let then = weights(&w);
-    raise(&mut w, 102);
+    raise_demand(&mut w, 102);
     w.run(4_000);
     w.kill("aws");
     w.run(12_000);

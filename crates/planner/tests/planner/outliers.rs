@@ -1,5 +1,4 @@
-//! Outlier detection: which endpoints are ejected and for how long, and that an outlier never moves traffic away from
-//! its region.
+//! Outlier detection: which endpoints are ejected and for how long, and that their region keeps its traffic.
 
 use crate::support::*;
 use crate::world::World;
@@ -67,7 +66,7 @@ fn assert_region_unchanged(w: &World, before: &Plan) {
 fn endpoint_is_ejected_only_when_clearly_worse_than_siblings() {
     let healthy = [(300, 0); 3];
     let cases = [
-        ("503 to everything", [(100, 100); 3], healthy, Health::Down),
+        ("all requests fail", [(100, 100); 3], healthy, Health::Down),
         ("ejected after three", [(3, 3); 3], healthy, Health::Down),
         ("a third fails", [(100, 30); 3], healthy, Health::Degraded),
         ("four per cent", [(100, 4); 3], healthy, Health::Healthy),
@@ -76,24 +75,24 @@ fn endpoint_is_ejected_only_when_clearly_worse_than_siblings() {
         ("one edge alone", [(100, 100), (0, 0), (0, 0)], healthy, Health::Healthy),
         ("two edges", [(100, 100), (100, 100), (0, 0)], healthy, Health::Down),
         ("its siblings have errors too", [(100, 30); 3], [(300, 30); 3], Health::Degraded),
-        ("nobody measured its siblings", [(100, 100); 3], [(0, 0); 3], Health::Healthy),
+        ("its siblings are not measured", [(100, 100); 3], [(0, 0); 3], Health::Healthy),
     ];
-    for (what, own, siblings, expected) in cases {
+    for (case, own, siblings, expected) in cases {
         let mut w = World::settled(fleet(4));
         w.run(30_000);
         let before = w.plan().clone();
         let endpoint = measure(&mut w, 1, own, siblings);
         w.tick(500);
-        assert_eq!(health(&w, endpoint), expected, "{what}");
+        assert_eq!(health(&w, endpoint), expected, "{case}");
         if siblings[0].1 > 0 {
             // The failure is then attributed to the region.
-            assert_eq!((w.state.outliers.len(), w.state.passive_failures.len()), (0, 1), "{what}");
+            assert_eq!((w.state.outliers.len(), w.state.passive_failures.len()), (0, 1), "{case}");
             continue;
         }
         assert_eq!(
             w.plan().excluded_endpoints,
             if expected == Health::Healthy { vec![] } else { vec![endpoint] },
-            "{what}"
+            "{case}"
         );
         assert_region_unchanged(&w, &before);
     }
@@ -221,13 +220,13 @@ proptest! {
             };
             w.endpoints = rows.iter().map(one).filter(|r| r.traffic.edges > 0).collect();
             let before = w.state.outliers.clone();
-            let faults = w.tick_failing(gap, |e| dead.iter().any(|d| own[*d].at() == e));
-            prop_assert!(faults.is_empty(), "{:?}", faults);
-            let stood = |o: &Outlier| before.iter().any(|b| b.endpoint == o.endpoint && b.failure.health == o.failure.health);
-            for o in w.state.outliers.iter().filter(|o| o.is_ejected() && !stood(o)) {
+            let violations = w.tick_failing(gap, |e| dead.iter().any(|d| own[*d].at() == e));
+            prop_assert!(violations.is_empty(), "{:?}", violations);
+            let unchanged = |o: &Outlier| before.iter().any(|b| b.endpoint == o.endpoint && b.failure.health == o.failure.health);
+            for o in w.state.outliers.iter().filter(|o| o.is_ejected() && !unchanged(o)) {
                 let t = w.endpoints.iter().find(|e| e.endpoint == o.endpoint).unwrap().traffic;
-                let say = t.failing + if o.failure.health == Health::Down { 0 } else { t.degraded };
-                prop_assert!(t.edges >= 2 && say * 2 > t.edges && t.errors >= 5, "{:?}", t);
+                let affected = t.failing + if o.failure.health == Health::Down { 0 } else { t.degraded };
+                prop_assert!(t.edges >= 2 && affected * 2 > t.edges && t.errors >= 5, "{:?}", t);
                 prop_assert!(rest.edges > 0 && rest.errors * 20 < rest.issued, "{:?}", rest);
                 prop_assert!(t.errors * rest.issued > 2 * rest.errors * t.issued, "{:?} {:?}", t, rest);
             }

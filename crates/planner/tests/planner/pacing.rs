@@ -33,16 +33,16 @@ fn flapping_endpoint_does_not_starve_a_drain() {
     for (location, elsewhere) in [("gcp/asia-southeast1", true), ("azure/westeurope", false)] {
         let mut w = World::settled(payroll());
         let one = endpoints_in(&w.fleet, region(&w.fleet, location))[0].at();
-        let look = |w: &mut World| {
+        let tick = |w: &mut World| {
             let fails = flickers(w.clock + 250, 8_000);
             assert_eq!(w.tick_failing(250, |e| e == one && fails), []);
         };
-        (0..80).for_each(|_| look(&mut w));
+        (0..80).for_each(|_| tick(&mut w));
         w.drain(1, Scope::Provider(provider(&w.fleet, "aws")));
         let requested_at = w.clock;
         let (mut waited, mut began) = (false, None);
         while w.provider_share("payroll/eu", "edge-de", "aws") > 0 && w.clock < requested_at + 120_000 {
-            look(&mut w);
+            tick(&mut w);
             let reasons = waits(&w, "payroll/eu", "edge-de");
             waited |= reasons.iter().any(|r| matches!(r, Reason::Unsettled { .. }));
             let moved = w.provider_share("payroll/eu", "edge-de", "aws") < 6_000;
@@ -65,7 +65,7 @@ fn unrelated_failing_region_does_not_block_economic_moves() {
         w.fleet.endpoints.push(Endpoint { name: name("third"), host: "10.9.9.9".to_owned(), ..third });
         w.run(5_000);
         let ours = endpoints_in(&w.fleet, location);
-        let look = |w: &mut World| {
+        let tick = |w: &mut World| {
             let fails = flickers(w.clock + 250, 6_000);
             // Two of three endpoints are dead, and so is the region. The third responds throughout.
             let dead = |e: usize| match half_dead {
@@ -74,9 +74,9 @@ fn unrelated_failing_region_does_not_block_economic_moves() {
             };
             assert_eq!(w.tick_failing(250, dead), []);
         };
-        (0..40).for_each(|_| look(&mut w));
+        (0..40).for_each(|_| tick(&mut w));
         make_azure_cheap(&mut w);
-        (0..160).for_each(|_| look(&mut w));
+        (0..160).for_each(|_| tick(&mut w));
         assert!(w.share("payroll/eu", "edge-de", "azure/westeurope") >= 6_000, "half dead: {half_dead}");
     }
 }
@@ -102,14 +102,14 @@ fn economic_move_avoids_regions_that_a_shed_class_could_use() {
 fn all_down_falls_back_to_the_plan_of_the_last_minute() {
     let mut w = fast_world();
     let one = endpoints_in(&w.fleet, region(&w.fleet, "gcp/asia-southeast1"))[0].at();
-    let look = |w: &mut World| {
+    let tick = |w: &mut World| {
         let fails = flickers(w.clock + 500, 40_000);
         assert_eq!(w.tick_failing(500, |e| e == one && fails), []);
     };
-    (0..120).for_each(|_| look(&mut w));
+    (0..120).for_each(|_| tick(&mut w));
     let old = w.split("payroll/eu", "edge-de").weights.clone();
     make_azure_cheap(&mut w);
-    (0..400).for_each(|_| look(&mut w));
+    (0..400).for_each(|_| tick(&mut w));
     let then = w.split("payroll/eu", "edge-de").weights.clone();
     assert_ne!(old, then, "an economic move changed the shares long ago");
     // One provider fails first, which moves the weights, and then the rest.
@@ -135,7 +135,7 @@ fn raising_minimum_regions_spreads_the_traffic() {
 }
 
 #[test]
-fn a_restore_returns_where_only_economic_moves_are_denied() {
+fn restore_works_when_policy_denies_only_economic_moves() {
     let mut w = World::settled(two_services());
     for ((_, _, kind), answer) in &mut w.mask.answers {
         answer.allow = *kind != MoveKind::Economic;

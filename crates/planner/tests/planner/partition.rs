@@ -27,11 +27,11 @@ type Lost<'a> = &'a [(&'a str, u64)];
 
 #[test]
 fn probers_lost_one_by_one_are_not_a_partition() {
-    let nobody: [&str; 0] = [];
+    let none: [&str; 0] = [];
     let cases: [(Lost<'_>, &[&str]); 5] = [
-        (&[("aws-1", 2_000)], &nobody),
-        (&[("aws-1", WEEK), ("gcp-1", 2_000)], &nobody),
-        (&[("aws-1", 12_001), ("gcp-1", 2_000)], &nobody),
+        (&[("aws-1", 2_000)], &none),
+        (&[("aws-1", WEEK), ("gcp-1", 2_000)], &none),
+        (&[("aws-1", 12_001), ("gcp-1", 2_000)], &none),
         (&[("aws-1", 12_000), ("gcp-1", 2_000)], &["aws-1", "gcp-1"]),
         (&[("azure-1", WEEK), ("aws-1", 9_000), ("gcp-1", 2_000)], &["aws-1", "gcp-1"]),
     ];

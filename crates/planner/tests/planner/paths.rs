@@ -33,7 +33,7 @@ fn near_probers_are_chosen_by_jurisdiction_then_area() {
 }
 
 #[test]
-fn only_the_clients_of_that_side_move_and_in_one_step() {
+fn path_failure_moves_only_that_sides_clients_in_one_step() {
     let mut w = World::settled(payroll());
     let others = shares(&w, "edge-us");
     assert!(w.share("payroll/eu", "edge-de", "aws/eu-central-1") > 0);
@@ -80,7 +80,7 @@ fn path_failure_ends_after_recovery_delay_and_weight_ramps_back() {
         assert!(is == 0 || w.clock >= healthy + 4_500);
     }
     assert_eq!(w.share("payroll/eu", "edge-de", "aws/eu-central-1"), before);
-    assert!(most <= 3_400, "a ramp, by the share cap: {most}");
+    assert!(most <= 3_400, "each step is within the share cap: {most}");
 }
 
 #[test]
@@ -88,15 +88,15 @@ fn too_few_near_probers_move_no_traffic() {
     let rows: [(&str, &[&str]); 4] = [
         ("one prober near", &["outside-1"]),
         ("one near and one far", &["outside-1", "gcp-1"]),
-        ("a cloud's probers that are few near any clients", &["azure-1", "azure-2"]),
+        ("one cloud's probers, too few of which are near any clients", &["azure-1", "azure-2"]),
         ("nobody", &[]),
     ];
-    for (what, probers) in rows {
+    for (case, probers) in rows {
         let mut w = World::settled(payroll());
         let original = w.plan().clone();
         blind(&mut w, probers, "aws/eu-central-1");
         w.run(5_000);
-        assert_eq!(*w.plan(), original, "{what}");
+        assert_eq!(*w.plan(), original, "{case}");
     }
     // A failure from one cloud is reported, but moves no traffic.
     let mut w = World::settled(payroll());
@@ -106,7 +106,7 @@ fn too_few_near_probers_move_no_traffic() {
 }
 
 #[test]
-fn a_side_that_reaches_nothing_moves_nothing() {
+fn side_that_reaches_no_region_keeps_its_weights() {
     let mut w = World::settled(payroll());
     let original = w.plan().clone();
     let near = health::probers_near(&w.fleet, group(&w.fleet, "edge-de"));
@@ -150,10 +150,10 @@ proptest! {
         for step in steps {
             let sight = |(v, r): &(u16, u16)| (v + r + u16::from(step)).is_multiple_of(3);
             w.blind = lost.iter().filter(|l| !sight(l)).map(|(v, r)| (VantageIx(*v), RegionIx(*r))).collect();
-            let faults = w.try_tick(500);
-            prop_assert!(faults.is_empty(), "{faults:#?}");
+            let violations = w.try_tick(500);
+            prop_assert!(violations.is_empty(), "{violations:#?}");
             let (input, output) = w.last.as_ref().unwrap();
-            let struck: Vec<VantageIx> = output.state.cut_off.iter().map(|c| c.vantage).collect();
+            let excluded: Vec<VantageIx> = output.state.cut_off.iter().map(|c| c.vantage).collect();
             let blind = |v: VantageIx, r: RegionIx| w.blind.contains(&(v, r));
             for path in output.state.paths.iter().filter(|p| p.since == input.now) {
                 let near = match path.from {
@@ -161,12 +161,12 @@ proptest! {
                     PathFrom::Provider(p) => (0..8).map(VantageIx)
                         .filter(|v| w.fleet.provider_of(w.fleet.vantages[v.at()].region) == p).collect(),
                 };
-                let votes = |v: &VantageIx| w.fleet.vantages[v.at()].region != path.to && !struck.contains(v);
+                let votes = |v: &VantageIx| w.fleet.vantages[v.at()].region != path.to && !excluded.contains(v);
                 let (near, far): (Vec<VantageIx>, Vec<VantageIx>) = (0..8).map(VantageIx).filter(votes)
                     .partition(|v| near.contains(v));
                 let failing = near.iter().filter(|v| blind(**v, path.to)).count();
-                let well = far.iter().filter(|v| !blind(**v, path.to)).count();
-                prop_assert!(failing >= 2 && failing * 3 >= near.len() * 2 && well * 3 >= far.len() * 2, "{path:?}");
+                let healthy = far.iter().filter(|v| !blind(**v, path.to)).count();
+                prop_assert!(failing >= 2 && failing * 3 >= near.len() * 2 && healthy * 3 >= far.len() * 2, "{path:?}");
                 prop_assert!(output.state.regions[path.to.at()].0 != Health::Down);
             }
             // Only the splits on the failing side lose weight.
@@ -219,7 +219,7 @@ fn failing_requests(fleet: &Fleet, per_mille: u64) -> Vec<TrafficStats> {
     vec![row("aws/eu-central-1", 3 * per_mille), row("azure/westeurope", 0)]
 }
 
-/// Errors from a group that cannot reach a region must not count against it, since it serves other groups well.
+/// Errors from a group that cannot reach a region must not count against it, since it still serves other groups.
 #[test]
 fn errors_from_a_group_with_a_failed_path_cause_no_passive_failure() {
     let mut w = World::settled(payroll());
@@ -331,7 +331,7 @@ fn path_failure_is_confirmed_by_a_quorum_of_newer_reports() {
 
 /// Edges may notice before the probers do, and that must not delay the path failure.
 #[test]
-fn a_path_is_found_at_once_where_the_edges_already_complain() {
+fn passive_failure_does_not_delay_a_path_failure() {
     let mut w = World::settled(payroll());
     let location = region(&w.fleet, "aws/eu-central-1");
     w.traffic = failing_requests(&w.fleet, 52);

@@ -23,7 +23,7 @@ fn first_plan_is_immediate_and_stable() {
 }
 
 #[test]
-fn the_same_view_and_plan_again_change_nothing() {
+fn repeated_cycle_changes_nothing() {
     let mut w = World::settled(payroll());
     w.kill("aws");
     for ms in [500, 500, 500, 500, 500, 500, 500, 500, 10_000, 500] {
@@ -90,13 +90,13 @@ fn a_drain_of_sixty_per_cent_takes_two_steps() {
     let input = w.input();
     let preview = drain_check(&w.fleet, &w.mask, &w.state, &input.view, &drain, input.now).unwrap();
     w.intents.drains.push(drain);
-    let mut seen = Vec::new();
+    let mut steps_taken = Vec::new();
     for _ in 0..60 {
         w.tick(500);
         let c = class(&w.fleet, "payroll/eu");
-        seen.extend(w.report().moves.iter().filter(|m| m.class == c).map(|m| m.share.get()));
+        steps_taken.extend(w.report().moves.iter().filter(|m| m.class == c).map(|m| m.share.get()));
     }
-    assert_eq!(seen, [3400, 2600]);
+    assert_eq!(steps_taken, [3400, 2600]);
     assert_eq!(w.provider_share("payroll/eu", "edge-de", "aws"), 0);
     assert_eq!(preview.steps.len(), 2);
     assert_eq!(preview.steps[1].after, Millis(10_000));
@@ -161,7 +161,7 @@ fn a_drain_that_survivors_cannot_hold_is_refused() {
 }
 
 #[test]
-fn a_cascade_sheds_the_low_class_only() {
+fn overload_after_outage_sheds_only_the_low_priority_class() {
     let mut w = World::settled(payroll());
     let groups = ["edge-de", "edge-us"].map(|g| group(&w.fleet, g));
     let low = class(&w.fleet, "payroll/open");
@@ -210,7 +210,7 @@ fn free_region_gets_a_class_only_if_permitted() {
 }
 
 #[test]
-fn policy_narrows_and_never_freezes_the_others() {
+fn policy_denial_affects_only_its_class() {
     let mut w = World::new(payroll());
     let eu = class(&w.fleet, "payroll/eu");
     for ((c, jurisdiction, _), answer) in &mut w.mask.answers {
@@ -253,8 +253,7 @@ fn all_down_keeps_the_weights_from_before() {
     assert!(alarmed);
 }
 
-/// Two clouds are dead and the third has taken over. When the third becomes Unknown, no traffic returns to the dead
-/// ones.
+/// Two clouds are dead and the third has taken over. When it becomes Unknown, no traffic returns to the dead ones.
 #[test]
 fn unknown_region_keeps_traffic_taken_from_dead_ones() {
     let mut w = World::settled(payroll());
@@ -400,7 +399,7 @@ fn what_if_predicts_the_actual_plan() {
 }
 
 #[test]
-fn a_new_revision_carries_the_weights_by_name() {
+fn new_revision_remaps_weights_by_name() {
     let w = World::settled(payroll());
     let mut new = payroll();
     new.revision = Revision([2; 32]);
@@ -429,7 +428,7 @@ fn a_new_revision_carries_the_weights_by_name() {
 
 #[test]
 fn the_traffic_of_a_service_returns_when_its_own_drain_ends() {
-    for by_hand in [false, true] {
+    for with_restore in [false, true] {
         let mut w = World::settled(two_services());
         assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 10_000);
         let location = Scope::Region(region(&w.fleet, "aws/eu-central-1"));
@@ -439,11 +438,11 @@ fn the_traffic_of_a_service_returns_when_its_own_drain_ends() {
         assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 0);
         assert_eq!(w.share("b/eu", "edge-de", "aws/eu-central-1"), 10_000);
         w.intents.drains.clear();
-        if by_hand {
+        if with_restore {
             w.intents.restores.push(Restore { scope: location, service: Some(ServiceIx(0)), at: w.wall() });
         }
         w.run(90_000);
-        assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 10_000, "by hand: {by_hand}");
+        assert_eq!(w.share("a/eu", "edge-de", "aws/eu-central-1"), 10_000, "explicit restore: {with_restore}");
         assert!(w.state.returning.is_empty());
     }
 }

@@ -80,7 +80,7 @@ impl Outage {
         }
         view
     }
-    /// An independent implementation of the quorum rule: whether the loss of `accused` is detectable.
+    /// An independent implementation of the quorum rule: whether the loss of `suspect` is detectable.
     fn is_detectable(&self, fleet: &Fleet, suspect: ProviderIx) -> bool {
         let outside: Vec<VantageIx> = (0..fleet.vantages.len())
             .map(VantageIx::from)
@@ -140,7 +140,7 @@ fn table(fleet: &Fleet) -> Vec<Outage> {
     subsets(&clouds(fleet)).iter().flat_map(|d| silences.iter().map(move |s| row(d, s))).collect()
 }
 
-fn play(rule: Quorum, fleet: &Fleet, world: &Outage) -> HealthAssessment {
+fn evaluate_outage(rule: Quorum, fleet: &Fleet, world: &Outage) -> HealthAssessment {
     Run::with_rule(rule, fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| world.view(fleet, now))
 }
 
@@ -149,7 +149,7 @@ fn every_subset_of_dead_providers_and_dead_probers() {
     let fleet = payroll();
     let (mut rows, mut detected) = (0, 0);
     for world in table(&fleet) {
-        let j = play(Quorum::RULE, &fleet, &world);
+        let j = evaluate_outage(Quorum::RULE, &fleet, &world);
         check(&fleet, &world, &j).unwrap_or_else(|violation| panic!("{world:?}: {violation}"));
         rows += 1;
         detected += usize::from(world.dead.iter().any(|p| world.is_detectable(&fleet, *p)));
@@ -165,7 +165,7 @@ fn example_fleet_detects_loss_of_one_or_two_clouds() {
     for dead in subsets(&clouds(&fleet)).into_iter().filter(|d| (1..=2).contains(&d.len())) {
         for silent in std::iter::once(None).chain(all.iter().copied().map(Some)) {
             let world = Outage { dead: dead.clone(), silent: silent.into_iter().collect(), liar: None };
-            let j = play(Quorum::RULE, &fleet, &world);
+            let j = evaluate_outage(Quorum::RULE, &fleet, &world);
             for p in &dead {
                 assert_eq!(j.providers[p.at()].0, Health::Down, "{world:?}");
             }
@@ -180,7 +180,7 @@ fn dead_cloud_and_cut_off_cloud_are_both_detected() {
         if dead == cut {
             continue;
         }
-        // The cut-off cloud is unreachable. Its own vantages still gossip, report everything failing, and reach no
+        // The cut-off cloud is unreachable. Its vantages still gossip, report everything failing, and reach no
         // reference.
         let j = Run::healthy(fleet.clone()).evaluate_during(1_000, 2_000, |fleet, now| {
             let mut view = crate::support::dead_providers(fleet, now, &[dead]);
@@ -213,8 +213,9 @@ fn dead_cloud_and_cut_off_cloud_are_both_detected() {
 #[test]
 fn a_weaker_rule_is_caught() {
     let fleet = payroll();
-    let caught =
-        |rule: Quorum, worlds: &[Outage]| worlds.iter().any(|w| check(&fleet, w, &play(rule, &fleet, w)).is_err());
+    let caught = |rule: Quorum, worlds: &[Outage]| {
+        worlds.iter().any(|w| check(&fleet, w, &evaluate_outage(rule, &fleet, w)).is_err())
+    };
     let lies: Vec<Outage> = (0..fleet.vantages.len())
         .flat_map(|v| {
             let rest = (0..8).filter(move |s| *s != v).map(VantageIx::from);
@@ -227,21 +228,23 @@ fn a_weaker_rule_is_caught() {
     let rule = Quorum::RULE;
     assert!(!caught(rule, &worlds), "the rule itself passes");
     assert!(caught(Quorum { eligible: (0, 1), ..rule }, &worlds), "any fraction of the voters");
-    // In the example fleet, half of the voters always span two providers. With more vantages in one provider, they do
-    // not.
+    // In the example fleet, half of the voters always span two providers, so put more vantages in one provider.
     let mut lopsided = fleet.clone();
     for v in 2..6 {
         lopsided.vantages[v].region = lopsided.vantages[7].region;
     }
     let one = Outage { dead: BTreeSet::from([crate::support::provider(&fleet, "aws")]), ..Outage::default() };
-    assert!(check(&lopsided, &one, &play(rule, &lopsided, &one)).is_ok());
-    assert!(check(&lopsided, &one, &play(Quorum { providers: 1, ..rule }, &lopsided, &one)).is_err(), "one provider");
+    assert!(check(&lopsided, &one, &evaluate_outage(rule, &lopsided, &one)).is_ok());
+    assert!(
+        check(&lopsided, &one, &evaluate_outage(Quorum { providers: 1, ..rule }, &lopsided, &one)).is_err(),
+        "one provider"
+    );
     let weak = Quorum { agreeing: (1, 8), providers: 1, ..rule };
     assert!(caught(weak, &worlds), "one vote of eight");
 }
 
 #[test]
-fn a_group_cut_off_that_calls_everything_down_moves_nothing() {
+fn one_provider_voting_everything_down_changes_nothing() {
     let fleet = payroll();
     for provider in 0..fleet.providers.len() {
         // Worst case: the group still reaches the references, and considers itself reliable.
@@ -308,7 +311,7 @@ fn ineligible_vantages_are_named() {
 }
 
 #[test]
-fn everything_down_waits_one_probe_period_and_goes_at_once() {
+fn total_failure_is_down_after_one_probe_period() {
     let mut run = Run::healthy(payroll());
     let broken = |fleet: &Fleet, now| crate::support::view_of(fleet, now, |_, _| TargetState::Failing);
     let first = run.evaluate(&broken(&run.fleet, at(1_000)), 1_000);
@@ -515,7 +518,7 @@ fn user_path_failure_counts_as_slow_and_appears_in_evidence() {
 }
 
 #[test]
-fn up_is_slower_than_down() {
+fn recovery_is_slower_than_failure() {
     let mut run = Run::healthy(payroll());
     let aws = crate::support::provider(&run.fleet, "aws");
     let down = run.evaluate_during(1_000, 1_000, |fleet, now| crate::support::dead_providers(fleet, now, &[aws]));
@@ -543,7 +546,7 @@ fn example_fleet_can_detect_every_single_outage() {
 }
 
 #[test]
-fn a_larger_fleet_is_probed_from_seven_over_three_providers() {
+fn large_fleet_is_probed_by_seven_vantages_in_three_providers() {
     let mut fleet = crate::support::large(1, 12, 1);
     for i in 0..12_usize {
         fleet.vantages.push(Vantage {
@@ -627,7 +630,7 @@ proptest! {
 
     /// Without a quorum the verdict is Unknown. It never flips, and nothing is removed.
     #[test]
-    fn unknown_holds(a in 0_usize..8, b in 0_usize..8, state in any_state()) {
+    fn no_quorum_marks_nothing_unhealthy(a in 0_usize..8, b in 0_usize..8, state in any_state()) {
         let mut run = Run::healthy(payroll());
         let mut view = crate::support::view_of(&run.fleet, at(1_000), |_, _| state);
         for s in (0..8).filter(|s| *s != a && *s != b) {

@@ -18,7 +18,7 @@ fn shed(w: &World) -> Vec<(String, u16)> {
     all.map(|s| (format!("{} {}", w.fleet.class_name(s.class), s.group.0), part(s))).collect()
 }
 
-/// All endpoints fail for six seconds. Each then recovers after its delay in `turn`, in ms.
+/// All endpoints fail for six seconds. Each then recovers after its entry in `delays`, in ms.
 fn all_down_and_back(w: &mut World, delays: &[u64], mut each: impl FnMut(&World, Vec<lint::Violation>)) {
     for _ in 0..60 {
         let violations = w.tick_failing(100, |_| true);
@@ -225,7 +225,7 @@ fn excluded_endpoint_stays_excluded_while_unknown() {
 /// Random all-downs with partial and staggered recoveries: the linter never finds a violation, no class is shed while a
 /// lower-priority one is served, and shedding ends soon after everything is healthy.
 #[test]
-fn returns_from_all_down_keep_the_order_of_shedding() {
+fn recovery_from_all_down_respects_shed_order() {
     let config = Config { cases: 96, failure_persistence: None, max_shrink_iters: 100, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
     let demand = prop::collection::vec(0_u64..220, 5);

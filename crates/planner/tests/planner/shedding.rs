@@ -102,7 +102,7 @@ fn fits(w: &World, (_, classes, dead): &SmallFleet, priority: u8) -> bool {
     true
 }
 
-fn smalls() -> impl Strategy<Value = SmallFleet> {
+fn small_fleets() -> impl Strategy<Value = SmallFleet> {
     let regions = prop::collection::vec((50_u64..400, 0_i128..200), 2..5);
     let classes = prop::collection::vec((0_u64..150, 0_u64..150, 1_u8..16, 0_u8..3), 1..5);
     (regions, classes, 0_u8..16)
@@ -120,8 +120,8 @@ fn wrongly_shed(small: &SmallFleet) -> Result<Option<Vec<String>>, TestCaseError
             return Err(TestCaseError::fail(format!("{violation} at {} ms", w.clock)));
         }
     }
-    let unsure = |a: &Alarm| matches!(a, Alarm::AllDown { .. } | Alarm::MassFailureHold { .. });
-    if w.report().alarms.iter().any(unsure) || (0..regions).all(dead) {
+    let inconclusive = |a: &Alarm| matches!(a, Alarm::AllDown { .. } | Alarm::MassFailureHold { .. });
+    if w.report().alarms.iter().any(inconclusive) || (0..regions).all(dead) {
         return Ok(None);
     }
     let part = |s: &ClassSplit| if let Serving::Routed { shed } = s.serving { shed.get() } else { 0 };
@@ -139,7 +139,7 @@ fn no_class_is_shed_if_some_assignment_would_serve_it() {
     let config = Config { cases: 600, failure_persistence: None, max_shrink_iters: 300, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm));
     let checked = std::cell::Cell::new(0);
-    let result = runner.run(&smalls(), |small| {
+    let result = runner.run(&small_fleets(), |small| {
         if let Some(wrong) = wrongly_shed(&small)? {
             checked.set(checked.get() + 1);
             if !wrong.is_empty() {

@@ -1,5 +1,4 @@
-//! Latency as a passive health signal: when a region counts as slow, what follows, and that slowness never makes
-//! anything Down.
+//! Latency as a passive health signal: when a region counts as slow, what follows, and that it is never Down.
 
 use crate::support::*;
 use crate::world::World;
@@ -65,29 +64,29 @@ fn health(w: &World, location: &str) -> Health {
 #[test]
 fn region_is_slow_only_if_most_edges_agree_and_a_sibling_is_fast() {
     let us = |slow| Row { group: "edge-us", ..row(AWS, slow) };
-    let quick = row(AZURE, 0);
+    let fast = row(AZURE, 0);
     let alone = Row { edges: 1, ..row(AWS, 1) };
     let mixed = |errors| Row { degraded: 1, errors, ..row(AWS, 1) };
     let (degraded, healthy) = (Health::Degraded, Health::Healthy);
     let cases: [(&str, Vec<Row>, Health); 12] = [
-        ("all", vec![row(AWS, 3), quick], degraded),
-        ("two of three", vec![row(AWS, 2), quick], degraded),
-        ("one of three", vec![row(AWS, 1), quick], healthy),
-        ("one edge alone", vec![alone, quick], healthy),
-        ("two edges, one of which finds it slow", vec![Row { edges: 2, ..row(AWS, 1) }, quick], healthy),
+        ("all", vec![row(AWS, 3), fast], degraded),
+        ("two of three", vec![row(AWS, 2), fast], degraded),
+        ("one of three", vec![row(AWS, 1), fast], healthy),
+        ("one edge alone", vec![alone, fast], healthy),
+        ("two edges, one of which finds it slow", vec![Row { edges: 2, ..row(AWS, 1) }, fast], healthy),
         ("everywhere", vec![row(AWS, 3), row(AZURE, 3)], healthy),
         ("a sibling has errors", vec![row(AWS, 3), Row { degraded: 3, errors: 300, ..row(AZURE, 0) }], healthy),
-        ("quick to another group", vec![row(AWS, 3), us(1), quick], healthy),
-        ("slow to both groups", vec![row(AWS, 3), us(2), quick], degraded),
+        ("fast for another group", vec![row(AWS, 3), us(1), fast], healthy),
+        ("slow for both groups", vec![row(AWS, 3), us(2), fast], degraded),
         ("nothing else is measured", vec![row(AWS, 3)], degraded),
-        ("one slow, one with errors", vec![mixed(60), quick], degraded),
-        ("one slow, one with a failure or two", vec![mixed(4), quick], healthy),
+        ("one slow, one with errors", vec![mixed(60), fast], degraded),
+        ("one slow, one with a failure or two", vec![mixed(4), fast], healthy),
     ];
-    for (what, rows, expected) in cases {
+    for (case, rows, expected) in cases {
         let mut w = World::settled(payroll());
         tick(&mut w, 500, &rows);
-        assert_eq!(health(&w, AWS), expected, "{what}");
-        assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{what}");
+        assert_eq!(health(&w, AWS), expected, "{case}");
+        assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{case}");
     }
 }
 
@@ -134,8 +133,7 @@ fn slowness_neither_causes_nor_extends_down() {
     assert_eq!((failure.health, failure.relapses), (Health::Degraded, 1), "it is retried, and then found slow");
 }
 
-/// For a failing region, siblings are compared by error rate only. One that is slow under the extra load is still
-/// better.
+/// Siblings of a failing region are compared by error rate only: one that is slow under the extra load is better.
 #[test]
 fn failing_region_is_left_for_a_slow_one() {
     let mut w = World::settled(payroll());
@@ -147,7 +145,7 @@ fn failing_region_is_left_for_a_slow_one() {
 #[test]
 fn slowness_that_follows_the_traffic_goes_back() {
     // (edges out of three that find the receivers slow after one step, whether the move continues)
-    for (slow, goes_on) in [(3, false), (1, true)] {
+    for (slow, continues) in [(3, false), (1, true)] {
         let mut w = World::settled(payroll());
         w.run(30_000);
         let locations: Vec<&'static str> = w.fleet.regions.iter().map(|r| &*r.name.to_string().leak()).collect();
@@ -160,15 +158,15 @@ fn slowness_that_follows_the_traffic_goes_back() {
             assert!(w.clock < began + 30_000, "no first step");
         }
         let after_one = w.share("payroll/eu", "edge-de", AWS);
-        assert!(after_one > 0, "a second step is left to take");
+        assert!(after_one > 0, "a second step must remain");
         let mut reported = false;
         for _ in 0..80 {
             let out = tick(&mut w, 500, &at(slow));
             let is = w.share("payroll/eu", "edge-de", AWS);
-            assert!(goes_on || is >= after_one, "it goes no further");
+            assert!(continues || is >= after_one, "it goes no further");
             reported |= out.report.moves.iter().any(|m| matches!(m.cause, Reason::FailureFollowed { .. }));
         }
-        assert_eq!(reported, !goes_on, "the reason is reported");
-        assert_eq!(w.share("payroll/eu", "edge-de", AWS), if goes_on { 0 } else { start });
+        assert_eq!(reported, !continues, "the reason is reported");
+        assert_eq!(w.share("payroll/eu", "edge-de", AWS), if continues { 0 } else { start });
     }
 }

@@ -60,8 +60,8 @@ const AZURE: &str = "azure/westeurope";
 fn passive_failure_needs_most_edges_and_a_healthy_sibling() {
     type Rows<'a> = &'a [(&'a str, &'a str, [u64; 3])];
     let rows: [(&str, Rows, Health); 12] = [
-        ("503 to everybody", &[("edge-de", AWS, [ALL; 3]), ("edge-de", AZURE, [0; 3])], Health::Down),
-        ("half of all", &[("edge-de", AWS, [500; 3]), ("edge-de", AZURE, [49; 3])], Health::Down),
+        ("all requests fail", &[("edge-de", AWS, [ALL; 3]), ("edge-de", AZURE, [0; 3])], Health::Down),
+        ("half of the requests fail", &[("edge-de", AWS, [500; 3]), ("edge-de", AZURE, [49; 3])], Health::Down),
         ("twelve per cent", &[("edge-de", AWS, [120; 3]), ("edge-de", AZURE, [0; 3])], Health::Degraded),
         ("five per cent", &[("edge-de", AWS, [50; 3]), ("edge-de", AZURE, [0; 3])], Health::Degraded),
         ("four per cent", &[("edge-de", AWS, [40; 3]), ("edge-de", AZURE, [0; 3])], Health::Healthy),
@@ -73,13 +73,13 @@ fn passive_failure_needs_most_edges_and_a_healthy_sibling() {
         ("nothing else is measured", &[("edge-de", AWS, [ALL; 3])], Health::Down),
         ("nothing", &[], Health::Healthy),
     ];
-    for (what, rows, expected) in rows {
+    for (case, rows, expected) in rows {
         let mut w = World::settled(payroll());
         let traffic: Vec<TrafficStats> = rows.iter().map(|(g, p, e)| row(&w.fleet, g, p, *e)).collect();
         tick(&mut w, 500, &traffic);
-        assert_eq!(health(&w, AWS), expected, "{what}");
+        assert_eq!(health(&w, AWS), expected, "{case}");
         // Only probe votes can take a region or provider down.
-        assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{what}");
+        assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down), "{case}");
     }
     // A single edge, or only a few failures, is noise.
     for change in
@@ -104,7 +104,7 @@ fn many_groups(count: usize) -> Fleet {
 }
 
 /// Statistics of a group whose edges each sent `requests`, of which `errors` failed.
-fn few(fleet: &Fleet, group: usize, location: &str, requests: u64, errors: &[u64]) -> TrafficStats {
+fn small_sample(fleet: &Fleet, group: usize, location: &str, requests: u64, errors: &[u64]) -> TrafficStats {
     let count =
         |of: &dyn Fn(Bps) -> bool| errors.iter().filter(|e| of(TrafficStats::rate(requests, **e))).count() as u32;
     TrafficStats {
@@ -119,8 +119,7 @@ fn few(fleet: &Fleet, group: usize, location: &str, requests: u64, errors: &[u64
     }
 }
 
-/// Thirty groups of three edges send twenty requests each, and 6% fail. By chance, some group always sees almost no
-/// errors.
+/// Thirty groups of three edges send twenty requests each, and 6% fail. By chance, some group sees almost no errors.
 #[test]
 fn chance_successes_do_not_prevent_a_passive_failure() {
     let mut w = World::settled(many_groups(30));
@@ -130,10 +129,10 @@ fn chance_successes_do_not_prevent_a_passive_failure() {
         u64::from((seed >> 33) % 100 < 6)
     };
     for _ in 0..40 {
-        let mut traffic = vec![few(&w.fleet, 0, AZURE, 20, &[0; 3])];
+        let mut traffic = vec![small_sample(&w.fleet, 0, AZURE, 20, &[0; 3])];
         for group in 0..30 {
             let errors = [0; 3].map(|_| (0..20).map(&mut fails).sum::<u64>());
-            traffic.push(few(&w.fleet, group, AWS, 20, &errors));
+            traffic.push(small_sample(&w.fleet, group, AWS, 20, &errors));
         }
         w.state = settled.clone();
         tick(&mut w, 500, &traffic);
@@ -151,9 +150,9 @@ fn significantly_healthier_group_prevents_a_passive_failure() {
     {
         let mut w = World::settled(many_groups(2));
         let traffic = [
-            few(&w.fleet, 0, AWS, requests, &[failing; 9]),
-            few(&w.fleet, 1, AWS, healthy, &[0; 3]),
-            few(&w.fleet, 0, AZURE, 20, &[0; 3]),
+            small_sample(&w.fleet, 0, AWS, requests, &[failing; 9]),
+            small_sample(&w.fleet, 1, AWS, healthy, &[0; 3]),
+            small_sample(&w.fleet, 0, AZURE, 20, &[0; 3]),
         ];
         tick(&mut w, 500, &traffic);
         assert_eq!(health(&w, AWS) == Health::Healthy, spared, "{failing} of {requests}, and none of {healthy}");
@@ -239,8 +238,8 @@ fn region_with_one_third_errors_is_neither_down_nor_unknown() {
         assert!(lint::check(&input, &output).is_empty());
         w.state = output.state.clone();
         let is = health(&w, aws);
-        assert!(matches!(is, Health::Healthy | Health::Degraded), "turn {round}: {is:?}");
-        assert_eq!(w.state.regions[here.at()].0, is, "turn {round}");
+        assert!(matches!(is, Health::Healthy | Health::Degraded), "round {round}: {is:?}");
+        assert_eq!(w.state.regions[here.at()].0, is, "round {round}");
         changes += u32::from(is != was);
         was = is;
     }
@@ -274,8 +273,7 @@ fn successful_edge_requests_sustain_the_mass_failure_hold() {
     }
 }
 
-/// Two of three equal regions fail every request. Passive checks alone make neither Down, and both are drained in
-/// steps.
+/// Two of three equal regions fail every request. Passive checks alone make neither Down; both are drained in steps.
 #[test]
 fn passive_checks_never_remove_most_of_a_service_at_once() {
     let mut w = World::settled(two_services());
@@ -444,7 +442,7 @@ fn after_a_first_step(baseline: u64) -> (World, u16, u64) {
         tick(&mut w, 500, &gray);
         assert!(w.clock < began + 30_000, "no first step");
     }
-    assert!(w.share("payroll/eu", "edge-de", AWS) > 0, "a second step is left to take");
+    assert!(w.share("payroll/eu", "edge-de", AWS) > 0, "a second step must remain");
     let now = w.clock;
     (w, start, now)
 }
@@ -516,8 +514,7 @@ fn followed_failure_moves_traffic_back_in_steps_and_alarms() {
 
 #[test]
 fn receivers_are_compared_by_excess_over_baseline() {
-    // (baseline everywhere, Azure's rate afterwards, the others' rate afterwards, whether the move continues,
-    // description)
+    // (baseline everywhere, Azure's later rate, the others' later rate, whether the move continues, description)
     let rows = [
         (0, 40, 0, true, "less than half of it"),
         (0, 120, 0, true, "another receiver is healthy, so the failure is Azure's own"),
@@ -525,15 +522,15 @@ fn receivers_are_compared_by_excess_over_baseline() {
         (45, 100, 100, false, "most of the excess over the baseline"),
         (0, 120, 120, false, "all of it"),
     ];
-    for (baseline, azure, others, goes_on, what) in rows {
+    for (baseline, azure, others, continues, case) in rows {
         let (mut w, start, from) = after_a_first_step(baseline);
         let traffic = everywhere(&w, 120, azure, others);
         while w.clock < from + 40_000 {
             tick(&mut w, 500, &traffic);
         }
         let is = w.share("payroll/eu", "edge-de", AWS);
-        assert_eq!(is, if goes_on { 0 } else { start }, "{what}");
-        assert_eq!(w.state.followed_failures.is_empty(), goes_on, "{what}");
+        assert_eq!(is, if continues { 0 } else { start }, "{case}");
+        assert_eq!(w.state.followed_failures.is_empty(), continues, "{case}");
     }
 }
 
@@ -621,7 +618,7 @@ fn slow_probes_drain_at_most_half_of_a_service() {
     // Two of three equal regions are slow. One is drained, and the other keeps its traffic.
     let carries = |r: RegionIx| w.plan().splits.iter().any(|s| s.share(r) > Bps::ZERO);
     let slow = [region(&w.fleet, "aws/eu-central-1"), region(&w.fleet, "azure/germanywest")];
-    assert!(before.iter().any(|r| slow.contains(r)), "there was something to leave");
+    assert!(before.iter().any(|r| slow.contains(r)), "a slow region must have had traffic");
     let left = slow.iter().filter(|r| before.contains(r) && !carries(**r)).count();
     assert_eq!((left, carries(healthy)), (1, true));
 }
@@ -659,20 +656,20 @@ fn recovered_region_receives_traffic_in_the_same_cycle() {
             3,
         ),
     ];
-    for (views, left, taker) in found {
+    for (views, left, receiver) in found {
         let mut w = World::settled(payroll());
         let locations: Vec<String> = w.fleet.regions.iter().map(|r| r.name.to_string()).collect();
         let on = |w: &World, location: usize| w.share("payroll/open", "edge-de", &locations[location]);
         let mut before = (0, 0);
         for view in views {
-            before = (on(&w, left), on(&w, taker));
+            before = (on(&w, left), on(&w, receiver));
             let traffic: Vec<TrafficStats> =
                 view.iter().map(|(r, e)| row(&w.fleet, "edge-de", &locations[*r], *e)).collect();
             // Each view is evaluated twice, and the second time must change nothing.
             tick(&mut w, 20_000, &traffic);
         }
         assert!(before.0 > 0 && before.1 == 0, "{before:?}");
-        assert_eq!((on(&w, left), on(&w, taker)), (0, before.0));
+        assert_eq!((on(&w, left), on(&w, receiver)), (0, before.0));
     }
 }
 
@@ -713,8 +710,8 @@ proptest! {
                     continue;
                 }
                 let own = &by[&b.region];
-                let say = |t: &TrafficStats| t.failing + if b.health == Health::Down { 0 } else { t.degraded };
-                let (n, of) = (own.iter().map(|t| say(t)).sum::<u32>(), own.iter().map(|t| t.edges).sum::<u32>());
+                let affected = |t: &TrafficStats| t.failing + if b.health == Health::Down { 0 } else { t.degraded };
+                let (n, of) = (own.iter().map(|t| affected(t)).sum::<u32>(), own.iter().map(|t| t.edges).sum::<u32>());
                 // A group that sees it healthy must do so by chance: less than four standard deviations below the
                 // others' error rate.
                 let (issued, errors) = own.iter().fold((0, 0), |sum, t| (sum.0 + t.issued, sum.1 + t.errors));
@@ -723,14 +720,14 @@ proptest! {
                     let under = expected.saturating_sub(t.errors);
                     under * under <= 16 * expected
                 };
-                let spoken_for = own.iter().any(|t| (t.degraded + t.failing) * 2 <= t.edges && !by_chance(t));
-                prop_assert!(n * 2 > of && of >= 2 && !spoken_for, "{b:?}");
+                let contradicted = own.iter().any(|t| (t.degraded + t.failing) * 2 <= t.edges && !by_chance(t));
+                prop_assert!(n * 2 > of && of >= 2 && !contradicted, "{b:?}");
                 prop_assert!(rate(own) >= if b.health == Health::Down { 5_000 } else { 500 }, "{b:?}");
                 let mut others = by.iter().filter(|(r, _)| **r != b.region).peekable();
                 prop_assert!(others.peek().is_none() || others.any(|(_, ts)| rate(ts) < 500), "{b:?}");
             }
             prop_assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down));
-            prop_assert!(w.state.endpoints.iter().any(|h| h.health != Health::Down), "never all of it");
+            prop_assert!(w.state.endpoints.iter().any(|h| h.health != Health::Down), "some endpoint must stay up");
         }
     }
 }

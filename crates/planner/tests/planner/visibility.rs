@@ -45,7 +45,7 @@ impl Run {
         assert!(run.evaluate(0).endpoints.iter().all(|e| e.health == Health::Healthy));
         run
     }
-    /// Adds a report from each vantage in `who`: its targets in the `failing` regions are in `state`, and the rest are
+    /// Adds a report from each of `vantages`: targets in the `failing` regions are in `state`, and the rest are
     /// healthy.
     fn submit(&mut self, vantages: &[usize], ms: u64, failing: &dyn Fn(RegionIx) -> bool, state: TargetState) {
         for v in vantages {
@@ -74,12 +74,12 @@ impl Run {
     }
     /// The probers of a region, and the other vantages outside it, with those of other clouds first.
     fn probers_and_others(&self, region: RegionIx) -> (Vec<usize>, Vec<usize>) {
-        let few: Vec<usize> = self.probers[region.at()].iter().map(|v| v.at()).collect();
-        let outside = |v: &usize| self.fleet.vantages[*v].region != region && !few.contains(v);
+        let probers: Vec<usize> = self.probers[region.at()].iter().map(|v| v.at()).collect();
+        let outside = |v: &usize| self.fleet.vantages[*v].region != region && !probers.contains(v);
         let mut rest: Vec<usize> = (0..self.fleet.vantages.len()).filter(outside).collect();
         let own = self.fleet.provider_of(region);
         rest.sort_by_key(|v| self.fleet.provider_of(self.fleet.vantages[*v].region) == own);
-        (few, rest)
+        (probers, rest)
     }
 }
 
@@ -93,11 +93,11 @@ fn verdict_needs_half_of_a_large_fleet_reporting() {
         // Thirty vantages are outside the region, and seven of them probe it. A 31st raises the required half by one.
         for (more, reporting, enough) in [(0, 14, false), (0, 15, true), (1, 15, false), (1, 16, true)] {
             let mut run = Run::healthy_with(fleet(more));
-            let (few, rest) = run.probers_and_others(REGION);
-            assert_eq!((few.len(), rest.len()), (7, 23 + more));
+            let (probers, rest) = run.probers_and_others(REGION);
+            assert_eq!((probers.len(), rest.len()), (7, 23 + more));
             run.silence();
-            run.submit(&few, 1_000, &|r| r == REGION, state);
-            run.submit(&rest[..reporting - few.len()], 1_000, &|r| r == REGION, state);
+            run.submit(&probers, 1_000, &|r| r == REGION, state);
+            run.submit(&rest[..reporting - probers.len()], 1_000, &|r| r == REGION, state);
             let found = run.evaluate(1_000).regions[REGION.at()].0;
             assert_eq!(found, detected[usize::from(enough)], "{state:?}, {reporting} of {} reporting", 30 + more);
         }
@@ -109,23 +109,23 @@ fn verdict_needs_half_of_a_large_fleet_reporting() {
 fn only_eligible_outside_vantages_count_as_reporting() {
     for (what, inside, unfit) in [("inside", true, false), ("unfit", false, true)] {
         let mut run = Run::healthy();
-        let (few, rest) = run.probers_and_others(REGION);
+        let (probers, rest) = run.probers_and_others(REGION);
         run.silence();
         let failing = |r: RegionIx| r == REGION;
-        run.submit(&few, 1_000, &failing, TargetState::Failing);
-        run.submit(&rest[..14 - few.len()], 1_000, &failing, TargetState::Failing);
-        let beside: Vec<usize> = match inside {
+        run.submit(&probers, 1_000, &failing, TargetState::Failing);
+        run.submit(&rest[..14 - probers.len()], 1_000, &failing, TargetState::Failing);
+        let extra: Vec<usize> = match inside {
             true => (0..32).filter(|v| run.fleet.vantages[*v].region == REGION).collect(),
-            false => rest[14 - few.len()..].to_vec(),
+            false => rest[14 - probers.len()..].to_vec(),
         };
-        run.submit(&beside, 1_000, &failing, TargetState::Failing);
+        run.submit(&extra, 1_000, &failing, TargetState::Failing);
         if unfit {
-            for v in &beside {
+            for v in &extra {
                 run.view.reports[*v].as_mut().unwrap().local_health.unreliable = true;
             }
         }
         assert_eq!(run.evaluate(1_000).regions[REGION.at()].0, Health::Unknown, "{what}");
-        run.submit(&rest[14 - few.len()..][..1], 1_000, &failing, TargetState::Failing);
+        run.submit(&rest[14 - probers.len()..][..1], 1_000, &failing, TargetState::Failing);
         assert_eq!(run.evaluate(1_000).regions[REGION.at()].0, Health::Down, "{what}, and one more");
     }
 }
@@ -179,9 +179,9 @@ fn passive_failure_does_not_wait_for_probers() {
         slow_duration: Millis(0),
         slow_baseline: Millis(0),
     };
-    let (few, _) = run.probers_and_others(RegionIx(3));
+    let (probers, _) = run.probers_and_others(RegionIx(3));
     // A few probers report another region as failing, while all others have been silent for two seconds.
-    run.submit(&few, 2_500, &|r| r == RegionIx(3), TargetState::Failing);
+    run.submit(&probers, 2_500, &|r| r == RegionIx(3), TargetState::Failing);
     run.view.traffic = vec![row(REGION, 3, 300), row(RegionIx(9), 0, 0)];
     let j = run.evaluate(2_500);
     assert_eq!(j.regions[3].0, Health::Unknown, "the probers' Down waits");
@@ -192,11 +192,11 @@ fn passive_failure_does_not_wait_for_probers() {
 #[test]
 fn down_waits_for_newer_reports_from_half_the_fleet() {
     let mut run = Run::healthy();
-    let (few, rest) = run.probers_and_others(REGION);
+    let (probers, rest) = run.probers_and_others(REGION);
     let failing = |r: RegionIx| r == REGION;
     // The others' last reports are fresh, but older than the failure votes.
     for ms in [500, 1_000, 1_500] {
-        run.submit(&few, ms, &failing, TargetState::Failing);
+        run.submit(&probers, ms, &failing, TargetState::Failing);
         let j = run.evaluate(ms);
         assert_eq!(j.regions[REGION.at()].0, Health::Unknown, "{ms} ms");
         assert!(j.held_services.is_empty(), "this is not a mass-failure hold: {:?}", j.held_services);
@@ -207,11 +207,11 @@ fn down_waits_for_newer_reports_from_half_the_fleet() {
     let j = run.evaluate(1_700);
     assert_eq!(j.regions[REGION.at()].0, Health::Down, "fifteen");
     // The verdict stays without being confirmed again.
-    run.submit(&few, 2_400, &failing, TargetState::Failing);
+    run.submit(&probers, 2_400, &failing, TargetState::Failing);
     assert_eq!(run.evaluate(2_400).regions[REGION.at()].0, Health::Down);
     // But it becomes Unknown once too few vantages are reporting.
     run.silence();
-    run.submit(&few, 2_900, &failing, TargetState::Failing);
+    run.submit(&probers, 2_900, &failing, TargetState::Failing);
     assert_eq!(run.evaluate(2_900).regions[REGION.at()].0, Health::Unknown);
 }
 
@@ -358,15 +358,15 @@ fn minority_side_of_a_partition_finds_no_path_failure() {
 #[test]
 fn votes_from_low_visibility_period_cause_no_down_afterwards() {
     let mut run = Run::healthy();
-    let (few, rest) = run.probers_and_others(REGION);
+    let (probers, rest) = run.probers_and_others(REGION);
     let failing = |r: RegionIx| r == REGION;
     for ms in (500..=6_000).step_by(500) {
-        run.submit(&few, ms, &failing, TargetState::Failing);
+        run.submit(&probers, ms, &failing, TargetState::Failing);
         assert_eq!(run.evaluate(ms).regions[REGION.at()].0, Health::Unknown, "{ms} ms");
     }
     // The recovery delay is 4.5 s. Failure votes that persist after that, with the fleet reporting, are accepted.
     for ms in (6_500..=12_000).step_by(500) {
-        run.submit(&few, ms, &failing, TargetState::Failing);
+        run.submit(&probers, ms, &failing, TargetState::Failing);
         run.submit(&rest, ms, &failing, TargetState::Ok);
         let detected = run.evaluate(ms).regions[REGION.at()].0 == Health::Down;
         assert_eq!(detected, ms >= 6_500 + 4_500, "{ms} ms");
@@ -378,13 +378,13 @@ fn votes_from_low_visibility_period_cause_no_down_afterwards() {
 fn low_visibility_starts_after_two_seconds_without_reports() {
     for (silent_until, detected) in [(2_000, Health::Down), (2_001, Health::Unknown)] {
         let mut run = Run::healthy();
-        let (few, rest) = run.probers_and_others(REGION);
+        let (probers, rest) = run.probers_and_others(REGION);
         let failing = |r: RegionIx| r == REGION;
         for ms in [500, 1_000, 1_500, silent_until] {
-            run.submit(&few, ms, &failing, TargetState::Failing);
+            run.submit(&probers, ms, &failing, TargetState::Failing);
             assert_eq!(run.evaluate(ms).regions[REGION.at()].0, Health::Unknown, "{ms} ms");
         }
-        run.submit(&few, silent_until + 1, &failing, TargetState::Failing);
+        run.submit(&probers, silent_until + 1, &failing, TargetState::Failing);
         run.submit(&rest, silent_until + 1, &failing, TargetState::Ok);
         assert_eq!(run.evaluate(silent_until + 1).regions[REGION.at()].0, detected, "silent for {silent_until} ms");
     }
@@ -404,7 +404,7 @@ fn no_path_failure_starts_during_or_just_after_low_visibility() {
         pairs.filter(|(r, p)| run.fleet.provider_of(*r) != *p).find(|pair| lose(&run, *pair).len() == 2).unwrap();
     let blind = lose(&run, (location, cloud));
     let others: Vec<usize> = (0..32).filter(|v| !blind.contains(v)).collect();
-    let beside: Vec<usize> = run.probers_and_others(location).0.into_iter().filter(|v| !blind.contains(v)).collect();
+    let extra: Vec<usize> = run.probers_and_others(location).0.into_iter().filter(|v| !blind.contains(v)).collect();
     let (failing, nothing) = (|r: RegionIx| r == location, |_: RegionIx| false);
     let paths = |j: &HealthAssessment| j.paths.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>();
     // Stay healthy for long enough that a path to it may fail, then go silent.
@@ -416,7 +416,7 @@ fn no_path_failure_starts_during_or_just_after_low_visibility() {
         // All of its few probers are reporting, and hardly any other vantage.
         let lost = |r: RegionIx| failing(r) && ms > 8_000;
         run.submit(&blind, ms, &lost, TargetState::Failing);
-        run.submit(&beside, ms, &nothing, TargetState::Ok);
+        run.submit(&extra, ms, &nothing, TargetState::Ok);
         assert_eq!(paths(&run.evaluate(ms)), [], "{ms} ms");
     }
     assert!(!run.state.low_visibility.is_empty());
@@ -457,11 +457,11 @@ fn low_visibility_applies_per_provider() {
         })
         .next()
         .unwrap();
-    let mut few: Vec<usize> = seeing.iter().copied().filter(|v| of(&run, *v) == some).collect();
-    few.extend((0..32).filter(|v| of(&run, *v) == some && !seeing.contains(v)));
-    few.truncate(3);
+    let mut probers: Vec<usize> = seeing.iter().copied().filter(|v| of(&run, *v) == some).collect();
+    probers.extend((0..32).filter(|v| of(&run, *v) == some && !seeing.contains(v)));
+    probers.truncate(3);
     let mut reporting: Vec<usize> = (0..32).filter(|v| of(&run, *v) == near || of(&run, *v) == far).collect();
-    reporting.extend(few);
+    reporting.extend(probers);
     let all: Vec<usize> = (0..32).collect();
     for ms in (500..=5_000).step_by(500) {
         run.submit(&all, ms, &|_| false, TargetState::Ok);
@@ -491,7 +491,7 @@ fn cloud_that_dies_with_its_vantages_is_detected() {
     assert_eq!(j.providers.iter().map(|p| p.0 == Health::Down).collect::<Vec<_>>(), [false, true, false, false]);
     // A vantage that probes only one of its regions votes on the cloud by that region, and so agrees with the verdict.
     let verdict = j.verdicts.iter().find(|v| v.subject == Subject::Provider(dead)).unwrap();
-    let probed = |v: &Vote| run.probers[4..8].iter().filter(|few| few.contains(&v.vantage)).count();
+    let probed = |v: &Vote| run.probers[4..8].iter().filter(|probers| probers.contains(&v.vantage)).count();
     assert!(verdict.votes.iter().any(|v| probed(v) == 1) && verdict.votes.iter().any(|v| probed(v) > 1));
     assert!(verdict.votes.iter().all(|v| v.kind == VoteKind::Down), "{:?}", verdict.votes);
     assert_eq!((verdict.agreeing, verdict.agreeing_providers), (verdict.voters, 3));

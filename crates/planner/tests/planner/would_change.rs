@@ -51,8 +51,7 @@ fn every_health_state_explains_what_would_change_it() {
     );
 }
 
-/// The conditions for the AWS verdict in a two-cloud fleet with `vantages` vantages, of which the last `silent` are
-/// silent.
+/// The conditions for the AWS verdict in a two-cloud fleet with `vantages` vantages, the last `silent` of them silent.
 fn of_two_clouds(vantages: usize, silent: usize) -> Vec<String> {
     let mut builder = three_areas()
         .region("aws/eu-central-1", "DE", "europe", 800, 100)

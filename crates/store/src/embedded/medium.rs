@@ -13,50 +13,26 @@ use std::path::{Path, PathBuf};
 pub trait Medium: fmt::Debug + Send {
     /// The database's name in errors.
     fn name(&self) -> String;
-    /// Whether a database exists.
-    ///
-    /// # Errors
-    /// [`StoreError::Corrupt`] when there was one and it is gone.
+    /// Whether a database exists. Fails with [`StoreError::Corrupt`] if there was one and it is gone.
     fn exists(&self) -> Result<bool, StoreError>;
     /// Creates a scratch database, which [`Medium::open`] does not see until [`Medium::publish`].
-    ///
-    /// # Errors
-    /// Those of the disk.
     fn scratch(&mut self) -> io::Result<Backend>;
     /// Atomically moves the finished scratch database into place.
-    ///
-    /// # Errors
-    /// Those of the disk.
     fn publish(&mut self) -> io::Result<()>;
-    /// Opens the database.
-    ///
-    /// # Errors
-    /// Those of the disk.
     fn open(&mut self) -> io::Result<Backend>;
-    /// Bytes of the database.
-    ///
-    /// # Errors
-    /// Those of the disk.
+    /// Size of the database in bytes.
     fn size(&self) -> io::Result<u64>;
-    /// Fills the reserve up to `bytes`, allocated on disk.
-    ///
-    /// # Errors
-    /// Those of the disk; on a full one the reserve is never smaller than it was.
+    /// Fills the reserve up to `bytes`, allocated on disk. Never shrinks it on a full disk.
     fn fill_reserve(&mut self, bytes: u64) -> io::Result<()>;
     /// Shrinks the reserve to `to` bytes, freeing the rest.
-    ///
-    /// # Errors
-    /// Those of the disk.
     fn cut_reserve(&mut self, to: u64) -> io::Result<()>;
     /// Bytes that the reserve holds.
     fn reserve_len(&self) -> u64;
     /// Records the latest revision outside the database, so that a restored old copy can be recognised. Best effort: it
     /// may lag by some writes, and failures are ignored.
     fn record_revision(&mut self, revision: u64);
-    /// Returns the last recorded revision, or 0 if there is none.
-    ///
-    /// # Errors
-    /// [`StoreError::Corrupt`] when the record is unreadable, because an old copy could then go unnoticed.
+    /// Returns the last recorded revision, or 0 if there is none. An unreadable record is [`StoreError::Corrupt`],
+    /// because an old copy could then go unnoticed.
     fn recorded_revision(&self) -> Result<u64, StoreError>;
 }
 
@@ -112,7 +88,7 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Locks `dir`, which is made where it is missing.
+    /// Locks `dir`, creating it if needed.
     pub(crate) fn lock(dir: &Path) -> Result<Self, StoreError> {
         let path = dir.join("lock");
         let at = |e: &io::Error| StoreError::Unavailable {

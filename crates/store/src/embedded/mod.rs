@@ -73,18 +73,11 @@ impl fmt::Debug for Embedded {
 
 impl Embedded {
     /// Opens the store in `dir`, or creates an empty one if there has never been one.
-    ///
-    /// # Errors
-    /// [`StoreError::Locked`] when another process has it, [`StoreError::Corrupt`] when it is damaged,
-    /// [`StoreError::Newer`] when a newer build wrote it, [`StoreError::Full`] when even the reserve does not suffice.
     pub fn open(dir: &Path, options: Options, clock: Clock) -> Result<Self, StoreError> {
         Self::open_on(Box::new(Files::lock(dir)?), options, clock)
     }
 
     /// Opens the store on a custom medium, for disk fault tests.
-    ///
-    /// # Errors
-    /// As [`Embedded::open`].
     pub fn open_on(medium: Box<dyn Medium>, options: Options, clock: Clock) -> Result<Self, StoreError> {
         let health = Arc::new(Mutex::new(StoreHealth {
             mode: HealthMode::Down,
@@ -131,7 +124,7 @@ impl Embedded {
         let work: Request = Box::new(move |owner| {
             let answer = request(owner);
             // Update health before replying, so that the caller's next health check reflects this request.
-            owner.report();
+            owner.update_health();
             let _ = send.send(answer);
         });
         let requests = self.requests.as_ref().ok_or_else(|| gone(WriteEffect::No))?;
@@ -157,7 +150,7 @@ fn serve(mut owner: DatabaseOwner, queue: &Receiver<Request>) {
         owner.tick();
         match request {
             Some(request) => request(&mut owner),
-            None => owner.report(),
+            None => owner.update_health(),
         }
     }
 }

@@ -29,7 +29,6 @@ const RECOVERY_HEADROOM: u64 = 1024 * 1024;
 const CORRUPT_HINT: &str =
     "stop the server, keep the file aside, and restore a backup; Tidegate will not guess what was in it";
 
-/// Builds the error for a damaged file.
 pub(crate) fn damaged(file: &str, what: String) -> StoreError {
     StoreError::Corrupt { file: file.to_owned(), what, hint: CORRUPT_HINT }
 }
@@ -94,7 +93,7 @@ impl DatabaseOwner {
         if owner.mode == HealthMode::Good {
             owner.refill();
         }
-        owner.report();
+        owner.update_health();
         Ok(owner)
     }
 
@@ -121,7 +120,7 @@ impl DatabaseOwner {
             let revision = tables::meta(&txn, "revision")?.unwrap_or(0);
             Ok((txn, revision))
         });
-        let (txn, revision) = begun.map_err(|f| self.explain(f, WriteEffect::No))?;
+        let (txn, revision) = begun.map_err(|f| self.store_error(f, WriteEffect::No))?;
         let opened = (Arc::clone(&self.opened), self.opened.load(Ordering::SeqCst));
         Ok(EmbeddedSnapshot { txn, revision, file: self.medium.name(), opened })
     }
@@ -140,19 +139,19 @@ impl DatabaseOwner {
             drop(db);
             owner.medium.publish().map_err(io_fail)
         };
-        step(self).map_err(|f| self.explain(f, WriteEffect::No))
+        step(self).map_err(|f| self.store_error(f, WriteEffect::No))
     }
 
     /// Opens and checks the database, and loads the leases with their full TTL.
     fn load(&mut self, check: Check) -> Result<(), StoreError> {
         let name = self.medium.name();
         let corrupt = |what: String| damaged(&name, what);
-        let len = self.medium.size().map_err(|e| self.explain(io_fail(e), WriteEffect::No))?;
+        let len = self.medium.size().map_err(|e| self.store_error(io_fail(e), WriteEffect::No))?;
         // redb would initialise an empty file as a new database.
         if len == 0 {
             return Err(corrupt("the file is empty".to_owned()));
         }
-        let backend = self.medium.open().map_err(|e| self.explain(io_fail(e), WriteEffect::No))?;
+        let backend = self.medium.open().map_err(|e| self.store_error(io_fail(e), WriteEffect::No))?;
         let builder = self.options.builder();
         // redb panics on an inconsistent file.
         let opened = std::panic::catch_unwind(AssertUnwindSafe(|| {
@@ -164,7 +163,7 @@ impl DatabaseOwner {
         }));
         let db = match opened {
             Err(_) => return Err(corrupt("the file contradicts itself".to_owned())),
-            Ok(Err(e)) => return Err(self.explain(e.into(), WriteEffect::No)),
+            Ok(Err(e)) => return Err(self.store_error(e.into(), WriteEffect::No)),
             Ok(Ok(db)) => db,
         };
         let read = |db: &Database| -> Result<_, TableError> {
@@ -176,7 +175,7 @@ impl DatabaseOwner {
             Err(TableError::Disk(redb::Error::TableDoesNotExist(what))) => {
                 return Err(corrupt(format!("it has no table `{what}`")));
             }
-            Err(f) => return Err(self.explain(f, WriteEffect::No)),
+            Err(f) => return Err(self.store_error(f, WriteEffect::No)),
         };
         match format {
             Some(tables::FORMAT) => {}
@@ -206,7 +205,7 @@ impl DatabaseOwner {
     }
 
     /// Converts a failure into the caller's error.
-    fn explain(&self, fail: TableError, changed: WriteEffect) -> StoreError {
+    fn store_error(&self, fail: TableError, changed: WriteEffect) -> StoreError {
         let corrupt = |what: String| damaged(&self.medium.name(), what);
         match fail {
             TableError::Refused(e) => e,
@@ -260,8 +259,8 @@ impl DatabaseOwner {
     fn refill(&mut self) {
         self.try_again = (self.clock)() + DISK_RETRY;
         let wanted = self.options.reserve_bytes;
-        let beside = if self.mode == HealthMode::Good { 0 } else { RECOVERY_HEADROOM };
-        let filled = self.medium.fill_reserve(wanted + beside);
+        let headroom = if self.mode == HealthMode::Good { 0 } else { RECOVERY_HEADROOM };
+        let filled = self.medium.fill_reserve(wanted + headroom);
         let given_back = if self.medium.reserve_len() > wanted { self.medium.cut_reserve(wanted) } else { Ok(()) };
         match filled.and(given_back) {
             Ok(()) => self.mode = HealthMode::Good,
@@ -289,7 +288,7 @@ impl DatabaseOwner {
     ) -> Result<T, StoreError> {
         let Some(db) = &self.db else { return Err(self.down()) };
         let result = db.begin_read().map_err(TableError::from).and_then(|txn| step(&txn));
-        result.map_err(|f| self.explain(f, WriteEffect::No))
+        result.map_err(|f| self.store_error(f, WriteEffect::No))
     }
 
     fn down(&self) -> StoreError {
@@ -325,7 +324,7 @@ impl DatabaseOwner {
             let mut txn = db.begin_write()?;
             // Heads must be on disk before anyone acts on them.
             let _ = txn.set_durability(Durability::Immediate);
-            let serial = tables::count(&txn)?;
+            let serial = tables::next_serial(&txn)?;
             let (value, batch) = step(&txn)?;
             written = Some((serial, value, batch));
             Ok(txn.commit()?)
@@ -334,7 +333,7 @@ impl DatabaseOwner {
             Ok(()) => None,
             // The transaction was dropped before its commit, so nothing changed and the database is healthy.
             Err(TableError::Refused(e)) => return Err(e),
-            Err(TableError::Record(e)) => return Err(self.explain(TableError::Record(e), WriteEffect::No)),
+            Err(TableError::Record(e)) => return Err(self.store_error(TableError::Record(e), WriteEffect::No)),
             Err(TableError::Disk(e)) => Some(e),
         };
         if let Some(error) = fail {
@@ -349,7 +348,11 @@ impl DatabaseOwner {
             }
             let serial = self.read(|txn| tables::meta(txn, "serial"))?;
             if written.as_ref().is_none_or(|(expected, _, _)| serial != Some(*expected)) {
-                return Err(if full { self.full() } else { self.explain(TableError::Disk(error), WriteEffect::No) });
+                return Err(if full {
+                    self.full()
+                } else {
+                    self.store_error(TableError::Disk(error), WriteEffect::No)
+                });
             }
         }
         match written {
@@ -453,7 +456,7 @@ impl DatabaseOwner {
         }
     }
 
-    pub(crate) fn report(&self) {
+    pub(crate) fn update_health(&self) {
         let now = StoreHealth {
             mode: self.mode,
             file_bytes: self.medium.size().unwrap_or(0),

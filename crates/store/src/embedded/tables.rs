@@ -56,7 +56,7 @@ macro_rules! disk {
 disk!(redb::StorageError, redb::TableError, redb::TransactionError, redb::CommitError, redb::DatabaseError);
 type Step<T> = Result<T, TableError>;
 
-/// Makes every table, so that readers find them, and sets the format.
+/// Creates every table, so that readers find them, and sets the format.
 pub(crate) fn create(txn: &WriteTransaction) -> Step<()> {
     txn.open_table(KEYS)?;
     txn.open_table(HISTORY)?;
@@ -81,7 +81,7 @@ fn set_meta(txn: &WriteTransaction, key: &str, value: u64) -> Step<()> {
     Ok(())
 }
 /// Counts every write transaction. After a failed commit, the counter shows whether it took effect.
-pub(crate) fn count(txn: &WriteTransaction) -> Step<u64> {
+pub(crate) fn next_serial(txn: &WriteTransaction) -> Step<u64> {
     let serial = meta_of(txn, "serial")? + 1;
     set_meta(txn, "serial", serial)?;
     Ok(serial)
@@ -186,7 +186,6 @@ pub(crate) fn end_lease(txn: &WriteTransaction, lease: LeaseId, limits: HistoryL
     write_batch(txn, gone, limits)
 }
 
-/// Compares and writes.
 pub(crate) fn apply(txn: &WriteTransaction, request: &Txn, limits: HistoryLimits) -> Step<(TxnOutcome, Option<Batch>)> {
     let revision = meta_of(txn, "revision")?;
     let mut changes = Vec::new();

@@ -17,16 +17,12 @@ const FRAME_MAX: usize = 4 * 1024 * 1024;
 /// Why a backup cannot be read. Only I/O errors are worth retrying.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file is not a backup.
     #[error("it is not a Tidegate store backup")]
     Foreign,
-    /// Written by a newer version.
     #[error("it was written by a newer Tidegate: use that one")]
     Newer,
-    /// The file is truncated.
     #[error("it is cut short: make it again, or take an older one")]
     Truncated,
-    /// The contents are corrupt.
     #[error("it is damaged ({0}): take another copy")]
     Damaged(&'static str),
     /// A disk or network error.
@@ -34,7 +30,6 @@ pub enum BackupError {
     Io(#[from] io::Error),
 }
 
-/// A backup's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupHeader {
     /// When it was made.
@@ -64,9 +59,6 @@ impl<W> std::fmt::Debug for BackupWriter<W> {
 
 impl<W: Write> BackupWriter<W> {
     /// Writes the header.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub fn begin(out: W, head: &BackupHeader) -> io::Result<Self> {
         let mut writer = Self { out, hash: Context::new(&SHA256) };
         writer.bytes(MAGIC)?;
@@ -83,10 +75,7 @@ impl<W: Write> BackupWriter<W> {
         self.bytes(&length(body)?)?;
         self.bytes(body)
     }
-    /// Appends a part.
-    ///
-    /// # Errors
-    /// Those of `out`; when the part is larger than 4 MiB.
+    /// Appends a part of at most 4 MiB.
     pub fn part(&mut self, part: &BackupPart) -> io::Result<()> {
         match part {
             BackupPart::Blob(bytes) => self.frame(b'B', bytes),
@@ -101,9 +90,6 @@ impl<W: Write> BackupWriter<W> {
         }
     }
     /// Writes the trailing hash. Without it, readers report the backup as truncated.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub fn end(self) -> io::Result<W> {
         let Self { mut out, hash } = self;
         let hash = hash.finish();
@@ -137,9 +123,6 @@ impl<R> std::fmt::Debug for BackupReader<R> {
 
 impl<R: Read> BackupReader<R> {
     /// Reads the header.
-    ///
-    /// # Errors
-    /// When the input is not a backup, or has another format.
     pub fn begin(mut input: R) -> Result<Self, BackupError> {
         let mut first = [0; MAGIC.len() + FORMAT.len()];
         let read = fill(&mut input, &mut first)?;
@@ -154,12 +137,11 @@ impl<R: Read> BackupReader<R> {
         let mut reader = Self { input, hash, head: BackupHeader { at: Wall(0), version: String::new() }, ended: false };
         let (kind, body) = reader.frame()?;
         let (at, version) =
-            body.split_first_chunk::<8>().filter(|_| kind == b'H').ok_or(BackupError::Damaged("its head"))?;
-        let version = String::from_utf8(version.to_vec()).map_err(|_| BackupError::Damaged("its head"))?;
+            body.split_first_chunk::<8>().filter(|_| kind == b'H').ok_or(BackupError::Damaged("invalid header"))?;
+        let version = String::from_utf8(version.to_vec()).map_err(|_| BackupError::Damaged("invalid header"))?;
         reader.head = BackupHeader { at: Wall(i64::from_be_bytes(*at)), version };
         Ok(reader)
     }
-    /// Returns the header.
     #[must_use]
     pub fn head(&self) -> &BackupHeader {
         &self.head
@@ -172,7 +154,7 @@ impl<R: Read> BackupReader<R> {
         let [kind, length @ ..] = begin;
         let length = u32::from_be_bytes(length) as usize;
         if length > FRAME_MAX {
-            return Err(BackupError::Damaged("a part that is too large"));
+            return Err(BackupError::Damaged("oversized frame"));
         }
         let mut body = vec![0; length];
         if fill(&mut self.input, &mut body)? < length {
@@ -184,10 +166,7 @@ impl<R: Read> BackupReader<R> {
         }
         Ok((kind, body))
     }
-    /// Returns the next part, or `None` at the end once the hash is verified.
-    ///
-    /// # Errors
-    /// When the backup is truncated, damaged, or has trailing data.
+    /// Returns the next part, or `None` at the end once the hash is verified. Trailing data is an error.
     pub fn part(&mut self) -> Result<Option<BackupPart>, BackupError> {
         if self.ended {
             return Ok(None);
@@ -195,19 +174,19 @@ impl<R: Read> BackupReader<R> {
         match self.frame()? {
             (b'B', body) => Ok(Some(BackupPart::Blob(body))),
             (b'K', body) => {
-                keys(&body).map(|keys| Some(BackupPart::Keys(keys))).ok_or(BackupError::Damaged("its keys"))
+                keys(&body).map(|keys| Some(BackupPart::Keys(keys))).ok_or(BackupError::Damaged("invalid keys"))
             }
             (b'E', hash) => {
                 if self.hash.clone().finish().as_ref() != hash {
-                    return Err(BackupError::Damaged("it has another hash"));
+                    return Err(BackupError::Damaged("hash mismatch"));
                 }
                 if fill(&mut self.input, &mut [0])? > 0 {
-                    return Err(BackupError::Damaged("it goes on after its end"));
+                    return Err(BackupError::Damaged("trailing data"));
                 }
                 self.ended = true;
                 Ok(None)
             }
-            _ => Err(BackupError::Damaged("a part of an unknown kind")),
+            _ => Err(BackupError::Damaged("unknown frame kind")),
         }
     }
 }

@@ -7,7 +7,7 @@ use tidegate_proto::record as w;
 
 /// The largest stored blob in bytes.
 pub const BLOB_MAX: usize = 512 * 1024;
-/// Payload of one leaf: leaves room for its frame.
+/// Payload of one leaf, leaving space for its frame.
 const LEAF_MAX: usize = BLOB_MAX - 16;
 /// The largest value that may be chunked, in bytes. Bounds a reader's memory use.
 pub const VALUE_MAX: usize = 1 << 30;
@@ -16,7 +16,6 @@ pub const VALUE_MAX: usize = 1 << 30;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BlobHash(pub [u8; 32]);
 impl BlobHash {
-    /// The hash of `bytes`.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self(sha256(bytes))
@@ -33,7 +32,6 @@ impl fmt::Debug for BlobHash {
     }
 }
 
-/// SHA-256 of `bytes`.
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut out = [0; 32];
@@ -72,10 +70,7 @@ fn leaf(bytes: &[u8]) -> (BlobHash, Vec<u8>) {
     (BlobHash::of(&blob), blob)
 }
 
-/// Cuts `bytes` into blobs of at most [`BLOB_MAX`]. Equal bytes give equal blobs.
-///
-/// # Errors
-/// When `bytes` are more than [`VALUE_MAX`].
+/// Splits up to [`VALUE_MAX`] bytes into blobs of at most [`BLOB_MAX`]. Equal bytes give equal blobs.
 pub fn chunk(bytes: &[u8]) -> Result<Chunked, BlobError> {
     if bytes.len() > VALUE_MAX {
         return Err(BlobError::TooLarge(bytes.len() as u64));
@@ -107,9 +102,6 @@ fn fetch(hash: BlobHash, get: &impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<w
 }
 
 /// Returns the hashes of a value's blobs, including its root. All must be retained as long as the value is.
-///
-/// # Errors
-/// When the root is missing, damaged or unreadable.
 pub fn parts_of(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Vec<BlobHash>, BlobError> {
     match fetch(root, &get)? {
         w::blob::Kind::Leaf(_) => Ok(vec![root]),
@@ -138,9 +130,6 @@ fn split_parts(root: BlobHash, w::Manifest { length, parts }: &w::Manifest) -> R
 }
 
 /// Reassembles the value with hash `root`, verifying every hash.
-///
-/// # Errors
-/// When a blob is missing, damaged or invalid.
 pub fn assemble(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Vec<u8>, BlobError> {
     let manifest = match fetch(root, &get)? {
         w::blob::Kind::Leaf(bytes) => return Ok(bytes),

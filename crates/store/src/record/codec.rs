@@ -15,35 +15,21 @@ pub enum RecordError {
     Malformed(String),
     /// Written by another version of the format.
     #[error("the record has format {found}, this build reads {known}; use the build that wrote it")]
-    Version {
-        /// The record's version.
-        found: u32,
-        /// This build's version.
-        known: u32,
-    },
+    Version { found: u32, known: u32 },
     /// A valid record of another kind.
     #[error("the record holds no {expected}")]
-    Kind {
-        /// The expected kind.
-        expected: &'static str,
-    },
+    Kind { expected: &'static str },
     /// The record has unknown fields or a non-canonical encoding.
     #[error("the record has fields or an encoding that this build would not have written")]
     NotCanonical,
     /// A field holds a value that the domain type does not allow.
     #[error("field `{field}` holds {what}")]
-    Value {
-        field: &'static str,
-        /// The invalid value.
-        what: String,
-    },
+    Value { field: &'static str, what: String },
 }
 
-/// Builds the error for a missing `field`.
 pub(crate) fn missing(field: &'static str) -> RecordError {
     RecordError::Value { field, what: "nothing".to_owned() }
 }
-/// Builds the error for an invalid value in `field`.
 pub(crate) fn bad(field: &'static str, what: impl std::fmt::Display) -> RecordError {
     RecordError::Value { field, what: what.to_string() }
 }
@@ -123,9 +109,7 @@ macro_rules! record {
             $crate::record::codec::encode(value)
         }
         #[doc = concat!("Decodes a ", $kind, ".")]
-        ///
-        /// # Errors
-        /// When the bytes are damaged, of another version or kind, or hold anything this build would not have written.
+        /// Rejects anything that this build would not have written.
         pub fn $decode(bytes: &[u8]) -> Result<$ty, $crate::record::codec::RecordError> {
             $crate::record::codec::decode(bytes)
         }

@@ -274,7 +274,7 @@ impl Wire for CandidateRejection {
         let nothing = w::Nothing {};
         let differs = |actual: u64, expected: u64| w::Differs { has: actual, wants: expected };
         let kind = match self {
-            Self::Forbidden(place) => K::Forbidden(place.to_string()),
+            Self::Forbidden(country) => K::Forbidden(country.to_string()),
             Self::Unhealthy(health) => K::Unwell(health_out(*health)),
             Self::Unacknowledged => K::Unacknowledged(nothing),
             Self::Unresponsive => K::Silent(nothing),
@@ -294,7 +294,7 @@ impl Wire for CandidateRejection {
             }
             Self::Behind { of: standbys, bytes } => K::Behind(w::Behind { of: u32::from(standbys.0), bytes: *bytes }),
             Self::CapacityUnknown => K::CapacityUnknown(nothing),
-            Self::TooSmall { has: actual, needs } => K::TooSmall(differs(actual.0, needs.0)),
+            Self::TooSmall { capacity: actual, needs } => K::TooSmall(differs(actual.0, needs.0)),
         };
         w::Against { kind: Some(kind) }
     }
@@ -302,7 +302,7 @@ impl Wire for CandidateRejection {
         use w::against::Kind as K;
         let timeline = |number: u64| u32::try_from(number).map_err(|_| bad("against.other_timeline", number));
         Ok(match msg.kind.ok_or_else(|| missing("against"))? {
-            K::Forbidden(place) => Self::Forbidden(jurisdiction("against.forbidden", &place)?),
+            K::Forbidden(country) => Self::Forbidden(jurisdiction("against.forbidden", &country)?),
             K::Unwell(number) => Self::Unhealthy(health("against.unwell", number)?),
             K::Unacknowledged(w::Nothing {}) => Self::Unacknowledged,
             K::Silent(w::Nothing {}) => Self::Unresponsive,
@@ -325,7 +325,7 @@ impl Wire for CandidateRejection {
             }
             K::CapacityUnknown(w::Nothing {}) => Self::CapacityUnknown,
             K::TooSmall(w::Differs { has: actual, wants: expected }) => {
-                Self::TooSmall { has: MilliRps(actual), needs: MilliRps(expected) }
+                Self::TooSmall { capacity: MilliRps(actual), needs: MilliRps(expected) }
             }
         })
     }

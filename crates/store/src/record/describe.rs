@@ -98,11 +98,11 @@ impl Event {
             }
             EventKind::AutomationResumed { kind } => format!("{who} resumed {} moves", kind.as_str()),
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
-                let leave = if *yes_remove { ", with --yes-remove" } else { "" };
+                let remove = if *yes_remove { ", with --yes-remove" } else { "" };
                 let gap = if *accept_gap { ", with --accept-gap" } else { "" };
                 let open =
                     if gaps.is_empty() { String::new() } else { format!(" (not protected: {})", gaps.join("; ")) };
-                format!("{who} replaced configuration {from} by {to}{leave}{gap}{open}")
+                format!("{who} replaced configuration {from} by {to}{remove}{gap}{open}")
             }
             EventKind::RolloutMoved { id, to, edge, stage, message } => rollout(who, *id, to, edge, *stage, message),
             EventKind::Refused { request, why } if self.reason.is_empty() => {
@@ -134,14 +134,14 @@ impl Event {
             EventKind::ProberInvited { vantage, until: end } => {
                 format!("{who} made a join token for vantage {vantage}{}", until(Some(*end)))
             }
-            EventKind::ProberJoined { vantage } => format!("vantage {vantage} was let in by its join token"),
+            EventKind::ProberJoined { vantage } => format!("vantage {vantage} joined with its join token"),
             EventKind::DatabaseCommand { database: _, command } => format!("{who} ordered {command}"),
             EventKind::RampsPaused => format!("{who} paused the ramps"),
             EventKind::RampsResumed => format!("{who} resumed the ramps"),
             EventKind::RampsAborted => format!("{who} aborted the running ramps"),
             EventKind::ApiOverrideSet { provider, impaired, until: end } => {
-                let word = if *impaired { "in trouble" } else { "well" };
-                format!("{who} said that the API of {provider} is {word}{}", until(Some(*end)))
+                let state = if *impaired { "in trouble" } else { "well" };
+                format!("{who} said that the API of {provider} is {state}{}", until(Some(*end)))
             }
             EventKind::ApiOverrideEnded { provider } => {
                 format!("{who} ended the override for the API of {provider}; probes determine its health again")

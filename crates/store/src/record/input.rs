@@ -18,9 +18,7 @@ pub struct InputParts {
     pub fleet: BlobHash,
     /// Root of the mask.
     pub mask: BlobHash,
-    /// The planner's state.
     pub state: PlannerState,
-    /// The planner's view.
     pub view: Observations,
     /// Time of the cycle.
     pub now: Mono,
@@ -65,9 +63,6 @@ pub struct ChunkedInput {
 }
 
 /// Splits an input into blobs, with separate ones for the fleet and the mask.
-///
-/// # Errors
-/// When a part is larger than blobs may hold.
 pub fn chunk_input(input: &CycleInput) -> Result<ChunkedInput, BlobError> {
     let CycleInput { fleet, mask, state, view, now } = input;
     let (fleet, mask) = (chunk(&encode_fleet(fleet))?, chunk(&encode_mask(mask))?);
@@ -90,9 +85,6 @@ pub enum InputError {
 }
 
 /// Reassembles the input with hash `root`, verifying every hash.
-///
-/// # Errors
-/// When a blob is missing or damaged, or this build cannot decode it.
 pub fn read_input(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<CycleInput, InputError> {
     let bytes = assemble(root, &get)?;
     let InputParts { fleet, mask, state, view, now } = match decode_input_parts(&bytes) {

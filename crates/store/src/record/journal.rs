@@ -2,7 +2,7 @@
 
 use crate::record::blob::{BlobHash, sha256};
 use crate::record::codec::{RecordError, Wire, from_wire_all, hash, missing, narrow, record, required, to_wire_all};
-use crate::record::named::{Location, place};
+use crate::record::named::{Location, parse_location};
 use crate::record::scalars::{bps, bps_out, health, health_out, kind, kind_out, name, revision, stage, stage_out};
 use tidegate_domain::{
     Bps, ClassIx, DisplacedShare, GroupIx, Health, MoveKind, Name, Plan, Principal, RegionIx, Revision, RolloutStage,
@@ -50,7 +50,6 @@ pub struct MoveSummary {
     pub class: String,
     /// Client group.
     pub group: Name,
-    /// The kind of move.
     pub kind: MoveKind,
     /// Share of the demand that moves.
     pub share: Bps,
@@ -72,9 +71,9 @@ pub struct CommittedPlan {
     pub plan: Plan,
     /// Root hash of the encoded fleet.
     pub fleet_blob: BlobHash,
-    /// As [`tidegate_domain::State::returning`]: the regions still to refill when the plan was committed.
+    /// As [`tidegate_domain::PlannerState::returning`]: the regions still to refill when the plan was committed.
     pub returning: Vec<RegionIx>,
-    /// As [`tidegate_domain::State::displaced`].
+    /// As [`tidegate_domain::PlannerState::displaced`].
     pub displaced: Vec<DisplacedShare>,
     /// Ramps in progress. Times are omitted because another process's clock is meaningless, so every wait restarts.
     pub ramps: Vec<CommittedRamp>,
@@ -100,7 +99,6 @@ pub struct Entry {
     pub body: EntryBody,
 }
 
-/// The content of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryBody {
     Decision(Decision),
@@ -119,12 +117,9 @@ pub struct Event {
     pub decision: Option<u64>,
 }
 
-/// Kinds of events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventKind {
-    /// A drain was requested.
     DrainRequested {
-        /// Drain id.
         id: u64,
         location: Location,
         /// The service, or `None` for all.
@@ -138,22 +133,18 @@ pub enum EventKind {
         /// The service, or `None` for all.
         service: Option<Name>,
     },
-    /// A drain expired.
     DrainExpired {
-        /// Drain id.
         id: u64,
         location: Location,
         /// The service, or `None` for all.
         service: Option<Name>,
     },
-    /// Automation was paused.
     AutomationPaused {
         /// For this kind of move.
         kind: MoveKind,
         /// Expiry time.
         until: Option<Wall>,
     },
-    /// Automation was resumed.
     AutomationResumed {
         /// For this kind of move.
         kind: MoveKind,
@@ -173,7 +164,6 @@ pub enum EventKind {
     },
     /// A canary rollout reached another stage.
     RolloutMoved {
-        /// Rollout id.
         id: u64,
         /// Its configuration.
         to: Revision,
@@ -184,7 +174,6 @@ pub enum EventKind {
         /// Human-readable reason.
         message: String,
     },
-    /// A request was refused.
     Refused {
         /// The request as a noun phrase, such as `the drain of aws`.
         request: String,
@@ -213,15 +202,12 @@ pub enum EventKind {
     },
     /// An alarm began.
     AlarmRaised {
-        /// The alarm's text.
         alarm: String,
     },
     /// An alarm ended.
     AlarmCleared {
-        /// The alarm's text.
         alarm: String,
     },
-    /// A verdict changed.
     VerdictChanged {
         /// `aws`, `aws/us-east-1` or an endpoint.
         subject: String,
@@ -232,9 +218,7 @@ pub enum EventKind {
         /// Human-readable summary of the votes.
         evidence: String,
     },
-    /// Ramps were paused.
     RampsPaused,
-    /// Ramps were resumed.
     RampsResumed,
     /// A finding other than a verdict began or ended, such as a prober being cut off.
     FindingChanged {
@@ -276,9 +260,13 @@ pub enum EventKind {
         until: Wall,
     },
     /// An API override was cleared or expired.
-    ApiOverrideEnded { provider: Name },
+    ApiOverrideEnded {
+        provider: Name,
+    },
     /// A server became leader in a new term.
-    TermTaken { term: u64 },
+    TermTaken {
+        term: u64,
+    },
     /// A server started.
     Started {
         /// Its version.
@@ -323,14 +311,10 @@ pub struct BrokenChainError {
     pub kind: ChainBreak,
 }
 
-/// The kind of break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChainBreak {
     /// The sequence number is not the next one.
-    Gap {
-        /// The expected sequence number.
-        expected: u64,
-    },
+    Gap { expected: u64 },
     /// The entry's `previous_hash` does not match the previous entry.
     Hash,
 }
@@ -343,19 +327,13 @@ impl std::fmt::Display for ChainBreak {
     }
 }
 
-/// Checks a whole journal, from its first entry.
-///
-/// # Errors
-/// At the first entry that does not follow the one before it.
+/// Verifies a whole journal, from its first entry.
 pub fn verify_chain<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Result<(), BrokenChainError> {
     verify_chain_from(ChainLink::default(), entries).map(|_| ())
 }
 
 /// Verifies the entries that follow `after` and returns their end. Compare it with the stored end to detect truncation
 /// or a changed last entry.
-///
-/// # Errors
-/// At the first entry that does not follow the one before it.
 pub fn verify_chain_from<'a>(
     after: ChainLink,
     entries: impl IntoIterator<Item = &'a Entry>,
@@ -542,7 +520,7 @@ fn location_out(location: &Location, service: Option<&Name>) -> w::Place {
 }
 fn location_in(msg: Option<w::Place>) -> Result<(Location, Option<Name>), RecordError> {
     let w::Place { place: text, service } = msg.ok_or_else(|| missing("event.place"))?;
-    Ok((place("event.place", &text)?, service.map(|s| name("event.service", &s)).transpose()?))
+    Ok((parse_location("event.place", &text)?, service.map(|s| name("event.service", &s)).transpose()?))
 }
 
 impl Wire for Event {
@@ -694,8 +672,8 @@ fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
             EventKind::ApiOverrideSet { provider: name("event.provider", &provider)?, impaired, until: Wall(until) }
         }
         K::ApiWordEnded(provider) => EventKind::ApiOverrideEnded { provider: name("event.provider", &provider)? },
-        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage: far, words: message }) => {
-            let (to, stage) = (revision("event.to", &to)?, stage("event.stage", far)?);
+        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage: number, words: message }) => {
+            let (to, stage) = (revision("event.to", &to)?, stage("event.stage", number)?);
             EventKind::RolloutMoved { id, to, edge, stage, message }
         }
         K::TermTaken(term) => EventKind::TermTaken { term },

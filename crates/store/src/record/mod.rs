@@ -1,6 +1,6 @@
 //! Versioned protobuf encodings of every value that is persisted or replayed, the hash-chained journal, and replay.
 //!
-//! The crate does no I/O. Decoding is strict: bytes that this build would not have written are an error. Indexes are
+//! The module does no I/O. Decoding is strict: bytes that this build would not have written are an error. Indexes are
 //! stored only together with their fleet revision, and the journal uses names.
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
@@ -50,6 +50,6 @@ pub use replay::{ReplayError, ReplayOutcome, output_hash, replay};
 pub use report::{decode_report, encode_report};
 pub use rollout::{Rollout, decode_rollout, encode_rollout};
 pub use rows::{
-    Batch, LeaderRow, LeaseRow, Row, decode_batch, decode_driver, decode_lease, decode_row, encode_batch,
-    encode_driver, encode_lease, encode_row,
+    Batch, LeaderRow, LeaseRow, Row, decode_batch, decode_leader_row, decode_lease, decode_row, encode_batch,
+    encode_leader_row, encode_lease, encode_row,
 };

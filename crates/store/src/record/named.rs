@@ -14,9 +14,7 @@ pub struct NamedIntents {
     pub drains: Vec<NamedDrain>,
     pub restores: Vec<NamedRestore>,
     pub automation: Automation,
-    /// As [`Intents::ramps_paused`].
     pub ramps_paused: bool,
-    /// As [`Intents::ramps_aborted_until`].
     pub ramps_aborted_until: Option<Wall>,
     /// Overrides of provider API health.
     pub api_overrides: Vec<NamedApiOverride>,
@@ -25,33 +23,23 @@ pub struct NamedIntents {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedApiOverride {
     pub provider: Name,
-    /// As [`ApiOverride::impaired`].
     pub impaired: bool,
-    /// As [`ApiOverride::reason`].
     pub reason: String,
-    /// As [`ApiOverride::by`].
     pub by: Principal,
-    /// As [`ApiOverride::until`].
     pub until: Wall,
 }
 /// A [`Drain`] by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedDrain {
-    /// As [`Drain::id`].
     pub id: u64,
     /// Provider or region.
     pub location: Location,
     /// The service, or `None` for all.
     pub service: Option<Name>,
-    /// As [`Drain::until`].
     pub until: Option<Wall>,
-    /// As [`Drain::grace`].
     pub grace: Millis,
-    /// As [`Drain::reason`].
     pub reason: String,
-    /// As [`Drain::by`].
     pub by: Principal,
-    /// As [`Drain::at`].
     pub at: Wall,
 }
 /// A [`Restore`] by name.
@@ -61,7 +49,6 @@ pub struct NamedRestore {
     pub location: Location,
     /// The service, or `None` for all.
     pub service: Option<Name>,
-    /// As [`Restore::at`].
     pub at: Wall,
 }
 /// A provider or a region by name.
@@ -73,10 +60,7 @@ pub enum Location {
     Region(RegionName),
 }
 impl Location {
-    /// Reads `aws` or `aws/us-east-1`.
-    ///
-    /// # Errors
-    /// When it is neither.
+    /// Parses `aws` or `aws/us-east-1`.
     pub fn new(text: &str) -> Result<Self, tidegate_domain::NameError> {
         if text.contains('/') { RegionName::new(text).map(Self::Region) } else { Name::new(text).map(Self::Provider) }
     }
@@ -151,10 +135,10 @@ impl NamedIntents {
             Some(name) => fleet.service(name).map(Some),
         };
         let mut gone = Vec::new();
-        let mut kept = Vec::new();
+        let mut resolved = Vec::new();
         for NamedDrain { id, location, service: of, until, grace, reason, by, at } in drains {
             match (scope(location), service(of)) {
-                (Some(scope), Some(service)) => kept.push(Drain {
+                (Some(scope), Some(service)) => resolved.push(Drain {
                     id: *id,
                     scope,
                     service,
@@ -177,7 +161,7 @@ impl NamedIntents {
         let mut api_overrides: Vec<ApiOverride> = api_overrides.iter().filter_map(api_override).collect();
         api_overrides.sort_by_key(|w| w.provider);
         let intents = Intents {
-            drains: kept,
+            drains: resolved,
             restores: restores.iter().filter_map(restore).collect(),
             automation: automation.clone(),
             ramps_paused: *ramps_paused,
@@ -244,7 +228,7 @@ impl Wire for NamedIntents {
         let drain = |w::NamedDrain { id, place: p, service: of, until, grace_ms, reason, by, at }| {
             Ok(NamedDrain {
                 id,
-                location: place("intents.place", &p)?,
+                location: parse_location("intents.place", &p)?,
                 service: service(of)?,
                 until: until.map(Wall),
                 grace: Millis(grace_ms),
@@ -254,7 +238,7 @@ impl Wire for NamedIntents {
             })
         };
         let restore = |w::NamedRestore { place: p, service: of, at }| {
-            Ok(NamedRestore { location: place("intents.place", &p)?, service: service(of)?, at: Wall(at) })
+            Ok(NamedRestore { location: parse_location("intents.place", &p)?, service: service(of)?, at: Wall(at) })
         };
         Ok(Self {
             drains: drains.into_iter().map(drain).collect::<Result<_, RecordError>>()?,
@@ -270,6 +254,6 @@ impl Wire for NamedIntents {
     }
 }
 
-pub(crate) fn place(field: &'static str, text: &str) -> Result<Location, RecordError> {
+pub(crate) fn parse_location(field: &'static str, text: &str) -> Result<Location, RecordError> {
     Location::new(text).map_err(|e| crate::record::codec::bad(field, e))
 }

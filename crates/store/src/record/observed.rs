@@ -26,12 +26,12 @@ impl Wire for PolicyMask {
     type Msg = w::Mask;
     fn to_wire(&self) -> w::Mask {
         let Self { bundle, answers } = self;
-        let answer = |((class, place, kind), PolicyAnswer { allow, reason }): (&(_, _, _), &PolicyAnswer)| {
+        let answer = |((class, country, kind), PolicyAnswer { allow, reason }): (&(_, _, _), &PolicyAnswer)| {
             let class: &ClassIx = class;
-            let place: &tidegate_domain::Jurisdiction = place;
+            let country: &tidegate_domain::Jurisdiction = country;
             w::PolicyAnswer {
                 class: class.0,
-                jurisdiction: place.to_string(),
+                jurisdiction: country.to_string(),
                 kind: kind_out(*kind),
                 allow: *allow,
                 reason: reason.clone(),

@@ -7,7 +7,6 @@ use crate::record::journal::Decision;
 use crate::record::planned::encode_cycle_output;
 use tidegate_domain::{CycleInput, CycleOutput};
 
-/// The result of a replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayOutcome {
     /// Whether the bytes are the same.
@@ -18,7 +17,6 @@ pub struct ReplayOutcome {
     pub got_hash: [u8; 32],
     /// The planner version that made the decision, if it differs from this one. A mismatch then proves nothing.
     pub other_planner: Option<String>,
-    /// The replayed output.
     pub output: CycleOutput,
 }
 
@@ -27,22 +25,13 @@ pub struct ReplayOutcome {
 pub enum ReplayError {
     /// A blob of its input is missing or damaged.
     #[error("the input of decision {id} cannot be read: {error}")]
-    Input {
-        /// Decision id.
-        id: u64,
-        error: BlobError,
-    },
+    Input { id: u64, error: BlobError },
     /// This build cannot decode its input.
     #[error("the input of decision {id} cannot be decoded: {error}")]
-    Decode {
-        /// Decision id.
-        id: u64,
-        error: RecordError,
-    },
+    Decode { id: u64, error: RecordError },
     /// The input's fleet revision or policy differs from the decision's.
     #[error("decision {id} names another {what} than its input holds")]
     Mismatch {
-        /// Decision id.
         id: u64,
         /// `fleet revision` or `policy`.
         what: &'static str,
@@ -56,9 +45,6 @@ pub fn output_hash(output: &CycleOutput) -> [u8; 32] {
 }
 
 /// Replays `decision` on its recorded input with `run`, the cycle of planner version `version`.
-///
-/// # Errors
-/// When the input cannot be loaded or does not match the decision.
 pub fn replay(
     decision: &Decision,
     blobs: impl Fn(BlobHash) -> Option<Vec<u8>>,

@@ -85,7 +85,7 @@ impl Wire for Rollout {
             decision,
             sequence,
             plan,
-            stage: far,
+            stage: number,
             why,
             ended,
         } = msg;
@@ -103,7 +103,7 @@ impl Wire for Rollout {
             decision,
             sequence,
             plan: plan.map(|p| hash("rollout.plan", &p).map(BlobHash)).transpose()?,
-            stage: stage("rollout.stage", far)?,
+            stage: stage("rollout.stage", number)?,
             why,
             ended: ended.map(Wall),
         })

@@ -52,7 +52,7 @@ pub struct LeaderRow {
 }
 
 record! {
-    encode_driver, decode_driver, LeaderRow, Driver, "driver";
+    encode_leader_row, decode_leader_row, LeaderRow, Driver, "driver";
     encode_row, decode_row, Row, Row, "store row";
     encode_batch, decode_batch, Batch, Batch, "batch of changes";
     encode_lease, decode_lease, LeaseRow, Lease, "lease";

@@ -123,7 +123,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Runs one step and returns its observable result.
-fn take(store: &dyn Store, step: &Step) -> String {
+fn run_step(store: &dyn Store, step: &Step) -> String {
     match step {
         Step::Txn(txn) => format!("{:?}", store.txn(txn.clone())),
         Step::Grant(ttl) => format!("{:?}", store.grant(Millis(*ttl))),
@@ -137,16 +137,16 @@ fn take(store: &dyn Store, step: &Step) -> String {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn embedded_and_the_model_cannot_be_told_apart(steps in prop::collection::vec(step(), 1..40)) {
-        let (dir, hand) = (tempfile::tempdir().unwrap(), ManualClock::default());
-        let model = Memory::new(hand.clock(), 8);
+    fn embedded_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
+        let model = Memory::new(clock.clock(), 8);
         let options = Options { history_revisions: 8, ..options() };
-        let store = Embedded::open(&dir.path().join("store"), options, hand.clock()).unwrap();
+        let store = Embedded::open(&dir.path().join("store"), options, clock.clock()).unwrap();
         for step in &steps {
             if let Step::Pass(time) = step {
-                hand.advance(Millis(*time));
+                clock.advance(Millis(*time));
             }
-            prop_assert_eq!(take(&store, step), take(&model, step));
+            prop_assert_eq!(run_step(&store, step), run_step(&model, step));
         }
         for from in 1..50 {
             let drain = |s: &dyn Store| match s.watch("", from) {

@@ -102,7 +102,7 @@ fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
             for step in found + 1..=STEPS {
                 run_step(&store, step).unwrap();
             }
-            assert_eq!(assert_consistent(&store), STEPS, "it goes on from there");
+            assert_eq!(assert_consistent(&store), STEPS, "work resumes after recovery");
         }
     }
     (cuts, refused)
@@ -151,7 +151,7 @@ fn a_full_disk_takes_safety_moves_only_and_recovers() {
     };
     assert!(matches!(refusal, StoreError::Full { .. }) && refusal.retry(), "{refusal}");
     println!("{written} ordinary writes, then: {refusal}");
-    assert_eq!(store.range("k/").unwrap().1.len() as u64, written, "reads go on, nothing half is there");
+    assert_eq!(store.range("k/").unwrap().1.len() as u64, written, "reads continue, without partial writes");
     assert_eq!((store.health().mode, store.health().reserve_bytes), (HealthMode::Full, 256 * 1024));
     clock.advance(Millis(5000));
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
@@ -222,7 +222,7 @@ fn competing_writer_cannot_take_the_reserve() {
     disk.set_capacity(disk.used() + 200 * 1024);
     let written = fill(&store);
     disk.compete();
-    assert_eq!(store.health().reserve_bytes, RESERVE, "the disk is full, and nothing of the reserve is let go yet");
+    assert_eq!(store.health().reserve_bytes, RESERVE, "the disk is full and the reserve is intact");
     // Each move adds a blob that needs new space, and the competing process immediately takes what is left over.
     let mut moves = 0_u8;
     let refusal = loop {
@@ -233,9 +233,9 @@ fn competing_writer_cannot_take_the_reserve() {
             Err(e) => break e,
         }
         clock.advance(Millis(5000));
-        assert!(moves < 250, "the reserve never ended");
+        assert!(moves < 250, "the reserve was never exhausted");
     };
-    println!("{moves} moves beside somebody who takes all that is free, then: {refusal}");
+    println!("{moves} moves while another process takes all free space, then: {refusal}");
     assert!(matches!(refusal, StoreError::Full { .. }) && moves >= 16, "{moves}: {refusal}");
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
     drop(store);

@@ -156,7 +156,7 @@ fn an_old_copy_that_was_put_back_is_refused() {
     drop(store);
     let newest = std::fs::read(&path).unwrap();
     std::fs::write(&path, &old).unwrap();
-    let Err(e) = open(dir.path()) else { panic!("took an old copy for the store") };
+    let Err(e) = open(dir.path()) else { panic!("an old copy was accepted") };
     println!("{e}");
     assert!(matches!(e, StoreError::Older { found: 1, known: k, .. } if k == known));
     std::fs::write(&path, &newest).unwrap();

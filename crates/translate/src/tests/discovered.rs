@@ -52,8 +52,9 @@ fn discovered(fleet: &Fleet, ready: u32) -> Discovered {
 
 /// The discovered hosts of a split, with their weights.
 fn hosts(fleet: &Fleet, plan: &Plan, split: usize) -> Vec<(String, Option<u32>)> {
-    let places = EndpointsByRegion::of(fleet, plan, &ResolvedHosts::new(), &discovered(fleet, 14), |_| true).unwrap();
-    let all = assignment(fleet, &plan.splits[split], &places).endpoints.into_iter().flat_map(|l| l.lb_endpoints);
+    let by_region =
+        EndpointsByRegion::of(fleet, plan, &ResolvedHosts::new(), &discovered(fleet, 14), |_| true).unwrap();
+    let all = assignment(fleet, &plan.splits[split], &by_region).endpoints.into_iter().flat_map(|l| l.lb_endpoints);
     let weighted = all.map(|host| (socket(&host), host.load_balancing_weight.map(|weight| weight.value)));
     weighted.filter(|(address, _)| address.starts_with("10.")).collect()
 }
@@ -77,7 +78,7 @@ fn gateway_that_is_also_listed_appears_once() {
 }
 
 #[test]
-fn pool_that_the_plan_takes_out_is_not_listed() {
+fn excluded_pool_is_not_listed() {
     let fleet = with_clusters();
     let mut plan = plan(&fleet);
     plan.excluded_endpoints.extend(fleet.kubernetes.pools[1].endpoint);

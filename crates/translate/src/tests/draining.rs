@@ -39,11 +39,11 @@ impl RegionBackend {
     fn start(self: &Arc<Self>, region: usize) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("bound").port();
-        let place = Arc::clone(self);
+        let backend = Arc::clone(self);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let place = Arc::clone(&place);
-                std::thread::spawn(move || place.serve(stream, region));
+                let backend = Arc::clone(&backend);
+                std::thread::spawn(move || backend.serve(stream, region));
             }
         });
         port
@@ -90,7 +90,7 @@ impl LoadReportingService for Reports {
         &self,
         request: Request<Streaming<LoadStatsRequest>>,
     ) -> Result<Response<Self::StreamLoadStatsStream>, Status> {
-        let (out, answers) = tokio::sync::mpsc::channel(1);
+        let (out, responses) = tokio::sync::mpsc::channel(1);
         let every = WireDuration { seconds: 0, nanos: 100_000_000 };
         let settings =
             LoadStatsResponse { send_all_clusters: true, load_reporting_interval: Some(every), ..Default::default() };
@@ -110,7 +110,7 @@ impl LoadReportingService for Reports {
             }
             drop(out);
         });
-        Ok(Response::new(tokio_stream::wrappers::ReceiverStream::new(answers)))
+        Ok(Response::new(tokio_stream::wrappers::ReceiverStream::new(responses)))
     }
 }
 
@@ -198,8 +198,8 @@ fn draining_location_gets_no_new_requests_but_keeps_and_reports_streams() {
     }
     let mut fleet = fleet();
     fleet.services[0].listener.port = 0;
-    let places: Vec<Arc<RegionBackend>> = (0..fleet.regions.len()).map(|_| Arc::default()).collect();
-    let ports: Vec<u16> = places.iter().enumerate().map(|(i, p)| p.start(i)).collect();
+    let backends: Vec<Arc<RegionBackend>> = (0..fleet.regions.len()).map(|_| Arc::default()).collect();
+    let ports: Vec<u16> = backends.iter().enumerate().map(|(i, p)| p.start(i)).collect();
     for (i, endpoint) in fleet.endpoints.iter_mut().enumerate() {
         (endpoint.host, endpoint.port) = ("127.0.0.1".to_owned(), ports[i / PER_REGION]);
     }
@@ -208,11 +208,11 @@ fn draining_location_gets_no_new_requests_but_keeps_and_reports_streams() {
     let both = routed(EU, EDGE_DE, &[(AWS_DE, 5000), (AZURE_NL, 5000)], vec![]);
     publish(dir.path(), &fleet, both.clone());
     let (_running, admin, edge) = start(dir.path(), &fleet, load);
-    let (aws, azure) = (&places[AWS_DE.at()], &places[AZURE_NL.at()]);
+    let (aws, azure) = (&backends[AWS_DE.at()], &backends[AZURE_NL.at()]);
     let count = || aws.requests.load(Ordering::SeqCst);
 
     let mut streams: Vec<TcpStream> = (0..8).map(|_| open(edge)).collect();
-    let there = until("streams at both", || Some(reports.next("aws/eu-central-1").1).filter(|n| *n > 0));
+    let open_streams = until("streams at both", || Some(reports.next("aws/eu-central-1").1).filter(|n| *n > 0));
     publish(dir.path(), &fleet, routed(EU, EDGE_DE, &[(AZURE_NL, 10_000)], vec![]));
     until("Envoy drains it", || health_flags(admin, ports[0]).filter(|flags| flags.contains("eds")));
     let before = count();
@@ -220,21 +220,25 @@ fn draining_location_gets_no_new_requests_but_keeps_and_reports_streams() {
         let (head, body) = http_request(edge, method, "/", HOST).expect("an answer");
         assert!(head.starts_with("HTTP/1.1 200") && body == "1", "{head} {body}");
     }
-    assert_eq!(reports.next("aws/eu-central-1"), (0, there), "the open streams are still reported, and nothing new");
+    assert_eq!(
+        reports.next("aws/eu-central-1"),
+        (0, open_streams),
+        "the open streams are still reported, and nothing new"
+    );
     // All other hosts are dead. Neither retries nor ejection may send traffic to the draining location.
     azure.dead.store(true, Ordering::SeqCst);
     for method in ["GET", "POST"].repeat(30) {
         assert_eq!(status(edge, method), "HTTP/1.1 503 Service Unavailable", "{method}");
     }
-    assert!(azure.requests.load(Ordering::SeqCst) > 53, "100 answered and those that died there");
+    assert!(azure.requests.load(Ordering::SeqCst) > 53, "100 successful requests, plus the failed attempts");
     publish(dir.path(), &fleet, routed(EU, EDGE_DE, &[], vec![]));
     until("Envoy drains both", || health_flags(admin, ports[1]).filter(|flags| flags.contains("eds")));
     for method in ["GET", "POST"].repeat(10) {
         assert_eq!(status(edge, method), "HTTP/1.1 503 Service Unavailable", "{method}");
     }
-    assert_eq!(count(), before, "no request went to the draining place");
-    assert!(streams.iter_mut().all(flows), "every stream goes on");
-    assert_eq!(reports.next("aws/eu-central-1"), (0, there));
+    assert_eq!(count(), before, "no request went to the draining location");
+    assert!(streams.iter_mut().all(flows), "every stream is still open");
+    assert_eq!(reports.next("aws/eu-central-1"), (0, open_streams));
     aws.end.store(true, Ordering::SeqCst);
     until("nothing open is reported", || Some(()).filter(|()| reports.next("aws/eu-central-1") == (0, 0)));
     // Control: a restored location must get traffic, or the counts above prove nothing.

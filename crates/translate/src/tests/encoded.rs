@@ -50,14 +50,14 @@ fn uncached_keys(fleet: &Fleet, plan: &Plan, resolved: &ResolvedHosts) -> Resour
 
 proptest! {
     #[test]
-    fn plans_one_after_the_other_give_what_each_gives_alone(plans in prop::collection::vec(any_plan(), 1..8)) {
+    fn cached_encoding_equals_uncached(plans in prop::collection::vec(any_plan(), 1..8)) {
         let (fleet, none) = (fleet(), ResolvedHosts::new());
         let mut encoder = Encoder::default();
         for plan in &plans {
             let got = encoder.encode(&fleet, plan, &none).expect("encodes");
             prop_assert_eq!(resource_keys(&got), uncached_keys(&fleet, plan, &none));
             encoder.encode(&fleet, plan, &none).expect("encodes");
-            prop_assert_eq!(encoder.encoded(), 0, "the same again");
+            prop_assert_eq!(encoder.encoded(), 0, "an unchanged plan encodes nothing");
         }
     }
 }
@@ -88,7 +88,7 @@ fn only_what_changed_is_encoded() {
     step(&mut encoder, &plan, &resolved);
     resolved.insert("pay.example".to_owned(), vec!["10.0.0.2".parse().expect("ip")]);
     step(&mut encoder, &plan, &resolved);
-    // Three assignments; two groups' routes at the start (the failed try made clusters and the listener).
+    // First step: three assignments and two groups' routes (the failed call built the clusters and listener).
     assert_eq!(steps, [5, 1, 1, 3, 3]);
 }
 
@@ -144,7 +144,7 @@ fn a_reweight_among_a_thousand_services_is_cheap() {
     let mut encoder = Encoder::default();
     let first = encoder.encode(&fleet, &plan, &none).expect("encodes");
     assert_eq!(first.len(), 2);
-    let (mut kept, mut whole) = (Duration::MAX, Duration::MAX);
+    let (mut cached_time, mut uncached_time) = (Duration::MAX, Duration::MAX);
     for round in 0..3_u32 {
         let at = round as usize * 2;
         for (split, group) in [(at, EDGE_DE), (at + 1, EDGE_US)] {
@@ -152,16 +152,16 @@ fn a_reweight_among_a_thousand_services_is_cheap() {
         }
         let began = Instant::now();
         let got = encoder.encode(&fleet, &plan, &none).expect("encodes");
-        kept = kept.min(began.elapsed());
+        cached_time = cached_time.min(began.elapsed());
         assert_eq!(encoder.encoded(), 1, "both groups share it");
         let began = Instant::now();
         let all = uncached(&fleet, &plan, &none);
-        whole = whole.min(began.elapsed());
+        uncached_time = uncached_time.min(began.elapsed());
         assert_eq!(all.iter().map(Vec::len).sum::<usize>(), got.iter().map(|g| g.resources.len()).sum::<usize>());
         let shared =
             |group: GroupIx| got[group.at()].resources.iter().find(|r| key(r).1 == "s0/open" && key(r).0 == "EDS");
         assert!(Arc::ptr_eq(shared(EDGE_DE).expect("there"), shared(EDGE_US).expect("there")));
     }
-    println!("a reweight of 1 in 1,000 services, 2 groups: {kept:?} cached, {whole:?} from scratch");
-    assert!(kept * 5 < whole, "{kept:?} against {whole:?}");
+    println!("a reweight of 1 in 1,000 services, 2 groups: {cached_time:?} cached, {uncached_time:?} from scratch");
+    assert!(cached_time * 5 < uncached_time, "{cached_time:?} against {uncached_time:?}");
 }

@@ -84,14 +84,14 @@ fn envoy_accepts_the_resources_as_sent() {
     let clusters = of.clusters.into_iter().map(|(_, c)| c).collect();
     let listeners = of.listeners.into_iter().map(|(_, l)| l).collect();
     let mut config = static_bootstrap(clusters, listeners);
-    let ads: Bootstrap = ads_part();
+    let ads: Bootstrap = ads_bootstrap();
     config.dynamic_resources = ads.dynamic_resources;
     config.static_resources.as_mut().expect("set").clusters.extend(ads.static_resources.expect("set").clusters);
     assert_eq!(check("sent", &config), Ok(()));
 }
 
-/// An ADS source and its cluster, the least that validation needs.
-fn ads_part() -> Bootstrap {
+/// Minimal ADS source and cluster for validation.
+fn ads_bootstrap() -> Bootstrap {
     use envoy_types::pb::envoy::config::core::v3::{GrpcService, grpc_service};
     let grpc = grpc_service::EnvoyGrpc { cluster_name: "ads".to_owned(), ..Default::default() };
     let source = ApiConfigSource {

@@ -17,7 +17,6 @@ pub(crate) const AWS_DE: RegionIx = RegionIx(0);
 pub(crate) const AZURE_NL: RegionIx = RegionIx(1);
 pub(crate) const GCP_US: RegionIx = RegionIx(2);
 pub(crate) const GCP_BE: RegionIx = RegionIx(3);
-/// Endpoints per region.
 pub(crate) const PER_REGION: usize = 2;
 
 fn name(text: &str) -> Name {
@@ -30,11 +29,11 @@ fn only(all: &[&str]) -> Permitted {
     Permitted::Only(all.iter().map(|c| country(c)).collect::<BTreeSet<_>>())
 }
 
-fn region(full: &str, provider: u16, law: &str, area: u16) -> Region {
+fn region(full: &str, provider: u16, country_code: &str, area: u16) -> Region {
     Region {
         name: RegionName::new(full).expect("a region"),
         provider: ProviderIx(provider),
-        jurisdiction: country(law),
+        jurisdiction: country(country_code),
         area: AreaIx(area),
         zone: None,
         capacity: MilliRps(400_000),
@@ -103,10 +102,10 @@ pub(crate) fn fleet() -> Fleet {
     });
     let area =
         |text: &str, near: u16, far: u16| Area { name: name(text), rings: vec![vec![AreaIx(near)], vec![AreaIx(far)]] };
-    let group = |text: &str, area: u16, law: &str| ClientGroup {
+    let group = |text: &str, area: u16, country_code: &str| ClientGroup {
         name: name(text),
         area: AreaIx(area),
-        jurisdiction: country(law),
+        jurisdiction: country(country_code),
     };
     Fleet {
         providers: ["aws", "azure", "gcp"].map(|p| Provider { name: name(p) }).to_vec(),

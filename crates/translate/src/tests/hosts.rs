@@ -25,7 +25,7 @@ fn location_without_any_address_is_reported() {
 }
 
 #[test]
-fn a_name_with_both_kinds_of_address_is_one_endpoint() {
+fn dual_stack_name_lists_only_ipv4() {
     let mut fleet = fleet();
     fleet.endpoints[0].host = "pay.example".to_owned();
     let plan = fixture::plan(&fleet);
@@ -37,8 +37,8 @@ fn a_name_with_both_kinds_of_address_is_one_endpoint() {
         let found = found.iter().map(|ip| ip.parse().expect("an address")).collect();
         let resolved = ResolvedHosts::from([("pay.example".to_owned(), found)]);
         let groups = translate_resolved(&fleet, &plan, &resolved).expect("translates");
-        let place = &read_assignment(&groups[fixture::EDGE_DE.at()].endpoints[0].1)[0];
-        assert!(place.ends_with(listed), "{place}");
+        let locality = &read_assignment(&groups[fixture::EDGE_DE.at()].endpoints[0].1)[0];
+        assert!(locality.ends_with(listed), "{locality}");
     }
 }
 

@@ -73,7 +73,7 @@ pub(super) fn http_request(to: SocketAddr, method: &str, path: &str, headers: &s
     Some((head.to_owned(), body.to_owned()))
 }
 
-/// The process, its admin page and its listener.
+/// Starts Envoy. Returns the process and its admin and listener addresses.
 pub(super) fn launch(dir: &Path, bootstrap: &serde_json::Value) -> (EnvoyProcess, SocketAddr, SocketAddr) {
     let config = dir.join("bootstrap.json");
     std::fs::write(&config, bootstrap.to_string()).expect("written");
@@ -146,17 +146,21 @@ fn a_running_envoy_follows_the_plan_and_its_spill_order() {
         assert!(head.starts_with("HTTP/1.1 200") && (body == "0" || body == "1"), "{head} {body}");
     }
     // Envoy refuses protocol upgrades, except on the route without a timeout, where they reach the backend.
-    let change = format!("{eu}connection: upgrade\r\nupgrade: websocket\r\n");
-    let (head, _) = http_request(edge, "GET", "/", &change).expect("an answer");
+    let upgrade = format!("{eu}connection: upgrade\r\nupgrade: websocket\r\n");
+    let (head, _) = http_request(edge, "GET", "/", &upgrade).expect("an answer");
     assert!(head.starts_with("HTTP/1.1 403"), "{head}");
-    let (head, _) = http_request(edge, "GET", "/stream", &change).expect("an answer");
+    let (head, _) = http_request(edge, "GET", "/stream", &upgrade).expect("an answer");
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     let refused = http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: us-ca\r\n").expect("an answer");
     assert!(
         refused.0.starts_with("HTTP/1.1 451") && refused.0.contains("x-tidegate-refusal: jurisdiction"),
         "{refused:?}"
     );
-    let nobody = http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: eu\r\nx-residency: us-ca\r\n");
-    assert!(nobody.as_ref().is_some_and(|a| a.0.contains("x-tidegate-refusal: no-class")), "two classes: {nobody:?}");
+    let two_classes =
+        http_request(edge, "GET", "/", "host: payroll.example\r\nx-residency: eu\r\nx-residency: us-ca\r\n");
+    assert!(
+        two_classes.as_ref().is_some_and(|a| a.0.contains("x-tidegate-refusal: no-class")),
+        "two classes: {two_classes:?}"
+    );
     assert_eq!(resources[EDGE_US.at()].clusters.len(), 1);
 }

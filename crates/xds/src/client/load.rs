@@ -59,7 +59,6 @@ pub struct LocalityTotals {
 /// Request counts for one endpoint of a cluster since the process first sent to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointTotals {
-    /// Endpoint address.
     pub address: SocketAddr,
     /// Total requests sent.
     pub issued: u64,
@@ -74,7 +73,6 @@ pub struct EndpointTotals {
 /// A named request metric for a locality or endpoint, summed since process start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MetricTotals {
-    /// Metric name.
     pub name: &'static str,
     /// Total requests measured.
     pub finished: u64,
@@ -85,7 +83,6 @@ pub struct MetricTotals {
 /// Totals for one cluster. Localities that are no longer in its assignment are still reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterTotals {
-    /// Cluster name.
     pub cluster: String,
     /// One entry per locality.
     pub localities: Vec<LocalityTotals>,
@@ -225,16 +222,16 @@ fn by_endpoint(
     let (mut rows, mut reported) = (Vec::new(), BTreeMap::new());
     for of in now {
         // A lower count means the counters were reset, so none of it has been reported.
-        let was = before.remove(&of.address).filter(|was| was.issued <= of.issued).unwrap_or_default();
+        let previous = before.remove(&of.address).filter(|previous| previous.issued <= of.issued).unwrap_or_default();
         if *left == 0 {
-            reported.insert(of.address, was);
+            reported.insert(of.address, previous);
             continue;
         }
-        let (load_metric_stats, metrics) = metric_deltas(of.metrics, &was.metrics);
+        let (load_metric_stats, metrics) = metric_deltas(of.metrics, &previous.metrics);
         let row = UpstreamEndpointStats {
-            total_issued_requests: since(of.issued, was.issued),
-            total_successful_requests: since(of.successful, was.successful),
-            total_error_requests: since(of.errors, was.errors),
+            total_issued_requests: since(of.issued, previous.issued),
+            total_successful_requests: since(of.successful, previous.successful),
+            total_error_requests: since(of.errors, previous.errors),
             load_metric_stats,
             ..UpstreamEndpointStats::default()
         };
@@ -260,16 +257,16 @@ fn address(of: SocketAddr) -> Address {
 fn metric_deltas(now: Vec<MetricTotals>, before: &[MetricTotals]) -> (Vec<EndpointLoadMetricStats>, Vec<MetricTotals>) {
     let (mut stats, mut reported) = (Vec::new(), Vec::with_capacity(now.len()));
     for of in now {
-        let was = before.iter().find(|b| b.name == of.name).copied().unwrap_or_default();
-        let finished = since(of.finished, was.finished);
+        let previous = before.iter().find(|b| b.name == of.name).copied().unwrap_or_default();
+        let finished = since(of.finished, previous.finished);
         if finished == 0 {
-            reported.push(MetricTotals { name: of.name, ..was });
+            reported.push(MetricTotals { name: of.name, ..previous });
             continue;
         }
         stats.push(EndpointLoadMetricStats {
             metric_name: of.name.to_owned(),
             num_requests_finished_with_metric: finished,
-            total_metric_value: since(of.total, was.total) as f64,
+            total_metric_value: since(of.total, previous.total) as f64,
         });
         reported.push(of);
     }
@@ -295,11 +292,8 @@ impl std::fmt::Debug for LoadReporter {
 }
 
 impl LoadReporter {
-    /// Spawns the reporter; the caller joins or aborts it. Uses the node, connector, timeouts and backoff from
-    /// `config`. The task ends when the sender of `server` is dropped.
-    ///
-    /// # Errors
-    /// [`ClientError`] when a configured address is invalid.
+    /// Spawns the reporter, using the node, connector, timeouts and backoff from `config`. The caller joins or aborts
+    /// the task, which ends when the sender of `server` is dropped. Fails on an invalid address.
     pub fn spawn(
         config: ClientConfig,
         source: Arc<dyn LoadSource>,
@@ -319,30 +313,30 @@ impl LoadReporter {
             .with_max_delay(self.config.backoff_max)
             .without_max_times()
             .with_jitter();
-        let mut pauses = backoff.build();
-        let mut moves = self.server.clone();
+        let mut delays = backoff.build();
+        let mut server_watch = self.server.clone();
         loop {
-            let Ok(address) = moves.wait_for(Option::is_some).await.map(|a| a.clone()) else { return };
+            let Ok(address) = server_watch.wait_for(Option::is_some).await.map(|a| a.clone()) else { return };
             let Some(address) = address else { continue };
             let ended = tokio::select! {
                 ended = self.connection(&address) => Some(ended),
-                moved = server_changed(&mut moves, &address) => match moved {
+                moved = server_changed(&mut server_watch, &address) => match moved {
                     Ok(()) => None,
                     Err(_) => return,
                 },
             };
             let Some((served, reason)) = ended else {
-                pauses = backoff.build();
+                delays = backoff.build();
                 continue;
             };
             tracing::debug!(server = address, reason, "load report stream ended");
             if served {
-                pauses = backoff.build();
+                delays = backoff.build();
             }
-            let pause = pauses.next().unwrap_or(self.config.backoff_max).min(self.config.backoff_max);
+            let pause = delays.next().unwrap_or(self.config.backoff_max).min(self.config.backoff_max);
             tokio::select! {
                 () = sleep(pause) => {}
-                moved = server_changed(&mut moves, &address) => if moved.is_err() { return },
+                moved = server_changed(&mut server_watch, &address) => if moved.is_err() { return },
             }
         }
     }
@@ -452,7 +446,7 @@ mod tests {
         assert_eq!(read(&first), Some((4, 2, 1, 3)));
         assert_eq!(read(&next(4, 1, 3)), Some((0, 0, 1, 0)), "in-flight requests appear in every report");
         assert_eq!(read(&next(10, 0, 5)), Some((6, 3, 0, 2)));
-        assert_eq!(read(&next(10, 0, 5)), Some((0, 0, 0, 0)), "once: idle");
+        assert_eq!(read(&next(10, 0, 5)), Some((0, 0, 0, 0)), "an idle locality is reported once");
         assert_eq!(read(&next(10, 0, 5)), None);
         assert_eq!(read(&next(2, 0, 0)), Some((2, 1, 0, 0)), "counters were reset");
     }
@@ -470,7 +464,7 @@ mod tests {
         };
         assert_eq!(next(0, 0), None);
         assert_eq!(next(4, 80), Some((4, 80.0)));
-        assert_eq!(next(4, 480), None, "the sum came first");
+        assert_eq!(next(4, 480), None, "the sum grew before the count");
         assert_eq!(next(5, 480), Some((1, 400.0)));
         assert_eq!(next(2, 30), Some((2, 30.0)), "counters were reset");
     }
@@ -488,7 +482,7 @@ mod tests {
         assert_eq!(respond(2, 0, &[]), Duration::from_secs(2));
         assert_eq!([respond(0, 0, &[]), respond(-1, 0, &[]), respond(1, -5, &[])], [INTERVAL; 3]);
         assert_eq!((respond(0, 1, &[]), respond(i64::MAX, 0, &["d"])), (INTERVAL_MIN, INTERVAL_MAX));
-        assert!(machine.report(totals(1, 1, 1), INTERVAL).cluster_stats.is_empty(), "only `d` is asked for");
+        assert!(machine.report(totals(1, 1, 1), INTERVAL).cluster_stats.is_empty(), "only `d` was requested");
     }
 
     #[test]

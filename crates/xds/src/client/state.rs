@@ -49,7 +49,6 @@ impl NodeIdentity {
 /// A received resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddedResource {
-    /// Resource name.
     pub name: String,
     /// Version assigned by the server.
     pub version: String,
@@ -60,11 +59,9 @@ pub struct AddedResource {
 /// Identifies the response that an ACK or NACK refers to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UpdateToken {
-    /// Resource type.
     pub type_url: TypeUrl,
     /// Connection number. Replies for an earlier connection are dropped.
     pub connection: u64,
-    /// The response's nonce.
     pub nonce: String,
 }
 
@@ -235,12 +232,12 @@ impl AdsClientState {
 
     /// ACKs (`None`) or NACKs (`Some(reason)`) a response. Returns the request to send, or nothing if the response
     /// belongs to an earlier connection (its content will be sent again).
-    pub fn answer(&mut self, token: &UpdateToken, refusal: Option<String>) -> Option<DeltaDiscoveryRequest> {
+    pub fn answer(&mut self, token: &UpdateToken, rejection: Option<String>) -> Option<DeltaDiscoveryRequest> {
         let pending = self.take_pending(token)?;
-        if refusal.is_none() {
+        if rejection.is_none() {
             self.record_accepted(token.type_url, pending, &BTreeSet::new());
         }
-        self.answer_request(token, refusal)
+        self.answer_request(token, rejection)
     }
 
     /// NACKs the resources in `refused` and accepts the rest. The reason must name each rejected resource. Returns the
@@ -248,11 +245,11 @@ impl AdsClientState {
     pub fn nack_partial(
         &mut self,
         token: &UpdateToken,
-        refused: &BTreeSet<String>,
+        rejected: &BTreeSet<String>,
         reason: String,
     ) -> Option<DeltaDiscoveryRequest> {
         let pending = self.take_pending(token)?;
-        self.record_accepted(token.type_url, pending, refused);
+        self.record_accepted(token.type_url, pending, rejected);
         self.answer_request(token, Some(reason))
     }
 
@@ -260,23 +257,24 @@ impl AdsClientState {
         self.subscriptions.get_mut(&token.type_url)?.pending.take_if(|p| p.token == *token)
     }
 
-    fn record_accepted(&mut self, type_url: TypeUrl, pending: Pending, refused: &BTreeSet<String>) {
+    fn record_accepted(&mut self, type_url: TypeUrl, pending: Pending, rejected: &BTreeSet<String>) {
         let Some(subscription) = self.subscriptions.get_mut(&type_url) else { return };
         for (name, version) in pending.added {
-            if subscription.wants(&name) && !refused.contains(&name) {
+            if subscription.wants(&name) && !rejected.contains(&name) {
                 subscription.known.insert(name, version);
             }
         }
-        for name in pending.removed.iter().filter(|n| !refused.contains(*n)) {
+        for name in pending.removed.iter().filter(|n| !rejected.contains(*n)) {
             subscription.known.remove(name);
         }
     }
 
-    fn answer_request(&mut self, token: &UpdateToken, refusal: Option<String>) -> Option<DeltaDiscoveryRequest> {
+    fn answer_request(&mut self, token: &UpdateToken, rejection: Option<String>) -> Option<DeltaDiscoveryRequest> {
         if !self.connected {
             return None;
         }
-        let error_detail = refusal.map(|message| RpcStatus { code: INVALID_ARGUMENT, message, ..RpcStatus::default() });
+        let error_detail =
+            rejection.map(|message| RpcStatus { code: INVALID_ARGUMENT, message, ..RpcStatus::default() });
         Some(self.request(token.type_url, |r| {
             r.response_nonce.clone_from(&token.nonce);
             r.error_detail = error_detail;
@@ -335,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_accepted_is_resumed() {
+    fn resumes_only_accepted_versions() {
         let mut machine = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
         assert!(machine.subscribe(TypeUrl::Cds, &["*".into()]).is_none());
         let opening = machine.on_connected();
@@ -347,8 +345,8 @@ mod tests {
         let ack = machine.answer(&update.token, None).unwrap();
         assert_eq!((ack.response_nonce.as_str(), ack.error_detail, ack.node), ("1", None, None));
 
-        let refused = machine.on_response(response("2", &[("a", "v2")], &["b"]), true).unwrap();
-        let nack = machine.answer(&refused.token, Some("no".into())).unwrap();
+        let rejected = machine.on_response(response("2", &[("a", "v2")], &["b"]), true).unwrap();
+        let nack = machine.answer(&rejected.token, Some("no".into())).unwrap();
         assert_eq!(nack.error_detail.unwrap().message, "no");
 
         let mixed = machine.on_response(response("3", &[("a", "v3"), ("b", "v3")], &[]), true).unwrap();
@@ -359,11 +357,11 @@ mod tests {
         let again = machine.on_connected();
         let versions = &again[0].initial_resource_versions;
         assert_eq!((versions["a"].as_str(), versions["b"].as_str()), ("v3", "v1"));
-        assert!(machine.answer(&refused.token, None).is_none(), "replies for an old connection are dropped");
+        assert!(machine.answer(&rejected.token, None).is_none(), "replies for an old connection are dropped");
     }
 
     #[test]
-    fn names_change_at_run_time() {
+    fn subscriptions_change_while_connected() {
         let mut machine = AdsClientState::new(NodeIdentity { id: "n".into(), ..NodeIdentity::default() });
         machine.subscribe(TypeUrl::Eds, &["a".into()]);
         machine.on_connected();

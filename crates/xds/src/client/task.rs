@@ -32,9 +32,8 @@ pub type Connecting = Pin<Box<dyn Future<Output = Result<Channel, String>> + Sen
 pub struct Connect(Arc<dyn Fn(Endpoint) -> Connecting + Send + Sync>);
 
 impl Connect {
-    /// Wraps the function `how`.
-    pub fn new(how: impl Fn(Endpoint) -> Connecting + Send + Sync + 'static) -> Self {
-        Self(Arc::new(how))
+    pub fn new(connector: impl Fn(Endpoint) -> Connecting + Send + Sync + 'static) -> Self {
+        Self(Arc::new(connector))
     }
 
     pub(super) fn to(&self, endpoint: Endpoint) -> Connecting {
@@ -55,14 +54,12 @@ impl fmt::Debug for Connect {
     }
 }
 
-/// Client settings.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
     /// Server addresses (`http://host:port` or `https://…`), at least one. Tried in an order derived from the node id.
     pub servers: Vec<String>,
     /// Start with the first server. Otherwise the node id picks the first, which spreads clients across all servers.
     pub from_first: bool,
-    /// This client's identity.
     pub node: NodeIdentity,
     /// Initial subscriptions: names, or `*`.
     pub subscriptions: Vec<(TypeUrl, Vec<String>)>,
@@ -89,7 +86,6 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// Default settings.
     #[must_use]
     pub fn new(servers: Vec<String>, node: NodeIdentity) -> Self {
         Self {
@@ -114,17 +110,10 @@ impl ClientConfig {
 /// Error creating or using a client. Retrying with the same configuration fails again.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No server address.
     #[error("no server address is configured")]
     NoServer,
-    /// A server address cannot be used.
     #[error("server address {address}: {reason}")]
-    Address {
-        /// The address.
-        address: String,
-        /// Why it is invalid.
-        reason: String,
-    },
+    Address { address: String, reason: String },
     /// The client's task has ended.
     #[error("the client has ended")]
     Ended,
@@ -135,14 +124,12 @@ pub enum ClientError {
 pub enum ClientEvent {
     /// A stream was established.
     Connected {
-        /// The server's address.
         server: String,
         /// Connection number, starting at 1.
         connection: u64,
     },
     /// A stream ended, or an attempt failed. The next attempt is under way.
     Disconnected {
-        /// The server's address.
         server: String,
         /// Error message from the server or the transport.
         reason: String,
@@ -167,10 +154,8 @@ pub struct AdsClient {
 }
 
 impl AdsClient {
-    /// Returns the client handle, its event receiver and its task, which the caller must run.
-    ///
-    /// # Errors
-    /// [`ClientError`] when an address is invalid.
+    /// Returns the client handle, its event receiver and its task, which the caller must run. Fails on an invalid
+    /// address.
     pub fn new(mut config: ClientConfig) -> Result<(Self, mpsc::Receiver<ClientEvent>, ClientTask), ClientError> {
         if config.servers.is_empty() {
             return Err(ClientError::NoServer);
@@ -204,9 +189,6 @@ impl AdsClient {
     }
 
     /// [`AdsClient::new`], with the task spawned; the caller joins or aborts it.
-    ///
-    /// # Errors
-    /// [`ClientError`] when an address cannot be used.
     pub fn spawn(config: ClientConfig) -> Result<(Self, mpsc::Receiver<ClientEvent>, JoinHandle<()>), ClientError> {
         let (client, events, task) = Self::new(config)?;
         Ok((client, events, tokio::spawn(task.run())))
@@ -217,41 +199,26 @@ impl AdsClient {
     }
 
     /// Subscribes to more names (`*` for all) of a type.
-    ///
-    /// # Errors
-    /// [`ClientError::CallerGone`].
     pub async fn subscribe(&self, type_url: TypeUrl, names: Vec<String>) -> Result<(), ClientError> {
         self.send(Command::Subscribe(type_url, names)).await
     }
 
     /// Unsubscribes from names of a type.
-    ///
-    /// # Errors
-    /// [`ClientError::CallerGone`].
     pub async fn unsubscribe(&self, type_url: TypeUrl, names: Vec<String>) -> Result<(), ClientError> {
         self.send(Command::Unsubscribe(type_url, names)).await
     }
 
     /// Accepts the update.
-    ///
-    /// # Errors
-    /// [`ClientError::CallerGone`].
     pub async fn ack(&self, token: &UpdateToken) -> Result<(), ClientError> {
         self.send(Command::Answer(token.clone(), None)).await
     }
 
     /// Rejects the update. The reason is shown to operators.
-    ///
-    /// # Errors
-    /// [`ClientError::CallerGone`].
     pub async fn nack(&self, token: &UpdateToken, reason: &str) -> Result<(), ClientError> {
         self.send(Command::Answer(token.clone(), Some(reason.to_owned()))).await
     }
 
     /// Rejects the resources in `refused` and accepts the rest. The reason must name each rejected resource.
-    ///
-    /// # Errors
-    /// [`ClientError::CallerGone`].
     pub async fn nack_partial(
         &self,
         token: &UpdateToken,
@@ -263,9 +230,6 @@ impl AdsClient {
 
     /// Closes the connection once queued requests are sent, and tries the next server. Use it when nothing from this
     /// server is usable. Counts as a failed attempt, so the backoff grows.
-    ///
-    /// # Errors
-    /// [`ClientError::CallerGone`].
     pub async fn leave(&self, token: &UpdateToken, reason: &str) -> Result<(), ClientError> {
         self.send(Command::Leave(token.connection, reason.to_owned())).await
     }
@@ -287,9 +251,9 @@ fn shuffle(node: &str, servers: &mut [String]) {
 }
 
 pub(super) fn endpoint(address: &str, config: &ClientConfig) -> Result<Endpoint, ClientError> {
-    let wrong = |reason: String| ClientError::Address { address: address.to_owned(), reason };
+    let invalid = |reason: String| ClientError::Address { address: address.to_owned(), reason };
     let endpoint = Endpoint::from_shared(address.to_owned())
-        .map_err(|e| wrong(e.to_string()))?
+        .map_err(|e| invalid(e.to_string()))?
         .connect_timeout(config.connect_timeout)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(config.keepalive)
@@ -324,7 +288,7 @@ impl ClientTask {
             .with_max_delay(self.config.backoff_max)
             .without_max_times()
             .with_jitter();
-        let mut pauses = backoff.build();
+        let mut delays = backoff.build();
         let (mut server, mut failed) = (0, 0);
         loop {
             let served = match self.connection(server).await {
@@ -335,13 +299,13 @@ impl ClientTask {
             if served {
                 // A stream that closes after delivering responses is not an error (gRPC A57), but a failed server's
                 // clients must not all reach the next server at once.
-                pauses = backoff.build();
+                delays = backoff.build();
                 failed = 0;
             } else {
                 failed += 1;
             }
             if served || failed % self.endpoints.len() == 0 {
-                let pause = pauses.next().unwrap_or(self.config.backoff_max);
+                let pause = delays.next().unwrap_or(self.config.backoff_max);
                 // The first delay is `backoff_min` plus up to the same again in jitter.
                 let jitter = pause.saturating_sub(self.config.backoff_min);
                 let pause = if served { jitter * 3 } else { pause.min(self.config.backoff_max) };
@@ -393,13 +357,13 @@ impl ClientTask {
         let events = self.events.clone();
         let mut served = false;
         loop {
-            let left = self.leaving.clone();
-            if self.requests.is_none() && left.is_none() {
+            let leaving = self.leaving.clone();
+            if self.requests.is_none() && leaving.is_none() {
                 return Ok((served, "the server does not read requests".to_owned()));
             }
             tokio::select! {
                 command = self.commands.recv() => self.command(command)?,
-                () = until(left.as_ref()), if left.is_some() => return Ok((false, left.map(|l| l.0).unwrap_or_default())),
+                () = until(leaving.as_ref()), if leaving.is_some() => return Ok((false, leaving.map(|l| l.0).unwrap_or_default())),
                 permit = events.reserve(), if !self.queue.is_empty() => {
                     let permit = permit.map_err(|_| CallerGone)?;
                     if let Some(event) = self.queue.pop_front() {
@@ -408,8 +372,8 @@ impl ClientTask {
                 }
                 message = responses.message(), if self.queue.is_empty() => match message {
                     // The request stream is closed. The server reads what remains and then closes the response stream.
-                    Ok(Some(_)) if left.is_some() => {}
-                    Ok(None) | Err(_) if left.is_some() => return Ok((false, left.map(|l| l.0).unwrap_or_default())),
+                    Ok(Some(_)) if leaving.is_some() => {}
+                    Ok(None) | Err(_) if leaving.is_some() => return Ok((false, leaving.map(|l| l.0).unwrap_or_default())),
                     Ok(Some(response)) => {
                         served = true;
                         self.response(response);
@@ -463,7 +427,7 @@ impl ClientTask {
         let request = match command.ok_or(CallerGone)? {
             Command::Subscribe(type_url, names) => self.machine.subscribe(type_url, &names),
             Command::Unsubscribe(type_url, names) => self.machine.unsubscribe(type_url, &names),
-            Command::Answer(token, refusal) => self.machine.answer(&token, refusal),
+            Command::Answer(token, rejection) => self.machine.answer(&token, rejection),
             Command::NackPartial(token, refused, words) => self.machine.nack_partial(&token, &refused, words),
             Command::Leave(connection, reason) => {
                 if connection == self.machine.connection() && self.requests.take().is_some() {
@@ -486,8 +450,8 @@ impl ClientTask {
     }
 }
 
-async fn until(left: Option<&(String, Instant)>) {
-    if let Some((_, at)) = left {
+async fn until(leaving: Option<&(String, Instant)>) {
+    if let Some((_, at)) = leaving {
         sleep_until(*at).await;
     }
 }

@@ -16,7 +16,6 @@ use crate::TypeUrl;
 /// identity; otherwise only the address is taken from tonic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerInfo {
-    /// The peer's address.
     pub address: Option<SocketAddr>,
     /// Identity proven by its certificate (a SAN), if the connection was mutually authenticated.
     pub identity: Option<String>,
@@ -37,16 +36,16 @@ pub struct NodeInfo {
     pub user_agent: String,
     /// `node.client_features`, at most 64 of them.
     pub client_features: Vec<String>,
-    /// The connection.
     pub peer: PeerInfo,
 }
 
 impl NodeInfo {
     pub(crate) fn of(node: &Node, peer: PeerInfo) -> Self {
-        let short = |s: &str| s.chars().take(256).collect::<String>();
-        let (region, zone) = node.locality.as_ref().map(|l| (short(&l.region), short(&l.zone))).unwrap_or_default();
+        let truncate = |s: &str| s.chars().take(256).collect::<String>();
+        let (region, zone) =
+            node.locality.as_ref().map(|l| (truncate(&l.region), truncate(&l.zone))).unwrap_or_default();
         let version = match &node.user_agent_version_type {
-            Some(UserAgentVersionType::UserAgentVersion(v)) => short(v),
+            Some(UserAgentVersionType::UserAgentVersion(v)) => truncate(v),
             Some(UserAgentVersionType::UserAgentBuildVersion(b)) => b
                 .version
                 .as_ref()
@@ -54,14 +53,14 @@ impl NodeInfo {
                 .unwrap_or_default(),
             None => String::new(),
         };
-        let user_agent = format!("{}/{version}", short(&node.user_agent_name));
+        let user_agent = format!("{}/{version}", truncate(&node.user_agent_name));
         Self {
             id: node.id.clone(),
-            cluster: short(&node.cluster),
+            cluster: truncate(&node.cluster),
             region,
             zone,
             user_agent: user_agent.trim_matches('/').to_owned(),
-            client_features: node.client_features.iter().take(64).map(|s| short(s)).collect(),
+            client_features: node.client_features.iter().take(64).map(|s| truncate(s)).collect(),
             peer,
         }
     }
@@ -83,14 +82,11 @@ pub enum AdmissionError {
 
 /// Decides whether a subscriber is served, and which variant.
 pub trait Admission: Send + Sync + 'static {
-    /// Called once per stream, on its first request, before anything is sent.
-    ///
-    /// # Errors
-    /// [`AdmissionError`] ends the stream.
+    /// Called once per stream, on its first request, before anything is sent. An error ends the stream.
     fn admit(&self, node: &NodeInfo) -> Result<Variant, AdmissionError>;
 }
 
-/// Serves one variant to everybody.
+/// Serves one variant to every subscriber.
 #[derive(Debug, Clone)]
 pub struct AdmitAll(pub Variant);
 
@@ -103,11 +99,9 @@ impl Admission for AdmitAll {
 /// A response was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AckEvent {
-    /// The subscriber.
     pub node: Arc<NodeInfo>,
     /// Stream number, unique in this process.
     pub stream: u64,
-    /// Resource type.
     pub type_url: TypeUrl,
     /// The generation that the response was made from.
     pub tag: u64,
@@ -128,9 +122,7 @@ pub struct NackEvent {
 
 /// Receives stream events. Called on the stream's task, so it must not block.
 pub trait Observer: Send + Sync + 'static {
-    /// A response was accepted.
     fn acked(&self, _event: AckEvent) {}
-    /// A response was refused.
     fn nacked(&self, _event: NackEvent) {}
     /// A stream was admitted.
     fn connected(&self, _node: &Arc<NodeInfo>, _stream: u64) {}
@@ -147,9 +139,7 @@ impl Observer for NoObserver {}
 /// Event sent by a [`ChannelObserver`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A response was accepted.
     Acked(AckEvent),
-    /// A response was refused.
     Nacked(NackEvent),
     /// A stream was admitted.
     Connected(Arc<NodeInfo>, u64),

@@ -66,7 +66,7 @@ impl AdsService {
         let peer = peer_of(request.extensions());
         let session = match Session::new(Arc::clone(&self.shared), peer) {
             Ok(session) => session,
-            Err(refusal) => return status_of(refusal).into_http(),
+            Err(error) => return status_of(error).into_http(),
         };
         let inbound = Inbound::new(request.into_body(), self.shared.config.limits.request_bytes_max);
         let body = DeltaBody {
@@ -138,8 +138,8 @@ impl DeltaBody {
         if signal.redirect_up_to >= stream {
             return Some((REDIRECT_SPREAD, "another server has a newer configuration; reconnect"));
         }
-        let spared = signal.rebalanced.contains(&stream) && !self.session.has_override();
-        spared.then_some((signal.rebalance_spread, "other servers have fewer subscribers; reconnect"))
+        let rebalanced = signal.rebalanced.contains(&stream) && !self.session.has_override();
+        rebalanced.then_some((signal.rebalance_spread, "other servers have fewer subscribers; reconnect"))
     }
 
     /// Handles all ready input. Returns whether some was left for the next poll.
@@ -147,8 +147,8 @@ impl DeltaBody {
         while let Poll::Ready(Some(signal)) = Pin::new(&mut self.signal).poll_next(cx) {
             self.session.on_signal().map_err(status_of)?;
             // Keep an earlier deadline unless the new one is sooner.
-            self.closes_at = self.close_window(&signal).map(|(spread, why)| {
-                let at = (Instant::now() + close_offset(spread, self.session.stream), why);
+            self.closes_at = self.close_window(&signal).map(|(spread, reason)| {
+                let at = (Instant::now() + close_offset(spread, self.session.stream), reason);
                 self.closes_at.map_or(at, |before| before.min(at))
             });
         }
@@ -165,8 +165,8 @@ impl DeltaBody {
 
     fn check_deadlines(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let now = Instant::now();
-        if let Some((_, why)) = self.closes_at.filter(|(at, _)| *at <= now) {
-            return Err(Status::unavailable(why));
+        if let Some((_, reason)) = self.closes_at.filter(|(at, _)| *at <= now) {
+            return Err(Status::unavailable(reason));
         }
         if self.session.first_request_overdue() {
             return Err(Status::deadline_exceeded("no request came on the stream"));
@@ -232,8 +232,8 @@ impl http_body::Body for DeltaBody {
     }
 }
 
-fn status_of(refusal: StreamError) -> Status {
-    match refusal {
+fn status_of(error: StreamError) -> Status {
+    match error {
         StreamError::InvalidArgument(m) => Status::invalid_argument(m),
         StreamError::ResourceExhausted(m) => Status::resource_exhausted(m),
         StreamError::Unavailable(m) => Status::unavailable(m),
@@ -245,8 +245,8 @@ fn status_of(refusal: StreamError) -> Status {
 /// Offset of a stream within `spread`. Multiples of the golden ratio are evenly distributed whichever streams remain
 /// open.
 fn close_offset(spread: Duration, stream: u64) -> Duration {
-    let part = stream.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-    Duration::from_nanos(((spread.as_nanos() * u128::from(part)) >> 32) as u64)
+    let fraction = stream.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+    Duration::from_nanos(((spread.as_nanos() * u128::from(fraction)) >> 32) as u64)
 }
 
 #[cfg(test)]
@@ -256,10 +256,10 @@ mod tests {
     #[test]
     fn shutdown_is_spread_evenly() {
         let spread = Duration::from_secs(8);
-        let mut tenths = [0; 8];
+        let mut buckets = [0; 8];
         for stream in 1..=800 {
-            tenths[close_offset(spread, stream).as_secs() as usize] += 1;
+            buckets[close_offset(spread, stream).as_secs() as usize] += 1;
         }
-        assert!(tenths.iter().all(|&n| (95..=105).contains(&n)), "{tenths:?}");
+        assert!(buckets.iter().all(|&n| (95..=105).contains(&n)), "{buckets:?}");
     }
 }

@@ -19,12 +19,12 @@ use crate::TypeUrl;
 /// Per-client resource limits. Exceeding one closes only the offending stream.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// A request message, in bytes.
+    /// Maximum request size, in bytes.
     pub request_bytes_max: usize,
-    /// A response message's resources and removed names, in bytes. More is split into several responses; a single
-    /// resource above it cannot be published. The default leaves room below gRPC's usual 4 MiB.
+    /// Maximum bytes of resources and removed names per response. Larger updates are split; a single resource above the
+    /// limit cannot be published. The default stays below gRPC's usual 4 MiB.
     pub response_bytes_max: usize,
-    /// Names and initial versions in one request.
+    /// Maximum names and initial versions in one request.
     pub names_max: usize,
     /// Maximum subscribed names that do not exist, per stream and type.
     pub unknown_names_max: usize,
@@ -85,11 +85,9 @@ impl Clock for TokioClock {
     }
 }
 
-/// Settings for an [`Engine`].
 pub struct EngineConfig {
     /// `control_plane.identifier` in every response: this server's name.
     pub identifier: String,
-    /// Limits.
     pub limits: Limits,
     /// The clock for ages and rates.
     pub clock: Arc<dyn Clock>,
@@ -110,25 +108,13 @@ impl fmt::Debug for EngineConfig {
 pub enum PublishError {
     /// The generation is below the published one.
     #[error("generation {offered} is below the published {published}")]
-    Backwards {
-        /// The rejected generation.
-        offered: u64,
-        /// The current generation.
-        published: u64,
-    },
+    Backwards { offered: u64, published: u64 },
     /// The snapshot has no variants. Serving it would remove every resource from every client.
     #[error("the snapshot has no variant")]
     Empty,
     /// A resource does not fit into a response.
     #[error("resource {name} is {bytes} bytes; a response takes {max}")]
-    TooLarge {
-        /// Resource name.
-        name: String,
-        /// Its encoded size.
-        bytes: usize,
-        /// The limit.
-        max: usize,
-    },
+    TooLarge { name: String, bytes: usize, max: usize },
 }
 
 /// ACK progress of a generation.
@@ -179,7 +165,7 @@ pub(crate) struct StreamSignal {
     freshness: Option<FreshnessBound>,
     /// Streams up to this number must reconnect to a server with a newer generation. 0 means none.
     pub(crate) redirect_up_to: u64,
-    /// When that was decided.
+    /// When the redirect was decided.
     redirected_at_ms: u64,
     /// Streams to close for rebalancing, and the period to spread that over.
     pub(crate) rebalanced: Arc<BTreeSet<u64>>,
@@ -219,9 +205,9 @@ impl Shared {
 
     /// Another server's generation, if it is newer than the one published here.
     pub(crate) fn newer(&self) -> Option<PeerGeneration> {
-        let elsewhere = self.signal.borrow().peer_generation;
+        let peer = self.signal.borrow().peer_generation;
         let own = self.current.load().as_ref().map_or(0, |p| p.tag);
-        (elsewhere.tag > own).then_some(elsewhere)
+        (peer.tag > own).then_some(peer)
     }
 }
 
@@ -254,12 +240,10 @@ impl Engine {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Replaces the whole snapshot, under the caller's generation `tag`, and wakes the streams.
+    /// Replaces the whole snapshot, under the caller's generation `tag`, and wakes the streams. On error the previous
+    /// snapshot stays active.
     ///
     /// Publishing the same tag again (for instance after a change outside the plan) counts as a newer version of it.
-    ///
-    /// # Errors
-    /// [`PublishError`]; the previous snapshot stays active.
     pub fn publish(&self, mut snapshot: Snapshot, tag: u64) -> Result<(), PublishError> {
         if snapshot.variants.is_empty() {
             return Err(PublishError::Empty);
@@ -351,15 +335,15 @@ impl Engine {
         let newer = served.lag_persists && served.tag > self.tag().unwrap_or(0);
         let (opened, now_ms) = (self.shared.streams.load(Ordering::Relaxed), self.shared.now_ms());
         self.shared.signal.send_if_modified(|s| {
-            let (leaves, at) = if !newer {
+            let (redirect_up_to, at) = if !newer {
                 (0, 0)
             } else if s.redirect_up_to == 0 || s.redirected_at_ms + REDIRECT_INTERVAL_MS <= now_ms {
                 (opened, now_ms)
             } else {
                 (s.redirect_up_to, s.redirected_at_ms)
             };
-            let modified = (s.peer_generation, s.redirect_up_to) != (served, leaves);
-            (s.peer_generation, s.redirect_up_to, s.redirected_at_ms) = (served, leaves, at);
+            let modified = (s.peer_generation, s.redirect_up_to) != (served, redirect_up_to);
+            (s.peer_generation, s.redirect_up_to, s.redirected_at_ms) = (served, redirect_up_to, at);
             modified
         });
     }

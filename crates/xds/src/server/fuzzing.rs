@@ -65,17 +65,17 @@ fn published() -> Option<Arc<Published>> {
 /// Treats `data` as the client side of a stream. Checks that the decoded requests do not depend on frame boundaries,
 /// and that at most one response per type is unacknowledged.
 pub fn inbound(data: &[u8]) -> bool {
-    let (read, refused) = requests(data, data.len());
+    let (read, error) = requests(data, data.len());
     for size in [1, 7] {
         let (again, status) = requests(data, size);
         assert_eq!(again, read, "frames of {size}");
-        assert_eq!(status.map(|s| s.message().to_owned()), refused.as_ref().map(|s| s.message().to_owned()));
+        assert_eq!(status.map(|s| s.message().to_owned()), error.as_ref().map(|s| s.message().to_owned()));
     }
     let Some(published) = published() else { return false };
     let Ok(mut machine) = DeltaStreamState::new(Limits::default(), Variant::new("all"), published, 0) else {
         return false;
     };
-    let mut taken = refused.is_none();
+    let mut valid = error.is_none();
     for request in &read {
         let type_url = TypeUrl::parse(&request.type_url);
         assert!(type_url.is_none_or(|t| t.as_str() == request.type_url), "a type has one name");
@@ -86,11 +86,11 @@ pub fn inbound(data: &[u8]) -> bool {
         if machine.on_request(request, 0).is_err() {
             return false;
         }
-        taken &= type_url.is_some();
-        let answers = std::iter::from_fn(|| machine.next_response(0)).take(5).count();
-        assert!(answers <= TypeUrl::ALL.len(), "one of each type at the most");
+        valid &= type_url.is_some();
+        let responses = std::iter::from_fn(|| machine.next_response(0)).take(5).count();
+        assert!(responses <= TypeUrl::ALL.len(), "at most one response per type");
     }
-    taken && !read.is_empty()
+    valid && !read.is_empty()
 }
 
 /// Treats `data` as a load report. Checks that an accepted report is within limits and that every sum is finite.
@@ -99,8 +99,8 @@ pub fn lrs(data: &[u8]) -> bool {
     let limits = LoadLimits { clusters_max: 16, localities_max: 32, ..LoadLimits::default() };
     let Ok(clusters) = lrs::read(report.cluster_stats, &limits) else { return false };
     for cluster in &clusters {
-        let places: Vec<_> = cluster.localities.iter().map(|l| (&l.region, &l.zone)).collect();
-        assert!(places.is_sorted_by(|a, b| a < b), "localities are unique");
+        let localities: Vec<_> = cluster.localities.iter().map(|l| (&l.region, &l.zone)).collect();
+        assert!(localities.is_sorted_by(|a, b| a < b), "localities are unique");
         for locality in &cluster.localities {
             assert!(locality.metrics.len() <= METRICS_MAX);
             assert!(locality.endpoints.iter().all(|e| e.metrics.len() <= METRICS_MAX));

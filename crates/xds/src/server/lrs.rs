@@ -59,7 +59,6 @@ pub struct LocalityLoad {
 /// Counts of one endpoint over a report's interval.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EndpointLoad {
-    /// Endpoint address.
     pub address: SocketAddr,
     /// Requests issued in the interval.
     pub issued: u64,
@@ -83,9 +82,8 @@ pub struct MetricLoad {
 /// One cluster of a report.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClusterLoad {
-    /// Cluster name.
     pub cluster: String,
-    /// In order of region and zone; each once, priorities summed.
+    /// Sorted by region and zone, one entry each, with priorities summed.
     pub localities: Vec<LocalityLoad>,
     /// Requests that the edge dropped in the interval; the protocol counts them per cluster.
     pub dropped: u64,
@@ -106,7 +104,7 @@ pub trait LoadObserver: Send + Sync + 'static {
 /// Per-reporter resource limits. Exceeding one closes only the offending stream.
 #[derive(Debug, Clone)]
 pub struct LoadLimits {
-    /// A report message, in bytes.
+    /// Maximum report size, in bytes.
     pub report_bytes_max: usize,
     /// Clusters in one report.
     pub clusters_max: usize,
@@ -116,7 +114,7 @@ pub struct LoadLimits {
     pub endpoints_max: usize,
     /// Reports within one second.
     pub reports_per_second: u32,
-    /// Streams at one time.
+    /// Concurrent streams.
     pub streams_max: usize,
 }
 
@@ -133,15 +131,12 @@ impl Default for LoadLimits {
     }
 }
 
-/// Settings for the LRS service.
 pub struct LoadConfig {
     /// How often edges are asked to report.
     pub interval: Duration,
-    /// Limits.
     pub limits: LoadLimits,
     /// Decides who may report, in the same way as for subscribers.
     pub admission: Arc<dyn Admission>,
-    /// Receives the reports.
     pub observer: Arc<dyn LoadObserver>,
 }
 
@@ -258,13 +253,13 @@ fn cluster(of: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) ->
         let text = format!("cluster exceeds the limits: {count} localities, name of {} bytes", of.cluster_name.len());
         return Err(Status::invalid_argument(text));
     }
-    let mut by_place: BTreeMap<(String, String), LocalityLoad> = BTreeMap::new();
+    let mut by_locality: BTreeMap<(String, String), LocalityLoad> = BTreeMap::new();
     for row in of.upstream_locality_stats {
-        let place = row.locality.unwrap_or_default();
-        if place.region.len() > NAME_BYTES_MAX || place.zone.len() > NAME_BYTES_MAX {
+        let locality = row.locality.unwrap_or_default();
+        if locality.region.len() > NAME_BYTES_MAX || locality.zone.len() > NAME_BYTES_MAX {
             return Err(Status::invalid_argument("the name of a locality is too long"));
         }
-        let sum = by_place.entry((place.region, place.zone)).or_default();
+        let sum = by_locality.entry((locality.region, locality.zone)).or_default();
         sum.issued = sum.issued.saturating_add(row.total_issued_requests);
         sum.successful = sum.successful.saturating_add(row.total_successful_requests);
         sum.errors = sum.errors.saturating_add(row.total_error_requests);
@@ -275,7 +270,8 @@ fn cluster(of: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize) ->
         sum.endpoints.extend(endpoints);
         *endpoints_left -= sum.endpoints.len() - before;
     }
-    let localities = by_place.into_iter().map(|((region, zone), sum)| LocalityLoad { region, zone, ..sum }).collect();
+    let localities =
+        by_locality.into_iter().map(|((region, zone), sum)| LocalityLoad { region, zone, ..sum }).collect();
     let interval = of.load_report_interval.map(period).unwrap_or_default();
     Ok(ClusterLoad { cluster: of.cluster_name, localities, dropped: of.total_dropped_requests, interval })
 }
@@ -352,7 +348,7 @@ impl LoadReportingService for LoadReports {
         if !first.cluster_stats.is_empty() {
             reporter.on_report(first)?;
         }
-        let (out, answers) = mpsc::channel(2);
+        let (out, responses) = mpsc::channel(2);
         let nanos = i32::try_from(config.interval.subsec_nanos()).unwrap_or(0);
         let seconds = i64::try_from(config.interval.as_secs()).unwrap_or(i64::MAX);
         let settings = LoadStatsResponse {
@@ -362,29 +358,29 @@ impl LoadReportingService for LoadReports {
             ..LoadStatsResponse::default()
         };
         let _ = out.try_send(Ok(settings));
-        let listening = tokio::spawn(listen(reporter, reports, out)).abort_handle();
-        Ok(Response::new(LoadResponseStream { answers: ReceiverStream::new(answers), listening }))
+        let reader = tokio::spawn(listen(reporter, reports, out)).abort_handle();
+        Ok(Response::new(LoadResponseStream { responses: ReceiverStream::new(responses), reader }))
     }
 }
 
 /// Response side of a stream. Dropping it aborts the task that reads the reports.
 #[derive(Debug)]
 pub struct LoadResponseStream {
-    answers: ReceiverStream<Result<LoadStatsResponse, Status>>,
-    listening: AbortHandle,
+    responses: ReceiverStream<Result<LoadStatsResponse, Status>>,
+    reader: AbortHandle,
 }
 
 impl Stream for LoadResponseStream {
     type Item = Result<LoadStatsResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Pin::new(&mut self.answers).poll_next(cx)
+        Pin::new(&mut self.responses).poll_next(cx)
     }
 }
 
 impl Drop for LoadResponseStream {
     fn drop(&mut self) {
-        self.listening.abort();
+        self.reader.abort();
     }
 }
 
@@ -395,12 +391,12 @@ async fn listen(
     out: mpsc::Sender<Result<LoadStatsResponse, Status>>,
 ) {
     loop {
-        let taken = match reports.message().await {
+        let result = match reports.message().await {
             Ok(None) => return,
             Ok(Some(report)) => reporter.on_report(report),
             Err(status) => Err(status),
         };
-        if let Err(status) = taken {
+        if let Err(status) = result {
             let _ = out.try_send(Err(status));
             return;
         }
@@ -415,28 +411,28 @@ mod tests {
     /// Edges of other versions send these bytes. The edge's own tests check its output against the same files.
     #[test]
     fn decodes_golden_edge_reports() {
-        let took = || vec![MetricLoad { name: "tidegate.response_ms".to_owned(), finished: 2, total: 430.0 }];
+        let metrics = || vec![MetricLoad { name: "tidegate.response_ms".to_owned(), finished: 2, total: 430.0 }];
         let address = SocketAddr::from(([192, 0, 2, 7], 8080));
-        let endpoint = EndpointLoad { address, issued: 5, errors: 1, metrics: took() };
+        let endpoint = EndpointLoad { address, issued: 5, errors: 1, metrics: metrics() };
         let files = [
             (&include_bytes!("../../../../edge-proxy/golden/load-report")[..], Vec::new()),
             (&include_bytes!("../../../../edge-proxy/golden/load-report-endpoints")[..], vec![endpoint]),
         ];
         for (golden, endpoints) in files {
             let report = LoadStatsRequest::decode(golden).unwrap();
-            let place = LocalityLoad {
+            let locality = LocalityLoad {
                 region: "aws/eu-central-1".to_owned(),
                 zone: "a".to_owned(),
                 issued: 5,
                 successful: 2,
                 errors: 1,
                 in_progress: 1,
-                metrics: took(),
+                metrics: metrics(),
                 endpoints,
             };
             let (cluster, interval) = ("payroll/eu".to_owned(), Duration::from_millis(1_250));
-            let whole = ClusterLoad { cluster, localities: vec![place], dropped: 0, interval };
-            assert_eq!(read(report.cluster_stats, &LoadLimits::default()).unwrap(), [whole]);
+            let expected = ClusterLoad { cluster, localities: vec![locality], dropped: 0, interval };
+            assert_eq!(read(report.cluster_stats, &LoadLimits::default()).unwrap(), [expected]);
         }
     }
 }

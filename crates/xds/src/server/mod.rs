@@ -3,12 +3,12 @@
 //! second state machine over the same tables, status registry and body.
 
 mod admission;
-mod behind;
 mod body;
 mod engine;
 #[cfg(all(feature = "lrs", any(test, feature = "fuzzing")))]
 pub mod fuzzing;
 mod inbound;
+mod lag;
 #[cfg(feature = "lrs")]
 pub mod lrs;
 mod resource;
@@ -26,11 +26,11 @@ pub use admission::{
     AckEvent, Admission, AdmissionError, AdmitAll, ChannelObserver, Event, NackEvent, NoObserver, NodeInfo, Observer,
     PeerInfo,
 };
-pub use behind::LagDetector;
 pub use body::AdsService;
 pub use engine::{
     Clock, Engine, EngineConfig, FreshnessBound, Limits, PeerGeneration, Progress, PublishError, TokioClock,
 };
+pub use lag::LagDetector;
 pub use resource::{Resource, ResourceError};
 pub use snapshot::{Published, Snapshot, SnapshotBuilder, Variant};
 pub use status::{GenerationAge, NackStatus, NodeStatus, TypeStatus};

@@ -23,7 +23,7 @@ pub enum ResourceError {
 /// The longest resource name, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
-/// A resource of one type, immutable, shared by every stream that is sent it.
+/// An immutable resource, shared by all streams that receive it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resource {
     type_url: TypeUrl,
@@ -39,9 +39,6 @@ impl Resource {
     /// The version is a hash of the encoded bytes, so equal content must encode to equal bytes on every server and
     /// after every restart. prost writes a map field of two or more keys in no fixed order: keep such maps out of
     /// resources (or encode them yourself and use [`Resource::from_any_bytes`]).
-    ///
-    /// # Errors
-    /// [`ResourceError`] when the type is not served or the name cannot be one.
     pub fn from_message<M: Message + Name>(name: &str, message: &M) -> Result<Self, ResourceError> {
         let url = M::type_url();
         let full = match url.rsplit_once('/') {
@@ -54,9 +51,6 @@ impl Resource {
     }
 
     /// Creates a resource from the bytes of `google.protobuf.Any.value`.
-    ///
-    /// # Errors
-    /// [`ResourceError::BadName`] when the name is invalid.
     pub fn from_any_bytes(type_url: TypeUrl, name: &str, value: &[u8]) -> Result<Self, ResourceError> {
         if name.is_empty() || name == "*" || name.len() > NAME_BYTES_MAX {
             return Err(ResourceError::BadName(name.chars().take(80).collect()));
@@ -71,7 +65,6 @@ impl Resource {
         Ok(Self { type_url, name: name.into(), version: version.into(), content, encoded })
     }
 
-    /// Resource type.
     #[must_use]
     pub fn type_url(&self) -> TypeUrl {
         self.type_url
@@ -141,7 +134,7 @@ mod tests {
     use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryResponse;
 
     #[test]
-    fn entry_decodes_to_what_was_put_in() {
+    fn entry_round_trips() {
         let cluster = Cluster { name: "payroll".into(), ..Default::default() };
         let resource = Resource::from_message("payroll", &cluster).unwrap();
         let response = DeltaDiscoveryResponse::decode(resource.encoded().clone()).unwrap();
@@ -155,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn version_follows_content_and_nothing_else() {
+    fn version_depends_only_on_content() {
         let make = |name: &str, value: &[u8]| Resource::from_any_bytes(TypeUrl::Eds, name, value).unwrap();
         assert_eq!(make("a", b"x").version(), make("b", b"x").version());
         assert_ne!(make("a", b"x").version(), make("a", b"y").version());

@@ -98,8 +98,8 @@ impl Session {
         {
             return Err(StreamError::InvalidArgument("node.id changed on an open stream".into()));
         }
-        if let Some(answer) = admitted.machine.on_request(request, now_ms)? {
-            note_answer(&self.shared, &admitted.record, answer, now_ms);
+        if let Some(reply) = admitted.machine.on_request(request, now_ms)? {
+            record_reply(&self.shared, &admitted.record, reply, now_ms);
         }
         if self.freshness == (FreshnessCheck::Waiting { until_ms: None })
             && (admitted.machine.differs(request) || self.client_rejects_older())
@@ -116,8 +116,8 @@ impl Session {
             self.shared.newer().filter(|e| e.lag_persists && self.freshness != FreshnessCheck::EmptyClient)
         {
             let (tag, own) = (peer_generation.tag, self.shared.current.load().as_ref().map_or(0, |p| p.tag));
-            let why = format!("this server has generation {own} and another has {tag}; connect to that one");
-            return Err(StreamError::Unavailable(why));
+            let reason = format!("this server has generation {own} and another has {tag}; connect to that one");
+            return Err(StreamError::Unavailable(reason));
         }
         let node =
             request.node.as_ref().filter(|n| !n.id.is_empty() && n.id.len() <= NAME_BYTES_MAX).ok_or_else(|| {
@@ -228,7 +228,6 @@ impl Session {
         self.admitted.as_ref().is_some_and(|a| a.record.node.client_features.iter().any(|f| f == REFUSES_OLDER))
     }
 
-    /// Whether the first request is overdue.
     pub(crate) fn first_request_overdue(&self) -> bool {
         self.admitted.is_none() && self.shared.now_ms() >= self.first_request_by_ms()
     }
@@ -247,10 +246,10 @@ impl Drop for Session {
     }
 }
 
-fn note_answer(shared: &Shared, record: &StreamRecord, answer: ClientReply, at_ms: u64) {
+fn record_reply(shared: &Shared, record: &StreamRecord, reply: ClientReply, at_ms: u64) {
     let event =
         |type_url, tag| AckEvent { node: Arc::clone(&record.node), stream: record.stream, type_url, tag, at_ms };
-    match answer {
+    match reply {
         ClientReply::Acked { type_url, tag, clean } => {
             record.types()[type_url.index()].acked(tag, at_ms, clean);
             shared.config.observer.acked(event(type_url, tag));

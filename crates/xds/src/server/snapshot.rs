@@ -10,18 +10,16 @@ use bytes::{Bytes, BytesMut};
 use super::resource::Resource;
 use crate::TypeUrl;
 
-/// Which set of resources a subscriber is given; for instance the name of its client group.
+/// Name of the resource set that a subscriber is served, such as its client group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Variant(Arc<str>);
 
 impl Variant {
-    /// Creates a variant with the given name.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self(name.into())
     }
 
-    /// The variant's name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -105,16 +103,15 @@ impl Table {
 
 pub(crate) type Tables = [Arc<Table>; 4];
 
-/// A whole, consistent set of resources for every variant. Swapped, never edited.
+/// An immutable, consistent set of resources for every variant.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     pub(crate) variants: BTreeMap<Variant, Tables>,
-    /// Nodes that are served another variant than the one they were admitted to.
+    /// Nodes that are served a variant other than the one they were admitted to.
     overrides: BTreeMap<Arc<str>, Variant>,
 }
 
 impl Snapshot {
-    /// A builder of an empty snapshot.
     #[must_use]
     pub fn builder() -> SnapshotBuilder {
         SnapshotBuilder::default()
@@ -126,7 +123,6 @@ impl Snapshot {
         self.overrides.get(node).unwrap_or(admitted)
     }
 
-    /// The variants that it holds.
     pub fn variants(&self) -> impl Iterator<Item = &Variant> {
         self.variants.keys()
     }
@@ -140,11 +136,11 @@ impl Snapshot {
     /// counting shared tables once.
     pub(crate) fn reconcile(&mut self, old: &Snapshot) -> (usize, usize) {
         let (mut changed, mut removed) = (0, 0);
-        let nothing = empty_tables();
+        let empty = empty_tables();
         // Variants that shared a table before and after share the reconciled one too.
         let mut done: Vec<(Arc<Table>, Arc<Table>, Arc<Table>)> = Vec::new();
         for (variant, tables) in &mut self.variants {
-            let before = old.variants.get(variant).unwrap_or(&nothing);
+            let before = old.variants.get(variant).unwrap_or(&empty);
             for (table, was) in tables.iter_mut().zip(before) {
                 let known = done.iter().find(|(new, old, _)| Arc::ptr_eq(new, table) && Arc::ptr_eq(old, was));
                 if let Some((_, _, reconciled)) = known {
@@ -171,7 +167,7 @@ pub(crate) fn empty_tables() -> Tables {
 
 type ByName = BTreeMap<Arc<str>, Arc<Resource>>;
 
-/// Collects resources; identical content of one name is kept once, whatever the number of variants.
+/// Collects resources. Identical resources are stored once across variants.
 #[derive(Debug, Default)]
 pub struct SnapshotBuilder {
     variants: BTreeMap<Variant, [ByName; 4]>,
@@ -209,17 +205,17 @@ impl SnapshotBuilder {
     /// Builds the snapshot. Variants with equal tables share them.
     #[must_use]
     pub fn build(self) -> Snapshot {
-        let mut made: [Vec<Arc<Table>>; 4] = Default::default();
+        let mut built: [Vec<Arc<Table>>; 4] = Default::default();
         let mut variants = BTreeMap::new();
         for (variant, types) in self.variants {
             let tables = std::array::from_fn(|t| {
                 let table = Table::new(&types[t]);
                 let same = |o: &&Arc<Table>| o.names == table.names && o.resources == table.resources;
-                if let Some(old) = made[t].iter().find(same) {
+                if let Some(old) = built[t].iter().find(same) {
                     return Arc::clone(old);
                 }
                 let table = Arc::new(table);
-                made[t].push(Arc::clone(&table));
+                built[t].push(Arc::clone(&table));
                 table
             });
             variants.insert(variant, tables);
@@ -231,7 +227,6 @@ impl SnapshotBuilder {
 /// A snapshot as it was published.
 #[derive(Debug)]
 pub struct Published {
-    /// The snapshot.
     pub snapshot: Snapshot,
     /// The caller's generation, sent as `system_version_info`.
     pub tag: u64,

@@ -12,9 +12,8 @@ use crate::TypeUrl;
 /// A generation, and how long ago it was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GenerationAge {
-    /// The generation.
     pub tag: u64,
-    /// Milliseconds since, by the engine's clock.
+    /// Age by the engine's clock.
     pub age_ms: u64,
 }
 
@@ -22,17 +21,16 @@ pub struct GenerationAge {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NackStatus {
     /// The generation and age of the refused response.
-    pub mark: GenerationAge,
+    pub generation: GenerationAge,
     /// The client's error message, at most 1,024 bytes.
     pub message: String,
-    /// (name, version) of what was in the refused response, at most 16.
+    /// (name, version) of the resources in the rejected response, at most 16.
     pub resources: Vec<(Arc<str>, Arc<str>)>,
 }
 
-/// One type of one subscriber.
+/// A subscriber's status for one resource type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TypeStatus {
-    /// Resource type.
     pub type_url: TypeUrl,
     /// Subscribed to everything, or by names.
     pub wildcard: bool,
@@ -52,10 +50,9 @@ pub struct TypeStatus {
     pub nacked_count: u64,
 }
 
-/// One stream of a node; a node with two streams has two.
+/// Status of one stream. A node with two streams has two entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Node metadata.
     pub node: Arc<NodeInfo>,
     /// Unique in this process.
     pub stream: u64,
@@ -76,7 +73,7 @@ struct GenerationStamp {
 }
 
 impl GenerationStamp {
-    fn mark(self, now_ms: u64) -> GenerationAge {
+    fn age(self, now_ms: u64) -> GenerationAge {
         GenerationAge { tag: self.tag, age_ms: now_ms.saturating_sub(self.at_ms) }
     }
 }
@@ -129,11 +126,11 @@ impl TypeRecord {
         Some(TypeStatus {
             type_url,
             wildcard: self.wildcard?,
-            sent: self.sent.map(|a| a.mark(now_ms)),
-            acked: self.acked.map(|a| a.mark(now_ms)),
+            sent: self.sent.map(|a| a.age(now_ms)),
+            acked: self.acked.map(|a| a.age(now_ms)),
             synced_tag: self.synced.map(|(tag, _)| tag),
             nacked: self.nacked.as_ref().map(|n| NackStatus {
-                mark: n.at.mark(now_ms),
+                generation: n.at.age(now_ms),
                 message: n.message.clone(),
                 resources: n.resources.clone(),
             }),
@@ -211,7 +208,7 @@ impl StatusRegistry {
         self.changes.load(Ordering::Relaxed)
     }
 
-    /// Notes an admitted stream.
+    /// Records an admitted stream.
     pub(crate) fn open(&self, node: Arc<NodeInfo>, stream: u64, variant: Variant, now_ms: u64) -> Arc<StreamRecord> {
         let mut records = self.records();
         records.disconnected.retain(|(b, _)| b.node.id != node.id);
@@ -223,7 +220,7 @@ impl StatusRegistry {
         record
     }
 
-    pub(crate) fn close(&self, stream: u64, now_ms: u64, gone_max: usize) {
+    pub(crate) fn close(&self, stream: u64, now_ms: u64, disconnected_max: usize) {
         let mut records = self.records();
         let Some(record) = records.live.remove(&stream) else { return };
         self.changed();
@@ -232,7 +229,7 @@ impl StatusRegistry {
         }
         records.disconnected.retain(|(b, _)| b.node.id != record.node.id);
         records.disconnected.push_back((record, now_ms));
-        while records.disconnected.len() > gone_max {
+        while records.disconnected.len() > disconnected_max {
             records.disconnected.pop_front();
         }
     }
@@ -244,12 +241,12 @@ impl StatusRegistry {
     pub(crate) fn nodes(&self, now_ms: u64) -> Vec<NodeStatus> {
         let records = self.records();
         let live = records.live.values().map(|b| b.status(now_ms));
-        let gone = records.disconnected.iter().map(|(b, at_ms)| NodeStatus {
+        let disconnected = records.disconnected.iter().map(|(b, at_ms)| NodeStatus {
             connected: false,
             age_ms: now_ms.saturating_sub(*at_ms),
             ..b.status(now_ms)
         });
-        let mut nodes: Vec<NodeStatus> = live.chain(gone).collect();
+        let mut nodes: Vec<NodeStatus> = live.chain(disconnected).collect();
         nodes.sort_by(|a, b| (&a.node.id, a.stream).cmp(&(&b.node.id, b.stream)));
         nodes
     }

@@ -18,7 +18,7 @@ use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
 use super::engine::Limits;
 use super::resource::{NAME_BYTES_MAX, Resource};
 use super::snapshot::{Published, Tables, Variant};
-use super::subscription::{Allowed, Difference, Outstanding, Subscription};
+use super::subscription::{Difference, Outstanding, ResponseAllowance, Subscription};
 use super::wire::Response;
 use crate::TypeUrl;
 
@@ -47,7 +47,6 @@ pub enum StreamError {
 pub enum ClientReply {
     /// The client accepted it.
     Acked {
-        /// Resource type.
         type_url: TypeUrl,
         /// The generation that the response was made from.
         tag: u64,
@@ -56,7 +55,6 @@ pub enum ClientReply {
     },
     /// The client refused it.
     Nacked {
-        /// Resource type.
         type_url: TypeUrl,
         /// The generation that the response was made from.
         tag: u64,
@@ -90,10 +88,7 @@ pub struct DeltaStreamState {
 }
 
 impl DeltaStreamState {
-    /// Creates a stream, opened at `now_ms`, that serves `variant` of `published`.
-    ///
-    /// # Errors
-    /// [`StreamError::Unavailable`] when the publication lacks the variant.
+    /// Creates a stream, opened at `now_ms`, that serves `variant` of `published`. Fails if that variant is missing.
     pub fn new(limits: Limits, variant: Variant, published: Arc<Published>, now_ms: u64) -> Result<Self, StreamError> {
         if !published.snapshot.variants.contains_key(&variant) {
             return Err(no_variant(&variant));
@@ -119,9 +114,8 @@ impl DeltaStreamState {
     /// Switches to a newer publication and serves its `variant`. The client is sent the difference from what it has. A
     /// resource that changed twice since the last response is sent once, in its latest form.
     ///
-    /// # Errors
-    /// [`StreamError::Unavailable`] when the publication lacks the variant. The client keeps its configuration and
-    /// reconnects to be admitted again; it is never sent a removal of everything.
+    /// Fails if the variant is missing. The client then keeps its configuration and reconnects to be admitted again; it
+    /// is never sent a removal of everything.
     pub fn on_published(&mut self, published: &Arc<Published>, variant: &Variant) -> Result<(), StreamError> {
         if published.seq <= self.published.seq {
             return Ok(());
@@ -143,10 +137,7 @@ impl DeltaStreamState {
         Ok(())
     }
 
-    /// Handles a client request.
-    ///
-    /// # Errors
-    /// [`StreamError`] when a limit is exceeded; the stream must be closed.
+    /// Handles a client request. On error (a limit was exceeded) the stream must be closed.
     pub fn on_request(
         &mut self,
         request: &DeltaDiscoveryRequest,
@@ -249,12 +240,12 @@ impl DeltaStreamState {
                 continue;
             }
             let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds);
-            let allowed = Allowed {
+            let allowed = ResponseAllowance {
                 adds: is_dependency || self.dependencies_ready(),
                 removals: !is_dependency || self.dependants_done(now_ms),
                 bytes_max: self.limits.response_bytes_max,
             };
-            let refused = if is_dependency { Vec::new() } else { self.refused_clusters() };
+            let refused = if is_dependency { Vec::new() } else { self.rejected_clusters() };
             let subscription = self.subscriptions[index].as_mut()?;
             let difference = subscription.difference(allowed, |resource| uses_any(resource, &refused));
             // A client waits for its first CDS response, even an empty one, which delta xDS allows. Envoy opens no
@@ -302,13 +293,13 @@ impl DeltaStreamState {
         self.subscriptions[type_url.index()].as_ref()
     }
 
-    /// Whether everything that a listener or a route may use has reached the client and was answered.
+    /// Whether the client has ACKed or NACKed everything that a listener or route may depend on.
     fn dependencies_ready(&self) -> bool {
         let waiting = |type_url: TypeUrl, fresh_only: bool| {
             self.subscription(type_url).is_some_and(|s| {
-                let on_the_way =
+                let in_flight =
                     s.outstanding.as_ref().is_some_and(|o| o.entries.iter().any(|e| !fresh_only || e.fresh));
-                on_the_way || s.adds_pending(fresh_only)
+                in_flight || s.adds_pending(fresh_only)
             })
         };
         // Endpoints the client already has change constantly (weights), so routes must not wait for those.
@@ -339,7 +330,7 @@ impl DeltaStreamState {
         (now_ms < at && (waits(TypeUrl::Cds) || waits(TypeUrl::Eds))).then_some(at)
     }
 
-    fn refused_clusters(&self) -> Vec<Arc<str>> {
+    fn rejected_clusters(&self) -> Vec<Arc<str>> {
         self.subscription(TypeUrl::Cds).map(Subscription::rejected_fresh).unwrap_or_default()
     }
 

@@ -38,8 +38,8 @@ struct MissingName {
     /// The client may hold it.
     held: bool,
     /// The client must be notified that the resource does not exist.
-    owed: bool,
-    /// The client refused to remove it: not tried again before the table changes.
+    needs_response: bool,
+    /// The client rejected the removal, which is not retried until the table changes.
     refused: bool,
 }
 
@@ -69,13 +69,13 @@ pub(crate) struct Outstanding {
     pub(crate) entries: Vec<SentEntry>,
     /// Names removed that the client may have held.
     pub(crate) removed: Vec<Arc<str>>,
-    /// Nothing of that publication was left unsent when it was made.
+    /// This response left nothing of its publication unsent.
     pub(crate) complete: bool,
 }
 
-/// What may go into a response now.
+/// Limits on the next response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Allowed {
+pub(crate) struct ResponseAllowance {
     pub(crate) adds: bool,
     pub(crate) removals: bool,
     pub(crate) bytes_max: usize,
@@ -153,7 +153,7 @@ impl Subscription {
             self.named.set(at, true);
         } else {
             let entry = self.missing.entry(name.into()).or_default();
-            (entry.named, entry.owed) = (true, true);
+            (entry.named, entry.needs_response) = (true, true);
         }
         self.adopt_outstanding();
     }
@@ -193,8 +193,8 @@ impl Subscription {
         } else if let Some(entry) = self.missing.get_mut(name) {
             let was = std::mem::replace(&mut entry.named, false);
             // Under a wildcard, a name that was requested still needs a response, and a pending removal is still sent.
-            entry.owed = was && self.wildcard;
-            if !self.wildcard || (!entry.owed && !entry.held) {
+            entry.needs_response = was && self.wildcard;
+            if !self.wildcard || (!entry.needs_response && !entry.held) {
                 self.missing.remove(name);
             }
         }
@@ -235,7 +235,7 @@ impl Subscription {
         if !Arc::ptr_eq(&old.names, &table.names) {
             self.reindex(&old);
         }
-        // A refused resource that was never accepted stays remembered as such while newer versions are tried.
+        // A rejected resource that was never accepted stays marked while newer versions are tried.
         self.rejected.retain(|name, r| table.content(name).is_some_and(|c| r.fresh || c == r.content));
     }
 
@@ -256,7 +256,8 @@ impl Subscription {
                 self.resend.set(at, resend.get(was));
             } else if named.get(was) || held[was] != 0 {
                 let (named, held) = (named.get(was), held[was] != 0);
-                self.missing.insert(Arc::clone(name), MissingName { named, held, owed: !held, refused: false });
+                self.missing
+                    .insert(Arc::clone(name), MissingName { named, held, needs_response: !held, refused: false });
             }
         }
         let table = &self.table;
@@ -298,7 +299,7 @@ impl Subscription {
     }
 
     fn answers_pending(&self) -> bool {
-        self.dirty && self.missing.values().any(|o| o.owed && !o.held)
+        self.dirty && self.missing.values().any(|o| o.needs_response && !o.held)
     }
 
     /// Whether anything is waiting to be sent. Caches a negative result.
@@ -323,7 +324,7 @@ impl Subscription {
     }
 
     /// Computes what can go into a response now. `waits` holds a resource back.
-    pub(crate) fn difference(&self, allowed: Allowed, waits: impl Fn(&Resource) -> bool) -> Difference {
+    pub(crate) fn difference(&self, allowed: ResponseAllowance, waits: impl Fn(&Resource) -> bool) -> Difference {
         let mut found = Difference { complete: true, ..Difference::default() };
         if !self.dirty {
             return found;
@@ -334,12 +335,12 @@ impl Subscription {
                 found.complete = false;
                 continue;
             }
-            let due = if entry.held { allowed.removals } else { entry.owed };
+            let due = if entry.held { allowed.removals } else { entry.needs_response };
             let len = name.len() + 4;
             if due && bytes + len <= allowed.bytes_max {
                 bytes += len;
                 found.removed.push(Arc::clone(name));
-            } else if entry.held || entry.owed {
+            } else if entry.held || entry.needs_response {
                 found.complete = false;
             }
         }
@@ -369,7 +370,7 @@ impl Subscription {
                 if entry.held {
                     removed.push(Arc::clone(name));
                 }
-                (entry.held, entry.owed) = (false, false);
+                (entry.held, entry.needs_response) = (false, false);
                 if !entry.named {
                     self.missing.remove(name);
                 }
@@ -417,18 +418,18 @@ impl Subscription {
         let names = entries.iter().map(|e| &e.name).chain(removed);
         let by_name = names.into_iter().any(|name| mentions(message, name));
         self.rejected_by_name = by_name;
-        let meant = |name: &str| !by_name || mentions(message, name);
-        for entry in entries.iter().filter(|e| meant(&e.name)) {
+        let affected = |name: &str| !by_name || mentions(message, name);
+        for entry in entries.iter().filter(|e| affected(&e.name)) {
             // If newer content is already pending, it gets its own ACK or NACK.
             if self.table.content(&entry.name) == Some(entry.content) {
                 let rejected = Rejected { content: entry.content, fresh: entry.fresh };
                 self.rejected.insert(Arc::clone(&entry.name), rejected);
             }
         }
-        for entry in entries.iter().filter(|e| again && !meant(&e.name)) {
+        for entry in entries.iter().filter(|e| again && !affected(&e.name)) {
             self.resend_held(&entry.name);
         }
-        for name in removed.iter().filter(|name| meant(name)) {
+        for name in removed.iter().filter(|name| affected(name)) {
             let named = self.missing.get(name).is_some_and(|o| o.named);
             if self.table.position(name).is_none() && (self.wildcard || named) {
                 let entry = self.missing.entry(Arc::clone(name)).or_default();
@@ -440,10 +441,10 @@ impl Subscription {
 
 /// Whether the error message contains `name` as a whole word.
 fn mentions(message: &str, name: &str) -> bool {
-    let part = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '-' || c == '_' || c == '/');
-    message
-        .match_indices(name)
-        .any(|(at, _)| !part(message[..at].chars().next_back()) && !part(message[at + name.len()..].chars().next()))
+    let is_name_char = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '-' || c == '_' || c == '/');
+    message.match_indices(name).any(|(at, _)| {
+        !is_name_char(message[..at].chars().next_back()) && !is_name_char(message[at + name.len()..].chars().next())
+    })
 }
 
 #[cfg(test)]

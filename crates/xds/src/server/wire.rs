@@ -11,7 +11,6 @@ use crate::TypeUrl;
 /// One `DeltaDiscoveryResponse`, not yet framed.
 #[derive(Debug, Clone)]
 pub struct Response {
-    /// The type of everything in it.
     pub type_url: TypeUrl,
     /// Unique within the stream.
     pub nonce: String,

@@ -36,7 +36,7 @@ fn added(update: &Update) -> Vec<(&str, &[u8])> {
 }
 
 #[tokio::test]
-async fn updates_are_answered_by_the_caller_and_names_change_at_run_time() {
+async fn caller_acks_updates_and_changes_subscriptions() {
     let server = server(&[(Cds, "a", "ca"), (Eds, "a", "ea"), (Eds, "b", "eb")]).await;
     let (client, mut events, task) = AdsClient::spawn(client_config(&[&server], "edge")).unwrap();
     assert!(matches!(next(&mut events).await, ClientEvent::Connected { connection: 1, .. }));
@@ -44,7 +44,7 @@ async fn updates_are_answered_by_the_caller_and_names_change_at_run_time() {
     assert_eq!((added(&clusters), clusters.tag), (vec![("a", &b"ca"[..])], Some(1)));
     assert_eq!(clusters.control_plane, "gate-1");
     client.nack(&clusters.token, "not today").await.unwrap();
-    until("the refusal is shown", || {
+    until("the NACK is recorded", || {
         let nodes = server.engine.nodes();
         nodes.iter().flat_map(|n| &n.types).any(|t| t.nacked.as_ref().is_some_and(|n| n.message == "not today"))
     })
@@ -76,14 +76,17 @@ async fn failover_resumes_with_the_known_versions() {
     let difference = update(&mut events).await;
     assert_eq!(added(&difference), [("b", &b"newer"[..])], "only what differs on the other server");
     client.ack(&difference.token).await.unwrap();
-    until("acked there", || two.engine.acked_by_all(1).acked == 1).await;
+    until("the second server has the ACK", || two.engine.acked_by_all(1).acked == 1).await;
 }
 
 /// Index of the server that the client connects to next.
 async fn next_server(events: &mut mpsc::Receiver<ClientEvent>, servers: &[Server]) -> usize {
     loop {
         if let ClientEvent::Connected { server, .. } = next(events).await {
-            return servers.iter().position(|s| server == format!("http://{}", s.address)).expect("one of them");
+            return servers
+                .iter()
+                .position(|s| server == format!("http://{}", s.address))
+                .expect("a configured server");
         }
     }
 }
@@ -97,12 +100,12 @@ async fn node_id_selects_first_server_and_failover_continues_from_it() {
         config.from_first = false;
         AdsClient::spawn(config).unwrap()
     };
-    let mut begun = [0; 3];
+    let mut first_choices = [0; 3];
     for n in 0..20 {
         let (_client, mut events, _task) = client(&format!("edge-{n}"));
-        begun[next_server(&mut events, &servers).await] += 1;
+        first_choices[next_server(&mut events, &servers).await] += 1;
     }
-    assert!(begun.iter().all(|n| *n >= 3), "{begun:?}");
+    assert!(first_choices.iter().all(|n| *n >= 3), "{first_choices:?}");
     let (_client, mut events, _task) = client("edge-7");
     let (_again, mut again, _task) = client("edge-7");
     let first = next_server(&mut events, &servers).await;
@@ -124,11 +127,11 @@ async fn the_clients_of_a_lost_server_spread_over_all_others() {
         clients.push((client, events));
     }
     servers[0].engine.shutdown(Duration::ZERO);
-    let mut came = [0; 3];
+    let mut counts = [0; 3];
     for (_, events) in &mut clients {
-        came[next_server(events, &servers).await] += 1;
+        counts[next_server(events, &servers).await] += 1;
     }
-    assert!(came[1] >= 12 && came[2] >= 12, "{came:?}");
+    assert!(counts[1] >= 12 && counts[2] >= 12, "{counts:?}");
 }
 
 #[tokio::test]
@@ -141,7 +144,7 @@ async fn leave_delivers_the_nack_and_tries_the_next_server() {
     let left = next(&mut events).await;
     assert!(matches!(&left, ClientEvent::Disconnected { reason, .. } if reason == "of yesterday"), "{left:?}");
     assert_eq!(added(&update(&mut events).await), [("a", &b"new"[..])]);
-    until("the first server lists the refusal", || {
+    until("the first server records the NACK", || {
         let nodes = one.engine.nodes();
         !nodes[0].connected && nodes[0].types[0].nacked.as_ref().is_some_and(|n| n.message == "of yesterday")
     })
@@ -151,14 +154,14 @@ async fn leave_delivers_the_nack_and_tries_the_next_server() {
 #[tokio::test]
 async fn lagging_server_withholds_stale_config_and_redirects_clients() {
     let (one, two) = (server(&[(Cds, "a", "old")]).await, server(&[(Cds, "a", "new")]).await);
-    let coming = |id: &str, servers: &[&Server]| {
+    let resuming_config = |id: &str, servers: &[&Server]| {
         let mut config = client_config(servers, id);
         config.known = [(Cds, [("a".to_owned(), version("new"))].into())].into();
         config
     };
     // Another server has a generation that has not reached this one yet.
     one.engine.set_peer_generation(PeerGeneration { tag: 2, lag_persists: false });
-    let (_client, mut comes, _task) = AdsClient::spawn(coming("comes", &[&one])).unwrap();
+    let (_client, mut resuming, _task) = AdsClient::spawn(resuming_config("comes", &[&one])).unwrap();
     until("it is connected", || one.engine.connected() == 1).await;
     let (client, mut fresh, _task) = AdsClient::spawn(client_config(&[&one, &two], "fresh")).unwrap();
     let old = update(&mut fresh).await;
@@ -170,20 +173,20 @@ async fn lagging_server_withholds_stale_config_and_redirects_clients() {
     };
     assert_eq!((sent("fresh"), sent("comes")), (1, 0), "a client with resources may have newer ones");
     one.engine.publish(snapshot(&[(Cds, "a", "newest")]), 2).unwrap();
-    assert_eq!(added(&update(&mut comes).await), [("a", &b"newest"[..])]);
+    assert_eq!(added(&update(&mut resuming).await), [("a", &b"newest"[..])]);
     assert_eq!(added(&update(&mut fresh).await), [("a", &b"newest"[..])]);
 
     // The lag persists: open streams are closed, and clients with resources are rejected.
     one.engine.set_peer_generation(PeerGeneration { tag: 3, lag_persists: true });
-    assert_eq!(added(&update(&mut fresh).await), [("a", &b"new"[..])], "of the other server");
-    let (_client, mut late, _task) = AdsClient::spawn(coming("late", &[&one])).unwrap();
+    assert_eq!(added(&update(&mut fresh).await), [("a", &b"new"[..])], "served by the other server");
+    let (_client, mut late, _task) = AdsClient::spawn(resuming_config("late", &[&one])).unwrap();
     let refused = loop {
         if let ClientEvent::Disconnected { reason, .. } = next(&mut late).await {
             break reason;
         }
     };
     assert!(refused.contains("this server has generation 2 and another has 3"), "{refused}");
-    until("nobody is left", || one.engine.connected() == 0).await;
+    until("all streams are closed", || one.engine.connected() == 0).await;
     one.engine.set_peer_generation(PeerGeneration { tag: 2, lag_persists: false });
     until("clients are accepted again", || one.engine.connected() == 2).await;
 }
@@ -210,9 +213,9 @@ async fn resuming_client_gets_nothing_until_freshness_is_confirmed() {
         let event = next(events).await;
         assert!(matches!(&event, ClientEvent::Disconnected { reason, .. } if reason.contains("older")), "{event:?}");
     };
-    let (_client, mut careful, _task) = holding("own", &[tidegate_xds::REFUSES_OLDER]);
+    let (_client, mut comparing, _task) = holding("own", &[tidegate_xds::REFUSES_OLDER]);
     assert_eq!(
-        update(&mut careful).await.tag,
+        update(&mut comparing).await.tag,
         Some(1),
         "a client that compares generations is served without confirmation"
     );
@@ -290,14 +293,14 @@ async fn two_hundred_light_clients_follow_a_change() {
         let reader = tokio::spawn(async move { while events.recv().await.is_some() {} });
         clients.push((client, reader));
     }
-    until("all have 1", || server.engine.acked_by_all(1).acked == 200).await;
+    until("all clients ACK generation 1", || server.engine.acked_by_all(1).acked == 200).await;
     server.engine.publish(make("two"), 2).unwrap();
-    until("all have 2", || server.engine.acked_by_all(2).acked == 200).await;
+    until("all clients ACK generation 2", || server.engine.acked_by_all(2).acked == 200).await;
     assert!(server.engine.acked_by_all(2).is_complete());
 }
 
 #[tokio::test]
-async fn addresses_that_cannot_be_used_are_refused() {
+async fn invalid_addresses_are_rejected() {
     let make = |servers: &[&str]| {
         let servers = servers.iter().map(|s| (*s).to_owned()).collect();
         AdsClient::new(ClientConfig::new(servers, NodeIdentity::default())).err()

@@ -29,7 +29,7 @@ use crate::support::{SOON, variant};
 enum LoadEvent {
     Opened(String),
     Reported(String, Vec<ClusterLoad>),
-    Gone(String),
+    Disconnected(String),
 }
 
 struct ForwardingObserver(mpsc::UnboundedSender<LoadEvent>);
@@ -42,7 +42,7 @@ impl LoadObserver for ForwardingObserver {
         let _ = self.0.send(LoadEvent::Reported(node.id.clone(), clusters));
     }
     fn disconnected(&self, node: &Arc<NodeInfo>, _: u64) {
-        let _ = self.0.send(LoadEvent::Gone(node.id.clone()));
+        let _ = self.0.send(LoadEvent::Disconnected(node.id.clone()));
     }
 }
 
@@ -74,8 +74,8 @@ async fn open(address: SocketAddr, first: LoadStatsRequest) -> Opened {
     let mut client = LoadReportingServiceClient::connect(format!("http://{address}")).await.unwrap();
     let (out, requests) = mpsc::channel(64);
     out.send(first).await.unwrap();
-    let answer = timeout(SOON, client.stream_load_stats(ReceiverStream::new(requests))).await.unwrap();
-    (out, answer.map(tonic::Response::into_inner))
+    let responses = timeout(SOON, client.stream_load_stats(ReceiverStream::new(requests))).await.unwrap();
+    (out, responses.map(tonic::Response::into_inner))
 }
 
 fn hello() -> LoadStatsRequest {
@@ -120,11 +120,11 @@ async fn end(stream: &mut Streaming<LoadStatsResponse>) -> Code {
 }
 
 #[tokio::test]
-async fn every_cluster_is_asked_for_and_priorities_are_summed() {
+async fn requests_all_clusters_and_sums_priorities() {
     let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |c| c.interval = Duration::from_millis(250)).await;
-    let (out, answer) = open(address, hello()).await;
-    let mut answer = answer.unwrap();
-    let settings = timeout(SOON, answer.message()).await.unwrap().unwrap().unwrap();
+    let (out, responses) = open(address, hello()).await;
+    let mut responses = responses.unwrap();
+    let settings = timeout(SOON, responses.message()).await.unwrap().unwrap().unwrap();
     let every = settings.load_reporting_interval.unwrap();
     assert!(settings.send_all_clusters && settings.clusters.is_empty() && settings.report_endpoint_granularity);
     assert_eq!((every.seconds, every.nanos), (0, 250_000_000));
@@ -144,14 +144,14 @@ async fn every_cluster_is_asked_for_and_priorities_are_summed() {
     };
     assert_eq!(next_event(&mut events).await, LoadEvent::Reported("edge-1".into(), vec![cluster]));
     drop(out);
-    assert_eq!(end(&mut answer).await, Code::Ok);
-    assert_eq!(next_event(&mut events).await, LoadEvent::Gone("edge-1".into()));
+    assert_eq!(end(&mut responses).await, Code::Ok);
+    assert_eq!(next_event(&mut events).await, LoadEvent::Disconnected("edge-1".into()));
 }
 
 #[tokio::test]
 async fn metrics_are_summed_by_name_and_bounded() {
     let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |_| ()).await;
-    let (out, _answer) = open(address, hello()).await;
+    let (out, _responses) = open(address, hello()).await;
     assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     let stat = |name: &str, finished, total| EndpointLoadMetricStats {
         metric_name: name.into(),
@@ -171,7 +171,7 @@ async fn metrics_are_summed_by_name_and_bounded() {
     let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
     let metrics = &clusters[0].localities[0].metrics;
     assert_eq!(metrics[0], MetricLoad { name: "ms".into(), finished: 3, total: 40.0 });
-    assert_eq!(metrics.len(), METRICS_MAX, "the last and the long name are left out");
+    assert_eq!(metrics.len(), METRICS_MAX, "the excess metric and the overlong name are omitted");
     // Invalid values are skipped, and a sum that overflows saturates.
     out.send(report(vec![with(0, vec![stat("ms", 1, f64::MAX), stat("ms", 1, f64::MAX)])])).await.unwrap();
     let LoadEvent::Reported(_, clusters) = next_event(&mut events).await else { panic!("no report") };
@@ -182,7 +182,7 @@ async fn metrics_are_summed_by_name_and_bounded() {
 #[tokio::test]
 async fn endpoints_are_reported_by_address_and_bounded() {
     let (address, mut events) = serve(Arc::new(AdmitAll(variant())), |c| c.limits.endpoints_max = 3).await;
-    let (out, _answer) = open(address, hello()).await;
+    let (out, _responses) = open(address, hello()).await;
     assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     let at = |host: &str, port: u32| {
         let port_specifier = Some(socket_address::PortSpecifier::PortValue(port));
@@ -215,25 +215,25 @@ async fn endpoints_are_reported_by_address_and_bounded() {
 /// The receiver gets each measurement from the sender exactly once.
 #[tokio::test]
 async fn metrics_arrive_exactly_once() {
-    struct Timed(std::sync::Mutex<(u64, u64)>);
-    impl LoadSource for Timed {
+    struct MetricSource(std::sync::Mutex<(u64, u64)>);
+    impl LoadSource for MetricSource {
         fn totals(&self) -> Vec<ClusterTotals> {
             let (finished, total) = *self.0.lock().unwrap();
             let metrics = vec![MetricTotals { name: "ms", finished, total }];
             let address = "127.0.0.1:80".parse().unwrap();
             let (issued, errors, successful) = (finished + 1, 1, finished);
             let endpoint = EndpointTotals { address, issued, errors, successful, metrics: metrics.clone() };
-            let place =
+            let locality =
                 LocalityTotals { region: "a".into(), metrics, endpoints: vec![endpoint], ..LocalityTotals::default() };
-            vec![ClusterTotals { cluster: "pay/eu".into(), localities: vec![place], dropped: 0 }]
+            vec![ClusterTotals { cluster: "pay/eu".into(), localities: vec![locality], dropped: 0 }]
         }
     }
     let quick = |c: &mut LoadConfig| c.interval = Duration::from_millis(100);
     let (address, mut events) = serve(Arc::new(AdmitAll(variant())), quick).await;
-    let timed = Arc::new(Timed(std::sync::Mutex::new((3, 60))));
+    let source = Arc::new(MetricSource(std::sync::Mutex::new((3, 60))));
     let (to, server) = tokio::sync::watch::channel(Some(format!("http://{address}")));
     let config = ClientConfig::new(vec![], NodeIdentity { id: "edge-1".into(), ..NodeIdentity::default() });
-    let task = LoadReporter::spawn(config, Arc::clone(&timed) as _, server).unwrap();
+    let task = LoadReporter::spawn(config, Arc::clone(&source) as _, server).unwrap();
     let (mut sums, mut single) = ((0, 0.0), (0, 0, 0.0));
     for expected in [(3, 60.0), (5, 860.0)] {
         while sums != expected {
@@ -248,8 +248,8 @@ async fn metrics_arrive_exactly_once() {
             }
             assert!(sums.0 <= expected.0, "reported twice");
         }
-        assert_eq!(single, (expected.0 + 1, 1, expected.1), "the same by endpoint");
-        *timed.0.lock().unwrap() = (5, 860);
+        assert_eq!(single, (expected.0 + 1, 1, expected.1), "per-endpoint counts match");
+        *source.0.lock().unwrap() = (5, 860);
     }
     drop(to);
     timeout(SOON, task).await.expect("ends with its caller").unwrap();
@@ -270,7 +270,7 @@ async fn unnamed_or_denied_node_is_rejected() {
 
 #[tokio::test]
 async fn limits_end_the_stream_that_breaks_them() {
-    let (address, _hears) = serve(Arc::new(AdmitAll(variant())), |c| {
+    let (address, _events) = serve(Arc::new(AdmitAll(variant())), |c| {
         c.limits.localities_max = 2;
         c.limits.report_bytes_max = 4_096;
         c.limits.reports_per_second = 3;
@@ -291,14 +291,14 @@ async fn limits_end_the_stream_that_breaks_them() {
         (vec![report(vec![]); 4], Code::ResourceExhausted),
     ];
     for (requests, code) in cases {
-        let (out, answer) = open_when_free(address).await;
-        let mut answer = answer.unwrap();
+        let (out, responses) = open_when_free(address).await;
+        let mut responses = responses.unwrap();
         let (_second, refused) = open(address, hello()).await;
         assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted, "one stream at a time");
         for request in requests {
             out.send(request).await.unwrap();
         }
-        assert_eq!(end(&mut answer).await, code);
+        assert_eq!(end(&mut responses).await, code);
     }
 }
 
@@ -324,9 +324,9 @@ struct Counts(std::sync::Mutex<(u64, u64)>);
 impl LoadSource for Counts {
     fn totals(&self) -> Vec<ClusterTotals> {
         let (issued, in_progress) = *self.0.lock().unwrap();
-        let place =
+        let locality =
             LocalityTotals { region: "a".into(), zone: "1".into(), issued, in_progress, ..LocalityTotals::default() };
-        vec![ClusterTotals { cluster: "pay/eu".into(), localities: vec![place], dropped: issued }]
+        vec![ClusterTotals { cluster: "pay/eu".into(), localities: vec![locality], dropped: issued }]
     }
 }
 
@@ -344,7 +344,7 @@ async fn next_counts(events: &mut mpsc::UnboundedReceiver<LoadEvent>) -> (u64, u
 }
 
 #[tokio::test]
-async fn the_sender_follows_its_subscription_and_loses_no_count() {
+async fn reporter_follows_server_changes_without_losing_counts() {
     let quick = |c: &mut LoadConfig| c.interval = Duration::from_millis(100);
     let (one, mut events) = serve(Arc::new(AdmitAll(variant())), quick).await;
     let (two, mut events_two) = serve(Arc::new(AdmitAll(variant())), quick).await;
@@ -362,14 +362,14 @@ async fn the_sender_follows_its_subscription_and_loses_no_count() {
     assert_eq!(next_counts(&mut events).await, (0, 2, 0), "in-flight requests are reported again");
     // When rejected, the reporter retries until its caller switches servers.
     to.send_replace(address(dead));
-    while next_event(&mut events).await != LoadEvent::Gone("edge-1".into()) {}
+    while next_event(&mut events).await != LoadEvent::Disconnected("edge-1".into()) {}
     *counts.0.lock().unwrap() = (9, 0);
     to.send_replace(address(two));
     assert_eq!(next_event(&mut events_two).await, LoadEvent::Opened("edge-1".into()));
     assert_eq!(next_counts(&mut events_two).await, (4, 0, 4));
-    assert_eq!(next_counts(&mut events_two).await, (0, 0, 0), "once: idle");
+    assert_eq!(next_counts(&mut events_two).await, (0, 0, 0), "an idle locality is reported once");
     to.send_replace(None);
-    while next_event(&mut events_two).await != LoadEvent::Gone("edge-1".into()) {}
+    while next_event(&mut events_two).await != LoadEvent::Disconnected("edge-1".into()) {}
     drop(to);
     timeout(SOON, task).await.expect("ends with its caller").unwrap();
 }

@@ -16,7 +16,7 @@ use crate::support::{request, snapshot, variant};
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// Type, name and content of everything published.
-type World = BTreeMap<(TypeUrl, &'static str), u8>;
+type PublishedContent = BTreeMap<(TypeUrl, &'static str), u8>;
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -52,7 +52,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[derive(Debug, Default)]
-struct ClientType {
+struct ClientSubscription {
     started: bool,
     wildcard: bool,
     names: BTreeSet<String>,
@@ -65,34 +65,34 @@ struct ClientType {
     reported_missing: BTreeSet<String>,
 }
 
-impl ClientType {
+impl ClientSubscription {
     fn wants(&self, name: &str) -> bool {
         self.wildcard || self.names.contains(name)
     }
 }
 
 struct Run {
-    world: World,
+    content: PublishedContent,
     published: Arc<Published>,
     machine: DeltaStreamState,
-    client: BTreeMap<TypeUrl, ClientType>,
+    client: BTreeMap<TypeUrl, ClientSubscription>,
     limits: Limits,
     now_ms: u64,
 }
 
-fn publish(world: &World, seq: u64) -> Arc<Published> {
+fn publish(content: &PublishedContent, seq: u64) -> Arc<Published> {
     let contents: Vec<(TypeUrl, &str, String)> =
-        world.iter().map(|((t, n), c)| (*t, *n, format!("{c}:{}", "x".repeat(usize::from(*c) * 40)))).collect();
+        content.iter().map(|((t, n), c)| (*t, *n, format!("{c}:{}", "x".repeat(usize::from(*c) * 40)))).collect();
     let items: Vec<_> = contents.iter().map(|(t, n, c)| (*t, *n, c.as_str())).collect();
     Arc::new(Published { snapshot: snapshot(&items), tag: seq * 10, seq })
 }
 
 impl Run {
     fn new(limits: Limits) -> Self {
-        let world = World::new();
-        let published = publish(&world, 1);
+        let content = PublishedContent::new();
+        let published = publish(&content, 1);
         let machine = DeltaStreamState::new(limits.clone(), variant(), Arc::clone(&published), 0).unwrap();
-        Self { world, published, machine, client: BTreeMap::new(), limits, now_ms: 0 }
+        Self { content, published, machine, client: BTreeMap::new(), limits, now_ms: 0 }
     }
 
     fn step(&mut self, step: Step) {
@@ -101,11 +101,11 @@ impl Run {
             Step::Publish(changes) => {
                 for (type_url, name, content) in changes {
                     match content {
-                        Some(content) => self.world.insert((type_url, name), content),
-                        None => self.world.remove(&(type_url, name)),
+                        Some(content) => self.content.insert((type_url, name), content),
+                        None => self.content.remove(&(type_url, name)),
                     };
                 }
-                self.published = publish(&self.world, self.published.seq + 1);
+                self.published = publish(&self.content, self.published.seq + 1);
                 self.machine.on_published(&self.published, &variant()).unwrap();
             }
             Step::Subscribe(type_url, names) => self.subscribe(type_url, &names),
@@ -214,7 +214,7 @@ impl Run {
             }
             for resource in &response.resources {
                 assert!(client.wants(&resource.name), "{} was not asked for", resource.name);
-                let published = self.world.keys().any(|(t, n)| *t == type_url && *n == resource.name);
+                let published = self.content.keys().any(|(t, n)| *t == type_url && *n == resource.name);
                 assert!(published, "{} is not in the newest snapshot", resource.name);
             }
             // The protocol's "knowing when a requested resource does not exist": the client is to determine it "without
@@ -226,10 +226,10 @@ impl Run {
         }
     }
 
-    /// ACKs everything until nothing comes, then compares.
+    /// ACKs until no more responses arrive, then compares the client with the snapshot.
     fn settle_and_check(mut self) {
         // Rejected resources are held back until they change, so change everything.
-        let mut changed: Vec<_> = self.world.iter().map(|((t, n), c)| (*t, *n, Some(c + 10))).collect();
+        let mut changed: Vec<_> = self.content.iter().map(|((t, n), c)| (*t, *n, Some(c + 10))).collect();
         changed.extend(TypeUrl::ALL.map(|t| (t, "z", Some(0))));
         self.now_ms += self.limits.removal_grace_ms;
         self.step(Step::Publish(changed));
@@ -275,28 +275,28 @@ fn check(steps: impl IntoIterator<Item = Step>) {
 /// Regression cases, each of which lost a removal in a different way.
 #[test]
 fn a_removal_is_never_lost() {
-    let there = |content| Step::Publish(vec![(TypeUrl::Eds, "c", content)]);
+    let publish_c = |content| Step::Publish(vec![(TypeUrl::Eds, "c", content)]);
     let star = || Step::Subscribe(TypeUrl::Eds, vec!["*"]);
-    let leave = |name| Step::Unsubscribe(TypeUrl::Eds, vec![name]);
+    let unsubscribe = |name| Step::Unsubscribe(TypeUrl::Eds, vec![name]);
     let ack = || Step::Ack(TypeUrl::Eds);
     // A phantom unsubscribe, under a wildcard, of what is about to be removed.
-    check([star(), ack(), there(Some(0)), there(None), leave("c")]);
+    check([star(), ack(), publish_c(Some(0)), publish_c(None), unsubscribe("c")]);
     // A removal that the client refused.
-    check([star(), ack(), there(Some(0)), ack(), there(None), Step::Nack(TypeUrl::Eds)]);
+    check([star(), ack(), publish_c(Some(0)), ack(), publish_c(None), Step::Nack(TypeUrl::Eds)]);
     // Unsubscribed and resubscribed while a response with the resource is in flight; removed before or after that.
-    check([there(Some(0)), star(), there(None), leave("*"), star()]);
-    check([there(Some(0)), star(), leave("*"), star(), there(None)]);
+    check([publish_c(Some(0)), star(), publish_c(None), unsubscribe("*"), star()]);
+    check([publish_c(Some(0)), star(), unsubscribe("*"), star(), publish_c(None)]);
 }
 
 #[test]
 fn nacked_removal_does_not_count_as_synced() {
     let mut run = Run::new(Limits::default());
-    let there = |content| Step::Publish(vec![(TypeUrl::Eds, "c", content)]);
+    let publish_c = |content| Step::Publish(vec![(TypeUrl::Eds, "c", content)]);
     run.step(Step::Subscribe(TypeUrl::Eds, vec!["*"]));
     run.step(Step::Ack(TypeUrl::Eds));
-    run.step(there(Some(0)));
+    run.step(publish_c(Some(0)));
     run.step(Step::Ack(TypeUrl::Eds));
-    run.step(there(None));
+    run.step(publish_c(None));
     run.step(Step::Nack(TypeUrl::Eds));
     assert_eq!(run.machine.synced(TypeUrl::Eds), Some((20, 2)), "the removal's generation is 30");
 }
@@ -305,7 +305,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_client_converges_and_never_receives_what_it_must_not(
+    fn client_converges_and_receives_only_subscribed_resources(
         steps in prop::collection::vec(step(), 1..60),
         small_responses in any::<bool>(),
     ) {

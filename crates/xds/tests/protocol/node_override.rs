@@ -54,10 +54,10 @@ async fn override_is_served_to_one_node_under_the_same_tag_and_reverts() {
     let server = server(&items).await;
     let ((one, mut at_one), (two, mut at_two)) = (edge(&server, "one"), edge(&server, "two"));
     for (client, events) in [(&one, &mut at_one), (&two, &mut at_two)] {
-        let all = update(events, SOON).await.expect("all of it");
+        let all = update(events, SOON).await.expect("the initial response");
         client.ack(&all.token).await.unwrap();
     }
-    until("both have it", || server.engine.acked_by_all(1).acked == 2).await;
+    until("both nodes ACK", || server.engine.acked_by_all(1).acked == 2).await;
     let synced = |name: &str| {
         let nodes = server.engine.nodes();
         let node = nodes.iter().find(|n| n.node.id == "two").unwrap();
@@ -86,9 +86,9 @@ async fn nacked_override_does_not_block_the_revert() {
     let items = [(Cds, "a", "ca"), (Cds, "b", "cb")];
     let server = server(&items).await;
     let (two, mut events) = edge(&server, "two");
-    let all = update(&mut events, SOON).await.expect("all of it");
+    let all = update(&mut events, SOON).await.expect("the initial response");
     two.ack(&all.token).await.unwrap();
-    until("it has it", || server.engine.acked_by_all(1).acked == 1).await;
+    until("the node ACKs", || server.engine.acked_by_all(1).acked == 1).await;
     server.engine.publish(with_canary(&items, "bad"), 1).unwrap();
     let bad = update(&mut events, SOON).await.expect("the difference");
     two.nack(&bad.token, "b: no").await.unwrap();
@@ -103,7 +103,7 @@ async fn nacked_override_does_not_block_the_revert() {
 async fn end(events: &mut Events, within: Duration) -> Option<String> {
     let ended = async {
         loop {
-            if let ClientEvent::Disconnected { reason, .. } = events.recv().await.expect("the client lives") {
+            if let ClientEvent::Disconnected { reason, .. } = events.recv().await.expect("the client is running") {
                 return reason;
             }
         }
@@ -117,13 +117,13 @@ async fn rebalance_closes_listed_streams_except_canaries() {
     let server = server(&items).await;
     server.engine.publish(with_canary(&items, "other"), 1).unwrap();
     let [mut named, mut canary, mut other] = ["one", "two", "three"].map(|id| edge(&server, id));
-    until("all are there", || server.engine.connected() == 3).await;
+    until("all clients are connected", || server.engine.connected() == 3).await;
     let nodes = server.engine.nodes();
     let streams: BTreeSet<u64> = nodes.iter().filter(|n| n.node.id != "three").map(|n| n.stream).collect();
     assert_eq!(streams.len(), 2);
     server.engine.rebalance(streams, Duration::ZERO);
-    let why = end(&mut named.1, SOON).await.expect("the stream is closed");
-    assert!(why.contains("other servers have fewer subscribers"), "{why}");
+    let reason = end(&mut named.1, SOON).await.expect("the stream is closed");
+    assert!(reason.contains("other servers have fewer subscribers"), "{reason}");
     assert_eq!((end(&mut canary.1, QUIET).await, end(&mut other.1, QUIET).await), (None, None));
     // The canary has ended, and the stream is still listed for rebalancing.
     server.engine.publish(snapshot(&items), 1).unwrap();

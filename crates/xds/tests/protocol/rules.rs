@@ -30,7 +30,7 @@ async fn row_01_and_16_wildcard_empty_or_star_gets_all_and_quiet_after_ack() {
 }
 
 #[tokio::test]
-async fn row_02_and_03_by_name_gets_exactly_that_and_nothing_of_others() {
+async fn row_02_and_03_named_subscription_gets_only_those_resources() {
     let server = server(&AB).await;
     let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a"])).await;
     let a = raw.next_of(Eds).await;
@@ -60,7 +60,7 @@ async fn row_04_13_and_17_only_the_change_is_pushed_with_new_version_nonce_and_i
 }
 
 #[tokio::test]
-async fn row_05_and_25_nack_is_not_resent_hot_and_the_next_change_is() {
+async fn row_05_and_25_nacked_resource_is_resent_only_after_a_change() {
     let server = server(&AB).await;
     let mut raw = RawStream::open(&server, "n", subscribe(Eds, &["a", "b"])).await;
     let first = raw.next_of(Eds).await;
@@ -93,7 +93,7 @@ async fn row_08_and_21_resume_sends_only_the_difference() {
 }
 
 #[tokio::test]
-async fn row_10_and_20_unsubscribe_stops_pushes_and_is_no_wildcard() {
+async fn row_10_and_20_unsubscribe_stops_pushes_without_becoming_a_wildcard() {
     let server = server(&AB).await;
     let mut raw = RawStream::open(&server, "n", subscribe(Cds, &["a"])).await;
     let first = raw.next_of(Cds).await;
@@ -153,7 +153,7 @@ async fn row_14_first_request_without_node_is_refused() {
 }
 
 #[tokio::test]
-async fn row_15_node_only_once_and_never_another() {
+async fn row_15_node_is_sent_once_and_cannot_change() {
     let server = server(&AB).await;
     let mut raw = RawStream::open(&server, "n", request(Cds)).await;
     let all = raw.next_of(Cds).await;
@@ -346,7 +346,7 @@ async fn resources_not_named_in_a_nack_are_resent() {
     until("3 is acked by all", || server.engine.acked_by_all(3).acked == 1).await;
 }
 
-/// Envoy opens no listener before its clusters are known. Where there is none, only an empty response says so.
+/// Envoy opens no listener until it has a CDS response, so it needs an empty one if there are no clusters.
 #[tokio::test]
 async fn a_new_wildcard_is_answered_once_even_if_there_is_nothing() {
     let server = server(&[(Lds, "l", "l")]).await;
@@ -395,14 +395,14 @@ async fn silent_stream_holds_a_slot_until_it_times_out() {
     let limits = Limits { streams_max: 2, first_request_ms: 300, ..Limits::default() };
     let server = server_with(limits, &AB).await;
     let mut silent = RawStream::open_bare(&server).await.unwrap();
-    let mut speaks = RawStream::open(&server, "n", request(Cds)).await;
-    let all = speaks.next().await;
+    let mut active = RawStream::open(&server, "n", request(Cds)).await;
+    let all = active.next().await;
     assert_eq!(RawStream::open_bare(&server).await.err().unwrap().code(), Code::ResourceExhausted);
     assert_eq!(silent.end().await.code(), Code::DeadlineExceeded);
-    speaks.ack(&all).await;
+    active.ack(&all).await;
     let mut next = RawStream::open(&server, "m", request(Cds)).await;
     assert_eq!(names(&next.next().await), ["a", "b"]);
-    speaks.quiet().await;
+    active.quiet().await;
 }
 
 #[tokio::test]
@@ -418,7 +418,7 @@ async fn row_34_streams_of_one_node_are_independent() {
     drop(one);
     until("the first stream is closed", || server.engine.connected() == 1).await;
     let nodes = server.engine.nodes();
-    assert_eq!((nodes.len(), nodes[0].connected), (1, true), "a node with a stream left is not gone");
+    assert_eq!((nodes.len(), nodes[0].connected), (1, true), "a node with one open stream is still connected");
 }
 
 #[tokio::test]
@@ -481,7 +481,7 @@ async fn row_42_and_43_nacks_are_shown_observed_and_cleared() {
     let nodes = server.engine.nodes();
     let status = &nodes[0].types[0];
     let shown = status.nacked.as_ref().unwrap();
-    assert_eq!((shown.mark.tag, &*shown.message), (7, "cluster a: no such thing"));
+    assert_eq!((shown.generation.tag, &*shown.message), (7, "cluster a: no such thing"));
     assert_eq!((&*shown.resources[0].0, &*shown.resources[0].1), ("a", &*version("ca")));
     assert_eq!((status.sent.unwrap().tag, status.acked, status.nacked_count), (7, None, 1));
     assert_eq!(server.engine.acked_by_all(7).outstanding, ["n"]);
@@ -630,11 +630,11 @@ async fn row_50_hostile_input_is_refused() {
         let status = raw.end().await;
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     }
-    until("nothing is left of them", || server.engine.connected() == 0).await;
+    until("all streams are closed", || server.engine.connected() == 0).await;
 }
 
 #[tokio::test]
-async fn row_50_bytes_that_are_no_request_are_refused() {
+async fn row_50_malformed_requests_are_rejected() {
     // Field 2 (type_url) with a byte that is not UTF-8, and a field cut off.
     for message in [&b"\x12\x01\xff"[..], &b"\x12\x7f"[..]] {
         let server = server(&AB).await;
@@ -666,7 +666,7 @@ async fn state_of_the_world_is_rejected_with_a_hint() {
 }
 
 #[tokio::test]
-async fn row_37_a_client_that_does_not_read_holds_nothing_but_the_newest_publication() {
+async fn row_37_stalled_client_does_not_pin_old_publications() {
     let server = server(&AB).await;
     let mut stuck = RawStream::open(&server, "stuck", subscribe(Eds, &["a"])).await;
     let mut reader = RawStream::open(&server, "reader", subscribe(Eds, &["a"])).await;

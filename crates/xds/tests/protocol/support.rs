@@ -177,8 +177,8 @@ impl RawStream {
     }
 
     pub(crate) async fn quiet(&mut self) {
-        let came = timeout(QUIET, self.responses.message()).await;
-        assert!(came.is_err(), "nothing should have come: {came:?}");
+        let received = timeout(QUIET, self.responses.message()).await;
+        assert!(received.is_err(), "unexpected response: {received:?}");
     }
 
     /// How the server ends the stream; responses before that are skipped.

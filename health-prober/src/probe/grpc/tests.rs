@@ -33,29 +33,29 @@ async fn listener() -> (TcpListener, SocketAddr) {
     (listener, at)
 }
 
-async fn ended(ask: ProbeRequest, to: SocketAddr, limit: Duration) -> ProbeResult {
-    probe(ask, to, connectors().expect("connectors"), limit, Clock::start()).await.expect("asked").ended
+async fn ended(request: ProbeRequest, to: SocketAddr, limit: Duration) -> ProbeResult {
+    probe(request, to, connectors().expect("connectors"), limit, Clock::start()).await.expect("sent").ended
 }
 
 #[tokio::test]
 async fn only_serving_is_healthy() {
     let (listener, at) = listener().await;
     let (reporter, service) = health_reporter();
-    reporter.set_service_status("a.Well", ServingStatus::Serving).await;
-    reporter.set_service_status("a.Ill", ServingStatus::NotServing).await;
+    reporter.set_service_status("a.Up", ServingStatus::Serving).await;
+    reporter.set_service_status("a.Down", ServingStatus::NotServing).await;
     reporter.set_service_status("a.Unknown", ServingStatus::Unknown).await;
     tokio::spawn(Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
     for (service, expected) in [
         ("", ProbeResult::Ok),
-        ("a.Well", ProbeResult::Ok),
-        ("a.Ill", ProbeResult::NotServing),
+        ("a.Up", ProbeResult::Ok),
+        ("a.Down", ProbeResult::NotServing),
         ("a.Unknown", ProbeResult::NotServing),
-        ("a.Stranger", ProbeResult::NotServing),
+        ("a.Missing", ProbeResult::NotServing),
     ] {
         assert_eq!(ended(grpc_request(service, false), at, LONG).await, expected, "{service}");
     }
-    reporter.set_service_status("a.Ill", ServingStatus::Serving).await;
-    assert_eq!(ended(grpc_request("a.Ill", false), at, LONG).await, ProbeResult::Ok, "each probe makes a new request");
+    reporter.set_service_status("a.Down", ServingStatus::Serving).await;
+    assert_eq!(ended(grpc_request("a.Down", false), at, LONG).await, ProbeResult::Ok, "each probe makes a new request");
 }
 
 #[tokio::test]
@@ -144,8 +144,8 @@ async fn tls_probe_checks_status_but_not_certificate() {
         async move { acceptor.accept(stream?).await }
     });
     let (reporter, service) = health_reporter();
-    reporter.set_service_status("a.Ill", ServingStatus::NotServing).await;
+    reporter.set_service_status("a.Down", ServingStatus::NotServing).await;
     tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
     assert_eq!(ended(grpc_request("", true), at, LONG).await, ProbeResult::Ok);
-    assert_eq!(ended(grpc_request("a.Ill", true), at, LONG).await, ProbeResult::NotServing);
+    assert_eq!(ended(grpc_request("a.Down", true), at, LONG).await, ProbeResult::NotServing);
 }

@@ -24,7 +24,7 @@ pub(super) async fn missing_objects_block_a_drain_until_deployed(fleet: &Fleet, 
     let load = workload.load();
     workload.until_problem(B, "missing", &["Deployment undeployed/api does not exist", "deploy it"]).await?;
     workload.until_problem(B, "missing", &["Service undeployed/api does not exist", "deploy it"]).await?;
-    let refused = fleet.stand.tidegate(&["drain", "one", "--service", ABSENT.name, "--reason", "test"]);
+    let refused = fleet.testbed.tidegate(&["drain", "one", "--service", ABSENT.name, "--reason", "test"]);
     ensure!(refused.as_ref().is_err_and(|error| error.to_string().contains("undeployed/eu")), "{refused:?}");
 
     ns.create(&[deployment("api", 0), service("api")]).await?;

@@ -40,12 +40,18 @@ pub(crate) async fn move_survives_kills_at_each_step(clusters: [&Cluster; 2]) ->
 
     receiver.kubectl(&format!("annotate pods --all {release}")).await?;
     kill_all_at(&mut fleet, "the drain", |view| view.served_by(B) && view.has(A, PODS)).await?;
-    fleet.workload(SPEC).until("the open request holds a", |view| view.pools[A].state == "awaiting_drain").await?;
+    fleet
+        .workload(SPEC)
+        .until("the open request blocks the scale-down of a", |view| view.pools[A].state == "awaiting_drain")
+        .await?;
     stream.chunk().await?.context("the stream has ended")?;
 
     drop(stream);
     kill_all_at(&mut fleet, "the scale-down", |view| view.served_by(B) && view.has(A, PODS / 2)).await?;
-    fleet.workload(SPEC).until("the budget holds a", |view| view.pools[A].state == "awaiting_budget").await?;
+    fleet
+        .workload(SPEC)
+        .until("the disruption budget blocks the scale-down of a", |view| view.pools[A].state == "awaiting_budget")
+        .await?;
 
     source.kubectl("delete poddisruptionbudget api").await?;
     fleet.workload(SPEC).until_moved_to(B).await?;
@@ -69,10 +75,10 @@ async fn kill_all_at(fleet: &mut Fleet, step: &str, reached: impl Fn(&View) -> b
     }
     fleet.workload(SPEC).holds(STEP_TIME, &format!("new agents stay at {step}"), &reached).await?;
 
-    let (term, first_leads) = (fleet.status().await?.term, fleet.api == fleet.stand.api);
-    let leader = if first_leads { &mut fleet.stand.server } else { &mut fleet.stand.others[0].process };
+    let (term, first_leads) = (fleet.status().await?.term, fleet.api == fleet.testbed.api);
+    let leader = if first_leads { &mut fleet.testbed.server } else { &mut fleet.testbed.others[0].process };
     leader.sigkill()?;
-    fleet.api = if first_leads { fleet.stand.others[0].api } else { fleet.stand.api };
+    fleet.api = if first_leads { fleet.testbed.others[0].api } else { fleet.testbed.api };
     eventually(async || {
         let status = fleet.status().await?;
         ensure!(status.term > term && status.leader.as_ref().is_some_and(|leader| leader.here), "{status:?}");
@@ -80,9 +86,9 @@ async fn kill_all_at(fleet: &mut Fleet, step: &str, reached: impl Fn(&View) -> b
     })
     .await?;
     if first_leads {
-        fleet.stand.restart_server()?;
+        fleet.testbed.restart_server()?;
     } else {
-        fleet.stand.restart_other(0)?;
+        fleet.testbed.restart_other(0)?;
     }
     fleet.workload(SPEC).holds(STEP_TIME, &format!("a new leader stays at {step}"), &reached).await
 }

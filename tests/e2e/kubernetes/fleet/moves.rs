@@ -1,4 +1,4 @@
-//! Voluntary moves in both `reach` modes, and pod changes that are no moves.
+//! Voluntary moves in both `reach` modes, and pod churn that must not cause a move.
 
 use super::workload::{PODS, REACTION_TIME, Spec, expect_no_failure, requests};
 use super::{A, B, Fleet, Options};
@@ -25,7 +25,7 @@ pub(super) const SPECS: &[Spec] = &[WITH_WORKER];
 
 pub(super) async fn drain_and_restore_move_pods_and_a_worker(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
     let (workload, objects) = (fleet.workload(WITH_WORKER), [deployment("mailer", 0), deployment("api", 0)]);
-    // The worker's ready pods by cluster, and the fewest in both together while waiting for them.
+    // Waits for the worker's ready pods per cluster, and returns the lowest total seen meanwhile.
     let until_workers = async |expected: [u32; 2]| {
         let mut fewest = u32::MAX;
         eventually(async || {
@@ -49,7 +49,7 @@ pub(super) async fn drain_and_restore_move_pods_and_a_worker(fleet: &Fleet, clus
         ensure!(output.contains(text), "no `{text}` in {output}");
     }
 
-    // Nothing but the lower cost moves them back.
+    // The lower cost alone moves them back.
     fleet.tidegate("restore one --service moving --reason test").await?;
     workload.until_moved_to(A).await?;
     until_workers([3, 0]).await?;
@@ -71,7 +71,7 @@ pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Clus
     let last = eventually(async || {
         let last = fleet.journal("last=1").await?.pop().context("an empty journal")?.sequence;
         tokio::time::sleep(REACTION_TIME).await;
-        ensure!(fleet.journal(&format!("from={last}")).await?.is_empty(), "the journal does not come to rest");
+        ensure!(fleet.journal(&format!("from={last}")).await?.is_empty(), "the journal is still growing");
         Ok(last)
     })
     .await?;

@@ -24,12 +24,12 @@ pub(crate) async fn restarted_server_keeps_the_addresses_of_an_absent_agent(clus
     fleet.agents[A].sigkill()?;
     fleet.until_alarm(&["cluster a is unreachable", "check that the agent runs"]).await?;
 
-    fleet.stand.server.sigkill()?;
-    fleet.stand.restart_server()?;
+    fleet.testbed.server.sigkill()?;
+    fleet.testbed.restart_server()?;
     fleet.until_cluster(B, "ok").await?;
     fleet.until_cluster(A, "agent_unreachable").await?;
     // A new proxy has no cache: it can only know what the restarted server tells it.
-    let edge = fleet.stand.edge_as("edge-2").await?;
+    let edge = fleet.testbed.edge_as("edge-2").await?;
     fleet.listener = edge.listener;
     let (workload, new_load) = (fleet.workload(spec), fleet.workload(spec).load());
     workload.holds(REACTION_TIME, "nothing moves", |view| is_unchanged(view) && view.pools[A].addresses == 1).await?;
@@ -45,7 +45,7 @@ pub(crate) async fn restarted_server_keeps_the_addresses_of_an_absent_agent(clus
 
 /// Two workloads need four pods each, and the surviving cluster holds five.
 pub(crate) async fn outage_sheds_by_priority(clusters: [&Cluster; 2]) -> Result<()> {
-    // The less important workload is found dead at the same time, or a moment earlier.
+    // The lower-priority workload is detected as down at the same time, or a moment earlier.
     let specs = [Spec { priority: 2, ..Spec::named("batch") }, Spec::named("urgent")];
     let specs = specs.map(|spec| Spec { unhealthy_after: 4, ..spec });
     let mut fleet =
@@ -83,7 +83,7 @@ pub(crate) async fn api_outage_changes_nothing(a: &mut Cluster, b: &Cluster, out
     futures::try_join!(workload.holds(outage, "nothing moves", is_unchanged), alarm, other.during(a))?;
     fleet.until_cluster(A, "api_unreachable").await?;
 
-    // The agent misses a change, which only a new list can show it.
+    // The agent misses a change, which only a relist reveals.
     fleet.agents[A].signal(Signal::SIGSTOP)?;
     a.plane.restart_api_server().await?;
     let ns = a.existing(spec.name);
@@ -93,7 +93,7 @@ pub(crate) async fn api_outage_changes_nothing(a: &mut Cluster, b: &Cluster, out
     workload.until("the change is seen", |view| view.pools[A].ready == PODS - 1).await?;
     fleet.until_cluster(A, "ok").await?;
     fleet.until_no_alarm("cluster a").await?;
-    let kept = |view: &View| (view.shares[A], view.shed, view.pools[A].replicas) == (ALL, 0, PODS);
-    futures::try_join!(workload.holds(REACTION_TIME, "a keeps its traffic", kept), other.after())?;
+    let unchanged = |view: &View| (view.shares[A], view.shed, view.pools[A].replicas) == (ALL, 0, PODS);
+    futures::try_join!(workload.holds(REACTION_TIME, "a keeps its traffic", unchanged), other.after())?;
     expect_no_failure(load).await
 }

@@ -1,4 +1,4 @@
-//! Residency binds pods as well as requests.
+//! Residency rules apply to pods as well as requests.
 
 use super::workload::{PODS, REACTION_TIME, Spec, expect_no_failure, requests};
 use super::{A, B, Fleet};
@@ -17,7 +17,7 @@ pub(super) async fn stray_pods_get_an_alarm_and_no_traffic(fleet: &Fleet, cluste
     let fix = "kubectl -n strays scale deployment api --replicas=0";
     workload.until_problem(B, "forbidden", &["Deployment strays/api has pods in NL", fix]).await?;
     eventually(async || {
-        let page = fleet.stand.get("/metrics").await?;
+        let page = fleet.testbed.get("/metrics").await?;
         let alarm = |line: &str| line.starts_with("tidegate_workload_problems{") && line.contains("kind=\"forbidden\"");
         ensure!(page.lines().any(alarm) && page.contains("\ntidegate_cluster_api_age_milliseconds{"), "{page}");
         Ok(())
@@ -46,7 +46,7 @@ pub(super) async fn narrowing_empties_the_cluster(fleet: &Fleet, clusters: [&Clu
     let load = workload.load();
     eventually(async || (requests(&narrowed) > 0).then_some(()).context("b gets no request")).await?;
 
-    Spec { permitted: "DE", share_max: 100, ..WIDE }.write(&fleet.stand.file("fleet"), fleet.stand.at.listener)?;
+    Spec { permitted: "DE", share_max: 100, ..WIDE }.write(&fleet.testbed.file("fleet"), fleet.testbed.at.listener)?;
     fleet.tidegate("config reload --accept-gap --reason test").await?;
     workload.until("b is forbidden", |view| !view.pools[B].permitted && view.shares[B] == 0).await?;
     workload.until_moved_to(A).await?;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 /// The pods that a workload's demand needs.
 pub(super) const PODS: u32 = 4;
 pub(super) const ALL: u16 = 10_000;
-/// An `unhealthyAfter` that keeps the slow answers of a busy machine from moving traffic.
+/// An `unhealthyAfter` high enough that slow responses from a busy host do not move traffic.
 pub(super) const TOLERANT: u8 = 20;
 /// Several times `scaleDownAfter` and `settle` together.
 pub(super) const REACTION_TIME: Duration = Duration::from_secs(6);
@@ -99,7 +99,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// The pool wants, has asked for and has exactly `count` ready pods.
+    /// Whether the pool's desired, requested and ready pod counts all equal `count`.
     pub(super) fn has(&self, cluster: usize, count: u32) -> bool {
         let pool = &self.pools[cluster];
         (pool.wanted.unwrap_or(0), pool.replicas, pool.ready) == (count, count, count)
@@ -110,7 +110,7 @@ impl View {
         self.shed / 100
     }
 
-    /// The cluster has all traffic, and the pods for it.
+    /// Whether the cluster has all the traffic and enough pods for it.
     pub(super) fn served_by(&self, cluster: usize) -> bool {
         self.shares[cluster] == ALL && self.shed == 0 && self.has(cluster, PODS)
     }
@@ -143,7 +143,8 @@ impl Workload<'_> {
         self.until_served_by(A).await
     }
 
-    /// The same behind a gateway that answers whatever Kubernetes reports, like pods on nodes that have lost their API.
+    /// Like [`Self::serve`], but the gateway responds regardless of what Kubernetes reports, like pods on nodes that
+    /// have lost their API server.
     pub(super) async fn serve_regardless(self, clusters: [&Cluster; 2]) -> Result<()> {
         let gateway = self.fleet.keep(Backend::start(REGIONS[A], ([127, 0, 0, 1], 0).into()).await?);
         let mut service = service("api");
@@ -178,21 +179,21 @@ impl Workload<'_> {
     }
 
     pub(super) async fn until(self, what: &str, condition: impl Fn(&View) -> bool) -> Result<View> {
-        self.explained(eventually(async || self.check(what, &condition).await).await).await
+        self.with_journal(eventually(async || self.check(what, &condition).await).await).await
     }
 
     /// Fails if `condition` is false at any poll during `time`.
     pub(super) async fn holds(self, time: Duration, what: &str, condition: impl Fn(&View) -> bool) -> Result<()> {
         let end = Instant::now() + time;
         while Instant::now() < end {
-            self.explained(self.check(what, &condition).await).await?;
+            self.with_journal(self.check(what, &condition).await).await?;
             sleep(Duration::from_millis(500)).await;
         }
         Ok(())
     }
 
     /// Adds the workload's journal entries to an error.
-    async fn explained<T>(self, result: Result<T>) -> Result<T> {
+    async fn with_journal<T>(self, result: Result<T>) -> Result<T> {
         let Err(error) = result else { return result };
         let journal = self.fleet.journal("last=2000").await.unwrap_or_default();
         let own = journal.iter().filter(|e| e.text.contains(self.spec.name));
@@ -200,7 +201,7 @@ impl Workload<'_> {
         anyhow::bail!("{error:#}\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
     }
 
-    /// Also waits until the proxy has that plan and answers.
+    /// Waits until the cluster serves all traffic and the proxy has that plan and responds.
     pub(super) async fn until_served_by(self, cluster: usize) -> Result<()> {
         self.until(&format!("{} serves", NAMES[cluster]), |view| view.served_by(cluster)).await?;
         self.fleet.until_acknowledged().await?;

@@ -21,11 +21,11 @@ fn spec(dir: &Path, workers: usize) -> BackendSpec {
 
 async fn get(http: &reqwest::Client, address: SocketAddr, path: &str, class: &str, id: &str) -> u16 {
     let request = http.get(format!("http://{address}{path}")).header(CLASS_HEADER, class);
-    let answer = request.header(ID_HEADER, id).header(PROXY_HEADER, "envoy").send().await;
-    answer.map_or(0, |a| a.status().as_u16())
+    let response = request.header(ID_HEADER, id).header(PROXY_HEADER, "envoy").send().await;
+    response.map_or(0, |a| a.status().as_u16())
 }
 
-async fn up(spec: &BackendSpec) -> SocketAddr {
+async fn start_backend(spec: &BackendSpec) -> SocketAddr {
     let address = spec.endpoints["one"];
     let running = spec.clone();
     tokio::spawn(async move { serve(running).await.expect("serve") });
@@ -40,7 +40,7 @@ async fn rejects_and_records_forbidden_classes() {
     crate::install_crypto();
     let dir = tempfile::tempdir().expect("dir");
     let spec = spec(dir.path(), 4);
-    let address = up(&spec).await;
+    let address = start_backend(&spec).await;
     let http = reqwest::Client::new();
     assert_eq!(get(&http, address, "/", "open", "a").await, 200);
     assert_eq!(get(&http, address, "/", "eu", "b").await, 421);
@@ -71,16 +71,16 @@ async fn queues_above_its_workers_and_refuses_above_the_queue() {
     crate::install_crypto();
     let dir = tempfile::tempdir().expect("dir");
     let spec = spec(dir.path(), 1);
-    let address = up(&spec).await;
+    let address = start_backend(&spec).await;
     // One worker, 20 ms per request and a queue of 25: about half of 60 concurrent requests succeed.
     let http = reqwest::Client::new();
     let one = |n: usize| {
         let http = &http;
         async move { get(http, address, "/", "open", &n.to_string()).await }
     };
-    let answers = futures::future::join_all((0..60).map(one)).await;
-    let (good, full) = (answers.iter().filter(|s| **s == 200).count(), answers.iter().filter(|s| **s == 503).count());
-    assert!((10..=40).contains(&good), "{good} answered");
+    let statuses = futures::future::join_all((0..60).map(one)).await;
+    let (good, full) = (statuses.iter().filter(|s| **s == 200).count(), statuses.iter().filter(|s| **s == 503).count());
+    assert!((10..=40).contains(&good), "{good} succeeded");
     assert_eq!(good + full, 60);
 }
 
@@ -99,7 +99,7 @@ async fn shallow_mode_fails_data_but_passes_health_checks() {
     crate::install_crypto();
     let dir = tempfile::tempdir().expect("dir");
     let spec = spec(dir.path(), 4);
-    let address = up(&spec).await;
+    let address = start_backend(&spec).await;
     let http = reqwest::Client::builder().no_proxy().build().expect("client");
     let health =
         || async { http.get(format!("http://{address}/healthz")).send().await.map_or(0, |a| a.status().as_u16()) };

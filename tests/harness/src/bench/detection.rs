@@ -7,7 +7,7 @@ mod cluster;
 mod plot;
 mod testbed;
 
-use super::{BenchOptions, StealTime, check_targets, load_average, read_targets, row, table, this_machine};
+use super::{BenchOptions, StealTime, check_targets, host_info, load_average, read_targets, row, table};
 use crate::ledger::{Slot, home};
 use crate::network::{Interconnect, Network, Site};
 use crate::relay::Delays;
@@ -32,7 +32,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(20);
 /// Random seed for packet loss.
 const LOSS_SEED: u64 = 7;
 /// IP and UDP headers of a datagram, in bytes.
-const HEADERS: f64 = 28.0;
+const HEADER_BYTES: f64 = 28.0;
 
 /// Detection times for one kill, in ms.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -57,12 +57,12 @@ pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
     ensure!(kills > 0, "--runs 0 measures nothing");
     let slot = Arc::new(Slot::take(&home())?);
     let sites: Vec<Site> = (0..N).map(|i| (format!("n{i}"), vec![last_octet(i)])).collect();
-    let joined = Interconnect::Relay { delays: Delays::default(), loss_bps: 0, seed: LOSS_SEED };
-    let (network, _) = Network::open(&slot, &sites, joined)?;
-    for (site, lasts) in &sites {
-        network.assign_addresses(site, lasts)?;
+    let interconnect = Interconnect::Relay { delays: Delays::default(), loss_bps: 0, seed: LOSS_SEED };
+    let (network, _) = Network::open(&slot, &sites, interconnect)?;
+    for (site, octets) in &sites {
+        network.assign_addresses(site, octets)?;
     }
-    let machine = this_machine(load, network.name());
+    let machine = host_info(load, network.name());
     let testbed = GossipTestbed::new(Arc::clone(&slot), network)?;
     timeline.always(&format!(
         "{N} members, kill -9, datagrams lost by one relay for both; peer: {}; load {load} on {} cores, {} build\n  \
@@ -81,19 +81,19 @@ pub(super) async fn bench(options: &BenchOptions) -> anyhow::Result<bool> {
         testbed.relay()?.set_loss(loss * 100);
         if loss == 5 {
             wait_converged(&testbed, &mut [&mut ours, &mut serf]).await?;
-            swim = Some(ours.cost(&testbed, (SETTLE_TIME, OVERHEAD_WINDOW), Some(&serf)).await?);
+            swim = Some(ours.measure_overhead(&testbed, (SETTLE_TIME, OVERHEAD_WINDOW), Some(&serf)).await?);
         }
         all.push(run(&testbed, &mut ours, &mut serf, loss, count, &timeline).await?);
     }
     let false_downs = (ours.false_downs, serf.false_downs);
     serf.stop().await;
     ours.stop().await;
-    let swim = swim.context("the cost was not measured")?;
+    let swim = swim.context("the overhead was not measured")?;
     let reports = with_reports(&testbed).await?;
     let counts = testbed.relay()?.counts();
     timeline.always(&format!(
         "relay: {} packets, {} UDP, {} lost, {} unroutable, {} dropped on overflow",
-        counts.taken, counts.udp, counts.lost, counts.unroutable, counts.overflow
+        counts.received, counts.udp, counts.lost, counts.unroutable, counts.overflow
     ));
     timeline.always(&format!("CPU steal time during the run: {:.1} %", stolen.percent()));
     let false_downs = (false_downs.0 + reports.false_downs, false_downs.1);
@@ -179,7 +179,7 @@ async fn with_reports(testbed: &GossipTestbed) -> anyhow::Result<GossipOverhead>
     testbed.relay()?.set_loss(500);
     let mut ours = GossipCluster::start(testbed, MemberKind::OursReporting).await?;
     wait_converged(testbed, &mut [&mut ours]).await?;
-    let cost = ours.cost(testbed, (SETTLE_TIME, OVERHEAD_WINDOW), None).await?;
+    let cost = ours.measure_overhead(testbed, (SETTLE_TIME, OVERHEAD_WINDOW), None).await?;
     ours.stop().await;
     Ok(cost)
 }
@@ -204,18 +204,18 @@ fn rows(
         };
         out.push(against("all_see_ms.p50", p50(&mine), &mine, p50(&theirs)));
         // With fewer than 100 samples, p99 is the maximum.
-        let most =
-            |v: &[f64]| row(String::new(), v.to_vec(), "ms", None).p99.or(v.first().copied()).unwrap_or(f64::NAN);
-        out.push(against("all_see_ms.p99", most(&mine), &mine, most(&theirs)));
+        let p99 = |v: &[f64]| row(String::new(), v.to_vec(), "ms", None).p99.or(v.first().copied()).unwrap_or(f64::NAN);
+        out.push(against("all_see_ms.p99", p99(&mine), &mine, p99(&theirs)));
         let (first, their_first) = (of(&kills.ours, |t| t.first), of(&kills.serf, |t| t.first));
         out.push(against("first_sees_ms.p50", p50(&first), &first, p50(&their_first)));
         let mut ratio = row(format!("loss_{loss}.all_see_of_peer"), vec![p50(&mine) / p50(&theirs)], "x", None);
         ratio.samples = mine.len() as u64;
         out.push(ratio);
     }
-    let mut wrong = row("false_downs.sum".to_owned(), vec![false_downs.0 as f64], "downs", Some(false_downs.1 as f64));
-    wrong.peer = Some(peer.to_owned());
-    out.push(wrong);
+    let mut false_row =
+        row("false_downs.sum".to_owned(), vec![false_downs.0 as f64], "downs", Some(false_downs.1 as f64));
+    false_row.peer = Some(peer.to_owned());
+    out.push(false_row);
     let per_node = |id: &str, value: f64, unit: &str| {
         let mut r = row(id.to_owned(), vec![value], unit, None);
         r.samples = N as u64;
@@ -259,8 +259,8 @@ mod tests {
     fn rows_are_checked_against_shipped_targets() {
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../benches/targets.toml");
         let targets = read_targets(&path, "detection").expect("targets");
-        let check = |all: &[DetectionSamples], swim: &GossipOverhead, reports: &GossipOverhead, wrong: u64| {
-            let rows = check_targets(rows(all, swim, reports, (wrong, 0), "serf"), &targets);
+        let check = |all: &[DetectionSamples], swim: &GossipOverhead, reports: &GossipOverhead, false_row: u64| {
+            let rows = check_targets(rows(all, swim, reports, (false_row, 0), "serf"), &targets);
             let missed = rows.iter().filter(|r| r.met == Some(false)).map(|r| r.id.clone()).collect::<Vec<_>>();
             (missed, rows.iter().filter(|r| r.met == Some(true)).count())
         };

@@ -4,7 +4,7 @@ mod endpoints;
 mod outage;
 mod setup;
 
-use super::{BenchOptions, BenchRunner, load_average, this_machine};
+use super::{BenchOptions, BenchRunner, host_info, load_average};
 use crate::schema::BenchRow;
 use anyhow::{Context, Result, ensure};
 use setup::Bench;
@@ -25,7 +25,7 @@ const ISOLATED: &str = "TIDEGATE_BENCH_ISOLATED";
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
     isolate()?;
     ensure!(options.runs > 0, "--runs must be at least 1");
-    runner.machine = Some(this_machine(load_average(), "loopback, in a network namespace"));
+    runner.machine = Some(host_info(load_average(), "loopback, in a network namespace"));
     let bench = Bench::new(runner, options);
     bench.note("The control planes, the agent and the proxies are real. Nodes, pods and gateways are fakes: a pod is");
     bench

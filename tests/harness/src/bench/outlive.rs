@@ -24,8 +24,8 @@ pub(crate) const PARTS: [&str; 4] = [DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE,
 /// Failure mode for run `n` of the provider outage, and whether the etcd leader is in that provider. Modes rotate, and
 /// each includes the etcd leader every other time.
 fn outage_for_run(modes: &[FailureMode], n: usize) -> (FailureMode, bool) {
-    let (round, place) = (n / modes.len(), n % modes.len());
-    (modes[place], (round + place).is_multiple_of(2))
+    let (round, index) = (n / modes.len(), n % modes.len());
+    (modes[index], (round + index).is_multiple_of(2))
 }
 
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> anyhow::Result<Vec<BenchRow>> {
@@ -35,13 +35,13 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> any
     let base_options = DeploymentOptions { subscribers: SUBSCRIBERS, ..several.clone() };
     let mass_move = DeploymentOptions { subscribers: MOVING_SUBSCRIBERS, same_first_server: true, ..several };
     let modes = options.failure_mode.map_or(PROVIDER_FAILURE_MODES.to_vec(), |mode| vec![mode]);
-    let deaths: Vec<(FailureMode, bool)> = (0..options.runs as usize).map(|n| outage_for_run(&modes, n)).collect();
+    let outages: Vec<(FailureMode, bool)> = (0..options.runs as usize).map(|n| outage_for_run(&modes, n)).collect();
     let (mut rows, mut moves) = (Vec::new(), Vec::new());
-    for (i, deaths) in deaths.chunks(PROVIDER_FAILURE_MODES.len()).enumerate() {
+    for (i, outages) in outages.chunks(PROVIDER_FAILURE_MODES.len()).enumerate() {
         let done = i * PROVIDER_FAILURE_MODES.len();
-        runner.timeline.always(&format!("runs {} to {} of {}", done + 1, done + deaths.len(), options.runs));
+        runner.timeline.always(&format!("runs {} to {} of {}", done + 1, done + outages.len(), options.runs));
         let mut scenarios = vec![rolling_upgrade(), leader_killed()];
-        scenarios.extend(deaths.iter().map(|(mode, store_leads)| dead_cloud(*mode, *store_leads)));
+        scenarios.extend(outages.iter().map(|(mode, store_leads)| dead_cloud(*mode, *store_leads)));
         scenarios.retain(|scenario| wanted(scenario.name));
         if !scenarios.is_empty() {
             rows.extend(runner.run_once(&base_options, &scenarios).await?);
@@ -71,7 +71,7 @@ fn rows_of(rows: &[ScenarioRow], moves: &[ScenarioRow]) -> Vec<BenchRow> {
     median.value = median.p50.unwrap_or(median.value);
     out.push(median);
     for mode in PROVIDER_FAILURE_MODES.map(FailureMode::name) {
-        let died = |m: &&Measures| m.servers.as_ref().and_then(|s| s.way.as_deref()) == Some(mode);
+        let died = |m: &&Measures| m.servers.as_ref().and_then(|s| s.failure_mode.as_deref()) == Some(mode);
         let dead: Vec<&Measures> = dead.iter().copied().filter(died).collect();
         if dead.is_empty() {
             continue;
@@ -113,14 +113,14 @@ fn rows_of(rows: &[ScenarioRow], moves: &[ScenarioRow]) -> Vec<BenchRow> {
 }
 
 /// Maximum over all runs. A missing value counts as infinite.
-fn max_row(of: &str, what: &str, unit: &str, all: &[&Measures], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
+fn max_row(of: &str, metric: &str, unit: &str, all: &[&Measures], get: impl Fn(&Measures) -> Option<i64>) -> BenchRow {
     let samples = all.iter().map(|m| get(m).map_or(f64::from(u32::MAX), |v| v as f64)).collect();
-    row(format!("{of}.{what}.max"), samples, unit, None)
+    row(format!("{of}.{metric}.max"), samples, unit, None)
 }
 
-fn share(what: &str, dead: &[&Measures], get: impl Fn(&Measures) -> (u64, u64)) -> BenchRow {
+fn share(metric: &str, dead: &[&Measures], get: impl Fn(&Measures) -> (u64, u64)) -> BenchRow {
     let samples = dead.iter().map(|m| get(m)).map(|(failed, all)| percent(failed, all));
-    row(format!("{DEAD_CLOUD}.{what}.max"), samples.collect(), "%", None)
+    row(format!("{DEAD_CLOUD}.{metric}.max"), samples.collect(), "%", None)
 }
 
 #[cfg(test)]
@@ -145,7 +145,7 @@ mod tests {
             measures: Measures {
                 fault_to_all_acked_ms: acked,
                 servers: Some(ServerMeasures {
-                    way: Some("hung".to_owned()),
+                    failure_mode: Some("hung".to_owned()),
                     takeover_ms,
                     ..ServerMeasures::default()
                 }),

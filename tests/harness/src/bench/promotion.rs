@@ -1,11 +1,9 @@
 //! `bench promotion`: the impact of each database fault on writers, under Tidegate and under Patroni in turn, on one
-//! three-member etcd.
-//!
-//! The faults are injected in [`rivals`].
+//! three-member etcd. The faults are injected in [`comparison`].
 
 mod comparison;
 
-use super::{BenchOptions, BenchRunner, load_average, row, this_machine};
+use super::{BenchOptions, BenchRunner, host_info, load_average, row};
 use crate::databases::{ALL_PROCESSES, DatabaseTestbed, TestDatabase, TestDatabaseSpec, WriteEvidence, app, postgres};
 use crate::schema::BenchRow;
 use crate::timeline::Timeline;
@@ -75,7 +73,7 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
             runner.invariants_held = false;
         }
     }
-    runner.machine = Some(this_machine(load, network));
+    runner.machine = Some(host_info(load, network));
     Ok(bench.rows)
 }
 
@@ -91,10 +89,10 @@ impl Bench<'_> {
             self.outages(comparison, part, outage, self.runs.div_ceil(share)).await?;
         }
         if wanted("store-dead") {
-            for (what, evicted) in [("all_reachable", false), ("one_struck", true)] {
+            for (metric, evicted) in [("all_reachable", false), ("one_struck", true)] {
                 let failed = comparison.store_dead(30 * SECOND, evicted).await?;
-                self.timeline.always(&format!("store-dead, {what}: {failed} writes failed"));
-                self.sum(&format!("store-dead.{what}.failed_writes"), "writes", &[failed as f64]);
+                self.timeline.always(&format!("store-dead, {metric}: {failed} writes failed"));
+                self.sum(&format!("store-dead.{metric}.failed_writes"), "writes", &[failed as f64]);
             }
         }
         // Read before the pauses: a statement in flight while a whole instance is suspended may commit late.
@@ -130,11 +128,11 @@ impl Bench<'_> {
                 theirs.push(ms.map_or(PEER_TIMEOUT.as_millis() as f64, |ms| ms as f64));
             }
         }
-        let what = if outage == Outage::Switchover { "writes_paused_ms" } else { "first_commit_ms" };
+        let metric = if outage == Outage::Switchover { "writes_paused_ms" } else { "first_commit_ms" };
         let (p50, peer, samples) = (median(&mut ours), median(&mut theirs), ours.len() as u64);
         self.rows.extend([
-            with_peer(row(format!("{part}.{what}.max"), ours, "ms", theirs.last().copied())),
-            BenchRow { samples, ..with_peer(row(format!("{part}.{what}.p50"), vec![p50], "ms", Some(peer))) },
+            with_peer(row(format!("{part}.{metric}.max"), ours, "ms", theirs.last().copied())),
+            BenchRow { samples, ..with_peer(row(format!("{part}.{metric}.p50"), vec![p50], "ms", Some(peer))) },
             BenchRow { samples: theirs.len() as u64, ..row(format!("{part}.of_peer"), vec![p50 / peer], "×", None) },
         ]);
         Ok(())
@@ -151,12 +149,12 @@ impl Bench<'_> {
                 self.timeline.always(&format!("pauses, {disruption:?} for {seconds} s: {ours:?}; {PEER}: {theirs:?}"));
                 all.push([ours, theirs]);
             }
-            for (what, impact) in [
+            for (metric, impact) in [
                 ("self_fences", comparison::WriterImpact::SelfFence),
                 ("failovers", comparison::WriterImpact::Failover),
             ] {
                 let [ours, theirs] = [0, 1].map(|side| all.iter().filter(|both| both[side] == impact).count() as f64);
-                let counted = with_peer(row(format!("pauses.{seconds}s.{what}"), vec![ours], "times", Some(theirs)));
+                let counted = with_peer(row(format!("pauses.{seconds}s.{metric}"), vec![ours], "times", Some(theirs)));
                 self.rows.push(BenchRow { samples: all.len() as u64, ..counted });
             }
         }
@@ -202,24 +200,24 @@ impl Bench<'_> {
         primary.superuser().await?.batch_execute("alter role app reset log_min_duration_statement").await?;
         let (socket, endpoint) = (primary.file("run"), primary.writer);
         let measure = async move {
-            let ways =
+            let clients =
                 [postgres::connect(tokio_postgres::Config::new().host_path(socket)).await?, app(endpoint).await?];
-            let select = [ways[0].prepare("select 1").await?, ways[1].prepare("select 1").await?];
-            let mut took = [Vec::new(), Vec::new()];
-            for way in [0, 1].repeat(QUERIES) {
+            let select = [clients[0].prepare("select 1").await?, clients[1].prepare("select 1").await?];
+            let mut latencies = [Vec::new(), Vec::new()];
+            for path in [0, 1].repeat(QUERIES) {
                 let begun = Instant::now();
-                ways[way].query_one(&select[way], &[]).await?;
-                took[way].push(begun.elapsed().as_secs_f64() * 1e6);
+                clients[path].query_one(&select[path], &[]).await?;
+                latencies[path].push(begun.elapsed().as_secs_f64() * 1e6);
             }
-            anyhow::Ok(took.map(|mut took| median(&mut took)))
+            anyhow::Ok(latencies.map(|mut latencies| median(&mut latencies)))
         };
         // Use one thread to avoid cross-thread wakeups in the client.
         let run = move || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(measure);
         let [bare, gated] = tokio::task::spawn_blocking(run).await??;
-        for (what, value) in [("bare_socket", bare), ("through_gate", gated), ("added", gated - bare)] {
+        for (metric, value) in [("bare_socket", bare), ("through_gate", gated), ("added", gated - bare)] {
             self.rows.push(BenchRow {
                 samples: QUERIES as u64,
-                ..row(format!("gate.{what}_us.p50"), vec![value], "µs", None)
+                ..row(format!("gate.{metric}_us.p50"), vec![value], "µs", None)
             });
         }
         Ok(())

@@ -29,7 +29,6 @@ pub struct TestDatabaseSpec {
     pub lag_max: Option<&'static str>,
     /// Number of etcd members, at most three.
     pub store_members: usize,
-    /// Number of servers.
     pub servers: usize,
     /// TCP routes declared in the database's configuration.
     pub routes: Option<Routes>,
@@ -44,13 +43,13 @@ impl Default for TestDatabaseSpec {
 /// The database `payroll`, with a role `app` and a table `written`. Dropping it stops all its processes.
 ///
 /// ```no_run
-/// # use tidegate_harness::databases::{Cell, Ground, Plan};
-/// # async fn story() -> anyhow::Result<()> {
-/// let cell = Cell::start(Ground::on_loopback()?, &Plan::default()).await?;
-/// let load = cell.load();
-/// cell.tidegate(&["switchover", "payroll", "--to", "pg-b", "--reason", "practice"]).await?;
-/// assert_eq!(cell.steady().await?, 1);
-/// assert!(load.lost(&cell.writer().await?).await?.is_empty());
+/// # use tidegate_harness::databases::{TestDatabase, DatabaseTestbed, TestDatabaseSpec};
+/// # async fn example() -> anyhow::Result<()> {
+/// let db = TestDatabase::start(DatabaseTestbed::on_loopback()?, &TestDatabaseSpec::default()).await?;
+/// let load = db.load();
+/// db.tidegate(&["switchover", "payroll", "--to", "pg-b", "--reason", "practice"]).await?;
+/// assert_eq!(db.steady().await?, 1);
+/// assert!(load.lost(&db.writer().await?).await?.is_empty());
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
@@ -77,11 +76,8 @@ impl TestDatabase {
     }
 
     /// Creates the database, starts everything, and waits until it is [steady](Self::steady).
-    ///
-    /// # Errors
-    /// Returns the log tails if a component fails to start.
-    pub async fn start(testbed: Arc<DatabaseTestbed>, plan: &TestDatabaseSpec) -> Result<Self> {
-        let mut db = Self::start_unmanaged(testbed, plan, "payroll/eu").await?;
+    pub async fn start(testbed: Arc<DatabaseTestbed>, spec: &TestDatabaseSpec) -> Result<Self> {
+        let mut db = Self::start_unmanaged(testbed, spec, "payroll/eu").await?;
         db.fleet = Fleet::start(&db.testbed, &db.servers, &db.secrets)?;
         db.servers.iter_mut().try_for_each(Server::start)?;
         db.steady().await.with_context(|| db.logs())?;
@@ -91,22 +87,22 @@ impl TestDatabase {
     /// Starts only the members and their etcd, with data of `class`. No server or fleet is started.
     pub(crate) async fn start_unmanaged(
         testbed: Arc<DatabaseTestbed>,
-        plan: &TestDatabaseSpec,
+        spec: &TestDatabaseSpec,
         class: &str,
     ) -> Result<Self> {
-        let store = testbed.etcd(plan.store_members).await?;
-        let place = |i: usize| store.store_url_preferring(i % plan.store_members, PREFIX);
+        let store = testbed.etcd(spec.store_members).await?;
+        let store_url = |i: usize| store.store_url_preferring(i % spec.store_members, PREFIX);
         let secrets = programs::secrets(&testbed.paths)?;
         output(Command::new(testbed.program("tidegate")?).args(["pki", "init", "--dir"]).arg(testbed.folder())).await?;
         chown_to_postgres(&testbed.paths.file("ca.pem"))?;
         let (mut members, mut servers) = (Vec::new(), Vec::new());
-        for (i, region) in plan.regions.iter().enumerate() {
-            members.push(Member::new(&testbed, i, *region, place(i)).await?);
+        for (i, region) in spec.regions.iter().enumerate() {
+            members.push(Member::new(&testbed, i, *region, store_url(i)).await?);
         }
-        for i in 0..plan.servers {
-            servers.push(Server::new(&testbed, i, place(i), secrets.clone()).await?);
+        for i in 0..spec.servers {
+            servers.push(Server::new(&testbed, i, store_url(i), secrets.clone()).await?);
         }
-        fleet::write_database(&testbed, &members, plan, class)?;
+        fleet::write_database(&testbed, &members, spec, class)?;
         let first = members.first().context("a database needs a member")?;
         init(&first.data()).await?;
         run_single_user(&first.data(), &format!("create role tidegate_standby superuser replication login; {SCHEMA}"))
@@ -135,9 +131,6 @@ impl TestDatabase {
     }
 
     /// Runs `tidegate` with an admin token and returns its standard output.
-    ///
-    /// # Errors
-    /// If the command fails, returns its exit status and all its output.
     pub async fn tidegate(&self, args: &[&str]) -> Result<String> {
         let apis: Vec<String> = self.servers.iter().map(|server| format!("http://{}", server.api)).collect();
         let mut command = Command::new(self.testbed.program("tidegate")?);
@@ -146,18 +139,12 @@ impl TestDatabase {
     }
 
     /// Returns the coordinator's index and its view of the database.
-    ///
-    /// # Errors
-    /// If there is no coordinator.
     pub async fn coordinator(&self) -> Result<(usize, DatabaseLine)> {
         let query = |i| Box::pin(async move { anyhow::Ok((i, self.api.at(i).database(DATABASE).await?)) });
         Ok(select_ok((0..self.servers.len()).map(query)).await?.0)
     }
 
     /// Polls `GET /v1/databases` until the database satisfies `holds`.
-    ///
-    /// # Errors
-    /// On timeout, returns `what` and the last state.
     pub async fn wait_for(&self, what: &str, holds: impl Fn(&DatabaseLine) -> bool) -> Result<DatabaseLine> {
         until(what, TIMEOUT, || async {
             let (_, line) = self.coordinator().await?;
@@ -169,9 +156,6 @@ impl TestDatabase {
 
     /// Waits until the primary accepts writes and all other members are streaming and promotable. Returns the primary's
     /// index.
-    ///
-    /// # Errors
-    /// On timeout, returns the last state.
     pub async fn steady(&self) -> Result<usize> {
         until("the database is steady", TIMEOUT, || async {
             let (_, line) = self.coordinator().await?;
@@ -190,9 +174,6 @@ impl TestDatabase {
     }
 
     /// Connects as `app` to the current primary's writer port.
-    ///
-    /// # Errors
-    /// If no member accepts writers.
     pub async fn writer(&self) -> Result<Client> {
         Ok(select_ok(self.members.iter().map(|member| Box::pin(app(member.writer)))).await?.0)
     }

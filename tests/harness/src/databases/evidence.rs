@@ -44,9 +44,6 @@ pub struct WriteEvidence {
 
 impl WriteEvidence {
     /// Reads the table and the logs. No agent may be paused, because it would not have logged its lease expiry yet.
-    ///
-    /// # Errors
-    /// If no member is serving, or a gate log line cannot be parsed.
     pub async fn gather(db: &TestDatabase, load: &WriteLoad) -> Result<Self> {
         let boot_ns = SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos() as u64 - now_ns();
         let acks = load.acks();

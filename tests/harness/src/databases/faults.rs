@@ -12,11 +12,8 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio_postgres::Config;
 
-/// Blocks every fsync of the PostgreSQL in `data` until the result is dropped. It still accepts connections and serves
-/// reads.
-///
-/// # Errors
-/// If `strace` is missing or not permitted to attach.
+/// Blocks every fsync of the PostgreSQL in `data`, using `strace`, until the result is dropped. It still accepts
+/// connections and serves reads.
 pub async fn stall_fsync(testbed: &DatabaseTestbed, data: &Path) -> Result<ChildProcess> {
     let pids = processes(data);
     let args = ["-fqq", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"].map(str::to_owned);
@@ -31,9 +28,6 @@ pub async fn stall_fsync(testbed: &DatabaseTestbed, data: &Path) -> Result<Child
 impl Member {
     /// Pauses this primary's walsenders for `standbys` and blocks new standby logins. The block exists only in this
     /// member's WAL.
-    ///
-    /// # Errors
-    /// If one of the standbys is not streaming.
     pub async fn stop_replication(&self, standbys: &[&str]) -> Result<()> {
         self.pause_walsenders(standbys).await?;
         Ok(self
@@ -43,10 +37,7 @@ impl Member {
             .await?)
     }
 
-    /// Pauses this primary's walsenders for `standbys`. They reconnect after 5 s of silence.
-    ///
-    /// # Errors
-    /// If one of the standbys is not streaming.
+    /// Pauses this primary's walsenders for `standbys`, which must be streaming. They reconnect after 5 s of silence.
     pub async fn pause_walsenders(&self, standbys: &[&str]) -> Result<()> {
         let client = self.superuser().await?;
         for name in standbys {
@@ -72,9 +63,6 @@ impl Member {
 
     /// Commits rows with negative ids, bypassing the gate as a local job would and without waiting for standbys. Runs
     /// until PostgreSQL stops or the result is dropped.
-    ///
-    /// # Errors
-    /// If PostgreSQL is not serving.
     pub async fn local_job(&self) -> Result<JoinSet<()>> {
         let client = connect(Config::new().host_path(self.file("run")).user("app").dbname("postgres")).await?;
         client.batch_execute("set synchronous_commit = local").await?;
@@ -96,9 +84,6 @@ impl Member {
 
 impl TestDatabase {
     /// Restarts these etcd members and waits until all agree on a leader.
-    ///
-    /// # Errors
-    /// On timeout.
     pub async fn restart_store(&mut self, members: &[usize]) -> Result<()> {
         members.iter().try_for_each(|i| self.store.start_on(&self.testbed.network, *i))?;
         self.await_store_healthy().await
@@ -109,21 +94,18 @@ impl TestDatabase {
     }
 
     /// Kills the servers and agents, and restores `backup` under a new prefix that they use from their next start.
-    ///
-    /// # Errors
-    /// If the restore fails.
     pub async fn restore_store(&mut self, backup: &Path) -> Result<()> {
         ensure!(backup.is_file(), "{} is not a file: create one with `tidegate store backup FILE`", backup.display());
-        let place = self.store.store_url(&format!("/restored-{}", crate::random_hex(4)));
+        let store_url = self.store.store_url(&format!("/restored-{}", crate::random_hex(4)));
         for server in &mut self.servers {
             server.kill().await;
-            server.store.clone_from(&place);
+            server.store.clone_from(&store_url);
         }
         for member in &mut self.members {
             member.kill(&[MemberProcess::Agent]).await;
-            member.store.clone_from(&place);
+            member.store.clone_from(&store_url);
         }
         let mut restore = Command::new(self.testbed.program("xds-server")?);
-        output(restore.args(["--insecure-plaintext", "--store", &place, "--restore"]).arg(backup)).await.map(drop)
+        output(restore.args(["--insecure-plaintext", "--store", &store_url, "--restore"]).arg(backup)).await.map(drop)
     }
 }

@@ -82,27 +82,18 @@ impl WriteLoad {
     }
 
     /// Waits for the first acknowledgement that matches `wanted`.
-    ///
-    /// # Errors
-    /// On timeout.
     pub async fn first(&self, wanted: impl Fn(&Ack) -> bool) -> Result<Ack> {
         let found = || async { lock(&self.log).acks.iter().copied().find(&wanted).context("none") };
         until("a write is acknowledged", TIMEOUT, found).await
     }
 
     /// Waits until a row sent at least `time` from now is acknowledged.
-    ///
-    /// # Errors
-    /// On timeout.
     pub async fn run_for(&self, time: Duration) -> Result<Ack> {
         let then = now_ns() + time.as_nanos() as u64;
         self.first(|ack| ack.sent_ns >= then).await
     }
 
-    /// The rows that were acknowledged so far and that `primary` does not have.
-    ///
-    /// # Errors
-    /// When the table cannot be read.
+    /// Acknowledged rows that `primary` does not have.
     pub async fn lost(&self, primary: &Client) -> Result<Vec<Ack>> {
         let acks = self.acks();
         let stored = stored_ids(primary).await?;
@@ -110,15 +101,11 @@ impl WriteLoad {
     }
 }
 
-/// The ids in the table.
 pub(super) async fn stored_ids(client: &Client) -> Result<BTreeSet<i64>> {
     Ok(client.query("select id from written", &[]).await?.iter().map(|row| row.get(0)).collect())
 }
 
 /// Connects to a gate port as the role `app`.
-///
-/// # Errors
-/// If the connection is refused.
 pub async fn app(target: SocketAddr) -> Result<Client> {
     let mut config = Config::new();
     config.hostaddr(target.ip()).port(target.port()).user("app").dbname("postgres");

@@ -106,9 +106,6 @@ impl Member {
     }
 
     /// Connects as superuser to PostgreSQL's socket, bypassing the gate.
-    ///
-    /// # Errors
-    /// If PostgreSQL is not serving.
     pub async fn superuser(&self) -> Result<Client> {
         connect(Config::new().host_path(self.file("run"))).await
     }
@@ -149,9 +146,6 @@ impl Member {
     }
 
     /// Starts the watchdog and agent if they are not running.
-    ///
-    /// # Errors
-    /// If the program is not built.
     pub fn start(&mut self) -> Result<()> {
         let (testbed, program) = (&self.testbed, self.testbed.shared_program("replica-agent")?);
         if self.watchdog_process.is_none() {

@@ -52,9 +52,6 @@ impl Node {
     }
 
     /// Starts Patroni if it is not running.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_none() {
             let library = format!("PYTHONPATH={}", self.testbed.paths.file("python").display());
@@ -71,9 +68,6 @@ impl Node {
     }
 
     /// Edits the configuration file and triggers a reload.
-    ///
-    /// # Errors
-    /// If the file cannot be read or written.
     pub fn reconfigure(&self, change: impl FnOnce(&mut Value)) -> Result<()> {
         let mut config = serde_json::from_slice(&std::fs::read(self.config_file())?)?;
         change(&mut config);
@@ -92,9 +86,6 @@ impl Node {
     }
 
     /// Connects as superuser.
-    ///
-    /// # Errors
-    /// If PostgreSQL is not serving.
     pub async fn superuser(&self) -> Result<Client> {
         connect(Config::new().hostaddr(self.postgres.ip()).port(self.postgres.port())).await
     }
@@ -158,9 +149,6 @@ impl Patroni {
     }
 
     /// Starts the cluster `scope` with one to three nodes, and waits until it is [steady](Self::steady).
-    ///
-    /// # Errors
-    /// Returns the nodes' log tails if it fails to start.
     pub async fn start(
         testbed: &Arc<DatabaseTestbed>,
         store: &Etcd,
@@ -192,9 +180,6 @@ impl Patroni {
     }
 
     /// Waits until one node leads and all others are streaming and promotable. Returns the leader's index.
-    ///
-    /// # Errors
-    /// On timeout.
     pub async fn steady(&self) -> Result<usize> {
         let follows = if self.mode == Mode::Synchronous { "quorum" } else { "replica" };
         let leader = until("Patroni is steady", TIMEOUT * 2, || async {
@@ -221,14 +206,11 @@ impl Patroni {
     }
 
     /// Switches over from the leader `from` to the node `to` with `POST /switchover`.
-    ///
-    /// # Errors
-    /// Returns Patroni's response if it refuses.
     pub async fn switch_over(&self, from: usize, to: usize) -> Result<()> {
         let request = json!({ "leader": self.nodes[from].name, "candidate": self.nodes[to].name });
-        let answer =
+        let response =
             self.http.post(format!("http://{}/switchover", self.nodes[from].api)).json(&request).send().await?;
-        ensure!(answer.status().is_success(), "Patroni's switchover: {}", answer.text().await?);
+        ensure!(response.status().is_success(), "Patroni's switchover: {}", response.text().await?);
         Ok(())
     }
 

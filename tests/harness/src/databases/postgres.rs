@@ -24,7 +24,7 @@ pub fn bin() -> Option<PathBuf> {
     found.filter(|bin| bin.join("postgres").is_file()).max()
 }
 
-/// Builds a command that runs as a user PostgreSQL accepts and receives the signal `last` when this process exits.
+/// Builds a command that runs as a user PostgreSQL accepts and receives `death_signal` when this process exits.
 #[must_use]
 pub fn unprivileged_command(program: &Path, death_signal: &str) -> Command {
     let mut command = Command::new("setpriv");
@@ -63,9 +63,6 @@ pub fn signal_all(folder: &Path, signal: Signal) {
 }
 
 /// Makes the PostgreSQL user the owner of `path`.
-///
-/// # Errors
-/// If that user does not exist.
 pub fn chown_to_postgres(path: &Path) -> Result<()> {
     if nix::unistd::geteuid().is_root() {
         let user = User::from_name(USER)?.with_context(|| format!("this machine has no user `{USER}`"))?;
@@ -75,9 +72,6 @@ pub fn chown_to_postgres(path: &Path) -> Result<()> {
 }
 
 /// Creates an empty database cluster in `data`.
-///
-/// # Errors
-/// Returns the output of `initdb` if it fails.
 pub async fn init(data: &Path) -> Result<()> {
     let program = bin().context("no PostgreSQL")?.join("initdb");
     let mut command = unprivileged_command(&program, "KILL");
@@ -87,9 +81,6 @@ pub async fn init(data: &Path) -> Result<()> {
 }
 
 /// Runs statements in single-user mode on a stopped cluster.
-///
-/// # Errors
-/// Returns PostgreSQL's error output.
 pub async fn run_single_user(data: &Path, statements: &str) -> Result<()> {
     let mut command = unprivileged_command(&bin().context("no PostgreSQL")?.join("postgres"), "KILL");
     command.args(["--single", "-F", "-D"]).arg(data).arg("postgres");
@@ -110,9 +101,6 @@ pub struct Postgres {
 
 impl Postgres {
     /// Creates and starts a server.
-    ///
-    /// # Errors
-    /// If it is not serving in time.
     pub async fn start() -> Result<Self> {
         let folder = tempfile::tempdir_in("/tmp")?;
         chown_to_postgres(folder.path())?;
@@ -134,9 +122,6 @@ impl Postgres {
     }
 
     /// Connects directly to the socket.
-    ///
-    /// # Errors
-    /// If the server is not serving.
     pub async fn client(&self) -> Result<Client> {
         connect(Config::new().host_path(self.folder.path())).await
     }
@@ -151,9 +136,6 @@ impl Drop for Postgres {
 }
 
 /// Connects, by default as superuser. The connection lasts until the client is dropped.
-///
-/// # Errors
-/// If the connection fails.
 pub async fn connect(config: &mut Config) -> Result<Client> {
     if config.get_user().is_none() {
         config.user("postgres");

@@ -19,10 +19,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Two free addresses.
-    ///
-    /// # Errors
-    /// When there are none left.
+    /// Allocates two free addresses.
     pub fn free(testbed: &DatabaseTestbed) -> Result<Self> {
         Ok(Self { writer: testbed.address(Host::Control)?, reader: testbed.address(Host::Control)? })
     }
@@ -37,9 +34,6 @@ pub fn find_envoy(testbed: &DatabaseTestbed) -> Option<PathBuf> {
 
 /// Starts the Envoy `envoy-1`, subscribed to `server`, with a drain time of 1 s. It listens on the addresses in the
 /// database's configuration.
-///
-/// # Errors
-/// If Envoy is missing or cannot be started.
 pub async fn start_envoy(testbed: &DatabaseTestbed, server: &Server) -> Result<ChildProcess> {
     let (admin, file) = (testbed.address(Host::Control)?, testbed.paths.file("envoy.json"));
     let mut bootstrap = Command::new(testbed.program("tidegate")?);
@@ -50,9 +44,6 @@ pub async fn start_envoy(testbed: &DatabaseTestbed, server: &Server) -> Result<C
 
 /// Starts the edge `edge-1`, subscribed to `server` and listening on `routes`. It reuses any state left on disk by an
 /// earlier run.
-///
-/// # Errors
-/// If it is not built.
 pub fn start_edge(testbed: &DatabaseTestbed, server: &Server, routes: Routes) -> Result<ChildProcess> {
     let mut args = flags(&[
         ("--node", &"edge-1"),

@@ -47,7 +47,7 @@ impl DatabaseScenario {
         }
     }
 
-    fn plan(self) -> TestDatabaseSpec {
+    fn spec(self) -> TestDatabaseSpec {
         let asynchronous = TestDatabaseSpec { writes_wait_for: 0, ..TestDatabaseSpec::default() };
         match self {
             Self::Failover => TestDatabaseSpec::default(),
@@ -62,7 +62,7 @@ impl DatabaseScenario {
     pub(crate) async fn run(self, runs: &Path, timeline: &Timeline) -> Result<()> {
         ensure!(TestDatabase::is_available(), "`{}` needs PostgreSQL and etcd: run `cargo xtask setup`", self.name());
         timeline.title(self.name(), self.headline());
-        let db = TestDatabase::start(DatabaseTestbed::on_loopback()?, &self.plan()).await?;
+        let db = TestDatabase::start(DatabaseTestbed::on_loopback()?, &self.spec()).await?;
         let api = db.api.clone();
         let mut execution = ScenarioRun { load: db.load(), db, timeline, outcome: DatabaseOutcome::default() };
         let result = tokio::select! {

@@ -53,12 +53,9 @@ impl Server {
     }
 
     /// Starts the server if it is not running.
-    ///
-    /// # Errors
-    /// If the program is not built.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_none() {
-            self.process = Some(self.testbed.run(&self.recipe()?)?);
+            self.process = Some(self.testbed.run(&self.process_spec()?)?);
         }
         Ok(())
     }
@@ -86,14 +83,14 @@ impl Server {
         all
     }
 
-    fn recipe(&self) -> Result<ProcessSpec> {
-        let (paths, place) = (&self.testbed.paths, Host::Control.site().0);
-        let at = ServerAddresses { name: self.name.clone(), place, api: self.api, ads: self.xds, gossip: self.gossip };
-        let mut recipe = programs::server(paths, &self.secrets, &at, Some(self.store.clone()))?;
-        recipe.args.extend(self.coordinator_flags());
+    fn process_spec(&self) -> Result<ProcessSpec> {
+        let (paths, site) = (&self.testbed.paths, Host::Control.site().0);
+        let at = ServerAddresses { name: self.name.clone(), site, api: self.api, ads: self.xds, gossip: self.gossip };
+        let mut spec = programs::server(paths, &self.secrets, &at, Some(self.store.clone()))?;
+        spec.args.extend(self.coordinator_flags());
         // A backtrace would push the error message out of the log tail.
-        recipe.env.push(("RUST_LIB_BACKTRACE".to_owned(), "0".to_owned()));
-        recipe.env.extend(self.env.iter().cloned());
-        Ok(recipe)
+        spec.env.push(("RUST_LIB_BACKTRACE".to_owned(), "0".to_owned()));
+        spec.env.extend(self.env.iter().cloned());
+        Ok(spec)
     }
 }

@@ -65,28 +65,22 @@ pub struct DatabaseTestbed {
 
 impl DatabaseTestbed {
     /// Creates a testbed on loopback addresses.
-    ///
-    /// # Errors
-    /// If no directory or address range is available.
     pub fn on_loopback() -> Result<Arc<Self>> {
         Self::open(Interconnect::Loopback)
     }
 
     /// Creates a testbed with one network namespace per host, if the system allows it. See [`Self::can_cut`].
-    ///
-    /// # Errors
-    /// As [`Self::on_loopback`].
     pub fn with_namespaces() -> Result<Arc<Self>> {
         Self::open(Interconnect::Bridge)
     }
 
-    fn open(joined: Interconnect) -> Result<Arc<Self>> {
+    fn open(interconnect: Interconnect) -> Result<Arc<Self>> {
         crate::install_crypto();
         let slot = Arc::new(Slot::take(&home())?);
         let numbered = (0..HOSTS).flat_map(|i| [Host::Member(i), Host::Store(i), Host::Patroni(i)]);
         let hosts = numbered.chain([Host::Control, Host::Reference, Host::Service]);
         let sites: Vec<Site> = hosts.map(Host::site).map(|(name, octet)| (name, vec![octet])).collect();
-        let (network, _) = Network::open(&slot, &sites, joined)?;
+        let (network, _) = Network::open(&slot, &sites, interconnect)?;
         for (site, octets) in &sites {
             network.assign_addresses(site, octets)?;
         }
@@ -112,18 +106,12 @@ impl DatabaseTestbed {
     }
 
     /// Finds a built workspace program, or one on PATH.
-    ///
-    /// # Errors
-    /// If it is not built.
     pub fn program(&self, name: &str) -> Result<PathBuf> {
         self.paths.program(name)
     }
 
     /// Like [`Self::program`], but at a path the PostgreSQL user can execute. The checkout may be inaccessible to that
     /// user.
-    ///
-    /// # Errors
-    /// If it is not built or cannot be copied.
     pub fn shared_program(&self, name: &str) -> Result<PathBuf> {
         let (built, shared) = (self.program(name)?, self.paths.file(name));
         let for_all = built.metadata()?.permissions().mode() & 0o005 == 0o005;
@@ -142,9 +130,6 @@ impl DatabaseTestbed {
     }
 
     /// Allocates a port on `host` that is free for both TCP and UDP. No port is returned twice.
-    ///
-    /// # Errors
-    /// If none is left.
     pub fn address(&self, host: Host) -> Result<SocketAddr> {
         let next = |_| SocketAddr::from((self.ip(host), self.next_port.fetch_add(1, Ordering::Relaxed)));
         // On loopback, another program may be listening on the wildcard address.
@@ -153,17 +138,11 @@ impl DatabaseTestbed {
     }
 
     /// Starts `program` at `host`. Its output is appended to the log called `name`.
-    ///
-    /// # Errors
-    /// When it cannot be started.
     pub fn start(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<ChildProcess> {
-        self.run(&self.recipe(name, host, program, args))
+        self.run(&self.process_spec(name, host, program, args))
     }
 
     /// Like [`Self::start`], but as the PostgreSQL user.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn start_unprivileged(
         &self,
         name: &str,
@@ -174,13 +153,13 @@ impl DatabaseTestbed {
         self.start(name, host, Path::new("setpriv"), [unprivileged(program, "KILL"), args].concat())
     }
 
-    fn recipe(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> ProcessSpec {
+    fn process_spec(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> ProcessSpec {
         let (env, log) = (vec![("NO_COLOR".to_owned(), "1".to_owned())], self.paths.log(name));
-        ProcessSpec { name: name.to_owned(), place: host.site().0, program: program.to_owned(), args, env, log }
+        ProcessSpec { name: name.to_owned(), site: host.site().0, program: program.to_owned(), args, env, log }
     }
 
-    pub(super) fn run(&self, recipe: &ProcessSpec) -> Result<ChildProcess> {
-        recipe.start(&self.network, &self.slot)
+    pub(super) fn run(&self, spec: &ProcessSpec) -> Result<ChildProcess> {
+        spec.start(&self.network, &self.slot)
     }
 
     /// The full output of the programs called `name`.
@@ -197,12 +176,9 @@ impl DatabaseTestbed {
     }
 
     /// Starts an etcd of one to three members, and waits for its leader.
-    ///
-    /// # Errors
-    /// When there is no `etcd` on PATH, or it does not come up.
     pub async fn etcd(&self, members: usize) -> Result<Etcd> {
-        let places: Vec<_> = (0..members).map(Host::Store).map(|host| (host.site().0, self.ip(host))).collect();
-        let mut etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &places, self.folder(), None)?;
+        let sites: Vec<_> = (0..members).map(Host::Store).map(|host| (host.site().0, self.ip(host))).collect();
+        let mut etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &sites, self.folder(), None)?;
         for i in 0..members {
             etcd.start_on(&self.network, i)?;
         }
@@ -216,26 +192,17 @@ impl DatabaseTestbed {
         matches!(self.network, Network::Namespaces { .. })
     }
 
-    /// Drops all packets from and to `host`.
-    ///
-    /// # Errors
-    /// On loopback.
+    /// Drops all packets from and to `host`. Fails on loopback.
     pub fn black_hole(&self, host: Host) -> Result<()> {
         self.network.drop_packets(&host.site().0, true)
     }
 
-    /// Drops packets between `host` and `others`.
-    ///
-    /// # Errors
-    /// On loopback.
+    /// Drops packets between `host` and `others`. Fails on loopback.
     pub fn cut(&self, host: Host, others: &[Host]) -> Result<()> {
         self.network.drop_between(&host.site().0, &others.iter().map(|other| self.ip(*other)).collect::<Vec<_>>())
     }
 
-    /// Stops dropping packets for `host`.
-    ///
-    /// # Errors
-    /// If none were being dropped.
+    /// Stops dropping packets for `host`. Fails if none were being dropped.
     pub fn heal(&self, host: Host) -> Result<()> {
         self.network.drop_packets(&host.site().0, false)
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tidegate_domain::{Reach, WorkloadRole};
 
 impl TestDeployment {
-    /// A host for a control plane, at the address that ends in `last`. With namespaces it is a site of its own.
+    /// Creates a host for a control plane, at the address that ends in `last`. With namespaces it gets its own site.
     pub(crate) fn cluster_host(&self, cluster: &str, last: u8) -> Result<Host> {
         let ip = self.network.address(last);
         if matches!(*self.network, Network::Namespaces { .. }) {

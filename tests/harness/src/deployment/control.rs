@@ -28,10 +28,10 @@ impl TestDeployment {
             self.start_etcd().await?;
         }
         for (i, at) in self.topology.servers.clone().iter().enumerate() {
-            let place = self.etcd.as_ref().map(|etcd| etcd.store_url_preferring(i, PREFIX));
-            let mut recipe = programs::server(&self.paths, &self.secrets, at, place)?;
-            recipe.args.extend_from_slice(flags);
-            self.start(&recipe)?;
+            let location = self.etcd.as_ref().map(|etcd| etcd.store_url_preferring(i, PREFIX));
+            let mut spec = programs::server(&self.paths, &self.secrets, at, location)?;
+            spec.args.extend_from_slice(flags);
+            self.start(&spec)?;
             // The first server becomes leader because it starts first.
             self.await_server(i).await?;
             let server = self.server.at(i);
@@ -47,10 +47,10 @@ impl TestDeployment {
     /// Starts one etcd member next to each server.
     async fn start_etcd(&mut self) -> anyhow::Result<()> {
         let ip = |at: IpAddr| if let IpAddr::V4(ip) = at { ip } else { Ipv4Addr::UNSPECIFIED };
-        let places: Vec<_> = self.topology.servers.iter().map(|s| (s.place.clone(), ip(s.api.ip()))).collect();
-        let etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &places, &self.paths.work, None)?;
-        for recipe in etcd.process_specs() {
-            self.start(&recipe)?;
+        let sites: Vec<_> = self.topology.servers.iter().map(|s| (s.site.clone(), ip(s.api.ip()))).collect();
+        let etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &sites, &self.paths.work, None)?;
+        for spec in etcd.process_specs() {
+            self.start(&spec)?;
         }
         etcd.leader().await?;
         self.etcd = Some(etcd);
@@ -112,7 +112,7 @@ impl TestDeployment {
 
     /// Index of the server in a provider.
     pub(crate) fn server_in(&self, provider: &str) -> anyhow::Result<usize> {
-        let found = self.topology.servers.iter().position(|s| is_within(&s.place, provider));
+        let found = self.topology.servers.iter().position(|s| is_within(&s.site, provider));
         found.ok_or_else(|| anyhow::anyhow!("no server runs in {provider}"))
     }
 
@@ -125,8 +125,9 @@ impl TestDeployment {
 
     /// Directs further queries to a server that is neither located in `dead` nor listed in `killed`.
     pub(crate) fn query_live_server(&self, dead: &[String], killed: &[String]) {
-        let is_live = |place: &str, name: &String| !dead.iter().any(|d| is_within(place, d)) && !killed.contains(name);
-        if let Some(i) = self.topology.servers.iter().position(|s| is_live(&s.place, &s.name)) {
+        let is_live =
+            |location: &str, name: &String| !dead.iter().any(|d| is_within(location, d)) && !killed.contains(name);
+        if let Some(i) = self.topology.servers.iter().position(|s| is_live(&s.site, &s.name)) {
             self.server.select(i);
         }
     }
@@ -138,9 +139,9 @@ impl TestDeployment {
     /// Moves etcd leadership to the member next to server `i`. Records and returns its location.
     pub(crate) async fn move_store_leader(&self, i: usize) -> anyhow::Result<String> {
         self.store()?.move_leader(i).await?;
-        let place = self.topology.servers[i].place.clone();
-        self.feed.write(&ServerLine::StoreLeader { t_ns: now_ns(), place: place.clone() });
-        Ok(place)
+        let location = self.topology.servers[i].site.clone();
+        self.feed.write(&ServerLine::StoreLeader { t_ns: now_ns(), place: location.clone() });
+        Ok(location)
     }
 
     /// Index of the server next to the etcd leader.
@@ -162,12 +163,12 @@ impl TestDeployment {
             let all = futures::future::join_all(servers.iter().map(|server| server.status())).await;
             let all: Vec<_> = all.into_iter().map(|s| s.ok()).collect::<Option<_>>()?;
             let all_healthy = all.iter().all(|s| s.vantages_eligible == s.vantages_configured && s.store == "ok");
-            let one = all.windows(2).all(|w| {
+            let agreed = all.windows(2).all(|w| {
                 let leader = |s: &tidegate_api::Status| s.leader.as_ref().map(|d| d.name.clone());
                 w[0].generation == w[1].generation && leader(&w[0]) == leader(&w[1])
             });
             let active_leader = all.iter().filter_map(|s| s.leader.as_ref()).find(|d| d.here)?;
-            (all_healthy && one).then(|| active_leader.name.clone())
+            (all_healthy && agreed).then(|| active_leader.name.clone())
         });
         healthy.await
     }

@@ -55,7 +55,7 @@ impl TestDeployment {
             self.start(&ProcessSpec {
                 log: self.paths.log(&name),
                 name,
-                place: region.to_owned(),
+                site: region.to_owned(),
                 program,
                 args,
                 env: Vec::new(),

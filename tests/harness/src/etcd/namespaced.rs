@@ -28,7 +28,7 @@ pub struct NamespacedEtcd {
     // Declared before the network so that the members stop first.
     etcd: Etcd,
     network: Network,
-    places: Vec<(String, Ipv4Addr)>,
+    hosts: Vec<(String, Ipv4Addr)>,
 }
 
 impl Deref for NamespacedEtcd {
@@ -46,9 +46,6 @@ impl DerefMut for NamespacedEtcd {
 impl NamespacedEtcd {
     /// Starts `members`, with data and logs in `dir`, and waits for a leader. The inner error says why namespaces are
     /// unavailable.
-    ///
-    /// # Errors
-    /// If `etcd` is not on PATH or a member fails to start.
     pub async fn start(dir: &Path, members: u8) -> Result<Result<Self, String>> {
         let slot = Arc::new(Slot::take(&home())?);
         let sites: Vec<Site> = (0..members).map(|i| (format!("member-{i}"), vec![FIRST_OCTET + i])).collect();
@@ -60,9 +57,9 @@ impl NamespacedEtcd {
             network.assign_addresses(site, octets)?;
         }
         let at = |(site, octets): &Site| (site.clone(), network.address(octets[0]));
-        let places: Vec<(String, Ipv4Addr)> = sites.iter().map(at).collect();
-        let etcd = Etcd::at(&network, slot, &places, dir, None)?;
-        let mut cluster = Self { etcd, network, places };
+        let hosts: Vec<(String, Ipv4Addr)> = sites.iter().map(at).collect();
+        let etcd = Etcd::at(&network, slot, &hosts, dir, None)?;
+        let mut cluster = Self { etcd, network, hosts };
         for i in 0..usize::from(members) {
             cluster.restart(i)?;
         }
@@ -71,33 +68,24 @@ impl NamespacedEtcd {
     }
 
     /// Starts member `i` in its namespace, reusing its data if it ran before.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn restart(&mut self, i: usize) -> Result<()> {
         self.etcd.start_on(&self.network, i)
     }
 
     /// Drops packets between member `i` and `from`.
-    ///
-    /// # Errors
-    /// If the firewall rules cannot be set.
     pub fn cut(&self, i: usize, from: PartitionScope) -> Result<()> {
-        let (place, own) = &self.places[i];
+        let (site, own) = &self.hosts[i];
         match from {
-            PartitionScope::Everybody => self.network.drop_packets(place, true),
+            PartitionScope::Everybody => self.network.drop_packets(site, true),
             PartitionScope::Members => {
-                let others: Vec<Ipv4Addr> = self.places.iter().map(|(_, ip)| *ip).filter(|ip| ip != own).collect();
-                self.network.drop_between(place, &others)
+                let others: Vec<Ipv4Addr> = self.hosts.iter().map(|(_, ip)| *ip).filter(|ip| ip != own).collect();
+                self.network.drop_between(site, &others)
             }
         }
     }
 
     /// Ends the partition of member `i`.
-    ///
-    /// # Errors
-    /// If it was not partitioned.
     pub fn heal(&self, i: usize) -> Result<()> {
-        self.network.drop_packets(&self.places[i].0, false)
+        self.network.drop_packets(&self.hosts[i].0, false)
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Cluster {
     pub region: String,
     /// Has only the permissions that `deploy/kubernetes` grants.
     pub agent_kubeconfig: PathBuf,
-    // The nodes end before the control plane, which holds their network.
+    // Dropped before the control plane, which owns their network.
     fake_nodes: Option<FakeNodes>,
     real_node: Option<RealNode>,
     pub control_plane: ControlPlane,
@@ -38,7 +38,7 @@ impl Cluster {
 
     /// Creates `manifests`, which must include [`Self::NAMESPACE`], and the agent's service account and admission policy.
     pub(crate) async fn new(name: &str, region: &str, control_plane: ControlPlane, manifests: &str) -> Result<Self> {
-        // Created and not applied: an applied `replicas: 0` would rightly draw the agent's warning about GitOps.
+        // Use create, not apply: an applied `replicas: 0` would trigger the agent's GitOps warning.
         let mut seen = HashSet::new();
         let distinct: Vec<&str> = manifests.split("---\n").filter(|document| seen.insert(*document)).collect();
         control_plane.kubectl_with_input(&["create", "-f", "-"], &distinct.join("---\n")).await?;

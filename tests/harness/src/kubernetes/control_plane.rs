@@ -63,10 +63,7 @@ impl Drop for ControlPlane {
 }
 
 impl ControlPlane {
-    /// Starts on free loopback ports, with state and logs in `dir`. Returns when the controllers run.
-    ///
-    /// # Errors
-    /// If a program is missing or does not start.
+    /// Starts on free loopback ports, with state and logs in `dir`. Returns once the controllers are running.
     pub async fn start(dir: &Path, rates: Rates) -> Result<Self> {
         let slot = Arc::new(Slot::take(&home())?);
         let network = Arc::new(Network::Loopback { slot: slot.number });
@@ -111,16 +108,16 @@ impl ControlPlane {
     }
 
     async fn wait_for(&self, path: &str) -> Result<()> {
-        let answers = || async {
+        let poll = || async {
             let request = http::Request::get(path).body(Vec::new()).ok()?;
-            let answer = tokio::time::timeout(Duration::from_secs(5), self.client.request_text(request)).await;
-            if !matches!(answer, Ok(Ok(_))) {
+            let response = tokio::time::timeout(Duration::from_secs(5), self.client.request_text(request)).await;
+            if !matches!(response, Ok(Ok(_))) {
                 // Polling faster takes processor time from the programs that are starting.
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
-            answer.ok()?.ok().map(drop)
+            response.ok()?.ok().map(drop)
         };
-        until(&format!("Kubernetes answers {path}"), START_TIMEOUT, answers)
+        until(&format!("Kubernetes answers {path}"), START_TIMEOUT, poll)
             .await
             .with_context(|| format!("logs are in {}:\n{}", self.dir.display(), self.api_server.log_tail()))
     }
@@ -138,34 +135,22 @@ impl ControlPlane {
     }
 
     /// Writes a kubeconfig with a real token of an existing service account.
-    ///
-    /// # Errors
-    /// If the account does not exist.
     pub async fn service_account_kubeconfig(&self, namespace: &str, name: &str) -> Result<PathBuf> {
         let token = self.kubectl(&["create", "token", name, "--namespace", namespace, "--duration=24h"]).await?;
         write_kubeconfig(&self.dir, &format!("{namespace}.{name}"), self.address, token.trim())
     }
 
     /// Applies YAML or JSON manifests on the server side, as the field manager `kubectl`.
-    ///
-    /// # Errors
-    /// If the API refuses one.
     pub async fn apply(&self, manifests: &str) -> Result<()> {
         self.kubectl_with_input(&["apply", "--server-side", "-f", "-"], manifests).await.map(drop)
     }
 
     /// Runs kubectl as the administrator and returns its output.
-    ///
-    /// # Errors
-    /// If kubectl fails; the error holds its message.
     pub async fn kubectl(&self, args: &[&str]) -> Result<String> {
         self.kubectl_with_input(args, "").await
     }
 
     /// Runs kubectl with `input` on its standard input.
-    ///
-    /// # Errors
-    /// If kubectl fails; the error holds its message.
     pub async fn kubectl_with_input(&self, args: &[&str], input: &str) -> Result<String> {
         let mut command = tokio::process::Command::new(program("kubectl")?);
         command.args(args).env("KUBECONFIG", self.kubeconfig()).env("KUBECACHEDIR", self.dir.join("cache"));
@@ -185,10 +170,7 @@ impl ControlPlane {
         self.api_server.kill().await;
     }
 
-    /// Starts the API server again at the same address, and waits until it is ready.
-    ///
-    /// # Errors
-    /// If it does not start.
+    /// Restarts the API server at the same address and waits until it is ready.
     pub async fn restart_api_server(&mut self) -> Result<()> {
         self.api_server.kill().await;
         self.api_server = self.api_server.spec.start(&self.host.network, &self.host.slot)?;
@@ -207,7 +189,7 @@ pub(super) async fn connect(kubeconfig: &Path) -> Result<kube::Client> {
 
 fn spawn(host: &Host, dir: &Path, name: &str, args: Vec<String>) -> Result<ChildProcess> {
     let (program, log) = (program(name)?, dir.join(format!("{name}.log")));
-    let spec = ProcessSpec { name: name.to_owned(), place: host.site.clone(), program, args, env: Vec::new(), log };
+    let spec = ProcessSpec { name: name.to_owned(), site: host.site.clone(), program, args, env: Vec::new(), log };
     spec.start(&host.network, &host.slot)
 }
 

@@ -86,11 +86,8 @@ pub struct FakeGateway {
 }
 
 impl FakeGateway {
-    /// Listens on a free loopback port, and publishes that address as the load balancer of an existing Service.
-    /// The Service's only port is changed to that port.
-    ///
-    /// # Errors
-    /// If the Service is missing or has several ports.
+    /// Listens on a free loopback port and publishes that address as the load balancer of an existing Service. The
+    /// Service must have one port, which is changed to match.
     pub async fn start(cluster: &ControlPlane, namespace: &str, service: &str) -> Result<Self> {
         let service =
             ServiceRef { kubeconfig: cluster.kubeconfig(), namespace: namespace.into(), name: service.into() };

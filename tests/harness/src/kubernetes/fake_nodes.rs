@@ -46,7 +46,7 @@ impl Default for NodeOptions {
     }
 }
 
-/// The fake nodes of one cluster. After they are dropped, the nodes are silent.
+/// The fake nodes of one cluster. Dropping them stops their heartbeats.
 #[derive(Debug)]
 pub struct FakeNodes {
     state: Arc<Mutex<State>>,
@@ -85,9 +85,6 @@ impl FakeNodes {
     pub const UNREADY_ANNOTATION: &str = "fake-nodes.invalid/unready";
 
     /// Registers the nodes, which are schedulable when this returns.
-    ///
-    /// # Errors
-    /// If the API refuses a node, or `http_port` is set without root.
     pub async fn start(cluster: &ControlPlane, options: NodeOptions) -> Result<Self> {
         let (mut first, mut http) = (options.first_address, None);
         if let Some(port) = options.http_port {

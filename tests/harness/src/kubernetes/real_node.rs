@@ -117,7 +117,7 @@ impl RealNode {
         let (runtime, kubelet) = (runtime(), program("kubelet")?.with_file_name(""));
         let path = format!("{}/usr/bin:{}:/usr/sbin:/usr/bin:/sbin:/bin", runtime.display(), kubelet.display());
         let (env, log) = (vec![("PATH".to_owned(), path)], dir.join("kubelet.log"));
-        let spec = ProcessSpec { name: "node".into(), place: String::new(), program: "sh".into(), args, env, log };
+        let spec = ProcessSpec { name: "node".into(), site: String::new(), program: "sh".into(), args, env, log };
         let mut process = spec.start(&Network::Loopback { slot: host.slot.number }, &host.slot)?;
         let nodes = kube::Api::<Node>::all(cluster.client());
         let schedulable = until("the node is ready", Duration::from_secs(120), || async {
@@ -126,7 +126,7 @@ impl RealNode {
         });
         let ready = tokio::select! {
             ready = schedulable => ready,
-            () = process.wait_for_exit(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd ended")),
+            () = process.wait_for_exit(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd exited")),
         };
         ready.with_context(|| format!("logs are in {}:\n{}", dir.display(), process.log_tail()))?;
         Ok(Self { _process: process })

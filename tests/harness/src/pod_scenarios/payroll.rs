@@ -15,15 +15,15 @@ use std::time::Duration;
 
 pub(crate) const PAYROLL_KUBERNETES: &str = "payroll-kubernetes";
 pub(crate) const HEADLINE: &str =
-    "us-east-1 dies with its cluster and the database's primary, Azure's price jumps, and Belgium is cheapest";
+    "us-east-1 fails with its cluster and the database primary, Azure's price jumps, and Belgium is cheapest";
 
 pub(crate) const PRICES: &str = include_str!("../../../../config/examples/payroll-kubernetes/prices.yaml");
-const PLACES: &str = include_str!("../../../../config/examples/payroll-kubernetes/places.yaml");
+const LOCATIONS: &str = include_str!("../../../../config/examples/payroll-kubernetes/places.yaml");
 const SERVICE: &str = include_str!("../../../../config/examples/payroll-kubernetes/service.yaml");
 const KUBERNETES: &str = include_str!("../../../../config/examples/payroll-kubernetes/kubernetes.yaml");
 
-/// Requests per second and proxy. Less than the declared demand, which sizes the pods: the three control planes need
-/// much of a small machine, and late answers would look like failing regions.
+/// Requests per second per proxy. Lower than the declared demand that sizes the pods, because three control planes load
+/// a small host heavily and slow responses would look like failing regions.
 pub(crate) const RATE: u64 = 30;
 
 const VIRGINIA: &str = "aws-us-1";
@@ -46,7 +46,7 @@ pub(crate) const DATABASE_REGIONS: [Region; 3] = [
 
 /// The example `payroll-kubernetes`, without its prices.
 pub(crate) fn fleet() -> Result<FleetConfig> {
-    let files = [("places.yaml", PLACES), ("service.yaml", SERVICE), ("kubernetes.yaml", KUBERNETES)];
+    let files = [("places.yaml", LOCATIONS), ("service.yaml", SERVICE), ("kubernetes.yaml", KUBERNETES)];
     let mut shipped = fleet_dir::example_with(&files)?;
     shipped.policy.push(("kubernetes.yaml".to_owned(), KUBERNETES.to_owned()));
     Ok(FleetConfig { keep_demand: true, ..shipped })
@@ -66,7 +66,7 @@ pub(crate) fn steps() -> Vec<Step> {
         Watch(Duration::from_secs(3)),
         Cost(CostStep::KillRegion),
         Cost(CostStep::AwaitPromotion),
-        Step::Carries { class: "us", region: "gcp/europe-west4", something: true },
+        Step::Carries { class: "us", region: "gcp/europe-west4", expected: true },
         has(BELGIUM, "open", 6..=9),
         Cost(CostStep::AwaitMove),
         has(NETHERLANDS, "eu", 16..=22),

@@ -18,16 +18,16 @@ use std::time::Duration;
 use tidegate_domain::Millis;
 
 pub(crate) const PODS_MOVE: &str = "pods-move";
-/// Holds the reason, in the directory of a run that skipped this scenario.
+/// File in which a run that skipped this scenario records the reason.
 pub(crate) const SKIPPED_FILE: &str = "pods-move.skipped";
 
 const FROM: &str = "aws-de-1";
 const TO: &str = "gcp-nl-1";
 const APP: &str = "web";
 const PODS: u32 = 10;
-/// Requests per second that one pod may be given.
+/// Capacity of one pod, in requests per second.
 const PER_POD: u64 = 10;
-/// Requests per second and proxy. Two proxies stay below the declared demand, so measured demand adds no pod.
+/// Requests per second per proxy. Two proxies stay below the declared demand, so measured demand adds no pods.
 const RATE: u64 = 40;
 
 /// The summary row of a run that skipped this scenario.
@@ -57,7 +57,7 @@ pub(crate) async fn run<'a>(
     let (runs, servers, shipped) = (defaults.runs.join(PODS_MOVE), topology::ControlPlane::Single, fleet()?);
     let options = DeploymentOptions { runs, servers, baseline: false, links: None, rate: RATE, ..defaults.clone() };
     let mut tidegate = TestDeployment::prepare(options, shipped.clone(), timeline)?;
-    ensure!(tidegate.network.name() != "loopback", "real pods need network namespaces, which could not be made");
+    ensure!(tidegate.network.name() != "loopback", "real pods need network namespaces, which could not be created");
     let (from, to) =
         (start_cluster(&tidegate, FROM, SOURCE, 100, PODS), start_cluster(&tidegate, TO, RECEIVER, 170, 0));
     let clusters: [Cluster; 2] = tokio::try_join!(from, to)?.into();
@@ -69,15 +69,15 @@ pub(crate) async fn run<'a>(
     let server = tidegate.server.clone();
     let mut runner = ScenarioRunner::new(tidegate, timeline).await?;
     runner.clusters = clusters.into();
-    let story = scenario();
+    let pods_move = scenario();
     tokio::select! {
-        () = runner.run(&story) => {}
+        () = runner.run(&pods_move) => {}
         never = crate::runner::follow_pods(&server, timeline) => match never {},
     }
     let now = real_node::sysctls();
     let changed: Vec<_> = sysctls.iter().filter(|(path, value)| now.get(*path) != Some(value)).collect();
     let differences = if changed.is_empty() { String::new() } else { format!(", except {changed:?}") };
-    runner.claim(&format!("the machine's {} sysctls are unchanged{differences}", sysctls.len()), changed.is_empty());
+    runner.check(&format!("the machine's {} sysctls are unchanged{differences}", sysctls.len()), changed.is_empty());
     runner.replay_all().await;
     Ok(Some(runner))
 }
@@ -113,7 +113,7 @@ fn fleet() -> Result<FleetConfig> {
     let mut shipped = two_regions(&[APP.to_owned()], u64::from(PODS) * PER_POD)?;
     shipped.keep_demand = true;
     shipped.fleet.endpoints.clear();
-    // The load's endless stream would keep the old pods running for the five minutes that open requests are given.
+    // The load's endless stream would keep the old pods running for the whole five-minute grace period.
     shipped.fleet.services[0].routes.retain(|route| route.prefix != "/stream");
     shipped.fleet.rules.settle = Millis(3_000);
     let settings = format!("perPod: {PER_POD} rps, scaledBy: tidegate, startTime: 5s, scaleDownAfter: 5s");

@@ -38,17 +38,17 @@ pub(crate) struct Relay {
 impl Relay {
     /// Creates the devices and starts the thread. Needs root. Loss is deterministic for a given `seed` and packet
     /// sequence.
-    pub(crate) fn open(wires: &[RelayPort], delays: Delays, seed: u64) -> anyhow::Result<Self> {
+    pub(crate) fn open(ports: &[RelayPort], delays: Delays, seed: u64) -> anyhow::Result<Self> {
         let mut sites = BTreeMap::new();
-        for (i, wire) in wires.iter().enumerate() {
-            sites.extend(wire.addresses.iter().map(|a| (*a, i)));
+        for (i, port) in ports.iter().enumerate() {
+            sites.extend(port.addresses.iter().map(|a| (*a, i)));
         }
         let queue = Arc::new(Mutex::new(DelayQueue::new(sites, delays, seed)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let devices = {
             // A device registers with the reactor that is current when it is created.
             let _reactor = runtime.enter();
-            wires.iter().map(|w| device(&w.device).map(Arc::new)).collect::<anyhow::Result<Vec<_>>>()?
+            ports.iter().map(|w| device(&w.device).map(Arc::new)).collect::<anyhow::Result<Vec<_>>>()?
         };
         let (stop, stopped) = oneshot::channel();
         let shared = Arc::clone(&queue);

@@ -26,7 +26,7 @@ pub(crate) struct Delays {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RelayCounters {
     /// Packets received from sites.
-    pub taken: u64,
+    pub received: u64,
     /// UDP packets among them.
     pub udp: u64,
     /// UDP packets dropped to emulate loss.
@@ -64,7 +64,7 @@ impl DelayQueue {
 
     /// Enqueues a packet at `now` (ns).
     pub(crate) fn enqueue(&mut self, packet: &[u8], now: u64) {
-        self.counts.taken += 1;
+        self.counts.received += 1;
         let Some((from, to, udp)) = self.ends(packet) else {
             self.counts.unroutable += 1;
             return;
@@ -87,7 +87,7 @@ impl DelayQueue {
         let last = self.last.entry((from, to)).or_default();
         let due = now.saturating_add(delay).saturating_add(jitter).max(*last);
         *last = due;
-        self.waiting.insert((due, self.counts.taken), (to, packet.to_vec()));
+        self.waiting.insert((due, self.counts.received), (to, packet.to_vec()));
     }
 
     /// Returns the source site, the destination site, and whether the packet is UDP.

@@ -33,7 +33,7 @@ fn queue(one_way: &[(usize, usize, u64)], jitter_percent: u32, seed: u64) -> Del
 fn drain(queue: &mut DelayQueue) -> Vec<(u64, usize, u8)> {
     let mut out = Vec::new();
     while let Some(at) = queue.next_due() {
-        assert!(at == 0 || queue.due(at - 1).is_none(), "a packet left before its time");
+        assert!(at == 0 || queue.due(at - 1).is_none(), "a packet was released early");
         while let Some((site, bytes)) = queue.due(at) {
             out.push((at, site, bytes[20]));
         }
@@ -48,7 +48,7 @@ fn every_packet_waits_for_its_own_link() {
     q.enqueue(&packet(3, 2, 17, 2), MS);
     q.enqueue(&packet(2, 4, 6, 3), 2 * MS);
     assert_eq!(drain(&mut q), [(2 * MS, 2, 3), (8 * MS, 0, 2), (40 * MS, 1, 1)]);
-    assert_eq!((q.counts.taken, q.counts.udp, q.counts.unroutable), (3, 1, 0));
+    assert_eq!((q.counts.received, q.counts.udp, q.counts.unroutable), (3, 1, 0));
 }
 
 #[test]
@@ -71,9 +71,9 @@ fn loss_affects_only_udp_and_is_deterministic() {
         q.set_loss(500);
         (0..20_000).for_each(|_| q.enqueue(&packet(1, 3, 17, 0), 0));
         (0..20_000).for_each(|_| q.enqueue(&packet(1, 3, 6, 1), 0));
-        let came = drain(&mut q);
-        assert_eq!(came.iter().filter(|c| c.2 == 1).count(), 20_000, "TCP was lost");
-        assert_eq!(came.len() as u64, 40_000 - q.counts.lost);
+        let delivered = drain(&mut q);
+        assert_eq!(delivered.iter().filter(|c| c.2 == 1).count(), 20_000, "TCP was lost");
+        assert_eq!(delivered.len() as u64, 40_000 - q.counts.lost);
         q.counts.lost
     };
     // 5 % of 20,000; five standard deviations are 154.
@@ -126,7 +126,7 @@ fn the_shipped_matrix_names_every_region_of_the_example() {
     let fleet = crate::fleet_dir::example().expect("example").fleet;
     for a in &fleet.regions {
         for b in &fleet.regions {
-            m.one_way(&a.name.to_string(), &b.name.to_string()).expect("a way");
+            m.one_way(&a.name.to_string(), &b.name.to_string()).expect("a round-trip time");
         }
     }
 }

@@ -33,10 +33,10 @@ impl ScenarioRunner<'_> {
             self.deployment.await_control_healthy(RECOVERY_TIMEOUT).await?;
         }
         let leader = if store_leads { at } else { (at + 1) % self.deployment.topology.servers.len() };
-        let leads = self.deployment.move_store_leader(leader).await?;
+        let site = self.deployment.move_store_leader(leader).await?;
         self.deployment.await_edges().await?;
         let name = &self.deployment.topology.servers[at].name;
-        self.say(Icon::Note, &format!("{name} is the leader; the etcd leader is in {leads}"));
+        self.log(Icon::Note, &format!("{name} is the leader; the etcd leader is in {site}"));
         Ok(())
     }
 
@@ -46,7 +46,7 @@ impl ScenarioRunner<'_> {
         self.start_clock();
         self.mark_at(self.zero_ns, MarkKind::Fault { providers: Vec::new() });
         self.deployment.kill(std::slice::from_ref(&name)).await;
-        self.say(Icon::Fault, &format!("{name}, the leader, is killed (SIGKILL)"));
+        self.log(Icon::Fault, &format!("{name}, the leader, is killed (SIGKILL)"));
         self.killed.push(name);
         self.deployment.query_live_server(&[], &self.killed);
         Ok(())
@@ -55,9 +55,9 @@ impl ScenarioRunner<'_> {
     /// Waits until the leader differs from the one before the scenario's clock started.
     pub(super) async fn await_takeover(&mut self, bound: Duration) -> anyhow::Result<()> {
         let (feed, zero) = (self.deployment.feed.clone(), self.zero_ns);
-        let (at, who, term) =
+        let (at, leader_name, term) =
             until("another server becomes leader", bound, || async { feed.leader_since(zero) }).await?;
-        self.timeline.log_at(at, Icon::Seen, &format!("{who} is the leader in term {term}"));
+        self.timeline.log_at(at, Icon::Seen, &format!("{leader_name} is the leader in term {term}"));
         Ok(())
     }
 
@@ -68,7 +68,7 @@ impl ScenarioRunner<'_> {
             Ok(server_leader) => format!("returning servers follow {server_leader} and serve the same plan"),
             Err(e) => format!("returning servers follow the leader and serve the same plan: {e:#}"),
         };
-        self.claim(&text, healthy.is_ok());
+        self.check(&text, healthy.is_ok());
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl ScenarioRunner<'_> {
             let server_leader = self.deployment.await_control_healthy(RECOVERY_TIMEOUT).await?;
             self.moved |= self.splits().await != self.before;
             let took = crate::clock::ms_between(began, now_ns());
-            self.say(
+            self.log(
                 Icon::Act,
                 &format!("{name} restarted: all healthy after {took} ms, {server_leader} is the leader"),
             );

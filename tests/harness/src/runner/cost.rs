@@ -47,12 +47,12 @@ impl ScenarioRunner<'_> {
             }
             CostStep::AzurePrice(1) => {
                 set_spot(&self.cost_fixtures()?.feeds, "azure", 1);
-                self.say(Icon::Act, "Azure's spot price is back to normal");
+                self.log(Icon::Act, "Azure's spot price is back to normal");
             }
             CostStep::AzurePrice(times) => {
                 set_spot(&self.cost_fixtures()?.feeds, "azure", *times);
                 self.mark(MarkKind::Spiked);
-                self.say(Icon::Fault, &format!("Azure's spot price is {times} times normal"));
+                self.log(Icon::Fault, &format!("Azure's spot price is {times} times normal"));
             }
             CostStep::AwaitMove => {
                 let left = || async {
@@ -87,7 +87,7 @@ impl ScenarioRunner<'_> {
             command.env("TIDEGATE_TOKEN_FILE", &self.deployment.secrets.token_file).args(command_line.split(' ')),
         )
         .await;
-        self.say(Icon::Act, &format!("tidegate {command_line}"));
+        self.log(Icon::Act, &format!("tidegate {command_line}"));
         printed
     }
 
@@ -103,11 +103,11 @@ impl ScenarioRunner<'_> {
             tokio::time::sleep_until(begun + Duration::from_secs(at)).await;
             if ends {
                 self.kill(&[format!("backend {endpoint}"), format!("watcher {endpoint}")]).await;
-                self.say(Icon::Fault, &format!("{endpoint} is killed"));
+                self.log(Icon::Fault, &format!("{endpoint} is killed"));
                 self.mark(MarkKind::Evicted { endpoint });
             } else {
                 self.cost_fixtures()?.feeds.evict(&endpoint, Millis(NOTICE_SECONDS * 1_000));
-                self.say(Icon::Fault, &format!("{endpoint} receives an eviction notice"));
+                self.log(Icon::Fault, &format!("{endpoint} receives an eviction notice"));
                 self.mark(MarkKind::Noticed { endpoint });
             }
         }
@@ -177,19 +177,19 @@ async fn follow_cost_decisions(server: &ApiClient, feed: &EventLog, timeline: &T
         for breakdown in all.breakdowns {
             let (Some(decision), t_ns) = (breakdown.decision, now_ns()) else { continue };
             let (class, group, hourly_micros) = (breakdown.class, breakdown.group, breakdown.hourly_micros);
-            let who = format!("{class} at {}", group.as_deref().unwrap_or("all"));
-            let before = last.insert(who.clone(), (decision.clone(), hourly_micros));
+            let label = format!("{class} at {}", group.as_deref().unwrap_or("all"));
+            let before = last.insert(label.clone(), (decision.clone(), hourly_micros));
             let changed = before.as_ref().is_none_or(|(was, _)| was.outcome != decision.outcome);
             if before == Some((decision.clone(), hourly_micros)) {
                 continue;
             }
             if decision.outcome == "moves" && changed {
-                timeline.log(Icon::Moved, &format!("{who} MOVES: {}", decision.message));
+                timeline.log(Icon::Moved, &format!("{label} MOVES: {}", decision.message));
             } else if class == CLASS
                 && (changed
                     || (t_ns > narrated_ns + REPEAT_INTERVAL_NS && !["best", "moves"].contains(&&*decision.outcome)))
             {
-                timeline.log(Icon::Seen, &format!("{who} stays: {}", decision.message));
+                timeline.log(Icon::Seen, &format!("{label} stays: {}", decision.message));
                 narrated_ns = t_ns;
             }
             let shares = breakdown
@@ -198,7 +198,7 @@ async fn follow_cost_decisions(server: &ApiClient, feed: &EventLog, timeline: &T
                 .filter(|r| r.share_bps > 0)
                 .map(|r| format!("{} {}, ", r.region, Bps::clamped(r.share_bps.into())));
             let summary = format!(
-                "{who}: {}{} per hour",
+                "{label}: {}{} per hour",
                 shares.collect::<String>(),
                 PicoDollars(i128::from(hourly_micros) * 1_000_000)
             );

@@ -28,7 +28,7 @@ impl ScenarioRunner<'_> {
             FailureMode::Gray => "fails 12 % of its data requests, and is slow",
             _ => "answers 503 to every data request",
         };
-        self.say(Icon::Fault, &format!("{region} {what}; its health path answers 200"));
+        self.log(Icon::Fault, &format!("{region} {what}; its health path answers 200"));
         Ok(())
     }
 
@@ -70,7 +70,7 @@ impl ScenarioRunner<'_> {
             if splits.is_empty() || now == last {
                 continue;
             }
-            self.say(
+            self.log(
                 Icon::Moved,
                 &format!("plan {generation}: the weight of {region} went from {last} to {now} basis points"),
             );
@@ -78,7 +78,7 @@ impl ScenarioRunner<'_> {
             if now == 0 {
                 let status = self.deployment.server.status().await?;
                 for unhealthy in status.unhealthy.iter().filter(|u| u.what.contains(region)) {
-                    self.say(Icon::Seen, &format!("{}: {}", unhealthy.what, unhealthy.evidence));
+                    self.log(Icon::Seen, &format!("{}: {}", unhealthy.what, unhealthy.evidence));
                 }
                 return Ok(());
             }

@@ -65,20 +65,20 @@ impl ScenarioRunner<'_> {
         let after = self.probes().await?;
         let diff: Probes = after.iter().map(|(k, n)| (k.clone(), n - before.get(k).copied().unwrap_or(0))).collect();
         let tally = ProbeTally::of(&diff);
-        self.claim(&format!("{tally} in {} s", time.as_secs()), tally.is_healthy());
+        self.check(&format!("{tally} in {} s", time.as_secs()), tally.is_healthy());
         let suspects = self.deployment.feed.unhealthy_since(since);
-        self.claim(
+        self.check(
             &with_exceptions("nothing is marked unhealthy while everything is up", &suspects),
             suspects.is_empty(),
         );
         let status = self.deployment.server.status().await?;
         let unhealthy: Vec<String> = status.unhealthy.iter().map(|u| format!("{} {}", u.what, u.health)).collect();
-        self.claim(
+        self.check(
             &with_exceptions("the server reports nothing as unhealthy", &unhealthy),
             unhealthy.is_empty() && status.alarms.is_empty(),
         );
         let now = self.lost_members()?.len() - lost;
-        self.claim(&format!("{now} members were reported lost"), now == 0);
+        self.check(&format!("{now} members were reported lost"), now == 0);
         Ok(())
     }
 
@@ -91,16 +91,16 @@ impl ScenarioRunner<'_> {
         };
         let mut suspects = self.deployment.feed.unhealthy_since(self.zero_ns);
         suspects.retain(|name| !of_dead(name));
-        self.claim(&with_exceptions("only what failed is marked unhealthy", &suspects), suspects.is_empty());
-        let place =
-            |name: &String| self.deployment.topology.vantages.iter().find(|v| v.name == *name).map(|v| &v.place);
-        let gone = |name: &String| place(name).is_some_and(|at| dead.iter().any(|p| is_within(at, p)));
+        self.check(&with_exceptions("only what failed is marked unhealthy", &suspects), suspects.is_empty());
+        let site_of =
+            |name: &String| self.deployment.topology.vantages.iter().find(|v| v.name == *name).map(|v| &v.site);
+        let gone = |name: &String| site_of(name).is_some_and(|at| dead.iter().any(|p| is_within(at, p)));
         let lost = self.lost_members()?;
-        let living: Vec<String> =
-            lost.iter().filter(|(_, who)| !gone(who)).map(|(by, who)| format!("{who} by {by}")).collect();
-        self.claim(&with_exceptions("no live member is reported lost", &living), living.is_empty());
-        let tally = lost.len() - living.len();
-        self.say(Icon::Note, &format!("dead members were reported lost {tally} times"));
+        let false_losses: Vec<String> =
+            lost.iter().filter(|(_, member)| !gone(member)).map(|(by, member)| format!("{member} by {by}")).collect();
+        self.check(&with_exceptions("no live member is reported lost", &false_losses), false_losses.is_empty());
+        let tally = lost.len() - false_losses.len();
+        self.log(Icon::Note, &format!("dead members were reported lost {tally} times"));
         Ok(())
     }
 
@@ -120,7 +120,7 @@ impl ScenarioRunner<'_> {
         let mut all = Vec::new();
         for vantage in &self.deployment.topology.vantages {
             let text = std::fs::read_to_string(self.deployment.paths.log(&format!("prober {}", vantage.name)))?;
-            all.extend(lost_in(&text).map(|who| (vantage.name.clone(), who)));
+            all.extend(lost_in(&text).map(|member| (vantage.name.clone(), member)));
         }
         Ok(all)
     }

@@ -12,17 +12,17 @@ use std::time::Duration;
 use tidegate_domain::Fleet;
 
 impl ScenarioRunner<'_> {
-    pub(super) async fn drain(&mut self, place: &str) -> anyhow::Result<()> {
-        let answer = self.deployment.server.drain(place, "demo: maintenance").await?;
-        for step in answer.steps {
+    pub(super) async fn drain(&mut self, location: &str) -> anyhow::Result<()> {
+        let response = self.deployment.server.drain(location, "demo: maintenance").await?;
+        for step in response.steps {
             let short: String = step.chars().take(100).collect();
             let more = if short.len() < step.len() { " …" } else { "" };
-            self.say(Icon::Note, &format!("{short}{more}"));
+            self.log(Icon::Note, &format!("{short}{more}"));
         }
         Ok(())
     }
 
-    pub(super) async fn drain_done(&mut self, place: &str, bound: Duration) -> anyhow::Result<()> {
+    pub(super) async fn drain_done(&mut self, location: &str, bound: Duration) -> anyhow::Result<()> {
         let server = self.deployment.server.clone();
         let (mut steps, mut widest) = (0_u32, 0_u64);
         let mut last = self.before.clone();
@@ -32,32 +32,32 @@ impl ScenarioRunner<'_> {
                 if now != last {
                     steps += 1;
                     widest = widest.max(points_moved(&last, &now));
-                    self.say(Icon::Moved, &format!("plan {generation}: {}", describe_step(&last, &now)));
+                    self.log(Icon::Moved, &format!("plan {generation}: {}", describe_step(&last, &now)));
                     last = now;
                 }
-                let empty = !last.iter().flat_map(|s| s.shares.keys()).any(|r| r.starts_with(place));
+                let empty = !last.iter().flat_map(|s| s.shares.keys()).any(|r| r.starts_with(location));
                 if empty && !last.is_empty() {
                     break;
                 }
             }
-            anyhow::ensure!(now_ns() < deadline, "{place} still carries traffic after {} s", bound.as_secs());
+            anyhow::ensure!(now_ns() < deadline, "{location} still carries traffic after {} s", bound.as_secs());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let cap = u64::from(self.deployment.fleet.rules.share_cap.get());
         let text = format!(
-            "{place} is empty after {steps} steps; the largest moved {} percentage points (cap: {})",
+            "{location} is empty after {steps} steps; the largest moved {} percentage points (cap: {})",
             widest / 100,
             cap / 100
         );
-        self.claim(&text, steps >= 2 && widest <= cap);
+        self.check(&text, steps >= 2 && widest <= cap);
         let left = until("the drain completes", bound, || async {
             let drains = server.drains().await.ok()?;
-            drains.iter().find(|d| d.location == place && d.phase == "done").map(|_| ())
+            drains.iter().find(|d| d.location == location && d.phase == "done").map(|_| ())
         });
         let done = left.await.is_ok();
-        self.mark(MarkKind::Emptied { provider: provider_of(place).to_owned() });
-        self.claim(
-            &format!("{place} receives no new requests, and its streams have ended or their grace period is over"),
+        self.mark(MarkKind::Emptied { provider: provider_of(location).to_owned() });
+        self.check(
+            &format!("{location} receives no new requests, and its streams have ended or their grace period is over"),
             done,
         );
         Ok(())
@@ -88,7 +88,7 @@ impl ScenarioRunner<'_> {
         self.changed_config = true;
         self.mark(MarkKind::LimitsChecked { checked: false });
         self.reload(&fleet, "demo: a wrong health-check path").await?;
-        self.say(Icon::Fault, &format!("every health check now requests {path} and gets 404"));
+        self.log(Icon::Fault, &format!("every health check now requests {path} and gets 404"));
         Ok(())
     }
 
@@ -105,7 +105,7 @@ impl ScenarioRunner<'_> {
             (down == n || alarmed).then_some(())
         })
         .await?;
-        self.say(Icon::Seen, "the probers report everything down; the alarm is firing");
+        self.log(Icon::Seen, "the probers report everything down; the alarm is firing");
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl ScenarioRunner<'_> {
         let fleet = self.deployment.fleet.clone();
         self.reload(&fleet, "demo: the configuration as shipped").await?;
         self.changed_config = false;
-        self.say(Icon::Act, "the original configuration is restored");
+        self.log(Icon::Act, "the original configuration is restored");
         if self.scenario == "all-down" {
             self.mark(MarkKind::LimitsChecked { checked: true });
         }
@@ -130,7 +130,7 @@ impl ScenarioRunner<'_> {
             self.deployment.set_rate(&proxy.name, rate).await?;
         }
         self.demand_percent = percent;
-        self.say(Icon::Act, &format!("demand is {percent} % of normal: {rate} requests/s through each proxy"));
+        self.log(Icon::Act, &format!("demand is {percent} % of normal: {rate} requests/s per proxy"));
         Ok(())
     }
 }

@@ -44,7 +44,7 @@ impl ScenarioRunner<'_> {
                 FailureMode::Gray => "failing some requests while passing health checks",
                 FailureMode::Shallow => "answering 503 to data requests while passing health checks",
             };
-            self.say(
+            self.log(
                 Icon::Fault,
                 &format!("{provider}: {} {what}", describe_processes(&affected, fault == FailureMode::ReturnsErrors)),
             );
@@ -101,13 +101,13 @@ impl ScenarioRunner<'_> {
         let found: (u64, Vec<String>) = until("a plan without the dead provider", bound, || async {
             let (generation, splits) = server.splits().await.ok()?;
             let carries: BTreeSet<String> = splits.iter().flat_map(|s| s.shares.keys().cloned()).collect();
-            let left = carries.iter().any(|r| dead.iter().any(|place| is_within(r, place)));
+            let left = carries.iter().any(|r| dead.iter().any(|location| is_within(r, location)));
             (!left && !splits.is_empty()).then(|| (generation, carries.into_iter().collect()))
         })
         .await?;
         let (generation, carries) = found;
         self.deployment.feed.write(&ServerLine::Plan { t_ns: now_ns(), generation, carries });
-        self.say(Icon::Moved, &format!("plan {generation}: no traffic goes there any more"));
+        self.log(Icon::Moved, &format!("plan {generation} routes no traffic to the failed location"));
         let mut waiting: Vec<String> =
             self.deployment.proxies().into_iter().map(|p| p.name).filter(|n| n != BASELINE_PROXY).collect();
         let expected = self.deployment.subscribers();
@@ -180,23 +180,23 @@ impl ScenarioRunner<'_> {
                     self.deployment.send_command(&provider, backend_command(fault, false)).await?;
                 }
             }
-            self.say(Icon::Act, &format!("{provider} is back"));
+            self.log(Icon::Act, &format!("{provider} is back"));
         }
         let killed = std::mem::take(&mut self.killed);
         self.deployment.restart(&killed)
     }
 
     pub(super) async fn pause(&mut self, time: Duration) {
-        self.say(Icon::Fault, &format!("every process, including the clients, is paused for {} s", time.as_secs()));
+        self.log(Icon::Fault, &format!("every process, including the clients, is paused for {} s", time.as_secs()));
         self.deployment.signal_all(Signal::SIGSTOP);
         tokio::time::sleep(time).await;
         self.deployment.signal_all(Signal::SIGCONT);
-        self.say(Icon::Act, "all processes resume");
+        self.log(Icon::Act, "all processes resume");
     }
 
     pub(super) async fn kill_server(&mut self) {
         self.last_generation = self.deployment.server.splits().await.map_or(0, |(g, _)| g);
-        self.say(Icon::Fault, "the server is killed (SIGKILL)");
+        self.log(Icon::Fault, "the server is killed (SIGKILL)");
         self.mark(MarkKind::ServerKilled);
         let name = self.deployment.topology.servers[0].name.clone();
         self.deployment.kill(std::slice::from_ref(&name)).await;
@@ -210,17 +210,17 @@ impl ScenarioRunner<'_> {
         let server = self.deployment.server.clone();
         until("the server's return", bound, || async { server.status().await.ok().map(|_| ()) }).await?;
         self.mark(MarkKind::ServerBack);
-        self.say(Icon::Seen, "the server is back, and serves its committed plan until it makes a new decision");
+        self.log(Icon::Seen, "the server is back, and serves its committed plan until it makes a new decision");
         let (generation, splits) = self.deployment.server.splits().await.unwrap_or_default();
         let intact = !splits.is_empty() && generation >= self.last_generation;
-        self.claim("its first plan is neither empty nor older than the last one", intact);
+        self.check("its first plan is neither empty nor older than the last one", intact);
         Ok(())
     }
 
     pub(super) async fn restart_edge(&mut self) -> anyhow::Result<()> {
         let found_edge = self.deployment.proxies().into_iter().find(|p| p.name == "edge");
         let Some(edge) = found_edge else { return Ok(()) };
-        self.say(Icon::Act, "the edge is restarted while no server is available");
+        self.log(Icon::Act, "the edge is restarted while no server is available");
         self.deployment.replace("edge", Duration::from_secs(10))?;
         let (http, host) = (self.http.clone(), self.deployment.topology.host.clone());
         // The old process never reports this, because it was configured by a server.
@@ -236,7 +236,7 @@ impl ScenarioRunner<'_> {
             .send()
             .await;
         let served = response.is_ok_and(|a| a.status() == 200);
-        self.claim("it serves again from its last good snapshot on disk", from_disk && served);
+        self.check("it serves again from its last good snapshot on disk", from_disk && served);
         Ok(())
     }
 }

@@ -29,20 +29,20 @@ impl ScenarioRunner<'_> {
                 let (all, ready) = count_pods(cluster, deployment).await?;
                 let held = pods.contains(&ready) && pods.contains(&all);
                 let expected = if held { String::new() } else { format!(", {all} in all; expected {pods:?}") };
-                self.claim(&format!("Kubernetes in {name} has {ready} ready pods of `{deployment}`{expected}"), held);
+                self.check(&format!("Kubernetes in {name} has {ready} ready pods of `{deployment}`{expected}"), held);
             }
             PodStep::NeverScaled { cluster: name, deployment } => {
                 let cluster = self.cluster(name)?;
                 // Every change of the spec raises the generation, so this covers the whole run.
                 let generation = cluster.api::<Deployment>().get(deployment).await?.metadata.generation;
                 let held = generation == Some(1) && count_pods(cluster, deployment).await?.0 == 0;
-                self.claim(&format!("{name} has the Deployment `{deployment}`, and never had a pod of it"), held);
+                self.check(&format!("{name} never ran a pod of its Deployment `{deployment}`"), held);
             }
             PodStep::Kubectl(args) => {
                 for cluster in &self.clusters {
                     let argv: Vec<&str> = ["-n", Cluster::NAMESPACE].into_iter().chain(args.split(' ')).collect();
                     let output = cluster.control_plane.kubectl(&argv).await?;
-                    self.say(Icon::Act, &cluster.kubectl_command(args));
+                    self.log(Icon::Act, &cluster.kubectl_command(args));
                     self.timeline.block(if output.is_empty() { "No resources found." } else { &output });
                 }
             }
@@ -65,7 +65,7 @@ async fn count_pods(cluster: &Cluster, deployment: &str) -> Result<(usize, usize
     Ok((pods.items.len(), pods.iter().filter(is_ready).count()))
 }
 
-/// Prints each change of a Deployment's replicas, and when the added pods are ready, as the server reports them.
+/// Prints each replica change that the server reports, and when the added pods become ready.
 pub(crate) async fn follow_pods(server: &ApiClient, timeline: &Timeline) -> Infallible {
     let mut last = BTreeMap::new();
     loop {

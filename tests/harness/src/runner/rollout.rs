@@ -30,7 +30,7 @@ impl ScenarioRunner<'_> {
         let mut command = tokio::process::Command::new(self.deployment.paths.program("tidegate")?);
         command.args(argv).stdin(Stdio::null()).kill_on_drop(true);
         let relation = if replace { "instead of" } else { "beside" };
-        self.say(
+        self.log(
             Icon::Act,
             &format!("tidegate config apply: {NEW_DOMAIN} {relation} {}", self.deployment.topology.host),
         );
@@ -53,15 +53,15 @@ impl ScenarioRunner<'_> {
         let as_expected = if replace { stderr.contains("TG-2012") } else { ended.status.success() };
         anyhow::ensure!(as_expected, "`config apply` exited with {}: {stderr}", ended.status);
         // The command returns once the server decides. The proxies follow shortly after.
-        while self.poll_rollout(&mut last, &names).await.iter().any(|knows| *knows != Some(!replace)) {
+        while self.poll_rollout(&mut last, &names).await.iter().any(|recognised| *recognised != Some(!replace)) {
             anyhow::ensure!(now_ns() < deadline, "not every proxy reflects the outcome of the rollout");
             ticks.tick().await;
         }
         if replace {
-            self.say(Icon::Passed, "no proxy has it any more");
+            self.log(Icon::Passed, "no proxy has the bad configuration any more");
         } else {
             self.deployment.await_edges().await?;
-            self.say(Icon::Passed, "every proxy has it, and all subscribers have acknowledged");
+            self.log(Icon::Passed, "every proxy has the new configuration, and all subscribers have acknowledged it");
         }
         Ok(())
     }
@@ -75,16 +75,16 @@ impl ScenarioRunner<'_> {
             let (edge, stage) = (row.edge.clone(), row.stage.clone());
             self.deployment.feed.write(&ServerLine::Rollout { t_ns: now_ns(), edge, stage });
             let why = if row.why.is_empty() { "all other proxies keep their configuration" } else { row.why.as_str() };
-            self.say(Icon::Seen, &format!("{}, {}: {why}", row.edge, row.stage));
+            self.log(Icon::Seen, &format!("{}, {}: {why}", row.edge, row.stage));
             *last = Some((row.id, row.stage));
         }
         let proxies = self.deployment.proxies().into_iter().filter(|p| p.name != BASELINE_PROXY);
         let probes = proxies.map(|proxy| async move {
             // The request has no class, so a proxy that knows the domain rejects it without contacting a backend.
-            let answer = self.http.get(format!("http://{}/", proxy.address)).header("host", NEW_DOMAIN).send().await;
-            let knows = answer.ok()?.status() != 404;
-            names.write(&DomainCheck { t_ns: now_ns(), proxy: proxy.name, knows });
-            Some(knows)
+            let response = self.http.get(format!("http://{}/", proxy.address)).header("host", NEW_DOMAIN).send().await;
+            let recognised = response.ok()?.status() != 404;
+            names.write(&DomainCheck { t_ns: now_ns(), proxy: proxy.name, recognised });
+            Some(recognised)
         });
         futures::future::join_all(probes).await
     }

@@ -46,7 +46,7 @@ impl RunRecords {
         if moving.is_empty() {
             return None;
         }
-        // A retry after a slow try may go to any permitted region, whatever its weight. Such a request is late.
+        // A retry after a slow attempt may go to any permitted region regardless of weight, so exclude late requests.
         let late = self.sent.iter().filter(|s| s.t_done_ns.saturating_sub(s.t_sched_ns) > super::LATE_NS);
         let late: BTreeSet<&str> = late.map(|s| s.id.as_str()).collect();
         let at_azure = self.served_in(POOL, end.saturating_sub(SPAN_NS), end);

@@ -27,7 +27,7 @@ impl RunRecords {
         let during = || weights.iter().filter(|(t, _)| (from..until).contains(t));
         let gone = during().find(|(_, bps)| *bps == 0).map(|(t, _)| *t);
         let mut out =
-            DegradedMeasures { place: region.to_owned(), weight_before_bps: before, ..DegradedMeasures::default() };
+            DegradedMeasures { region: region.to_owned(), weight_before_bps: before, ..DegradedMeasures::default() };
         if steered {
             out.weight_falls_ms = during().find(|(_, bps)| *bps < before).map(|(t, _)| ms_between(from, *t));
             out.weight_gone_ms = gone.map(|t| ms_between(from, t));

@@ -20,12 +20,12 @@ impl RunRecords {
         let good = scenario.applied.get(1).copied().unwrap_or(end);
         let stages =
             |from: u64, to: u64| self.server_lines.iter().filter_map(stage).filter(move |s| (from..to).contains(&s.0));
-        let came =
-            |from: u64, to: u64, word: &str| stages(from, to).find(|s| s.2 == word).map(|s| ms_between(from, s.0));
+        let reached =
+            |from: u64, to: u64, wanted: &str| stages(from, to).find(|s| s.2 == wanted).map(|s| ms_between(from, s.0));
         let (tried, edge, _) = stages(bad, good).next()?;
         let named = |from: u64, to: u64| self.domain_checks.iter().filter(move |n| (from..to).contains(&n.t_ns));
         let on_canary: Vec<&DomainCheck> = named(bad, good).filter(|n| n.proxy == edge).collect();
-        let reverted = on_canary.iter().rposition(|n| n.knows).and_then(|last| on_canary.get(last + 1));
+        let reverted = on_canary.iter().rposition(|n| n.recognised).and_then(|last| on_canary.get(last + 1));
         let reverted = reverted.map_or(good, |n| n.t_ns + THREADS_NS);
         let failed = self
             .sent
@@ -34,17 +34,17 @@ impl RunRecords {
         let (failed_there, failed_elsewhere): (Vec<_>, Vec<_>) =
             failed.partition(|s| s.proxy == edge && s.t_sched_ns < reverted);
         let leaked: BTreeSet<&str> =
-            named(bad, good).filter(|n| n.knows && n.proxy != edge).map(|n| n.proxy.as_str()).collect();
-        let first = |proxy: &String| named(good, end).find(|n| n.knows && n.proxy == *proxy).map(|n| n.t_ns);
+            named(bad, good).filter(|n| n.recognised && n.proxy != edge).map(|n| n.proxy.as_str()).collect();
+        let first = |proxy: &String| named(good, end).find(|n| n.recognised && n.proxy == *proxy).map(|n| n.t_ns);
         let all: Option<Vec<u64>> = self.metadata.proxies.iter().filter(|p| *p != BASELINE_PROXY).map(first).collect();
         Some(RolloutMeasures {
             edge: edge.to_owned(),
             tried_ms: ms_between(bad, tried),
-            rolled_back_ms: came(bad, good, "rolled back"),
+            rolled_back_ms: reached(bad, good, "rolled back"),
             failed_there: failed_there.len() as u64,
             failed_elsewhere: failed_elsewhere.len() as u64,
             leaked_to: leaked.into_iter().map(str::to_owned).collect(),
-            taken_ms: came(good, end, "taken"),
+            taken_ms: reached(good, end, "taken"),
             all_have_ms: all.and_then(|times| times.into_iter().max()).map(|t| ms_between(good, t)),
         })
     }

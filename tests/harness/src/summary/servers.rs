@@ -26,7 +26,7 @@ impl RunRecords {
         let taken = later().filter(|(_, s)| *s != leader).map(|(t, _)| *t).min();
         let (left, moved) = self.moved(leader, from, to);
         Some(ServerMeasures {
-            way: scenario.failure_mode.clone(),
+            failure_mode: scenario.failure_mode.clone(),
             leader: leader.to_owned(),
             store_leader_died: self
                 .store_leader_at(from)
@@ -77,7 +77,7 @@ impl RunRecords {
         changed
     }
 
-    /// Returns how many synthetic subscribers were connected to `driver`, and when the last was served by another
+    /// Returns how many synthetic subscribers were connected to `leader`, and when the last was served by another
     /// server, if all were.
     fn moved(&self, leader: &str, from: u64, to: u64) -> (u64, Option<u64>) {
         let at = self.metadata.topology.servers.iter().find(|s| s.name == leader);

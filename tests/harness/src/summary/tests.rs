@@ -69,7 +69,7 @@ fn write_server_lines(dir: &Path) {
 }
 
 fn write(dir: &Path) {
-    let facts = RunMetadata {
+    let metadata = RunMetadata {
         version: 2,
         envoy_version: "1.40.0".into(),
         topology: topology(),
@@ -77,7 +77,7 @@ fn write(dir: &Path) {
         subscribers: 203,
         scenarios: vec!["provider-refused".into()],
     };
-    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&facts).expect("json")).expect("write");
+    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&metadata).expect("json")).expect("write");
     let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
     let mark = |t_ms: u64, what: MarkKind| {
         marks.write(&Mark { t_ns: t_ms * MS, scenario: "provider-refused".into(), what });
@@ -151,14 +151,14 @@ fn summary_is_computed_from_raw_lines_alone() {
     assert_eq!(m.left_out, 7);
     let baseline = row.baseline.as_ref().expect("anchor");
     assert_eq!((baseline.requests, baseline.failed_get, baseline.reached_dead_before_ack), (1, 1, 25));
-    for (fault, fragment) in row.violations.iter().zip([
+    for (violation, fragment) in row.violations.iter().zip([
         "forbidden for their class",
         "executed twice",
         "over its limit",
         "were shed",
         "invalidates the run",
     ]) {
-        assert!(fault.contains(fragment), "{fault}");
+        assert!(violation.contains(fragment), "{violation}");
     }
     assert!(!json.ok && row.violations.len() == 5, "{:?}", row.violations);
     assert_eq!(FAULT, 5_000 * MS);
@@ -199,7 +199,7 @@ fn truncated_run_is_reported() {
 /// Writes a consistent run: every region started, and every response came from a backend.
 fn write_consistent_run(dir: &Path) {
     let topology = topology();
-    let facts = RunMetadata {
+    let metadata = RunMetadata {
         version: 2,
         envoy_version: "1.40.0".into(),
         topology: topology.clone(),
@@ -207,7 +207,7 @@ fn write_consistent_run(dir: &Path) {
         subscribers: 1,
         scenarios: vec!["recovery".into()],
     };
-    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&facts).expect("json")).expect("write");
+    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&metadata).expect("json")).expect("write");
     let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
     for (t_ms, what) in [(1_000, MarkKind::Begin), (20_000, MarkKind::End)] {
         marks.write(&Mark { t_ns: t_ms * MS, scenario: "recovery".into(), what });
@@ -241,7 +241,12 @@ fn modified_or_missing_files_invalidate_the_run() {
         }
     };
     let untouched = summarise(&|_| {});
-    assert!(untouched.ok && untouched.faults.is_empty(), "{:?} {:?}", untouched.faults, untouched.scenarios);
+    assert!(
+        untouched.ok && untouched.inconsistencies.is_empty(),
+        "{:?} {:?}",
+        untouched.inconsistencies,
+        untouched.scenarios
+    );
     type Tamper = Box<dyn Fn(&Path)>;
     let cases: [(&str, Tamper); 6] = [
         ("recorded its start", Box::new(|dir| std::fs::remove_file(dir.join("backend-all.jsonl")).expect("remove"))),
@@ -256,7 +261,11 @@ fn modified_or_missing_files_invalidate_the_run() {
     ];
     for (fragment, tamper) in cases {
         let json = summarise(&tamper);
-        assert!(!json.ok && json.faults.iter().any(|f| f.contains(fragment)), "{fragment}: {:?}", json.faults);
+        assert!(
+            !json.ok && json.inconsistencies.iter().any(|f| f.contains(fragment)),
+            "{fragment}: {:?}",
+            json.inconsistencies
+        );
     }
 }
 
@@ -360,9 +369,9 @@ fn late_or_flapping_weight_fails_the_scenario() {
 /// The leader's provider fails after 5 s. Azure's server takes over, and the only subscriber moves to it.
 fn several_servers(dir: &Path) {
     let text = std::fs::read(dir.join(RUN_FILE)).expect("read");
-    let mut facts: RunMetadata = serde_json::from_slice(&text).expect("json");
-    facts.topology = several();
-    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&facts).expect("json")).expect("write");
+    let mut metadata: RunMetadata = serde_json::from_slice(&text).expect("json");
+    metadata.topology = several();
+    std::fs::write(dir.join(RUN_FILE), serde_json::to_vec(&metadata).expect("json")).expect("write");
     let marks = LineWriter::append(&dir.join("marks.jsonl")).expect("marks");
     let mark = |what| marks.write(&Mark { t_ns: FAULT, scenario: "recovery".into(), what });
     mark(MarkKind::Fault { providers: vec!["aws".into()] });
@@ -385,7 +394,7 @@ fn several_servers(dir: &Path) {
         backend.write(&served(4_000 + n, at, &format!("before-{n}"), false));
     }
     let subscribers = LineWriter::append(&dir.join("subscribers.jsonl")).expect("subscribers");
-    let ads: Vec<String> = facts.topology.servers.iter().map(|s| format!("http://{}", s.ads)).collect();
+    let ads: Vec<String> = metadata.topology.servers.iter().map(|s| format!("http://{}", s.ads)).collect();
     for (t_ms, kind, names, versions) in [
         (2_000, "CDS", vec!["eu"], vec!["a"]),
         (2_001, "LDS", vec!["public"], vec!["a"]),
@@ -426,7 +435,7 @@ fn takeover_is_measured_from_server_and_subscriber_lines() {
     let json = RunRecords::read(dir.path()).expect("run").summarise();
     let servers = json.scenarios[0].measures.servers.as_ref().expect("several servers");
     let expected = crate::schema::ServerMeasures {
-        way: Some("hung".into()),
+        failure_mode: Some("hung".into()),
         leader: "server-aws".into(),
         store_leader_died: true,
         dead_share_bps: 4_000,
@@ -476,8 +485,8 @@ fn rollout(dir: &Path, leaks: bool) -> ScenarioRow {
         (20_350, false, true),
         (30_650, true, true),
     ] {
-        for (proxy, knows) in [("edge", edge), ("envoy", envoy)] {
-            names.write(&DomainCheck { t_ns: t_ms * MS, proxy: proxy.into(), knows });
+        for (proxy, recognised) in [("edge", edge), ("envoy", envoy)] {
+            names.write(&DomainCheck { t_ns: t_ms * MS, proxy: proxy.into(), recognised });
         }
     }
     let load = LineWriter::append(&dir.join("load.jsonl")).expect("load");

@@ -204,7 +204,7 @@ fn addresses_are_unique() {
 fn each_provider_site_hosts_one_server() {
     let topology = several();
     all_differ(&topology);
-    let sites: Vec<(&str, &str)> = topology.servers.iter().map(|s| (s.name.as_str(), s.place.as_str())).collect();
+    let sites: Vec<(&str, &str)> = topology.servers.iter().map(|s| (s.name.as_str(), s.site.as_str())).collect();
     assert_eq!(sites, [("server-aws", "aws"), ("server-azure", "azure"), ("server-gcp", "gcp")]);
     assert_eq!(topology.sites()["aws"].len(), 6 + 2 + 1, "and a server");
 }
@@ -213,11 +213,12 @@ fn each_provider_site_hosts_one_server() {
 fn proxy_load_follows_demand_and_includes_forbidden_classes() {
     let topology = topology();
     let envoy = topology.proxy("envoy").expect("envoy");
-    let refused: Vec<String> = topology.parts(envoy).into_iter().filter(|p| p.refused).map(|p| p.class).collect();
+    let refused: Vec<String> =
+        topology.class_shares(envoy).into_iter().filter(|p| p.refused).map(|p| p.class).collect();
     assert_eq!(refused, ["us-ca"]);
     let us = topology.proxy("edge-us").expect("edge-us");
-    let refused: Vec<String> = topology.parts(us).into_iter().filter(|p| p.refused).map(|p| p.class).collect();
+    let refused: Vec<String> = topology.class_shares(us).into_iter().filter(|p| p.refused).map(|p| p.class).collect();
     assert_eq!(refused, ["eu"]);
     let anchor = topology.proxy("anchor").expect("anchor");
-    assert!(topology.parts(anchor).iter().all(|p| !p.refused));
+    assert!(topology.class_shares(anchor).iter().all(|p| !p.refused));
 }

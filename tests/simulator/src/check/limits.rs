@@ -6,7 +6,7 @@ use tidegate_domain::{Alarm, ClassIx, ClassSplit, Fleet, GroupIx, Plan, Provider
 /// Headroom below this, in basis points of a split's demand, is rounding error.
 const ROUNDING: u64 = 150;
 
-/// What a split sends to each region at declared demand, in milli-requests per second.
+/// The load a split sends to a region at declared demand, in milli-requests per second.
 fn load(fleet: &Fleet, split: &ClassSplit, region: RegionIx) -> u64 {
     let shed = if let Serving::Routed { shed } = split.serving { u64::from(shed.get()) } else { 0 };
     split.share(region).of(fleet.demand(split.class, split.group).0 * (10_000 - shed) / 10_000)
@@ -23,9 +23,6 @@ fn loads(fleet: &Fleet, plan: &Plan) -> Vec<(u64, u64)> {
 
 /// I8: at declared demand our weights put no region above its safe utilisation, unless it carries a class that has lost
 /// every region.
-///
-/// # Errors
-/// Returns the first violation.
 pub fn within_limits(fleet: &Fleet, plan: &Plan, alarms: &[Alarm]) -> Result<(), String> {
     let lost = |class: ClassIx| alarms.iter().any(|a| matches!(a, Alarm::AllDown { class: c } if *c == class));
     let excused: BTreeSet<RegionIx> =
@@ -41,9 +38,6 @@ pub fn within_limits(fleet: &Fleet, plan: &Plan, alarms: &[Alarm]) -> Result<(),
 
 /// I8: a class's share of a provider does not grow beyond `providerShareMax` while another provider has headroom.
 /// `open` says where a split could move immediately.
-///
-/// # Errors
-/// Returns the first violation.
 pub fn within_shares(
     fleet: &Fleet,
     before: &Plan,

@@ -75,8 +75,8 @@ fn is_forced(input: &CycleInput, found: &PlannerState, (before, after): (&Plan, 
         load * all > u128::from(region.capacity.0) * u128::from(region.safe_utilisation.get()) * 10_000 * used
     };
     let mut regions = old.weights.iter().chain(&new.weights).map(|w| w.region);
-    let unlawful = old.weights.iter().any(|w| !fleet.permits(old.class, w.region));
-    unlawful || sheds(old) || sheds(new) || regions.any(|r| is_down(r) || is_over(r))
+    let forbidden = old.weights.iter().any(|w| !fleet.permits(old.class, w.region));
+    forbidden || sheds(old) || sheds(new) || regions.any(|r| is_down(r) || is_over(r))
 }
 
 impl PacingChecker {
@@ -93,8 +93,6 @@ impl PacingChecker {
     }
 
     /// Checks a decision, given its input, the state it `found`, the plans before and after, and its recorded moves.
-    ///
-    /// # Errors
     /// Returns all violations.
     pub fn decided(
         &mut self,
@@ -178,7 +176,7 @@ impl PacingChecker {
         let last = self.economic.get(&change.new.class).copied();
         let same_ramp = last.is_some_and(|at| now.since(at).0 <= ONE_RAMP * settle.0);
         if !same_ramp && moved.is_some_and(|at| at + fleet.rules.min_dwell > now) {
-            report("I10", "an economic move within minimum residency of the class's last move");
+            report("I10", "an economic move within the dwell time of the class's last move");
         }
         let failing = BTreeSet::new();
         let evidence = Evidence { reports: &input.view.reports, now, failing: &failing, cut_off: &[] };

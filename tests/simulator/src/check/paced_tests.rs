@@ -10,7 +10,7 @@ use tidegate_domain::{
 const NOW: Mono = Mono(10_000_000_000_000);
 const WALL: Wall = Wall(1_700_000_000_000);
 
-/// The example fleet with a class permitted anywhere, since a residency violation would force a move.
+/// The example fleet with a class permitted anywhere, since a forbidden region would force a move.
 fn fleet() -> Fleet {
     let loaded = tidegate_config::load_documents(tidegate_config::example_payroll());
     let mut fleet = loaded.unwrap_or_else(|f| panic!("{f}")).fleet;
@@ -78,9 +78,9 @@ fn violations(paced: &mut PacingChecker, input: &CycleInput, plans: (&Plan, &Pla
     paced.decided(input, &outage(&input.fleet), plans, kinds).err().unwrap_or_default()
 }
 
-fn one(faults: &[String], invariant: &str, fragment: &str) {
-    assert_eq!(faults.len(), 1, "{faults:?}");
-    assert!(faults[0].starts_with(invariant) && faults[0].contains(fragment), "{faults:?}");
+fn assert_one(messages: &[String], invariant: &str, fragment: &str) {
+    assert_eq!(messages.len(), 1, "{messages:?}");
+    assert!(messages[0].starts_with(invariant) && messages[0].contains(fragment), "{messages:?}");
 }
 
 #[test]
@@ -107,15 +107,15 @@ fn i9_a_step_above_the_cap_or_too_soon_or_without_a_record_trips() {
     let good = input(&fleet, NOW);
     let (from, to, voluntary) = (plan(0), plan(3_401), kinds(MoveKind::Voluntary));
     let cap = violations(&mut PacingChecker::default(), &good, (&from, &to), &voluntary);
-    one(&cap, "I9", "share cap");
+    assert_one(&cap, "I9", "share cap");
     let safety = violations(&mut PacingChecker::default(), &good, (&from, &to), &kinds(MoveKind::Safety));
-    assert!(safety.is_empty(), "nobody waits in an outage: {safety:?}");
+    assert!(safety.is_empty(), "safety moves are not paced: {safety:?}");
     let none = violations(&mut PacingChecker::default(), &good, (&from, &plan(1)), &MoveKinds::new());
-    one(&none, "I9", "on record");
+    assert_one(&none, "I9", "on record");
     let mut paced = PacingChecker::default();
     assert!(step_violations(&mut paced, &good, MoveKind::Safety).is_empty());
     let soon = input(&fleet, after(fleet.rules.settle.0 - 1));
-    one(&step_violations(&mut paced.clone(), &soon, MoveKind::Voluntary), "I9", "settled");
+    assert_one(&step_violations(&mut paced.clone(), &soon, MoveKind::Voluntary), "I9", "settled");
     let settled = input(&fleet, after(fleet.rules.settle.0));
     assert_eq!(step_violations(&mut paced, &settled, MoveKind::Voluntary), Vec::<String>::new());
 }
@@ -124,17 +124,17 @@ fn i9_a_step_above_the_cap_or_too_soon_or_without_a_record_trips() {
 fn i9_a_safety_move_that_nothing_forces_trips() {
     let fleet = fleet();
     let (good, plans, safety) = (input(&fleet, NOW), (plan(0), plan(2_000)), kinds(MoveKind::Safety));
-    let said = |input: &CycleInput, found: &PlannerState, plans: &(Plan, Plan)| {
+    let check = |input: &CycleInput, found: &PlannerState, plans: &(Plan, Plan)| {
         PacingChecker::default().decided(input, found, (&plans.0, &plans.1), &safety).err().unwrap_or_default()
     };
     let mut healthy = outage(&fleet);
     healthy.endpoints.iter_mut().for_each(|e| e.health = Health::Healthy);
-    one(&said(&good, &healthy, &plans), "I9", "a safety move that nothing forces");
+    assert_one(&check(&good, &healthy, &plans), "I9", "a safety move that nothing forces");
     let slow = |e: &mut EndpointHealth| e.health = Health::Degraded;
     let mut gray = healthy.clone();
     gray.endpoints.iter_mut().for_each(slow);
-    one(&said(&good, &gray, &plans), "I9", "a safety move that nothing forces");
-    assert!(said(&good, &outage(&fleet), &plans).is_empty(), "an endpoint is down there");
+    assert_one(&check(&good, &gray, &plans), "I9", "a safety move that nothing forces");
+    assert!(check(&good, &outage(&fleet), &plans).is_empty(), "an endpoint is down there");
     let path = |from| PathFailure {
         from,
         to: RegionIx(0),
@@ -146,23 +146,23 @@ fn i9_a_safety_move_that_nothing_forces_trips() {
         elsewhere: 4,
     };
     let lost = |from| PlannerState { paths: vec![path(from)], ..healthy.clone() };
-    assert!(said(&good, &lost(PathFrom::Group(GROUP)), &plans).is_empty(), "it is not reached from there");
-    assert!(!said(&good, &lost(PathFrom::Group(GroupIx(1))), &plans).is_empty(), "others do not reach it");
+    assert!(check(&good, &lost(PathFrom::Group(GROUP)), &plans).is_empty(), "it is not reached from there");
+    assert!(!check(&good, &lost(PathFrom::Group(GroupIx(1))), &plans).is_empty(), "others do not reach it");
     let mut shed = plans.clone();
     shed.0.splits[0].serving = Serving::Routed { shed: Bps::clamped(100) };
-    assert!(said(&good, &healthy, &shed).is_empty(), "it was shed");
+    assert!(check(&good, &healthy, &shed).is_empty(), "it was shed");
     let mut crowded = good.clone();
     crowded.view.measured_demand = vec![(CLASS, GROUP, tidegate_domain::MilliRps(u64::from(u32::MAX)))];
-    assert!(said(&crowded, &healthy, &plans).is_empty(), "it is over its limit");
+    assert!(check(&crowded, &healthy, &plans).is_empty(), "it is over its limit");
     let region = &fleet.regions[0];
     let three_quarters = region.safe_utilisation.of(region.capacity.0) * 3 / 4;
     crowded.view.measured_demand = vec![(CLASS, GROUP, tidegate_domain::MilliRps(three_quarters))];
-    one(&said(&crowded, &healthy, &plans), "I9", "a safety move that nothing forces");
+    assert_one(&check(&crowded, &healthy, &plans), "I9", "a safety move that nothing forces");
     let service = fleet.classes[CLASS.at()].service;
     let here = fleet.endpoints.iter().position(|e| (e.service, e.region) == (service, RegionIx(0)));
     let mut fewer = plans.clone();
     fewer.1.excluded_endpoints = vec![EndpointIx::from(here.unwrap())];
-    assert!(said(&crowded, &healthy, &fewer).is_empty(), "half of its endpoints are left out");
+    assert!(check(&crowded, &healthy, &fewer).is_empty(), "half of its endpoints are left out");
 }
 
 /// Settle times carry over to a new leader whose clock has a different origin.
@@ -172,13 +172,13 @@ fn move_times_survive_a_leader_change() {
     let mut paced = PacingChecker::default();
     assert!(step_violations(&mut paced, &input(&fleet, NOW), MoveKind::Safety).is_empty());
     for clock in [Mono(1_000_000_000), Mono(2 * NOW.0)] {
-        let judged = |ms: u64| {
+        let check_at = |ms: u64| {
             let mut paced = paced.clone();
             paced.rebase_clock(after(1), clock);
             step_violations(&mut paced, &input(&fleet, clock + Millis(ms)), MoveKind::Voluntary)
         };
-        one(&judged(fleet.rules.settle.0 - 2), "I9", "settled");
-        assert_eq!(judged(fleet.rules.settle.0 - 1), Vec::<String>::new());
+        assert_one(&check_at(fleet.rules.settle.0 - 2), "I9", "settled");
+        assert_eq!(check_at(fleet.rules.settle.0 - 1), Vec::<String>::new());
     }
     // A move from before the new clock started is forgotten.
     paced.rebase_clock(after(5_000), Mono(1_000_000_000));
@@ -194,7 +194,7 @@ fn i9_too_few_regions_trip() {
     let (from, to, voluntary) = (plan(2_000), plan(0), kinds(MoveKind::Voluntary));
     assert!(violations(&mut PacingChecker::default(), &input(&fleet, NOW), (&from, &to), &voluntary).is_empty());
     fleet.rules.min_serving_regions = 2;
-    one(
+    assert_one(
         &violations(&mut PacingChecker::default(), &input(&fleet, NOW), (&from, &to), &voluntary),
         "I9",
         "1 regions stay on",
@@ -207,13 +207,13 @@ fn i9_automation_that_is_off_and_i16_a_freeze_trip() {
     let mut off = input(&fleet, NOW);
     let economic = AutomationSwitch::Paused { reason: String::new(), by: Principal::default(), until: None };
     off.view.intents = Intents { automation: Automation { economic, ..Automation::default() }, ..Intents::default() };
-    one(&step_violations(&mut PacingChecker::default(), &off, MoveKind::Economic), "I9", "automation is off");
+    assert_one(&step_violations(&mut PacingChecker::default(), &off, MoveKind::Economic), "I9", "automation is off");
     assert!(step_violations(&mut PacingChecker::default(), &off, MoveKind::Voluntary).is_empty());
     let until = WALL + Millis(1);
     fleet.rules.freeze.push(FreezeWindow { from: WALL, until, reason: "close".to_owned() });
     let mut frozen = input(&fleet, NOW);
-    one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Economic), "I16", "freeze");
-    one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Voluntary), "I9", "freeze");
+    assert_one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Economic), "I16", "freeze");
+    assert_one(&step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Voluntary), "I9", "freeze");
     assert!(step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Safety).is_empty());
     frozen.view.wall = until;
     assert!(step_violations(&mut PacingChecker::default(), &frozen, MoveKind::Economic).is_empty(), "it is over");
@@ -241,14 +241,14 @@ fn i9_step_at_provider_with_impaired_api_trips() {
     for kind in [MoveKind::Voluntary, MoveKind::Economic] {
         assert_eq!(step_violations(&mut PacingChecker::default(), &seen_by(3), kind), Vec::<String>::new(), "{kind:?}");
         // Both regions count if they belong to the provider.
-        let faults = step_violations(&mut PacingChecker::default(), &seen_by(4), kind);
+        let messages = step_violations(&mut PacingChecker::default(), &seen_by(4), kind);
         let touched = [RegionIx(0), RegionIx(1)].iter().filter(|r| fleet.provider_of(**r) == provider).count();
-        assert_eq!(faults.len(), touched, "{faults:?}");
-        assert!(faults.iter().all(|f| f.starts_with("I9") && f.contains("API is impaired")), "{faults:?}");
+        assert_eq!(messages.len(), touched, "{messages:?}");
+        assert!(messages.iter().all(|f| f.starts_with("I9") && f.contains("API is impaired")), "{messages:?}");
     }
     assert!(
         step_violations(&mut PacingChecker::default(), &seen_by(6), MoveKind::Safety).is_empty(),
-        "nobody waits in an outage"
+        "safety moves are not paced"
     );
     let api_override = |impaired: bool| {
         let (until, by, reason) = (WALL + Millis(1), Principal::default(), String::new());
@@ -271,21 +271,21 @@ fn i9_step_at_provider_with_impaired_api_trips() {
 }
 
 #[test]
-fn i10_a_second_economic_move_within_residency_trips() {
+fn i10_economic_move_within_dwell_time_trips() {
     let fleet = fleet();
-    let residency = fleet.rules.min_dwell.0;
+    let dwell = fleet.rules.min_dwell.0;
     for first in MoveKind::ALL {
         let mut paced = PacingChecker::default();
         assert!(step_violations(&mut paced, &input(&fleet, NOW), first).is_empty());
-        let soon = input(&fleet, after(residency - 1));
-        one(&step_violations(&mut paced.clone(), &soon, MoveKind::Economic), "I10", "residency");
+        let soon = input(&fleet, after(dwell - 1));
+        assert_one(&step_violations(&mut paced.clone(), &soon, MoveKind::Economic), "I10", "dwell");
         assert!(step_violations(&mut paced.clone(), &soon, MoveKind::Voluntary).is_empty(), "only economic moves wait");
-        assert!(step_violations(&mut paced, &input(&fleet, after(residency)), MoveKind::Economic).is_empty());
+        assert!(step_violations(&mut paced, &input(&fleet, after(dwell)), MoveKind::Economic).is_empty());
     }
 }
 
 #[test]
-fn i13_an_economic_move_on_what_is_stale_or_bad_trips() {
+fn i13_economic_move_on_stale_or_bad_reports_trips() {
     let fleet = fleet();
     type Mutation = fn(&mut VantageReport);
     let mutations: [(&str, Mutation); 4] = [
@@ -300,7 +300,11 @@ fn i13_an_economic_move_on_what_is_stale_or_bad_trips() {
         let others = fleet.vantages.iter().map(|v| v.region != RegionIx(1)).collect::<Vec<_>>();
         let reports = bad.view.reports.iter_mut().zip(others).filter(|(_, other)| *other).take(5);
         reports.filter_map(|(r, _)| r.as_mut()).for_each(mutate);
-        one(&step_violations(&mut PacingChecker::default(), &bad, MoveKind::Economic), "I13", "recently seen serving");
+        assert_one(
+            &step_violations(&mut PacingChecker::default(), &bad, MoveKind::Economic),
+            "I13",
+            "recently seen serving",
+        );
         assert!(step_violations(&mut PacingChecker::default(), &bad, MoveKind::Safety).is_empty(), "{what}");
     }
 }

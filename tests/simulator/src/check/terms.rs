@@ -11,10 +11,7 @@ pub struct StoreWrite {
 
 /// I2: each term is acquired once, is higher than the previous one, and ends all writes under earlier terms. `newest`
 /// is the highest so far.
-///
-/// # Errors
-/// If the write violates this.
-pub fn newest_alone_writes(newest: u64, write: StoreWrite) -> Result<(), String> {
+pub fn only_newest_term_writes(newest: u64, write: StoreWrite) -> Result<(), String> {
     let StoreWrite { term, acquires } = write;
     let fits = if acquires { term > newest } else { term == newest };
     let what = if acquires { "was taken" } else { "had a write accepted" };
@@ -31,9 +28,6 @@ pub struct PlanVersion {
 }
 
 /// I2: an edge never accepts a plan older than its current one, by generation or term, from any server.
-///
-/// # Errors
-/// If it does.
 pub fn never_regresses(used: Option<PlanVersion>, next: PlanVersion) -> Result<(), String> {
     let Some(used) = used else { return Ok(()) };
     let newer = next.generation > used.generation && next.term >= used.term;
@@ -51,7 +45,7 @@ mod tests {
 
     #[test]
     fn i2_a_write_under_a_term_that_is_over_trips() {
-        let write = |term, acquires| newest_alone_writes(5, StoreWrite { term, acquires });
+        let write = |term, acquires| only_newest_term_writes(5, StoreWrite { term, acquires });
         assert_eq!((write(5, false), write(6, true), write(8, true)), (Ok(()), Ok(()), Ok(())));
         for (term, acquires, what) in [
             (4, false, "a late write"),

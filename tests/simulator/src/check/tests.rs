@@ -203,7 +203,7 @@ fn i15_unsupported_verdict_trips() {
 }
 
 #[test]
-fn i11_what_is_published_and_not_committed_trips() {
+fn i11_uncommitted_publication_trips() {
     let fleet = fleet();
     let plan = plan(&fleet);
     let mut committed = CommittedPlan {

@@ -241,7 +241,7 @@ impl World {
             let belongs = self.is_configured(host) && self.runs(host, MemberProcess::Agent);
             !belongs || (holds && stored.record.membership.acknowledged.contains(id(host)))
         };
-        let serves = stored.standing().is_some() && self.open_gate(self.checks.primary()).is_some();
+        let serves = stored.summary().is_some() && self.open_gate(self.checks.primary()).is_some();
         serves && stored.record.phase == FailoverPhase::Steady && (0..self.members.len()).all(follows)
     }
 

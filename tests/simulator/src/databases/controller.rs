@@ -117,8 +117,8 @@ impl World {
             Input::Stored(_, None) => controller.calling = None,
             Input::Read(_, stored) => self.step(host, stored),
             Input::Stored(_, Some(stored)) => {
-                let Some((cue, effects)) = controller.storing.take() else { return };
-                self.reach_crash_point(host, CrashPoint::After(ControllerAction::Store(cue)));
+                let Some((trigger, effects)) = controller.storing.take() else { return };
+                self.reach_crash_point(host, CrashPoint::After(ControllerAction::Store(trigger)));
                 self.act(host, &effects);
                 self.step(host, stored);
             }
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    fn known(&mut self, host: usize) -> CoordinatorInput {
+    fn coordinator_input(&mut self, host: usize) -> CoordinatorInput {
         let seen = |member: usize| {
             let forbidden = self.has(member, DbFaultKind::Forbid);
             Some(MemberInfo {
@@ -187,12 +187,12 @@ impl World {
     }
 
     fn step(&mut self, host: usize, mut stored: Box<StoredRecord>) {
-        let (known, call, now) = (self.known(host), self.now, self.mono(host));
+        let (known, call, now) = (self.coordinator_input(host), self.now, self.mono(host));
         let (requests, controller) = (self.operator_requests(), self.controller(host));
         controller.calling = None;
         controller.coordinator.read(&stored.record, stored.incarnation, now);
-        let step = controller.coordinator.with_query(&stored.record, stored.incarnation, &known, now, |question| {
-            requests.iter().find_map(|request| question.grant(*request).ok()).unwrap_or_else(|| question.step())
+        let step = controller.coordinator.with_query(&stored.record, stored.incarnation, &known, now, |query| {
+            requests.iter().find_map(|request| query.grant(*request).ok()).unwrap_or_else(|| query.step())
         });
         let (Some(row), Some(mut next)) = (step.transition, step.record) else {
             // The initial primary looks lost until its first lease.
@@ -205,8 +205,8 @@ impl World {
             choice.loss = DataLoss::Nothing;
         }
         stored.record = next;
-        let keep = Event::Store(store::Input::Write(self.caller(host), call, stored));
-        self.decide(host, ControllerAction::Store(row.trigger), self.store_host(), keep);
+        let write = Event::Store(store::Input::Write(self.caller(host), call, stored));
+        self.decide(host, ControllerAction::Store(row.trigger), self.store_host(), write);
     }
 
     fn act(&mut self, host: usize, effects: &[FailoverEffect]) {
@@ -240,7 +240,7 @@ impl World {
                 |(at, awaited): &(Mono, bool)| !awaited && (command.is_some() || *at + IDLE_POLL_INTERVAL <= now);
             if self.is_configured(member) && self.controller(host).polled.get(&id(member)).is_none_or(is_due) {
                 self.controller(host).polled.insert(id(member), (now, true));
-                let question = Event::Agent(member::Input::Request(
+                let query = Event::Agent(member::Input::Request(
                     self.caller(host),
                     now,
                     command.unwrap_or(AgentCommand::Status),
@@ -249,7 +249,7 @@ impl World {
                     host,
                     ControllerAction::Request(id(member), command.unwrap_or(AgentCommand::Status)),
                     member,
-                    question,
+                    query,
                 );
             }
         }

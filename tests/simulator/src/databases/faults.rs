@@ -34,7 +34,7 @@ impl World {
         for draw in &spec.random {
             for _ in 0..draw.count {
                 if draw.chance.is_none_or(|chance| self.rng.random_ratio(chance.0, Share::ALL))
-                    && let Some(fault) = draw.among.choose(&mut self.rng)
+                    && let Some(fault) = draw.choices.choose(&mut self.rng)
                 {
                     self.plan(0, fault.clone());
                 }
@@ -79,21 +79,23 @@ impl World {
         let request = |host, what| match what {
             DbFaultKind::Switchover => Some(OperatorRequest::Switchover(MemberSet::only(id(host)))),
             DbFaultKind::Attest => Some(OperatorRequest::AttestDestroyed(MemberSet::only(id(host)))),
-            DbFaultKind::BreakGlass => Some(OperatorRequest::Promote { among: None, loss: Some(LossBound::Unbounded) }),
+            DbFaultKind::BreakGlass => {
+                Some(OperatorRequest::Promote { candidates: None, loss: Some(LossBound::Unbounded) })
+            }
             _ => None,
         };
         let all = self.hosts.iter().enumerate();
         all.flat_map(|(at, host)| host.active_faults.iter().filter_map(move |what| request(at, *what))).collect()
     }
 
-    fn victims(&mut self, whom: DbFaultTarget, same: usize) -> Vec<usize> {
+    fn victims(&mut self, target: DbFaultTarget, same: usize) -> Vec<usize> {
         let primary = self.checks.primary();
         let candidate = match self.store.current.record.phase {
             FailoverPhase::Promoting(candidate) => usize::from(candidate.0),
             _ => primary,
         };
         let is_standby = |host: &usize| self.is_configured(*host) && ![primary, candidate].contains(host);
-        let all: Vec<usize> = match whom {
+        let all: Vec<usize> = match target {
             DbFaultTarget::Primary => vec![primary],
             DbFaultTarget::Candidate => vec![candidate],
             DbFaultTarget::Standby | DbFaultTarget::Standbys => (0..self.members.len()).filter(is_standby).collect(),
@@ -102,7 +104,7 @@ impl World {
             DbFaultTarget::Controller | DbFaultTarget::Controllers => self.controller_hosts().collect(),
             DbFaultTarget::Store => vec![self.store_host()],
         };
-        let one = matches!(whom, DbFaultTarget::Standby | DbFaultTarget::Controller);
+        let one = matches!(target, DbFaultTarget::Standby | DbFaultTarget::Controller);
         if one { all.choose(&mut self.rng).copied().into_iter().collect() } else { all }
     }
 

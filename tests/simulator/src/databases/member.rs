@@ -45,7 +45,7 @@ pub(super) struct AgentProcess {
     todo: VecDeque<AgentEffect>,
     requesters: Vec<(Caller, Mono)>,
     callers: Vec<(Caller, ConfirmationRequest)>,
-    known: Option<Box<StoredRecord>>,
+    record: Option<Box<StoredRecord>>,
     read_at: Nanos,
     heartbeat_at: Nanos,
     clock: HeartbeatClock,
@@ -79,7 +79,7 @@ pub(super) enum Input {
 impl World {
     pub(super) fn at_agent(&mut self, host: usize, input: Input) {
         let (now, member) = (self.mono(host), &mut self.members[host]);
-        let (Some(machine), process) = (&member.agent, &mut member.process) else {
+        let (Some(state_machine), process) = (&member.agent, &mut member.process) else {
             if let Input::WatchdogReady { runs } = input {
                 self.start_agent(host, runs);
             }
@@ -115,13 +115,13 @@ impl World {
             Input::Read(_, stored) => self.learn(host, stored),
             Input::Claimed(_, None) => self.read(host),
             Input::Claimed(sent, Some(stored)) => {
-                if let Some(standing) = process.known.insert(stored).standing() {
-                    self.handle(host, agent::AgentEvent::Renewed { sent, summary: standing });
+                if let Some(current) = process.record.insert(stored).summary() {
+                    self.handle(host, agent::AgentEvent::Renewed { sent, summary: current });
                 }
             }
             Input::Prepared(leader) => self.prepared(host, leader),
             Input::Committed(session, record) => {
-                if machine.passes(&session, now) || self.mutation == Some(Mutation::RelaysBlindly) {
+                if state_machine.passes(&session, now) || self.mutation == Some(Mutation::RelaysBlindly) {
                     self.check_acknowledged(host, session, record);
                 }
             }
@@ -137,8 +137,8 @@ impl World {
             (true, true) => PostgresRole::Standby,
             (true, false) => PostgresRole::Primary(member.seal),
         };
-        let (machine, effects) = Agent::start(settings, member.seal, postgres, now);
-        member.agent = Some(machine);
+        let (state_machine, effects) = Agent::start(settings, member.seal, postgres, now);
+        member.agent = Some(state_machine);
         member.process = AgentProcess {
             todo: effects.into(),
             sync: SyncMode { standbys: MemberSet::NONE, ..sync },
@@ -151,10 +151,10 @@ impl World {
 
     fn handle(&mut self, host: usize, event: agent::AgentEvent) {
         let (now, member) = (self.mono(host), &mut self.members[host]);
-        let Some(machine) = &mut member.agent else { return };
-        let before = machine.lease;
-        member.process.todo.extend(machine.handle(event, now));
-        if machine.lease != before {
+        let Some(state_machine) = &mut member.agent else { return };
+        let before = state_machine.lease;
+        member.process.todo.extend(state_machine.handle(event, now));
+        if state_machine.lease != before {
             self.check_gate(host);
         }
         self.work(host);
@@ -163,19 +163,19 @@ impl World {
     fn tick(&mut self, host: usize) {
         self.post(TICK, host, Event::Agent(Input::Tick));
         self.handle(host, agent::AgentEvent::Tick);
-        let Member { agent: Some(machine), process, .. } = &self.members[host] else { return };
-        let primary = matches!(machine.postgres, PostgresRole::Primary(_));
-        let comes = primary && machine.lease.is_none() && !process.is_stopping;
+        let Member { agent: Some(state_machine), process, .. } = &self.members[host] else { return };
+        let primary = matches!(state_machine.postgres, PostgresRole::Primary(_));
+        let starting = primary && state_machine.lease.is_none() && !process.is_stopping;
         let alone = process.sync.standbys.len() < u32::from(process.sync.quorum);
-        let heartbeat_due = primary && (comes || alone || self.now >= process.heartbeat_at + HEARTBEAT_INTERVAL);
-        let calm = process
-            .known
+        let heartbeat_due = primary && (starting || alone || self.now >= process.heartbeat_at + HEARTBEAT_INTERVAL);
+        let settled = process
+            .record
             .as_ref()
-            .is_some_and(|k| k.standing().is_some_and(|s| s.primary.is_some()) && k.record.stamp == machine.seen);
-        if !calm || self.now >= process.read_at + SECOND {
+            .is_some_and(|k| k.summary().is_some_and(|s| s.primary.is_some()) && k.record.stamp == state_machine.seen);
+        if !settled || self.now >= process.read_at + SECOND {
             self.read(host);
         }
-        if comes {
+        if starting {
             self.allow(host, self.mono(host) + LeaseTimes::DEFAULT.lease);
             self.promote(host);
         }
@@ -197,8 +197,8 @@ impl World {
     }
 
     pub(super) fn open_gate(&self, host: usize) -> Option<GateSession> {
-        let machine = self.members[host].agent.as_ref().filter(|machine| machine.lease.is_some())?;
-        machine.admit(GateAccess::Writer, self.mono(host)).ok()
+        let state_machine = self.members[host].agent.as_ref().filter(|state_machine| state_machine.lease.is_some())?;
+        state_machine.admit(GateAccess::Writer, self.mono(host)).ok()
     }
 
     /// Retried until PostgreSQL accepts the command.
@@ -224,10 +224,13 @@ impl World {
     fn learn(&mut self, host: usize, stored: Box<StoredRecord>) {
         let process = &mut self.members[host].process;
         process.is_reading = false;
-        let Some(standing) = process.known.insert(stored).standing() else { return };
-        self.handle(host, agent::AgentEvent::Recorded(standing));
-        let Member { agent: Some(machine), process, .. } = &self.members[host] else { return };
-        if machine.postgres != PostgresRole::Standby || process.is_preparing || process.is_stopping || standing.handover
+        let Some(current) = process.record.insert(stored).summary() else { return };
+        self.handle(host, agent::AgentEvent::Recorded(current));
+        let Member { agent: Some(state_machine), process, .. } = &self.members[host] else { return };
+        if state_machine.postgres != PostgresRole::Standby
+            || process.is_preparing
+            || process.is_stopping
+            || current.handover
         {
             return;
         }
@@ -240,7 +243,7 @@ impl World {
 
     /// Whether the member has WAL that its primary never had.
     fn is_ahead(&self, host: usize, leader: usize) -> bool {
-        let theirs = self.log_behind(leader, GateAccess::Writer).filter(|_| self.reaches(host, leader));
+        let theirs = self.reachable_wal(leader, GateAccess::Writer).filter(|_| self.reaches(host, leader));
         self.members[host].data_dir.tip.zip(theirs).is_some_and(|(own, theirs)| {
             own.system == theirs.system
                 && own.position.timeline != theirs.position.timeline
@@ -249,7 +252,7 @@ impl World {
     }
 
     fn leader(&self, host: usize) -> Option<usize> {
-        let primary = self.members[host].process.known.as_ref()?.standing()?.primary?;
+        let primary = self.members[host].process.record.as_ref()?.summary()?.primary?;
         Some(usize::from(primary.0)).filter(|leader| *leader != host)
     }
 
@@ -354,7 +357,7 @@ impl World {
     /// Runs `pg_basebackup` into an empty directory, or `pg_rewind` on a former primary. Returns `None` on failure.
     fn make_standby(&mut self, host: usize, leader: Option<usize>) -> Option<()> {
         let DataDir { tip, was_primary, .. } = self.members[host].data_dir;
-        let fetch = |leader, listener| self.log_behind(leader, listener).filter(|_| self.reaches(host, leader));
+        let fetch = |leader, listener| self.reachable_wal(leader, listener).filter(|_| self.reaches(host, leader));
         let tip = match (tip, leader) {
             _ if self.has(host, DbFaultKind::DiskFull) => return None,
             (None, _) => fetch(leader?, GateAccess::Replication)?,

@@ -122,8 +122,8 @@ impl World {
         })
     }
 
-    /// The WAL of the primary on `host`, if its gate currently admits connections at `door`.
-    pub(super) fn log_behind(&self, host: usize, listener: GateAccess) -> Option<Point> {
+    /// The WAL of the primary on `host`, if its gate currently admits this kind of connection.
+    pub(super) fn reachable_wal(&self, host: usize, listener: GateAccess) -> Option<Point> {
         let member = &self.members[host];
         self.answering(host).filter(|_| !member.data_dir.standby && self.runs(host, MemberProcess::Agent))?;
         member.agent.as_ref()?.admit(listener, self.mono(host)).ok().and(member.data_dir.tip)
@@ -200,7 +200,7 @@ impl World {
     fn flush(&mut self, host: usize, record: Point) {
         self.members[host].data_dir.tip = Some(record);
         self.release_commits(host);
-        if self.log_behind(host, GateAccess::Replication).is_none() {
+        if self.reachable_wal(host, GateAccess::Replication).is_none() {
             return;
         }
         for standby in 0..self.members.len() {

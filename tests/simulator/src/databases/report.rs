@@ -61,7 +61,7 @@ impl Report<'_> {
             let (all, lost, accepted) = (sum(|o| o.acknowledged), sum(|o| o.lost), sum(|o| o.lost_by_consent));
             writeln!(f, "  {mode}: {all} writes acknowledged, {lost} lost, {accepted} given up by a break-glass")?;
         }
-        writeln!(f, "  members rewound with records of their own: {}", self.sum(|o| o.rewound))
+        writeln!(f, "  members rewound after diverging: {}", self.sum(|o| o.rewound))
     }
 }
 

@@ -47,7 +47,8 @@ pub(super) struct Draw {
     pub(super) count: u8,
     /// Probability of each draw. Defaults to always.
     pub(super) chance: Option<Share>,
-    pub(super) among: Vec<Fault>,
+    #[serde(rename = "among")]
+    pub(super) choices: Vec<Fault>,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
@@ -142,9 +143,6 @@ pub(super) enum MemberProcess {
 
 impl Scenario {
     /// Reads the file at `path`. Returns `None` if it is another kind of scenario.
-    ///
-    /// # Errors
-    /// If it is unreadable or invalid. The error names the file, the key and the fix.
     pub fn read(path: &Path) -> Result<Option<Self>> {
         #[derive(Deserialize)]
         struct Head {
@@ -174,8 +172,8 @@ impl Scenario {
         }
         check(&read.spec.faults, "spec.faults", None)?;
         for (i, draw) in read.spec.random.iter().enumerate() {
-            ensure!(!draw.among.is_empty(), "spec.random[{i}].among: name at least one fault");
-            check(&draw.among, &format!("spec.random[{i}].among"), None)?;
+            ensure!(!draw.choices.is_empty(), "spec.random[{i}].among: name at least one fault");
+            check(&draw.choices, &format!("spec.random[{i}].among"), None)?;
         }
         Ok(read)
     }

@@ -19,7 +19,7 @@ pub(super) struct StoredRecord {
 }
 
 impl StoredRecord {
-    pub(super) fn standing(&self) -> Option<RecordSummary> {
+    pub(super) fn summary(&self) -> Option<RecordSummary> {
         RecordSummary::of(&self.record, self.incarnation)
     }
 }
@@ -39,7 +39,7 @@ pub(super) enum Input {
 
 impl Store {
     /// The state after `replica-agent found`.
-    pub(super) fn found(shape: Shape) -> Self {
+    pub(super) fn bootstrap(shape: Shape) -> Self {
         let (incarnation, first) = (Incarnation(0), MemberId(0));
         let members = (0..shape.members).map(MemberId).collect();
         let record = DatabaseRecord {

@@ -101,7 +101,7 @@ fn every_checker_is_tripped_by_a_mutation() {
 }
 
 #[test]
-fn seeds_that_attempt_nothing_do_not_hold() {
+fn seeds_without_promotion_attempts_fail() {
     let (scenario, outcomes) = (Scenario::parse(SHIPPED).unwrap(), run_all(&scenario_with(SYNC, &[]), &[0, 1]));
     let report = Report { scenario: &scenario, named: "promotion", outcomes: &outcomes };
     assert!(!report.holds() && report.to_string().contains("never attempted: 2 seeds"), "{report}");
@@ -138,12 +138,14 @@ fn at_every_point(shape: &str, what: DbFaultKind, seconds: u64) {
     }
     println!("{what:?} at {count} points");
     // The agent stores the first lease.
-    for cue in
-        tidegate_failover::core::TRANSITIONS.iter().map(|row| row.trigger).filter(|cue| *cue != FailoverTrigger::Leased)
+    for trigger in tidegate_failover::core::TRANSITIONS
+        .iter()
+        .map(|row| row.trigger)
+        .filter(|trigger| *trigger != FailoverTrigger::Leased)
     {
         let around =
-            [CrashPoint::Before(ControllerAction::Store(cue)), CrashPoint::After(ControllerAction::Store(cue))];
-        assert!(around.iter().all(|point| tried.contains(point)), "no scenario has the step {cue:?}");
+            [CrashPoint::Before(ControllerAction::Store(trigger)), CrashPoint::After(ControllerAction::Store(trigger))];
+        assert!(around.iter().all(|point| tried.contains(point)), "no scenario has the step {trigger:?}");
     }
 }
 
@@ -166,7 +168,7 @@ fn a_primary_that_was_idle_for_an_hour_has_no_lag() {
 }
 
 #[test]
-fn an_agent_that_is_dead_for_days_does_not_cost_the_primary_when_the_store_goes() {
+fn primary_survives_store_outage_with_a_long_dead_agent() {
     let store_goes_after = |time: &str| {
         let then = format!("then: [{{ at: {time}, lasts: 30s, what: kill, of: store }}]");
         run_clean(
@@ -210,7 +212,7 @@ fn a_switchover_to_a_standby_that_is_behind_loses_nothing() {
 }
 
 #[test]
-fn a_wall_clock_that_steps_neither_hides_a_lag_nor_invents_one() {
+fn clock_step_neither_hides_nor_invents_lag() {
     for (clock, starved_at, refused) in [("back", 12, true), ("back", 27, false), ("forward", 27, false)] {
         let steps = format!("{{ at: 28s, what: clock-{clock}, of: primary }}");
         let starved = format!("{{ at: {starved_at}s, lasts: 20s, what: walsender-stopped, of: standbys }}");

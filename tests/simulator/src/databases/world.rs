@@ -142,7 +142,7 @@ impl World {
             hosts,
             members,
             controllers: (0..shape.controllers).map(|_| Controller::new(LeaseTimes::DEFAULT, Mono(0))).collect(),
-            store: Store::found(shape),
+            store: Store::bootstrap(shape),
             wal,
             faults: Faults::default(),
             checks: Checks::default(),
@@ -191,8 +191,8 @@ impl World {
         self.rng.random_range(span.from..=span.to)
     }
 
-    pub(super) fn millis(&mut self, among: Range<u64>) -> Nanos {
-        self.rng.random_range(among.start * MILLI..among.end * MILLI)
+    pub(super) fn millis(&mut self, range: Range<u64>) -> Nanos {
+        self.rng.random_range(range.start * MILLI..range.end * MILLI)
     }
 
     pub(super) fn note(&mut self, host: usize, text: impl FnOnce() -> String) {

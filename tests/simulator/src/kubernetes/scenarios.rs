@@ -38,7 +38,6 @@ pub const SCENARIOS: [Scenario; 2] = [
 /// The result of one seed.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// The seed.
     pub seed: u64,
     /// Broken invariants and missed expectations.
     pub violations: Vec<String>,
@@ -134,7 +133,7 @@ fn random_faults(seed: u64) -> Result<(World, String)> {
         world.record(&format!("FAULT {} {on} ({name} or {provider})", kinds[fault]));
         world.run(rng.random_range(1..45));
     }
-    world.record("FAULT none any more");
+    world.record("FAULT all repaired");
     world.proxies_report = true;
     for cluster in world.clusters.values_mut() {
         (cluster.down, cluster.agent_down) = (false, false);

@@ -130,9 +130,9 @@ impl World {
         self.feed(vec![Input::Readings(vec![reading.arrive(at).unwrap()])]);
     }
 
-    pub(super) fn drain(&mut self, place: &str) -> Result<CommandReply, Denial> {
+    pub(super) fn drain(&mut self, location: &str) -> Result<CommandReply, Denial> {
         self.request(OperatorCommand::Drain {
-            location: place.to_owned(),
+            location: location.to_owned(),
             service: None,
             duration: None,
             grace: Millis(0),
@@ -140,8 +140,8 @@ impl World {
         })
     }
 
-    pub(super) fn restore(&mut self, place: &str) -> Result<CommandReply, Denial> {
-        self.request(OperatorCommand::Restore { location: place.to_owned(), service: None, dry_run: false })
+    pub(super) fn restore(&mut self, location: &str) -> Result<CommandReply, Denial> {
+        self.request(OperatorCommand::Restore { location: location.to_owned(), service: None, dry_run: false })
     }
 
     /// Replaces the configuration by the shipped fleet with these edits.
@@ -149,8 +149,16 @@ impl World {
         let (next, from) = (candidate(edits)?, self.candidate.fleet.revision);
         let (candidate, removals, changes) = (Box::new(next.clone()), Vec::new(), Vec::new());
         let (yes_remove, accept_gap, first, dry_run) = (true, true, RolloutMode::All, false);
-        let reload =
-            OperatorCommand::Reload { candidate, from, removals, yes_remove, accept_gap, changes, first, dry_run };
+        let reload = OperatorCommand::Reload {
+            candidate,
+            from,
+            removals,
+            yes_remove,
+            accept_gap,
+            changes,
+            mode: first,
+            dry_run,
+        };
         self.request(reload).map_err(|denial| anyhow!("the configuration was refused: {}", denial.why))?;
         self.candidate = next;
         Ok(())
@@ -274,7 +282,7 @@ impl World {
             incarnation: 1,
             sequence: now,
             revision: fleet.revision.short(),
-            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+            local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             rtt: vec![RttClass(3); targets.len()],
             targets: targets.clone(),
             causes: Vec::new(),
@@ -285,7 +293,7 @@ impl World {
     fn load_reports(&self) -> Vec<Input> {
         let Some((fleet, plan)) = &self.applied else { return Vec::new() };
         let class = |split: &ClassSplit| {
-            let place = |region: RegionIx| {
+            let location = |region: RegionIx| {
                 let pools = fleet.pools().filter(|(pool, of)| {
                     of.endpoint.is_some() && fleet.placement_of(*pool).classes.contains(&split.class)
                 });
@@ -296,9 +304,9 @@ impl World {
                     (self.sent(fleet, split, region) / 1_000, fleet.regions[region.at()].name.to_string());
                 RegionLoad { region, issued, errors: if lost { issued } else { 0 }, open: 0, timed: 0, took: Millis(0) }
             };
-            let regions: Vec<RegionLoad> = split.receivers().map(place).collect();
+            let regions: Vec<RegionLoad> = split.receivers().map(location).collect();
             let demand = fleet.demand(split.class, split.group).0 * self.demand_percent / 100_000;
-            let dropped = demand.saturating_sub(regions.iter().map(|place| place.issued).sum());
+            let dropped = demand.saturating_sub(regions.iter().map(|location| location.issued).sum());
             ClassLoad { class: fleet.class_name(split.class), interval: Millis(1_000), dropped, regions }
         };
         let report = |(i, group): (usize, &tidegate_domain::ClientGroup)| {

@@ -24,7 +24,7 @@ spec:
   expect: { falseVerdicts: 0 }
 ";
 const ALONE: &str = "server: aws/eu-central-1";
-const AMONG: &str = "servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]";
+const SEVERAL: &str = "servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]";
 
 /// A forged decision.
 struct Forged {
@@ -39,7 +39,7 @@ impl Forged {
     /// Sets the weights of the first class at the first client group, in basis points.
     fn set_weights(&mut self, weights: &[(&str, u64)]) {
         let weight = |(name, share): &(&str, u64)| Weight {
-            region: place(&self.input.fleet, name),
+            region: region(&self.input.fleet, name),
             share: Bps::clamped(*share),
         };
         let mut weights: Vec<Weight> = weights.iter().map(weight).collect();
@@ -48,7 +48,7 @@ impl Forged {
     }
 }
 
-fn place(fleet: &Fleet, name: &str) -> RegionIx {
+fn region(fleet: &Fleet, name: &str) -> RegionIx {
     fleet.regions.iter().position(|r| r.name.to_string() == name).unwrap().into()
 }
 
@@ -102,12 +102,12 @@ fn publish(world: &mut World, plan: Plan, generation: u64, decision: u64) {
     world.effect(server, Effect::Publish { fleet, plan: Arc::new(plan), generation, decision }).unwrap();
 }
 
-/// The violations of a run after `slip` has tampered with it.
-fn violations(servers: &str, slip: impl FnOnce(&mut World)) -> Vec<String> {
+/// The violations of a run after it has been tampered with.
+fn violations(servers: &str, tamper: impl FnOnce(&mut World)) -> Vec<String> {
     let scenario = Scenario::parse(&TEXT.replace("SERVERS", servers), Path::new("doors.yaml")).unwrap();
     let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), 1, false).unwrap();
     world.run_until(scenario.spec.lasts.0).unwrap();
-    slip(&mut world);
+    tamper(&mut world);
     run::outcome(&scenario, &mut world, 1).broken
 }
 
@@ -126,7 +126,7 @@ fn violations_are_reported_with_one_or_several_servers() {
             f.set_weights(&[("aws/eu-central-1", 5_000), ("gcp/europe-west4", 4_000), ("gcp/europe-west1", 1_000)]);
         }),
         ("I8: aws/eu-central-1 carries", |f| {
-            let whole = Weight { region: place(&f.input.fleet, "aws/eu-central-1"), share: Bps::FULL };
+            let whole = Weight { region: region(&f.input.fleet, "aws/eu-central-1"), share: Bps::FULL };
             f.plan.splits.iter_mut().filter(|s| !s.weights.is_empty()).for_each(|s| s.weights = vec![whole]);
         }),
         ("I8: payroll/eu at edge-de: gcp gets 7000 of 10,000", |f| {
@@ -154,7 +154,7 @@ fn violations_are_reported_with_one_or_several_servers() {
             Arc::make_mut(&mut f.input.fleet).rules.freeze.push(window);
         }),
     ];
-    for servers in [ALONE, AMONG] {
+    for servers in [ALONE, SEVERAL] {
         for kind in [MoveKind::Voluntary, MoveKind::Economic] {
             let valid = |f: &mut Forged| {
                 good(f);
@@ -163,45 +163,45 @@ fn violations_are_reported_with_one_or_several_servers() {
             assert_eq!(violations(servers, |world| decide(world, Millis(0), valid)), Vec::<String>::new(), "{servers}");
         }
         for (fragment, change) in bad {
-            let said = violations(servers, |world| decide(world, Millis(0), change));
-            assert!(said.iter().any(|s| s.contains(fragment)), "{servers}: {fragment}: {said:?}");
+            let found = violations(servers, |world| decide(world, Millis(0), change));
+            assert!(found.iter().any(|s| s.contains(fragment)), "{servers}: {fragment}: {found:?}");
         }
     }
 }
 
 #[test]
 fn i10_economic_move_within_dwell_time_is_reported() {
-    for servers in [ALONE, AMONG] {
-        let said = violations(servers, |world| {
+    for servers in [ALONE, SEVERAL] {
+        let found = violations(servers, |world| {
             decide(world, Millis(0), good);
             decide(world, Millis(60_000), |f| {
                 f.set_weights(&[("aws/eu-central-1", 4_000), ("gcp/europe-west4", 4_000), ("azure/westeurope", 2_000)]);
                 f.kind = MoveKind::Economic;
             });
         });
-        let fragment = "I10: payroll/eu at edge-de: an economic move within minimum residency";
-        assert!(said.len() == 1 && said[0].contains(fragment), "{servers}: {said:?}");
+        let fragment = "I10: payroll/eu at edge-de: an economic move within the dwell time";
+        assert!(found.len() == 1 && found[0].contains(fragment), "{servers}: {found:?}");
     }
 }
 
 #[test]
 fn uncommitted_or_regressing_plans_are_reported() {
     let last = |world: &World| world.store.committed().unwrap().unwrap();
-    for servers in [ALONE, AMONG] {
-        let said = violations(servers, |world| {
+    for servers in [ALONE, SEVERAL] {
+        let found = violations(servers, |world| {
             let CommittedPlan { mut plan, generation, decision, .. } = last(world);
             plan.splits[0].weights.pop();
             publish(world, plan, generation, decision);
         });
-        assert!(said.iter().any(|s| s.contains("I11: generation 1 was published")), "{servers}: {said:?}");
+        assert!(found.iter().any(|s| s.contains("I11: generation 1 was published")), "{servers}: {found:?}");
     }
-    let said = violations(ALONE, |world| {
+    let found = violations(ALONE, |world| {
         decide(world, Millis(0), good);
         let CommittedPlan { plan, generation, decision, .. } = last(world);
         publish(world, plan.clone(), generation - 1, decision);
         publish(world, plan, generation + 1, decision + 1);
     });
     for fragment in ["I2: generation 1, decided under term 1, was published", "I12: decision 3 is not stored"] {
-        assert!(said.iter().any(|s| s.contains(fragment)), "{fragment}: {said:?}");
+        assert!(found.iter().any(|s| s.contains(fragment)), "{fragment}: {found:?}");
     }
 }

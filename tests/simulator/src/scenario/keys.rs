@@ -19,7 +19,7 @@ impl<'de> Deserialize<'de> for Count {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct Written {
+pub(super) struct RawFault {
     at: Span,
     #[serde(default)]
     lasts: Span,
@@ -38,32 +38,28 @@ pub(super) struct Written {
 
 /// The kinds each key applies to, and the message when it is used with another.
 const KEY_KINDS: &[(&str, &[FaultKind], &str)] = &[
-    (
-        "how",
-        &[FaultKind::Down, FaultKind::Api, FaultKind::StoreAway],
-        "only `down`, `api` and `store-away` happen in several ways",
-    ),
+    ("how", &[FaultKind::Down, FaultKind::Api, FaultKind::StoreAway], "only applies to `down`, `api` and `store-away`"),
     (
         "share",
         &[FaultKind::Errors, FaultKind::Lies, FaultKind::Follows, FaultKind::Lossy],
-        "only of `errs`, `lies`, `follows` and `lossy` a share fails",
+        "only applies to `errs`, `lies`, `follows` and `lossy`",
     ),
-    ("times", &[FaultKind::Slow, FaultKind::Lies], "only `slow` and `lies` make answers late"),
-    ("step", &[FaultKind::Clock], "only a `clock` steps"),
-    ("drift", &[FaultKind::Clock], "only a `clock` drifts"),
-    ("back", &[FaultKind::Clock], "only a `clock` goes backwards"),
-    ("from", &[FaultKind::Path], "only `path` has a side; `of` says whom the fault is about"),
+    ("times", &[FaultKind::Slow, FaultKind::Lies], "only applies to `slow` and `lies`"),
+    ("step", &[FaultKind::Clock], "only applies to `clock`"),
+    ("drift", &[FaultKind::Clock], "only applies to `clock`"),
+    ("back", &[FaultKind::Clock], "only applies to `clock`"),
+    ("from", &[FaultKind::Path], "only applies to `path` (`of` names the target)"),
     (
         "oneWay",
         &[FaultKind::Path, FaultKind::Cut],
-        "only `path` and `cut` have two ways; `mute` and `deaf` are those of one process",
+        "only applies to `path` and `cut` (for one process, use `mute` or `deaf`)",
     ),
-    ("regions", &[FaultKind::Split], "only a `split` has a smaller side"),
+    ("regions", &[FaultKind::Split], "only applies to `split`"),
 ];
 
-impl From<Written> for Fault {
-    fn from(written: Written) -> Self {
-        let Written { at, lasts, what, of, how, share, times, step, drift, back, from, one_way, regions } = written;
+impl From<RawFault> for Fault {
+    fn from(written: RawFault) -> Self {
+        let RawFault { at, lasts, what, of, how, share, times, step, drift, back, from, one_way, regions } = written;
         let mut keys = Vec::new();
         fn take<T>(keys: &mut Vec<(&'static str, u64)>, name: &'static str, key: Key<T>) -> Option<T> {
             let Spanned { value, referenced, .. } = key?;
@@ -95,7 +91,7 @@ impl Fault {
         let own = |name: &str| KEY_KINDS.iter().find(|(key, ..)| *key == name);
         self.keys.iter().find_map(|(name, line)| {
             let (_, kinds, why) = own(name)?;
-            (!kinds.contains(&self.what)).then(|| (*line, format!("{name}: {why}: take it out")))
+            (!kinds.contains(&self.what)).then(|| (*line, format!("{name}: {why}; remove it")))
         })
     }
 }

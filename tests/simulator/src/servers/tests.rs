@@ -125,7 +125,7 @@ fn i2_edges_accepting_older_plans_trip() {
     {{ at: 38s, lasts: 25s, what: down, of: gcp/us-east4, how: refuse }}, {{ at: 46s, lasts: 10s, what: crash, of: server-3 }}"
         );
         assert_eq!(changed(&faults, 1, |_| {}).1, "", "a server that cannot confirm freshness offers them nothing");
-        let (_, output) = changed(&faults, 1, |world| world.monitor.terms.credulous = true);
+        let (_, output) = changed(&faults, 1, |world| world.monitor.terms.trusts_stale_state = true);
         assert!(output.contains("I2: an edge goes from generation"), "{output}");
     }
 }
@@ -178,7 +178,7 @@ fn invalid_multi_server_file_explains_the_fix() {
         (
             "servers: [aws/eu-central-1, azure/westeurope, gcp/europe-west4]",
             "servers: [aws/eu-central-1]",
-            "2 to 9 places",
+            "2 to 9 regions",
         ),
         ("gcp/europe-west4]", "gcp/mars]", "spec.servers: the fleet has no region `gcp/mars`"),
         (

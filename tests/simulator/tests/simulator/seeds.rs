@@ -27,7 +27,7 @@ fn files() -> Vec<PathBuf> {
 
 fn holds(scenario: &Scenario, outcomes: &[Outcome]) {
     println!("{}", run::line(&scenario.name, outcomes));
-    assert_eq!(run::over_all(scenario, outcomes), Vec::<AggregateFailure>::new(), "`{}`", scenario.name);
+    assert_eq!(run::aggregate_failures(scenario, outcomes), Vec::<AggregateFailure>::new(), "`{}`", scenario.name);
     for outcome in outcomes {
         assert_eq!(outcome.broken, Vec::<String>::new(), "`{}`, seed {}", scenario.name, outcome.seed);
     }
@@ -48,7 +48,7 @@ fn check_outcomes(scenario: &Scenario, outcomes: &[Outcome]) {
 fn every_scenario_holds_for_one_seed() {
     let mut scenarios: Vec<Scenario> = files().iter().map(|f| Scenario::read(f).unwrap()).collect();
     scenarios.retain(|s| !s.spec.alone);
-        let next = AtomicUsize::new(0);
+    let next = AtomicUsize::new(0);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..cores {

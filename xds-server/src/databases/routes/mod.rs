@@ -7,7 +7,7 @@ mod target;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::databases::known::known;
+use crate::databases::inputs::coordinator_input;
 use crate::databases::{DatabaseDependencies, boot_time};
 use acks::{Acks, LATE_NAMES_MAX};
 use anyhow::{Context, Result};
@@ -204,7 +204,7 @@ impl Routed {
     }
 
     fn routes(&self, model: &Model) -> Vec<DatabaseRoute> {
-        let members = known(&self.database, &model.fleet, &model.mask, &[]).members;
+        let members = coordinator_input(&self.database, &model.fleet, &model.mask, &[]).members;
         let permitted = members.iter().filter(|seen| seen.permitted).map(|seen| seen.id).collect();
         self.target.routes(&self.database, permitted)
     }

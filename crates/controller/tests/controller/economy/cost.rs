@@ -70,8 +70,13 @@ fn a_copy_is_priced_by_its_pair_and_by_the_tier_that_the_account_has_reached() {
         let mut fleet = with_state();
         change(&mut fleet);
         let economics = fleet.economics.as_ref().unwrap();
-        let costing =
-            CostModel { fleet: &fleet, economics, workload: &economics.workloads[0], demand: rps(1), whole: rps(1) };
+        let costing = CostModel {
+            fleet: &fleet,
+            economics,
+            workload: &economics.workloads[0],
+            demand: rps(1),
+            class_demand: rps(1),
+        };
         costing.moving(GCP, to)[CostTerm::Egress]
     };
     assert_eq!(egress(|_| {}, BELGIUM), cents(2_048 * 2));

@@ -134,20 +134,20 @@ impl EconomyFixture {
         let reading = FeedReading { fact, at, available_at: at, fresh_until: at + Millis(300_000) };
         self.send(Input::Readings(vec![reading.arrive(at).unwrap()]));
     }
-    pub(crate) fn quote(&mut self, region: RegionIx, signal: FeedValue) {
-        self.read(FeedFact::Region(self.fleet.regions[region.at()].name.clone(), signal));
+    pub(crate) fn quote(&mut self, region: RegionIx, value: FeedValue) {
+        self.read(FeedFact::Region(self.fleet.regions[region.at()].name.clone(), value));
     }
     pub(crate) fn evict(&mut self, region: RegionIx, which: std::ops::Range<usize>) {
         for e in &endpoints_in(&self.fleet, region)[which] {
             self.read(FeedFact::Eviction { endpoint: self.fleet.endpoints[e.at()].name.to_string() });
         }
     }
-    pub(crate) fn command(&mut self, ask: OperatorCommand) {
+    pub(crate) fn command(&mut self, command: OperatorCommand) {
         self.send(Input::Command {
             ticket: Ticket(self.second),
             by: "ada".to_owned(),
             reason: "test".to_owned(),
-            command: ask,
+            command,
         });
     }
     /// Reloads the same fleet under another revision.
@@ -162,7 +162,7 @@ impl EconomyFixture {
             yes_remove: false,
             accept_gap: true,
             changes: Vec::new(),
-            first: RolloutMode::All,
+            mode: RolloutMode::All,
             dry_run: false,
         });
         self.advance(1);
@@ -196,7 +196,7 @@ impl EconomyFixture {
                 incarnation: 1,
                 sequence: self.second,
                 revision: fleet.revision.short(),
-                own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+                local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
                 targets: fleet.endpoints.iter().map(sees).collect(),
                 rtt: fleet.endpoints.iter().map(|e| RttClass(self.rtt[e.region.at()])).collect(),
                 causes: Vec::new(),

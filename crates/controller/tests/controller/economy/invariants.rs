@@ -113,15 +113,15 @@ proptest! {
         cases: ProptestConfig::default().cases / 32, max_shrink_iters: 40, failure_persistence: None, ..ProptestConfig::default()
     })]
     #[test]
-    fn money_keeps_every_invariant(fleet in fleets(), spells in phases()) {
-        check(&play(fleet, &spells, START));
+    fn economic_moves_keep_every_invariant(fleet in fleets(), market in phases()) {
+        check(&play(fleet, &market, START));
     }
     #[test]
-    fn i7_neither_the_price_of_a_forbidden_region_nor_the_date_changes_a_plan(fleet in fleets(), spells in phases(), days in 1_u64..999) {
-        let mut bargain = spells.clone();
-        bargain.iter_mut().for_each(|spell| spell.spot[BELGIUM.at()] = 6);
+    fn i7_neither_the_price_of_a_forbidden_region_nor_the_date_changes_a_plan(fleet in fleets(), market in phases(), days in 1_u64..999) {
+        let mut bargain = market.clone();
+        bargain.iter_mut().for_each(|phase| phase.spot[BELGIUM.at()] = 6);
         let later = play(fleet.clone(), &bargain, START + Millis(days * 86_399_999));
-        prop_assert_eq!(play(fleet, &spells, START).plans, later.plans);
+        prop_assert_eq!(play(fleet, &market, START).plans, later.plans);
     }
 }
 

@@ -192,9 +192,9 @@ fn provider_share_limit_is_restored_regardless_of_cost() {
 
 #[test]
 fn restore_returns_drained_traffic() {
-    let (mut fixture, place) = (after(fleet(1), SPIKE, 120), || "azure".to_owned());
+    let (mut fixture, location) = (after(fleet(1), SPIKE, 120), || "azure".to_owned());
     fixture.command(OperatorCommand::Drain {
-        location: place(),
+        location: location(),
         service: None,
         duration: None,
         grace: Millis(0),
@@ -202,7 +202,7 @@ fn restore_returns_drained_traffic() {
     });
     fixture.minutes(6);
     assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
-    fixture.command(OperatorCommand::Restore { location: place(), service: None, dry_run: false });
+    fixture.command(OperatorCommand::Restore { location: location(), service: None, dry_run: false });
     fixture.minutes(6);
     assert_eq!((fixture.shares(0), fixture.moves().len()), ([0, 100, 0, 0], 1));
     assert_eq!(fixture.totals().moving, cents(600));
@@ -219,7 +219,7 @@ fn in_mid_ramp(fleet: Fleet) -> EconomyFixture {
 }
 
 #[test]
-fn a_ramp_outlives_a_reload() {
+fn ramp_survives_reload() {
     let mut fixture = in_mid_ramp(fleet(1));
     fixture.reload();
     fixture.minutes(4);
@@ -312,7 +312,7 @@ fn notices_for_everything_leave_the_weights_where_they_are() {
 #[test]
 fn forecast_matches_actual_moves() {
     let mut fixture = after(fleet(1), [100, 110, 150, 10], 60);
-    let triple = |place: &str| [PriceChange { place: place.to_owned(), per_cent: 300 }];
+    let triple = |location: &str| [PriceChange { location: location.to_owned(), percent: 300 }];
     let lost = fixture.model().forecast(&["aws".to_owned()], &triple("azure/westeurope"), fixture.now()).unwrap();
     assert_eq!(lost.immediate.after.unwrap().splits[0].share(GCP), Bps::FULL);
     assert_eq!((lost.moves, lost.hourly), (vec![], [100, 150, 150].map(cents)));
@@ -330,7 +330,7 @@ fn forecast_matches_actual_moves() {
 }
 
 #[test]
-fn a_notice_ends_by_a_withdrawal_and_not_by_an_older_one() {
+fn withdrawal_ends_a_notice_but_an_older_notice_does_not() {
     let mut fixture = after(fleet(1), CALM, 5);
     fixture.evict(AWS, 0..1);
     for (at, out) in [(START, 1), (fixture.now().wall, 0)] {

@@ -15,7 +15,7 @@ pub fn publish(store: &SimulatedStore, generation: u64, plan: &Plan) -> Result<(
 }
 
 /// Checks that generations never decrease. A restarted server may republish the same one.
-pub fn rises(last: Option<u64>, next: u64) -> Result<(), String> {
+pub fn generation_is_monotonic(last: Option<u64>, next: u64) -> Result<(), String> {
     match last {
         Some(last) if next < last => Err(format!("generation {next} after {last}")),
         _ => Ok(()),
@@ -25,8 +25,8 @@ pub fn rises(last: Option<u64>, next: u64) -> Result<(), String> {
 /// I6: no weight or spill outside the permitted set, and nothing for a group in a forbidden jurisdiction.
 pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     for split in &plan.splits {
-        let places = split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied());
-        for region in places {
+        let regions = split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied());
+        for region in regions {
             if !fleet.permits(split.class, region) || !fleet.permits_group(split.class, split.group) {
                 let (class, location) = (fleet.class_name(split.class), &fleet.regions[region.at()].name);
                 return Err(format!("I6: {class} at {location} for {}", fleet.groups[split.group.at()].name));
@@ -69,7 +69,7 @@ pub fn replays(store: &SimulatedStore, run: impl Fn(&CycleInput) -> CycleOutput)
 }
 
 /// Runs all checks. All writes must have been answered.
-pub fn whole(world: &World) -> Result<usize, String> {
+pub fn all_invariants(world: &World) -> Result<usize, String> {
     let count = replays(&world.sim_store, tidegate_planner::cycle)?;
     if let (Some(last), Some(committed)) = (world.published.last(), world.sim_store.committed())
         && last.generation > committed.generation
@@ -82,12 +82,12 @@ pub fn whole(world: &World) -> Result<usize, String> {
             ids.push(id);
             let active = world.sim_store.intents().unwrap_or_default();
             if active.drains.iter().any(|d| d.id == id && d.location != location) {
-                return Err(format!("drain #{id} names two places"));
+                return Err(format!("drain #{id} names two locations"));
             }
         }
     }
     if ids.windows(2).any(|w| w[0] > w[1] && !ids[..ids.len() - 1].contains(&w[1])) {
-        return Err(format!("ids of drains fall: {ids:?}"));
+        return Err(format!("drain ids decrease: {ids:?}"));
     }
     Ok(count)
 }

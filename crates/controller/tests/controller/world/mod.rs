@@ -34,7 +34,6 @@ pub fn payroll(changes: &[(&str, &str)]) -> Candidate {
     Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources }
 }
 
-/// One prober.
 #[derive(Debug, Clone)]
 struct Prober {
     fails: Vec<u8>,
@@ -45,7 +44,6 @@ struct Prober {
     sequence: u64,
 }
 
-/// One published plan.
 #[derive(Debug, Clone)]
 pub struct Published {
     pub at: u64,
@@ -55,7 +53,6 @@ pub struct Published {
     pub plan: Arc<Plan>,
 }
 
-/// The simulated deployment.
 #[derive(Debug)]
 pub struct World {
     pub candidate: Candidate,
@@ -71,26 +68,26 @@ pub struct World {
     pub gone: BTreeSet<EndpointIx>,
     /// How long a probe of a dead endpoint takes to fail: 0 refused, 400 hung or black-holed.
     pub fail_ms: u64,
-    /// A wrong health check: every endpoint fails for everyone, all probers live.
+    /// A misconfigured health check: every endpoint fails for every prober.
     pub wrong_path: bool,
     /// Probers that send no reports.
     pub silent: BTreeSet<usize>,
     /// Regions that each prober wrongly sees as failing, because of a path failure or a faulty prober.
     pub blind: BTreeMap<usize, BTreeSet<RegionIx>>,
-    /// Two edges of each group send what the plan says and report every second.
+    /// Whether two edges per group send the planned load and report it every second.
     pub edges: bool,
     /// Request error rate per mille by region, whatever the probers see.
     pub error_rates: BTreeMap<RegionIx, u64>,
     /// Response latency in milliseconds by region. The default is 20.
     pub latency_ms: BTreeMap<RegionIx, u64>,
     /// Makes a restarted server ignore stored intents, to test the checks.
-    pub forgetful: bool,
+    pub ignores_stored_intents: bool,
     /// Stops the probers and the server while the clock keeps running.
     pub stalled: bool,
     probers: Vec<Prober>,
     /// Inputs in flight, by arrival time.
     inbox: BTreeMap<(u64, u64), Input>,
-    mails: u64,
+    sent: u64,
     tickets: u64,
     pub answers: BTreeMap<u64, Result<CommandReply, Denial>>,
     pub published: Vec<Published>,
@@ -99,7 +96,6 @@ pub struct World {
     /// Canary plans with their times. `None` ends a canary.
     pub canaries: Vec<(u64, Option<CanaryPlan>)>,
     pub acked: Vec<(u64, Millis)>,
-    /// Detection latencies.
     pub detected: Vec<DetectionLatency>,
     pub stopped: bool,
     /// A write that the store has not answered.
@@ -124,9 +120,9 @@ impl World {
             error_rates: BTreeMap::new(),
             latency_ms: BTreeMap::new(),
             stalled: false,
-            forgetful: false,
+            ignores_stored_intents: false,
             inbox: BTreeMap::new(),
-            mails: 0,
+            sent: 0,
             tickets: 0,
             answers: BTreeMap::new(),
             published: Vec::new(),
@@ -139,7 +135,7 @@ impl World {
             stopped: false,
             candidate,
         };
-        world.forget_probes();
+        world.reset_probers();
         world
     }
 
@@ -156,7 +152,7 @@ impl World {
         Arc::clone(&self.candidate.fleet)
     }
 
-    fn forget_probes(&mut self) {
+    fn reset_probers(&mut self) {
         let n = self.candidate.fleet.endpoints.len();
         let one = Prober {
             fails: vec![0; n],
@@ -176,7 +172,7 @@ impl World {
     pub fn start(&mut self) {
         self.controller = Controller::new();
         let mut loaded = self.sim_store.load(self.candidate.clone());
-        if self.forgetful {
+        if self.ignores_stored_intents {
             loaded.intents = None;
         }
         self.feed(vec![Input::Loaded(Box::new(loaded))]);
@@ -206,8 +202,8 @@ impl World {
     }
 
     fn send(&mut self, after: u64, input: Input) {
-        self.mails += 1;
-        self.inbox.insert((self.clock + after, self.mails), input);
+        self.sent += 1;
+        self.inbox.insert((self.clock + after, self.sent), input);
     }
 
     fn run_effect(&mut self, effect: Effect) {
@@ -223,7 +219,7 @@ impl World {
             }
             Effect::Publish { fleet, plan, generation, decision } => {
                 checks::publish(&self.sim_store, generation, &plan).unwrap();
-                checks::rises(self.published.last().map(|p| p.generation), generation).unwrap();
+                checks::generation_is_monotonic(self.published.last().map(|p| p.generation), generation).unwrap();
                 checks::permitted(&fleet, &plan).unwrap();
                 self.published.push(Published { at: self.clock, generation, decision, fleet, plan });
             }
@@ -266,7 +262,11 @@ impl World {
     pub fn until(&mut self, ms: u64, what: &str, done: impl Fn(&Self) -> bool) -> u64 {
         let start = self.clock;
         while !done(self) {
-            assert!(self.clock - start < ms, "after {ms} ms still not: {what}\n{:#?}", self.model().alarms);
+            assert!(
+                self.clock - start < ms,
+                "timed out after {ms} ms waiting until: {what}\n{:#?}",
+                self.model().alarms
+            );
             self.run(STEP_MS);
         }
         self.clock - start
@@ -326,7 +326,7 @@ impl World {
                 class: fleet.class_name(s.class),
                 interval: Millis(1_000),
                 dropped: 0,
-                regions: s.weights.iter().map(|w| self.place_load(&fleet, s, *w)).collect(),
+                regions: s.weights.iter().map(|w| self.region_load(&fleet, s, *w)).collect(),
             };
             let classes: Vec<ClassLoad> = plan.splits.iter().filter(of).map(load).collect();
             let name = group.name.to_string();
@@ -338,7 +338,7 @@ impl World {
         }
     }
 
-    fn place_load(&self, fleet: &Fleet, s: &ClassSplit, w: Weight) -> RegionLoad {
+    fn region_load(&self, fleet: &Fleet, s: &ClassSplit, w: Weight) -> RegionLoad {
         let issued = fleet.demand(s.class, s.group).0 * u64::from(w.share.get()) / 10_000 / 1_000 / 2;
         let errors = issued * self.error_rates.get(&w.region).copied().unwrap_or(0) / 1_000;
         let (region, timed) = (fleet.regions[w.region.at()].name.to_string(), issued - errors);
@@ -354,7 +354,7 @@ impl World {
             incarnation: 1,
             sequence: p.sequence,
             revision: self.candidate.fleet.revision.short(),
-            own: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+            local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
             targets: p.seen.clone(),
             rtt: vec![RttClass(4); p.seen.len()],
             causes: Vec::new(),
@@ -385,16 +385,16 @@ impl World {
 
     /// Sends a command and waits for the reply.
     #[track_caller]
-    pub fn command(&mut self, ask: OperatorCommand) -> Result<CommandReply, Denial> {
-        let ticket = self.send_command(ask);
+    pub fn command(&mut self, command: OperatorCommand) -> Result<CommandReply, Denial> {
+        let ticket = self.send_command(command);
         self.until(2_000, "answered", |w| w.answers.contains_key(&ticket));
         self.answers[&ticket].clone()
     }
     /// Sends a command without waiting, and returns its ticket.
-    pub fn send_command(&mut self, ask: OperatorCommand) -> u64 {
+    pub fn send_command(&mut self, command: OperatorCommand) -> u64 {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        self.feed(vec![Input::Command { ticket, by: "ann".to_owned(), reason: "test".to_owned(), command: ask }]);
+        self.feed(vec![Input::Command { ticket, by: "ann".to_owned(), reason: "test".to_owned(), command }]);
         self.tickets
     }
     /// Submits a configuration as `config reload` does.
@@ -402,13 +402,13 @@ impl World {
         let answer = self.command(reload(candidate, self.model().fleet.revision));
         if answer.is_ok() {
             self.candidate = candidate.clone();
-            self.forget_probes_but_count();
+            self.reset_probers_keeping_sequence();
         }
         answer
     }
-    fn forget_probes_but_count(&mut self) {
+    fn reset_probers_keeping_sequence(&mut self) {
         let counts: Vec<u64> = self.probers.iter().map(|p| p.sequence).collect();
-        self.forget_probes();
+        self.reset_probers();
         for (p, n) in self.probers.iter_mut().zip(counts) {
             p.sequence = n + 1;
         }
@@ -426,12 +426,12 @@ impl World {
         let g = fleet.group(&Name::new(group).unwrap()).unwrap();
         self.plan().split(ClassIx::from(c), g).unwrap().clone()
     }
-    /// A place's or a whole provider's share in basis points, as published.
-    pub fn share(&self, class: &str, group: &str, place: &str) -> u16 {
+    /// The published share of a region or provider, in basis points.
+    pub fn share(&self, class: &str, group: &str, location: &str) -> u16 {
         let fleet = self.fleet();
         let inside = |r: RegionIx| {
             let region = &fleet.regions[r.at()];
-            region.name.to_string() == place || fleet.providers[region.provider.at()].name.as_str() == place
+            region.name.to_string() == location || fleet.providers[region.provider.at()].name.as_str() == location
         };
         self.split(class, group).weights.iter().filter(|w| inside(w.region)).map(|w| w.share.get()).sum()
     }
@@ -456,13 +456,12 @@ impl World {
     }
 }
 
-/// Builds a drain command.
-pub fn drain(place: &str) -> OperatorCommand {
-    drain_for(place, None)
+pub fn drain(location: &str) -> OperatorCommand {
+    drain_for(location, None)
 }
 /// Builds a drain command with an optional expiry.
-pub fn drain_for(place: &str, duration: Option<Millis>) -> OperatorCommand {
-    OperatorCommand::Drain { location: place.to_owned(), service: None, duration, grace: Millis(0), dry_run: false }
+pub fn drain_for(location: &str, duration: Option<Millis>) -> OperatorCommand {
+    OperatorCommand::Drain { location: location.to_owned(), service: None, duration, grace: Millis(0), dry_run: false }
 }
 /// Builds a reload that was compared with revision `from` and removes nothing.
 pub fn reload(candidate: &Candidate, from: Revision) -> OperatorCommand {
@@ -478,11 +477,10 @@ pub fn reload_first(candidate: &Candidate, from: Revision, first: RolloutMode) -
         yes_remove: false,
         accept_gap: false,
         changes,
-        first,
+        mode: first,
         dry_run: false,
     }
 }
-/// Builds a restore command.
-pub fn restore(place: &str) -> OperatorCommand {
-    OperatorCommand::Restore { location: place.to_owned(), service: None, dry_run: false }
+pub fn restore(location: &str) -> OperatorCommand {
+    OperatorCommand::Restore { location: location.to_owned(), service: None, dry_run: false }
 }

@@ -26,20 +26,19 @@ pub enum StoreFault {
     Torn,
 }
 
-/// The simulated store.
 #[derive(Clone)]
 pub struct SimulatedStore {
     pub store: Arc<dyn Store>,
     pub fault: StoreFault,
     /// Writes attempted, and writes persisted.
     pub writes: usize,
-    pub kept: usize,
+    pub persisted: usize,
     /// Kills the server at this write number. The flag says whether that write is persisted. No later one is.
     pub cut: Option<(usize, bool)>,
 }
 impl fmt::Debug for SimulatedStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shelf").field("fault", &self.fault).finish_non_exhaustive()
+        f.debug_struct("SimulatedStore").field("fault", &self.fault).finish_non_exhaustive()
     }
 }
 
@@ -48,7 +47,7 @@ impl SimulatedStore {
         Self::on(Arc::new(Memory::new(ManualClock::default().clock(), 64)))
     }
     pub fn on(store: Arc<dyn Store>) -> Self {
-        Self { store, fault: StoreFault::None, writes: 0, kept: 0, cut: None }
+        Self { store, fault: StoreFault::None, writes: 0, persisted: 0, cut: None }
     }
 
     pub fn write(
@@ -63,7 +62,7 @@ impl SimulatedStore {
             && self.writes >= at
         {
             if self.writes == at && kept {
-                self.keep(end_revision, puts, blobs);
+                self.persist(end_revision, puts, blobs);
             }
             return WriteResult::Unavailable { message: "killed".to_owned() };
         }
@@ -72,28 +71,33 @@ impl SimulatedStore {
             StoreFault::Liar => WriteResult::Done { revision: end_revision + 1 },
             StoreFault::Full if !safety => WriteResult::Full { message: message() },
             StoreFault::FullForAll => WriteResult::Full { message: message() },
-            StoreFault::None | StoreFault::Full | StoreFault::Hung => self.keep(end_revision, puts, blobs),
+            StoreFault::None | StoreFault::Full | StoreFault::Hung => self.persist(end_revision, puts, blobs),
             StoreFault::Torn => {
                 let rest = puts.into_iter().filter(|(key, _)| key != keys::PLAN);
-                self.keep(end_revision, rest.collect(), blobs)
+                self.persist(end_revision, rest.collect(), blobs)
             }
             StoreFault::Timeout { kept, .. } => {
                 if kept {
-                    self.keep(end_revision, puts, blobs);
+                    self.persist(end_revision, puts, blobs);
                 }
                 WriteResult::Unavailable { message: "time-out".to_owned() }
             }
         }
     }
 
-    fn keep(&mut self, end_revision: u64, puts: Vec<(String, Vec<u8>)>, blobs: &[(BlobHash, Vec<u8>)]) -> WriteResult {
+    fn persist(
+        &mut self,
+        end_revision: u64,
+        puts: Vec<(String, Vec<u8>)>,
+        blobs: &[(BlobHash, Vec<u8>)],
+    ) -> WriteResult {
         for (hash, bytes) in blobs {
             assert_eq!(self.store.put_blob(bytes, tidegate_store::Urgency::Ordinary).unwrap(), *hash);
         }
         let condition = if end_revision == 0 { Condition::Absent } else { Condition::Modified(end_revision) };
         let ops = puts.into_iter().map(|(key, value)| Op::put(key, value)).collect();
         let outcome = self.store.txn(Txn::of(ops).when(keys::END, condition)).unwrap();
-        self.kept += usize::from(outcome.succeeded);
+        self.persisted += usize::from(outcome.succeeded);
         if outcome.succeeded { WriteResult::Done { revision: outcome.revision } } else { WriteResult::Conflict }
     }
 

@@ -110,7 +110,7 @@ fn repeated_restarts_do_not_leak_identities() {
         world.run_until_converged(20_000);
         world.run(2_000);
     }
-    let known = world.nodes[0].as_mut().unwrap().transport_mut().names_known();
+    let known = world.nodes[0].as_mut().unwrap().transport_mut().cached_identities();
     assert!((3..=5).contains(&known), "{known} names of 3 members");
 }
 

@@ -1,5 +1,6 @@
-//! Golden bytes for every format. After an intended change, run `UPDATE_GOLDEN=1 cargo test -p tidegate-gossip golden`,
-//! and bump the format version if an older member could not read it.
+//! Golden bytes for every format. After an intended change, run
+//! `UPDATE_GOLDEN=1 cargo test -p tidegate-detector golden`, and bump the format version if an older member could not
+//! read it.
 
 use super::world::{KEY, START_MS, name};
 use crate::gossip::identity::{BROADCAST, Id, Role, WireCodec, parts_of, tag_of};
@@ -57,7 +58,7 @@ fn ids() -> [Id; 3] {
 }
 
 fn headers() -> Vec<(String, Header<Id>)> {
-    let [a, b, nobody] = ids();
+    let [a, b, placeholder] = ids();
     let messages = [
         ("ping", Message::Ping(7)),
         ("ack", Message::Ack(255)),
@@ -72,7 +73,7 @@ fn headers() -> Vec<(String, Header<Id>)> {
         ("turn-undead", Message::TurnUndead),
     ];
     let header = |(at, (name, message)): (usize, (&str, Message<Id>))| {
-        let (src, dst) = if at % 2 == 0 { (a.clone(), b.clone()) } else { (b.clone(), nobody.clone()) };
+        let (src, dst) = if at % 2 == 0 { (a.clone(), b.clone()) } else { (b.clone(), placeholder.clone()) };
         (format!("header-{name}"), Header { src, src_incarnation: 513, dst, message })
     };
     messages.into_iter().enumerate().map(header).collect()
@@ -89,7 +90,7 @@ fn contents() -> Vec<(String, Content<'static>)> {
     let of = |(at, (name, header)): (usize, (String, Header<Id>))| {
         let named = |id: &Id| if at % 2 == 0 { MemberRef::Full(id.clone()) } else { MemberRef::Hash(id.hash()) };
         let update = |(_, member): (String, Member<Id>)| Update {
-            who: named(member.id()),
+            member: named(member.id()),
             incarnation: member.incarnation(),
             state: member.state(),
         };
@@ -100,9 +101,9 @@ fn contents() -> Vec<(String, Content<'static>)> {
             (false, 0) => ContentBody::Updates(members().into_iter().map(update).collect()),
             (false, _) => ContentBody::Updates(Vec::new()),
         };
-        let whole = (at % 2 == 0).then_some((header.src, START_MS + 40));
+        let sender = (at % 2 == 0).then_some((header.src, START_MS + 40));
         let incarnation = if at % 4 < 2 { header.src_incarnation } else { 0 };
-        (name, Content { whole, incarnation, tag, number, about, rest })
+        (name, Content { sender, incarnation, tag, number, about, rest })
     };
     headers().into_iter().enumerate().map(of).collect()
 }
@@ -171,17 +172,17 @@ fn reports_keep_their_bytes() {
     let mut user_path = report(9);
     user_path.states[5] = TargetState::UserPath;
     let causes = vec![(2, ProbeFailure::Refused), (5, ProbeFailure::Status(503)), (6, ProbeFailure::NoAnswer)];
-    let because = OwnReport { causes, ..report(9) };
+    let with_causes = OwnReport { causes, ..report(9) };
     let made = vec![
         ("full".to_owned(), encode_full("aws-1", START_MS, 1, &report(9)).unwrap()),
         ("full-no-rtt".to_owned(), encode_full("aws-1", START_MS, 2, &bare).unwrap()),
         ("full-no-target".to_owned(), encode_full("v", 1, u64::MAX, &report(0)).unwrap()),
         ("digest".to_owned(), encode_digest("aws-1", START_MS, 3, &report(9), 1)),
         ("full-user-path".to_owned(), encode_full("aws-1", START_MS, 4, &user_path).unwrap()),
-        ("full-causes".to_owned(), encode_full("aws-1", START_MS, 5, &because).unwrap()),
+        ("full-causes".to_owned(), encode_full("aws-1", START_MS, 5, &with_causes).unwrap()),
     ];
     let stored = golden("report.txt", &made);
-    let sent = [report(9), bare, report(0), report(9), user_path, because];
+    let sent = [report(9), bare, report(0), report(9), user_path, with_causes];
     for ((name, bytes), sent) in stored.iter().zip(&sent) {
         let parsed = decode(bytes).unwrap();
         let (vantage, revision_short) = (parsed.vantage.as_str(), parsed.revision);
@@ -214,8 +215,8 @@ fn other_report_format_is_dropped_with_its_own_reason() {
         assert_eq!(decode(&bytes), Err(expected));
         let (events_tx, events) = channel();
         let sender = ids()[0].clone();
-        let mut spread = ReportCache::new(name(0), Role::Prober, events_tx);
-        assert!(matches!(spread.receive_item(&bytes, Some(&sender)), Ok(None)));
+        let mut cache = ReportCache::new(name(0), Role::Prober, events_tx);
+        assert!(matches!(cache.receive_item(&bytes, Some(&sender)), Ok(None)));
         assert!(matches!(events.try_recv(), Ok(ReportEvent::Undecodable(DecodeReportError::OtherFormat))));
         assert!(events.try_recv().is_err(), "it must not be relayed");
     }

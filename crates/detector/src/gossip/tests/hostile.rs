@@ -245,8 +245,8 @@ proptest! {
         let content = read(&contents[0]).unwrap();
         prop_assert!(matches!(&content.rest, ContentBody::Updates(updates) if !updates.is_empty()), "a leave is sent as an update");
         let mallory = id("mallory", START_MS + 9_000);
-        let head_length = write(&Content { rest: ContentBody::Updates(Vec::new()), whole: Some((mallory.clone(), START_MS)), ..content.clone() }).len();
-        let mut bytes = write(&Content { whole: Some((mallory.clone(), START_MS)), ..content });
+        let head_length = write(&Content { rest: ContentBody::Updates(Vec::new()), sender: Some((mallory.clone(), START_MS)), ..content.clone() }).len();
+        let mut bytes = write(&Content { sender: Some((mallory.clone(), START_MS)), ..content });
         // Mutate anywhere, or only the updates.
         let begins = if head { 0 } else { head_length };
         let place = begins + at.index(bytes.len() - begins);

@@ -18,7 +18,7 @@ fn joining(token: &str, vantage: &str, nonce: u8) -> JoinAttempt {
     JoinAttempt::new(token, &name(vantage), [nonce; NONCE_BYTES]).unwrap()
 }
 
-fn invited() -> (JoinTokens, String) {
+fn issued() -> (JoinTokens, String) {
     let mut all = JoinTokens::default();
     let random = std::array::from_fn(|i| u8::try_from(i).unwrap());
     let token = all.issue(name("aws-3"), HOUR, random, NOW).unwrap();
@@ -26,8 +26,8 @@ fn invited() -> (JoinTokens, String) {
 }
 
 #[test]
-fn a_token_lets_one_prober_in_once() {
-    let (mut all, token) = invited();
+fn token_is_single_use() {
+    let (mut all, token) = issued();
     let new = joining(&token, "aws-3", 1);
     let (who, reply) = all.redeem(&new.request(), RING, NOW).unwrap();
     assert_eq!((who.as_str(), new.open(&reply).unwrap().as_str()), ("aws-3", RING));
@@ -41,7 +41,7 @@ fn a_token_lets_one_prober_in_once() {
 
 #[test]
 fn token_is_bound_to_one_vantage_and_expires() {
-    let (mut all, token) = invited();
+    let (mut all, token) = issued();
     let other = joining(&token, "gcp-1", 1).request();
     assert_eq!(all.redeem(&other, RING, NOW).unwrap_err(), RedeemTokenError::Proof { vantage: "gcp-1".to_owned() });
     let renamed = JoinRequest { vantage: "aws-3".to_owned(), ..other };
@@ -57,7 +57,7 @@ fn token_is_bound_to_one_vantage_and_expires() {
 
 #[test]
 fn tampered_messages_are_rejected_without_consuming_token() {
-    let (mut all, token) = invited();
+    let (mut all, token) = issued();
     let new = joining(&token, "aws-3", 1);
     let good = new.request();
     for field in 0..4_usize {
@@ -79,14 +79,14 @@ fn tampered_messages_are_rejected_without_consuming_token() {
         assert!(matches!(new.open(&bad), Err(JoinError::Forged)), "byte {at}");
     }
     assert!(matches!(new.open(&JoinReply::default()), Err(JoinError::Forged)));
-    let (_, empty) = invited().0.redeem(&good, "", NOW).unwrap();
+    let (_, empty) = issued().0.redeem(&good, "", NOW).unwrap();
     assert!(matches!(new.open(&empty), Err(JoinError::Keyring(_))), "an empty keyring is rejected");
 }
 
 #[test]
 fn malformed_tokens_and_exceeded_limits_are_reported() {
-    let cut = &invited().1[..20];
-    for bad in ["", "tgj_", "tg_00", cut, &format!("{}0", invited().1), "tgj_zz"] {
+    let cut = &issued().1[..20];
+    for bad in ["", "tgj_", "tg_00", cut, &format!("{}0", issued().1), "tgj_zz"] {
         let error = JoinAttempt::new(bad, &name("aws-3"), [0; NONCE_BYTES]).unwrap_err();
         assert!(
             matches!(error, JoinError::Malformed) && error.to_string().contains("80 hexadecimal"),

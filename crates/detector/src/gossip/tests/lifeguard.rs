@@ -89,7 +89,7 @@ proptest! {
 }
 
 #[test]
-fn the_newest_timer_of_a_suspicion_is_the_one_that_foca_gets() {
+fn foca_gets_newest_suspicion_timer() {
     let mut suspicions = Suspicions::default();
     assert!(suspicions.raise(suspect_id(), timer(4)));
     assert!(!suspicions.raise(suspect_id(), timer(5)));
@@ -115,7 +115,11 @@ fn member_receiving_nothing_extends_its_suspicions() {
             degraded_after.get_or_insert(since);
         }
         // Seven probes of half a second, a suspicion, and its maximum extension.
-        assert!(since <= 8 * 500 + 2_000 + HELD_MAX.0, "held for ever: {} of 7", downs_reported_by(&world, 5));
+        assert!(
+            since <= 8 * 500 + 2_000 + HELD_MAX.0,
+            "suspicions never expired: {} of 7",
+            downs_reported_by(&world, 5)
+        );
     }
     assert!(degraded_after.is_some_and(|after| after <= 1_600), "{degraded_after:?}");
     assert!(counted(&world, 5, |c| c.held_for_local_health) > 0);
@@ -194,8 +198,8 @@ fn live_suspect_refutes_to_the_suspecting_node() {
         let confirms = counted(&world, suspecter, |c| c.confirms);
         world.run(1_450);
         world.cut = Box::new(move |from, to| {
-            let its_way = from == SUSPECT || to == SUSPECT;
-            its_way && from != suspecter && to != suspecter
+            let involves_suspect = from == SUSPECT || to == SUSPECT;
+            involves_suspect && from != suspecter && to != suspecter
         });
         let suspected = |world: &World| {
             let members = world.nodes[suspecter].as_ref().unwrap().members();

@@ -28,9 +28,9 @@ fn timers(i: usize) -> [Timer<Id>; 2] {
 }
 /// Member 0 probes `i`. Returns the serial and the delay before indirect probes, in ms.
 fn probe(probing: &mut Probing, i: usize, number: u8, ms: u64) -> (u64, u64) {
-    let [ask, next] = timers(i);
+    let [indirect, next] = timers(i);
     let sends: [(SocketAddr, Vec<u8>); 1] = [(addr(i), encode(0, i, Message::Ping(number)))];
-    let begun = probing.begin((id(i), ask, next), PERIOD, &sends, at(ms));
+    let begun = probing.begin((id(i), indirect, next), PERIOD, &sends, at(ms));
     assert_eq!(begun.over, at(ms) + PERIOD);
     (begun.serial, begun.indirect.since(at(ms)).0)
 }
@@ -89,8 +89,8 @@ fn ack_to_non_probe_ping_is_ignored() {
     let mut probing = Probing::default();
     for number in 0..=u8::MAX {
         let (serial, _) = probe(&mut probing, 1, number, 1_000 * u64::from(number));
-        let beside = Message::Ack(probing.unused_number());
-        assert_eq!(probing.on_message(&encode(1, 0, beside), at(1_000 * u64::from(number) + 5)), None);
+        let ack = Message::Ack(probing.unused_number());
+        assert_eq!(probing.on_message(&encode(1, 0, ack), at(1_000 * u64::from(number) + 5)), None);
         assert_eq!(probing.known(), 0, "the ack is not sampled");
         assert!(matches!(probing.over(serial, at(1_000 * u64::from(number) + 500)), ProbeEnd::Fire(..)));
     }

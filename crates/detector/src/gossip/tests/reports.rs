@@ -38,7 +38,7 @@ fn reports_of(world: &World, vantage: usize) -> Vec<(Mono, usize, &ReceivedRepor
 }
 
 /// A converged fleet in which nodes 0 to 2 are servers and the rest are probers.
-fn served(n: usize, loss_percent: u32, seed: u64) -> World {
+fn converged_fleet(n: usize, loss_percent: u32, seed: u64) -> World {
     let mut world = World::with_servers(n, 3, loss_percent, seed);
     world.run_until_converged(20_000);
     world
@@ -48,7 +48,7 @@ fn served(n: usize, loss_percent: u32, seed: u64) -> World {
 fn a_change_reaches_every_server_within_half_a_second() {
     let mut slowest: Vec<u64> = Vec::new();
     for seed in 0..40 {
-        let mut world = served(32, 5, 100 + seed);
+        let mut world = converged_fleet(32, 5, 100 + seed);
         for _ in 0..8 {
             (3..32).for_each(|i| world.publish(i, &all_ok(100)));
             world.run(250);
@@ -72,7 +72,7 @@ fn a_change_reaches_every_server_within_half_a_second() {
 /// A lost report is resent in full, since digests cannot be resolved without it.
 #[test]
 fn lost_change_is_retransmitted() {
-    let mut world = served(6, 0, 9);
+    let mut world = converged_fleet(6, 0, 9);
     for _ in 0..8 {
         world.publish(3, &all_ok(9));
         world.run(250);
@@ -97,7 +97,7 @@ fn lost_change_is_retransmitted() {
 /// A server that a vantage cannot reach gets its reports through relays.
 #[test]
 fn report_is_relayed_around_a_partition() {
-    let mut world = served(12, 0, 17);
+    let mut world = converged_fleet(12, 0, 17);
     // Vantage 5 and server 0 cannot reach each other.
     world.cut = Box::new(|from, to| (from, to) == (5, 0) || (from, to) == (0, 5));
     for _ in 0..40 {
@@ -118,7 +118,7 @@ fn report_is_relayed_around_a_partition() {
 /// A vantage sends its report to the servers and two probers, and relays the reports of two others.
 #[test]
 fn reports_cost_a_few_datagrams_a_second() {
-    let mut world = served(33, 0, 23);
+    let mut world = converged_fleet(33, 0, 23);
     let run_reports = |world: &mut World, seconds: u32| {
         for _ in 0..seconds * 4 {
             (3..33).for_each(|i| world.publish(i, &all_ok(100)));
@@ -143,7 +143,7 @@ fn reports_cost_a_few_datagrams_a_second() {
 
 #[test]
 fn digests_keep_reports_fresh_and_silence_ages_them() {
-    let mut world = served(8, 5, 21);
+    let mut world = converged_fleet(8, 5, 21);
     for _ in 0..40 {
         world.publish(4, &all_ok(50));
         world.run(250);
@@ -166,7 +166,7 @@ fn digests_keep_reports_fresh_and_silence_ages_them() {
 
 #[test]
 fn a_restarted_server_gets_full_reports_again() {
-    let mut world = served(6, 5, 31);
+    let mut world = converged_fleet(6, 5, 31);
     let run_reports = |world: &mut World, rounds: u32| {
         for _ in 0..rounds {
             (3..6).for_each(|i| world.publish(i, &all_ok(9)));
@@ -199,13 +199,13 @@ fn five_hundred_targets_fit_and_too_many_are_refused() {
     assert_eq!(refused, Err(PublishError::TooManyTargets { targets: 5_000 }));
 }
 
-fn spread(role: Role) -> (ReportCache, Receiver<ReportEvent>) {
+fn cache(role: Role) -> (ReportCache, Receiver<ReportEvent>) {
     let (events_tx, received) = channel();
     (ReportCache::new(name(0), role, events_tx), received)
 }
-fn receive(spread: &mut ReportCache, from: &str, data: &[u8]) {
+fn receive(cache: &mut ReportCache, from: &str, data: &[u8]) {
     let sender = Id { name: from.into(), ..Id::at(super::world::addr(3)) };
-    assert!(matches!(spread.receive_item(data, Some(&sender)), Ok(None)));
+    assert!(matches!(cache.receive_item(data, Some(&sender)), Ok(None)));
 }
 /// The sequence of the delivered report, if any, and the number of relay requests.
 fn drain_events(received: &Receiver<ReportEvent>) -> (Option<u64>, usize) {
@@ -221,35 +221,35 @@ fn drain_events(received: &Receiver<ReportEvent>) -> (Option<u64>, usize) {
 }
 
 #[test]
-fn a_digest_counts_only_with_its_states() {
-    let (mut spread, received) = spread(Role::Prober);
+fn digest_needs_matching_full_report() {
+    let (mut cache, received) = cache(Role::Prober);
     let (a, b) = (all_ok(9), states(9, |_| TargetState::Failing));
     // A digest that precedes its report is relayed, but only delivered once the report arrives.
-    receive(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
+    receive(&mut cache, "v1", &encode_digest("v1", 5, 2, &a, 1));
     assert_eq!(drain_events(&received), (None, 1));
-    receive(&mut spread, "v1", &encode_full("v1", 5, 1, &a).unwrap());
+    receive(&mut cache, "v1", &encode_full("v1", 5, 1, &a).unwrap());
     assert_eq!(drain_events(&received), (Some(2), 1));
     // A digest of other states is not delivered.
-    receive(&mut spread, "v1", &encode_digest("v1", 5, 4, &b, 3));
+    receive(&mut cache, "v1", &encode_digest("v1", 5, 4, &b, 3));
     assert_eq!(drain_events(&received), (None, 1));
     // Stale reports, duplicates and earlier incarnations are ignored.
-    receive(&mut spread, "v1", &encode_digest("v1", 5, 2, &a, 1));
-    receive(&mut spread, "v1", &encode_full("v1", 4, 9, &b).unwrap());
+    receive(&mut cache, "v1", &encode_digest("v1", 5, 2, &a, 1));
+    receive(&mut cache, "v1", &encode_full("v1", 4, 9, &b).unwrap());
     assert_eq!(drain_events(&received), (None, 0));
     // A new start counts from 1.
-    receive(&mut spread, "v1", &encode_full("v1", 6, 1, &b).unwrap());
+    receive(&mut cache, "v1", &encode_full("v1", 6, 1, &b).unwrap());
     assert_eq!(drain_events(&received), (Some(1), 1));
     // Reports in our own name are ignored.
-    receive(&mut spread, "v0", &encode_full("v0", 9, 9, &b).unwrap());
+    receive(&mut cache, "v0", &encode_full("v0", 9, 9, &b).unwrap());
     assert_eq!(drain_events(&received), (None, 0));
 }
 
 /// The replacement's incarnation is lower if the old host's clock was ahead.
 #[test]
 fn replaced_host_is_accepted_once_the_old_one_is_silent() {
-    let (mut spread, received) = spread(Role::Prober);
+    let (mut cache, received) = cache(Role::Prober);
     let mut publish = |start, sequence| {
-        receive(&mut spread, "v1", &encode_full("v1", start, sequence, &all_ok(9)).unwrap());
+        receive(&mut cache, "v1", &encode_full("v1", start, sequence, &all_ok(9)).unwrap());
         drain_events(&received).0
     };
     assert_eq!(publish(5, 1), Some(1));
@@ -263,14 +263,14 @@ fn replaced_host_is_accepted_once_the_old_one_is_silent() {
 
 #[test]
 fn only_probers_relay_and_only_first_hand_reports() {
-    let (mut prober, received) = spread(Role::Prober);
+    let (mut prober, received) = cache(Role::Prober);
     receive(&mut prober, "v2", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
     assert_eq!(drain_events(&received), (Some(1), 0), "a relayed report is not relayed again");
     receive(&mut prober, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
     assert_eq!(drain_events(&received), (None, 0), "the first-hand copy is then a duplicate");
     receive(&mut prober, "v1", &encode_full("v1", 5, 2, &all_ok(9)).unwrap());
     assert_eq!(drain_events(&received), (Some(2), 1));
-    let (mut server, received) = spread(Role::Observer);
+    let (mut server, received) = cache(Role::Observer);
     receive(&mut server, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
     assert_eq!(drain_events(&received), (Some(1), 0));
 }
@@ -330,12 +330,12 @@ fn causes_are_encoded_for_failing_targets() {
     use prost::Message as _;
     let unhealthy = |i: usize| (100..400).contains(&i);
     let plain = states(500, |i| if unhealthy(i) { TargetState::Failing } else { TargetState::Ok });
-    let because = |of: &dyn Fn(u32) -> ProbeFailure| OwnReport {
+    let with_causes = |of: &dyn Fn(u32) -> ProbeFailure| OwnReport {
         causes: (100..400).map(|at| (at, of(at))).collect(),
         ..plain.clone()
     };
     let bytes = |report: &OwnReport| encode_full("v1", START_MS, 1, report).unwrap();
-    let one = because(&|_| ProbeFailure::Status(503));
+    let one = with_causes(&|_| ProbeFailure::Status(503));
     assert_eq!(decode(&bytes(&one)).unwrap().body.unwrap().2, one.causes);
     assert_eq!(bytes(&one).len() - bytes(&plain).len(), 6, "a tag, a length, 503 and 300");
     let mut wire = tidegate_proto::v1::VantageReport::decode(&bytes(&one)[..]).unwrap();
@@ -356,7 +356,7 @@ fn causes_are_encoded_for_failing_targets() {
     }
     // With a different cause per target, round-trip times are dropped to make room. In a larger fleet the causes go
     // too.
-    let many = because(&|at| ProbeFailure::Status(100 + (at * 7 % 900) as u16));
+    let many = with_causes(&|at| ProbeFailure::Status(100 + (at * 7 % 900) as u16));
     let decoded = decode(&bytes(&many)).unwrap().body.unwrap();
     assert!(decoded.2 == many.causes && decoded.1.is_empty());
     let all = states(1_000, |_| TargetState::Failing);
@@ -367,7 +367,7 @@ fn causes_are_encoded_for_failing_targets() {
 
 #[test]
 fn change_from_slow_to_user_path_is_sent_at_once() {
-    let mut world = served(6, 0, 9);
+    let mut world = converged_fleet(6, 0, 9);
     let of = |cause: TargetState| states(9, move |i| if i == 2 { cause } else { TargetState::Ok });
     for _ in 0..8 {
         world.publish(3, &of(TargetState::Slow));
@@ -384,15 +384,15 @@ fn change_from_slow_to_user_path_is_sent_at_once() {
 /// A changed cause is delivered soon, and a flapping cause still costs only one report a second.
 #[test]
 fn changed_failure_cause_is_sent_with_the_next_report() {
-    let mut world = served(6, 0, 9);
-    let because = |cause: ProbeFailure| OwnReport {
+    let mut world = converged_fleet(6, 0, 9);
+    let with_causes = |cause: ProbeFailure| OwnReport {
         causes: vec![(2, cause)],
         ..states(9, |i| if i == 2 { TargetState::Failing } else { TargetState::Ok })
     };
     let mut publish = |ms: u64, cause: &dyn Fn(u64) -> ProbeFailure| {
         world.outputs.clear();
         for turn in 0..ms / 250 {
-            world.publish(3, &because(cause(turn)));
+            world.publish(3, &with_causes(cause(turn)));
             world.run(250);
         }
         let received = reports_of(&world, 3);
@@ -408,7 +408,7 @@ fn changed_failure_cause_is_sent_with_the_next_report() {
 }
 
 #[test]
-fn a_report_cannot_claim_more_targets_than_it_may() {
+fn target_count_over_limit_is_rejected() {
     use prost::Message as _;
     let full = encode_full("v1", 1, 1, &all_ok(9)).unwrap();
     let with = |count: u32, states: Vec<u8>| {
@@ -426,7 +426,7 @@ fn a_report_cannot_claim_more_targets_than_it_may() {
 
 proptest! {
     #[test]
-    fn what_is_squeezed_expands_to_itself_alone(
+    fn rle_round_trips_and_rejects_wrong_length(
         parts in prop::collection::vec((any::<u8>(), 1..300_usize), 0..12), mixed in prop::collection::vec(0..3_u8, 0..400),
     ) {
         let runs = parts.into_iter().flat_map(|(byte, times)| std::iter::repeat_n(byte, times));
@@ -442,36 +442,36 @@ proptest! {
     }
 
     #[test]
-    fn no_text_expands_to_more_than_is_asked_for(text in prop::collection::vec(any::<u8>(), 0..200), length in 0..600_usize) {
+    fn rle_output_has_expected_length(text in prop::collection::vec(any::<u8>(), 0..200), length in 0..600_usize) {
         prop_assert!(rle_decode(&text, length).is_none_or(|bytes| bytes.len() == length));
     }
 
     #[test]
     fn reports_round_trip(
         targets in prop::collection::vec((any_state(), 0..16_u8), 0..600),
-        revision: u64, incarnation: u64, sequence in 1..u64::MAX, references: u8, networks: u8, doubt: bool,
+        revision: u64, incarnation: u64, sequence in 1..u64::MAX, references: u8, networks: u8, self_doubt: bool,
         causes in prop::collection::vec(prop_oneof![0..9_u32, Just(503)], 0..600),
     ) {
-        let own = VantageHealth { references_reached: references, reference_networks: networks, unreliable: doubt };
+        let own = VantageHealth { references_reached: references, reference_networks: networks, unreliable: self_doubt };
         let (states, rtt): (Vec<_>, Vec<_>) = targets.into_iter().map(|(s, r)| (s, RttClass(r))).unzip();
-        let ill = |s: &TargetState| matches!(s, TargetState::Slow | TargetState::UserPath | TargetState::Failing);
-        let ill = (0..).zip(&states).filter(|(_, s)| ill(s)).map(|(at, _): (u32, _)| at);
-        let causes = ill.zip(causes).filter_map(|(at, code)| Some((at, ProbeFailure::from_code(code)?))).collect();
+        let bad = |s: &TargetState| matches!(s, TargetState::Slow | TargetState::UserPath | TargetState::Failing);
+        let bad = (0..).zip(&states).filter(|(_, s)| bad(s)).map(|(at, _): (u32, _)| at);
+        let causes = bad.zip(causes).filter_map(|(at, code)| Some((at, ProbeFailure::from_code(code)?))).collect();
         let report = OwnReport { revision_short: revision, own, states, rtt, causes };
         let parsed = decode(&encode_full("v1", incarnation, sequence, &report).unwrap()).unwrap();
         prop_assert_eq!((parsed.incarnation, parsed.sequence, parsed.revision), (incarnation, sequence, revision));
         prop_assert_eq!(parsed.own, own);
         // If a large report does not fit, round-trip times are dropped first, then causes.
-        let (_, rtt, said) = parsed.body.clone().unwrap_or_default();
+        let (_, rtt, decoded_causes) = parsed.body.clone().unwrap_or_default();
         prop_assert!(rtt == report.rtt || rtt.is_empty());
-        prop_assert!(said == report.causes || said.is_empty() && rtt.is_empty());
-        prop_assert_eq!(parsed.body, Some((report.states.clone(), rtt, said)));
+        prop_assert!(decoded_causes == report.causes || decoded_causes.is_empty() && rtt.is_empty());
+        prop_assert_eq!(parsed.body, Some((report.states.clone(), rtt, decoded_causes)));
         let digest = decode(&encode_digest("v1", incarnation, sequence, &report, 1)).unwrap();
         prop_assert_eq!((digest.hash, digest.body), (parsed.hash, None));
     }
 
     #[test]
-    fn no_bytes_make_the_reader_fail(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decode_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode(&bytes);
     }
 }

@@ -29,10 +29,10 @@ fn encode(src: &Id, dst: &Id, message: Message<Id>, rest: &[u8]) -> Vec<u8> {
     out.extend_from_slice(rest);
     out
 }
-fn nobody(_: u64) -> Option<Id> {
+fn no_members(_: u64) -> Option<Id> {
     None
 }
-fn among(members: &[Id]) -> impl Fn(u64) -> Option<Id> {
+fn lookup_in(members: &[Id]) -> impl Fn(u64) -> Option<Id> {
     |hash| members.iter().find(|id| id.hash() == hash).cloned()
 }
 
@@ -50,7 +50,7 @@ impl Pair {
         self.a.seal(&encode(&self.ids.0, &self.ids.1, Message::Broadcast, rest), at(5)).unwrap().bytes
     }
     fn open(&mut self, bytes: &[u8]) -> Result<Vec<u8>, DropReason> {
-        self.b.open(bytes, &nobody, at(5)).map(|taken| taken.payload)
+        self.b.open(bytes, &no_members, at(5)).map(|taken| taken.payload)
     }
     /// B replies to A, after which A knows that B knows it.
     fn answer(&mut self) -> usize {
@@ -58,7 +58,7 @@ impl Pair {
         let sealed = self.b.seal(&answer, at(5)).unwrap().bytes;
         // A node has every peer it talks to in its member list.
         let members = [self.ids.1.clone()];
-        assert_eq!(self.a.open(&sealed, &among(&members), at(5)).unwrap().payload, answer);
+        assert_eq!(self.a.open(&sealed, &lookup_in(&members), at(5)).unwrap().payload, answer);
         sealed.len()
     }
 }
@@ -68,15 +68,15 @@ fn indirect_prober_can_read_the_reply() {
     let mut pair = Pair::new();
     let ping = encode(&pair.ids.1, &pair.ids.0, Message::IndirectPing { origin: id("c", 1), probe_number: 1 }, &[]);
     let sealed = pair.b.seal(&ping, at(5)).unwrap().bytes;
-    pair.a.open(&sealed, &nobody, at(5)).unwrap();
+    pair.a.open(&sealed, &no_members, at(5)).unwrap();
     let answer = pair.seal(b"a report");
     assert!(pair.open(&answer).is_ok(), "B does not have A as a member");
 }
 
 proptest! {
     #[test]
-    fn what_is_sealed_opens_once_and_any_change_does_not(
-        rest in prop::collection::vec(any::<u8>(), 0..1_200), place: prop::sample::Index, bit in 0..8_u32, known: bool,
+    fn sealed_datagram_opens_once_and_rejects_tampering(
+        rest in prop::collection::vec(any::<u8>(), 0..1_200), offset: prop::sample::Index, bit in 0..8_u32, known: bool,
     ) {
         let mut pair = Pair::new();
         if known {
@@ -87,9 +87,9 @@ proptest! {
         let sealed = pair.seal(&rest);
         prop_assert!(sealed.len() <= MAX_DATAGRAM);
         let mut changed = sealed.clone();
-        changed[place.index(sealed.len())] ^= 1 << bit;
+        changed[offset.index(sealed.len())] ^= 1 << bit;
         prop_assert!(pair.open(&changed).is_err());
-        let cut = &sealed[..place.index(sealed.len())];
+        let cut = &sealed[..offset.index(sealed.len())];
         let refused = pair.open(cut).unwrap_err();
         prop_assert!(matches!(refused, DropReason::Truncated | DropReason::Forged));
         prop_assert_eq!(pair.open(&sealed), Ok(encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, &rest)));
@@ -111,7 +111,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_a_content_says_it_says_in_one_way(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
+    fn content_encoding_is_canonical(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
         crate::gossip::fuzzing::codec(&bytes);
     }
 
@@ -139,7 +139,7 @@ fn counter_behind_the_window_is_a_replay() {
     assert_eq!(pair.open(&sealed[3]), Err(DropReason::Replayed));
     assert_eq!(pair.open(&short), Err(DropReason::UnknownMember));
     let members = [id("a", 1), id("a", 2)];
-    assert_eq!(pair.b.open(&short, &among(&members), at(5)), Err(DropReason::Replayed));
+    assert_eq!(pair.b.open(&short, &lookup_in(&members), at(5)), Err(DropReason::Replayed));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn each_refusal_has_its_reason() {
         let mut post = Transport::new(Keyring::parse(keys).unwrap(), from.clone());
         post.seal(&encode(from, to, Message::Ping(1), &[]), at(START_MS)).unwrap().bytes
     };
-    let open = |to: &mut Transport, bytes: &[u8]| to.open(bytes, &nobody, at(START_MS));
+    let open = |to: &mut Transport, bytes: &[u8]| to.open(bytes, &no_members, at(START_MS));
     let good = seal(KEY, &a, &b);
     assert_eq!(open(&mut to, &[0; MAX_DATAGRAM + 1]), Err(DropReason::Oversized));
     assert_eq!(open(&mut to, &good[..OVERHEAD - 1]), Err(DropReason::Truncated));
@@ -163,11 +163,11 @@ fn each_refusal_has_its_reason() {
     let foreign = seal(OTHER_KEY, &a, &b);
     assert_eq!(open(&mut to, &foreign), Err(DropReason::UnknownKey));
     // Copying our key hint onto a foreign datagram does not make it decrypt.
-    let mut dressed = foreign.clone();
-    dressed[1..3].copy_from_slice(&good[1..3]);
-    assert_eq!(open(&mut to, &dressed), Err(DropReason::Forged));
+    let mut disguised = foreign.clone();
+    disguised[1..3].copy_from_slice(&good[1..3]);
+    assert_eq!(open(&mut to, &disguised), Err(DropReason::Forged));
     // A capture from an hour ago, replayed to a node with no counters.
-    assert_eq!(to.open(&good, &nobody, at(START_MS + 3_600_000)), Err(DropReason::Clock));
+    assert_eq!(to.open(&good, &no_members, at(START_MS + 3_600_000)), Err(DropReason::Clock));
     assert!(open(&mut to, &good).is_ok());
     let own = seal(KEY, &b, &b);
     assert_eq!(open(&mut to, &own), Err(DropReason::Malformed));
@@ -175,40 +175,40 @@ fn each_refusal_has_its_reason() {
     assert!(long.seal(&encode(&a, &b, Message::Broadcast, &[0; MAX_DATAGRAM]), at(1)).is_none());
     // A key holder that uses another member's nonce.
     let mut thief = Sealer::new(Keyring::parse(KEY).unwrap(), id("c", 1).hash());
-    let (whole, rest) = (Some((id("d", 1), START_MS)), ContentBody::Updates(Vec::new()));
-    let content = write(&Content { whole, incarnation: 0, tag: 0, number: 1, about: None, rest });
+    let (sender, rest) = (Some((id("d", 1), START_MS)), ContentBody::Updates(Vec::new()));
+    let content = write(&Content { sender, incarnation: 0, tag: 0, number: 1, about: None, rest });
     let stolen = thief.seal(&content, b.hash()).unwrap();
     assert_eq!(open(&mut to, &stolen), Err(DropReason::Malformed));
 }
 
 #[test]
-fn a_datagram_is_for_one_member_and_one_start_of_it() {
+fn datagram_is_bound_to_receiver_identity() {
     let (a, b) = (id("a", 1), id("b", 1));
     let mut from = Transport::new(Keyring::parse(KEY).unwrap(), a.clone());
     let sealed = from.seal(&encode(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
     for other in [id("c", 1), id("b", 2), Id { salt: 78, ..id("b", 1) }, Id { role: Role::Observer, ..id("b", 1) }] {
         let mut to = Transport::new(Keyring::parse(KEY).unwrap(), other.clone());
-        assert_eq!(to.open(&sealed, &nobody, at(5)), Err(DropReason::Misaddressed));
+        assert_eq!(to.open(&sealed, &no_members, at(5)), Err(DropReason::Misaddressed));
         // Changing the receiver hint does not change the authenticated receiver.
-        let mut bent = sealed.clone();
-        bent[3..5].copy_from_slice(&other.hash().to_be_bytes()[..2]);
-        assert_eq!(to.open(&bent, &nobody, at(5)), Err(DropReason::Forged));
+        let mut tampered = sealed.clone();
+        tampered[3..5].copy_from_slice(&other.hash().to_be_bytes()[..2]);
+        assert_eq!(to.open(&tampered, &no_members, at(5)), Err(DropReason::Forged));
     }
     // Only announcements may be sent to a bare address.
-    let stand_in = Id::at(b.addr);
+    let placeholder = Id::at(b.addr);
     let mut to = Transport::new(Keyring::parse(KEY).unwrap(), b.clone());
-    let ping = from.seal(&encode(&a, &stand_in, Message::Ping(1), &[]), at(5)).unwrap().bytes;
-    assert_eq!(to.open(&ping, &nobody, at(5)), Err(DropReason::Misaddressed));
-    let announced = from.seal(&encode(&a, &stand_in, Message::Announce, &[]), at(5)).unwrap().bytes;
-    assert_eq!(to.open(&announced, &nobody, at(5)).unwrap().payload, encode(&a, &b, Message::Announce, &[]));
+    let ping = from.seal(&encode(&a, &placeholder, Message::Ping(1), &[]), at(5)).unwrap().bytes;
+    assert_eq!(to.open(&ping, &no_members, at(5)), Err(DropReason::Misaddressed));
+    let announced = from.seal(&encode(&a, &placeholder, Message::Announce, &[]), at(5)).unwrap().bytes;
+    assert_eq!(to.open(&announced, &no_members, at(5)).unwrap().payload, encode(&a, &b, Message::Announce, &[]));
 }
 
 #[test]
 fn sender_includes_full_identity_until_known() {
     let mut pair = Pair::new();
-    let whole = pair.seal(b"x");
-    assert!(pair.open(&whole).is_ok());
-    assert_eq!(pair.seal(b"x").len(), whole.len(), "A cannot tell yet that B knows it");
+    let sender = pair.seal(b"x");
+    assert!(pair.open(&sender).is_ok());
+    assert_eq!(pair.seal(b"x").len(), sender.len(), "A cannot tell yet that B knows it");
     // Broadcast tag, incarnation and one byte.
     let shortest = OVERHEAD + 3;
     assert_eq!(pair.answer(), OVERHEAD + 3, "A addressed B by its full identity");
@@ -217,7 +217,7 @@ fn sender_includes_full_identity_until_known() {
     assert_eq!(pair.open(&short), Ok(encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x")));
     // A new generation of the peer gets the full identity again.
     pair.ids.1 = id("b", 2);
-    assert_eq!(pair.seal(b"x").len(), whole.len());
+    assert_eq!(pair.seal(b"x").len(), sender.len());
     // So does everyone after our own identity changes.
     pair.ids = (id("a", 2), id("b", 1));
     assert!(
@@ -226,14 +226,14 @@ fn sender_includes_full_identity_until_known() {
     );
     pair.a.set_own(&pair.ids.0);
     let renewed = pair.seal(b"x");
-    assert_eq!(renewed.len(), whole.len());
+    assert_eq!(renewed.len(), sender.len());
     assert!(pair.open(&renewed).is_ok());
     pair.answer();
     assert_eq!(pair.seal(b"x").len(), shortest);
     // After ten minutes of silence, assume the peer has forgotten us.
     let later = ClockReading { now: Mono(9_000_000_000) + Millis(600_000), wall_ms: 5 };
     let late = pair.a.seal(&encode(&pair.ids.0, &pair.ids.1, Message::Broadcast, b"x"), later).unwrap();
-    assert_eq!(late.bytes.len(), whole.len());
+    assert_eq!(late.bytes.len(), sender.len());
 }
 
 #[test]
@@ -242,13 +242,13 @@ fn sender_learned_through_gossip_resolves_by_hash() {
     // A and B know each other only through gossip. B sends first.
     let (a, b) = pair.ids.clone();
     let first = pair.b.seal(&encode(&b, &a, Message::Ping(1), &[]), at(5)).unwrap().bytes;
-    assert!(pair.a.open(&first, &nobody, at(5)).is_ok());
+    assert!(pair.a.open(&first, &no_members, at(5)).is_ok());
     let short = pair.seal(b"x");
     assert_eq!(short.len(), OVERHEAD + 3);
     assert_eq!(pair.open(&short), Err(DropReason::UnknownMember));
     let members = [id("c", 1), id("a", 1)];
-    assert!(pair.b.open(&short, &among(&members), at(5)).is_ok());
-    assert_eq!(pair.b.open(&short, &among(&members), at(5)), Err(DropReason::Replayed));
+    assert!(pair.b.open(&short, &lookup_in(&members), at(5)).is_ok());
+    assert_eq!(pair.b.open(&short, &lookup_in(&members), at(5)), Err(DropReason::Replayed));
 }
 
 #[test]
@@ -263,46 +263,46 @@ fn members_are_sent_by_hash_after_propagation() {
         WireCodec.encode_member(&member, &mut rest).unwrap();
     }
     let gossip = encode(&a, &b, Message::Gossip, &rest);
-    let asks = encode(&a, &b, Message::PingReq { target: c.clone(), probe_number: 9 }, &[]);
+    let request = encode(&a, &b, Message::PingReq { target: c.clone(), probe_number: 9 }, &[]);
     let later = ClockReading { now: at(5).now + Millis(10_000), wall_ms: 5 };
     pair.a.mark_up(&c, at(5).now);
     pair.a.mark_up(&b, at(5).now);
     // Nine bytes for an identity of 1 + 1 + 4 + 2 + 1 + 4.
     let saved = 13 - 9;
-    for (said, shorter) in [(&gossip, 2 * saved), (&asks, saved)] {
-        let whole = pair.a.seal(said, at(5)).unwrap().bytes;
-        let short = pair.a.seal(said, later).unwrap().bytes;
-        assert_eq!(whole.len() - short.len(), shorter);
-        let taken = pair.b.open(&whole, &nobody, at(5)).unwrap();
-        assert_eq!((&taken.payload, taken.unknown_updates), (said, 0));
+    for (plain, shorter) in [(&gossip, 2 * saved), (&request, saved)] {
+        let sender = pair.a.seal(plain, at(5)).unwrap().bytes;
+        let short = pair.a.seal(plain, later).unwrap().bytes;
+        assert_eq!(sender.len() - short.len(), shorter);
+        let taken = pair.b.open(&sender, &no_members, at(5)).unwrap();
+        assert_eq!((&taken.payload, taken.unknown_updates), (plain, 0));
         // A hash resolves if C is known and is dropped otherwise. B always knows itself.
-        let taken = pair.b.open(&short, &nobody, at(5));
-        if said == &gossip {
+        let taken = pair.b.open(&short, &no_members, at(5));
+        if plain == &gossip {
             let taken = taken.unwrap();
             assert_eq!(taken.unknown_updates, 1);
-            assert!(taken.payload.len() < said.len());
+            assert!(taken.payload.len() < plain.len());
         } else {
             assert_eq!(taken, Err(DropReason::UnknownMember));
         }
-        let again = pair.a.seal(said, later).unwrap().bytes;
+        let again = pair.a.seal(plain, later).unwrap().bytes;
         assert_eq!(
-            pair.b.open(&again, &among(std::slice::from_ref(&c)), at(5)).unwrap(),
-            Inbound { payload: said.clone(), unknown_updates: 0 }
+            pair.b.open(&again, &lookup_in(std::slice::from_ref(&c)), at(5)).unwrap(),
+            Inbound { payload: plain.clone(), unknown_updates: 0 }
         );
         pair.b = transport(KEY, "b", 1);
         pair.a
-            .seal(said, at(5))
-            .map(|sealed| pair.b.open(&sealed.bytes, &among(std::slice::from_ref(&a)), at(5)))
+            .seal(plain, at(5))
+            .map(|sealed| pair.b.open(&sealed.bytes, &lookup_in(std::slice::from_ref(&a)), at(5)))
             .unwrap()
             .unwrap();
     }
     // A new member gets full identities.
     let young = id("d", 1);
     pair.a.mark_up(&young, later.now);
-    let asks = |dst: &Id| encode(&a, dst, Message::IndirectPing { origin: c.clone(), probe_number: 9 }, &[]);
-    let (to_young, to_old) = (asks(&young), asks(&id("e", 1)));
+    let request = |dst: &Id| encode(&a, dst, Message::IndirectPing { origin: c.clone(), probe_number: 9 }, &[]);
+    let (to_young, to_old) = (request(&young), request(&id("e", 1)));
     pair.a.mark_up(&id("e", 1), at(5).now);
-    let lengths = [to_young, to_old].map(|said| pair.a.seal(&said, later).unwrap().bytes.len());
+    let lengths = [to_young, to_old].map(|plain| pair.a.seal(&plain, later).unwrap().bytes.len());
     assert_eq!(lengths[0] - lengths[1], saved);
     let feed = encode(&a, &b, Message::Feed, &rest);
     let fed = pair.a.seal(&feed, later).unwrap().bytes;
@@ -324,7 +324,7 @@ fn evicted_sender_must_send_full_identity() {
         assert!(pair.open(&sealed).is_ok(), "{n}");
     }
     let members = [pair.ids.0.clone()];
-    assert_eq!(pair.b.open(&short, &among(&members), at(5)), Err(DropReason::UnknownMember));
+    assert_eq!(pair.b.open(&short, &lookup_in(&members), at(5)), Err(DropReason::UnknownMember));
 }
 
 #[test]
@@ -334,10 +334,10 @@ fn keys_rotate_without_a_gap() {
     let mut rotated = Transport::new(Keyring::parse(&both).unwrap(), b.clone());
     let mut from = transport(KEY, "a", 1);
     let old = from.seal(&encode(&a, &b, Message::Ping(1), &[]), at(5)).unwrap().bytes;
-    assert!(rotated.open(&old, &nobody, at(5)).is_ok());
+    assert!(rotated.open(&old, &no_members, at(5)).is_ok());
     let new = rotated.seal(&encode(&b, &c, Message::Ping(1), &[]), at(5)).unwrap().bytes;
-    assert!(transport(OTHER_KEY, "c", 1).open(&new, &nobody, at(5)).is_ok());
-    assert_eq!(transport(KEY, "c", 1).open(&new, &nobody, at(5)), Err(DropReason::UnknownKey));
+    assert!(transport(OTHER_KEY, "c", 1).open(&new, &no_members, at(5)).is_ok());
+    assert_eq!(transport(KEY, "c", 1).open(&new, &no_members, at(5)), Err(DropReason::UnknownKey));
 }
 
 #[test]
@@ -348,7 +348,7 @@ fn keyrings_are_checked() {
     assert!(!format!("{:?}", Keyring::parse(KEY).unwrap()).contains("0011"), "no key in a log");
 }
 
-/// The nonces of what a node sends in its first seconds.
+/// The nonces a node uses in its first seconds.
 fn nonces(seed: u64) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     let mut lone = node(5, START_MS, seed, Mono(1));
@@ -363,7 +363,7 @@ fn nonces(seed: u64) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn no_nonce_comes_twice_not_even_after_a_start_at_the_same_millisecond() {
+fn nonces_are_unique_across_starts_in_the_same_millisecond() {
     let (first, second) = (nonces(1), nonces(2));
     assert!(first.len() >= 20);
     let distinct: BTreeSet<_> = first.iter().chain(&second).collect();
@@ -391,7 +391,7 @@ fn exhausted_counter_renews_identity_without_wrapping() {
 }
 
 #[test]
-fn a_node_counts_forged_truncated_and_replayed_and_lives_on() {
+fn node_counts_and_survives_bad_datagrams() {
     let mut world = World::new(3, 0, 17);
     world.run_until_converged(10_000);
     let now = world.now + Millis(1);

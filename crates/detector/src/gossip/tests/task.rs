@@ -1,7 +1,7 @@
 //! The I/O task on real sockets: discovery, reports, leaving and keyring reloads.
 
 use super::world::{KEY, OTHER_KEY, name};
-use crate::gossip::task::{Clock, GossipOptions, Handle, Ports, Snapshot, StartError, spawn, start as start_shell};
+use crate::gossip::task::{Clock, GossipOptions, Handle, Ports, Snapshot, StartError, spawn, start as start_gossip};
 use crate::gossip::{Config, DropReason, GossipOutput, KeyFile, Keyring, Node, OwnReport, Role, next_start};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ async fn next(outputs: &mut Receiver<GossipOutput>) -> GossipOutput {
 }
 
 #[tokio::test]
-async fn two_nodes_meet_report_and_part() {
+async fn two_nodes_join_report_and_leave() {
     let (observer_addr, observer, mut outputs, observer_task) = start(0, vec![]).await;
     let (_, prober, _prober_outputs, prober_task) = start(1, vec![observer_addr]).await;
     assert_eq!(next(&mut outputs).await, GossipOutput::MemberUp(name(1)));
@@ -117,8 +117,8 @@ async fn valid_keyring_changes_are_loaded_and_invalid_ones_rejected() {
         keys: KeyFile::open(&path).unwrap(),
         role: Role::Prober,
     };
-    let one = start_shell(join(0, vec![]), Clock::start()).await.unwrap();
-    let two = start_shell(join(1, vec![one.advertise]), Clock::start()).await.unwrap();
+    let one = start_gossip(join(0, vec![]), Clock::start()).await.unwrap();
+    let two = start_gossip(join(1, vec![one.advertise]), Clock::start()).await.unwrap();
     let mut seen = [one.handle.snapshot(), two.handle.snapshot()];
     for snapshot in &mut seen {
         until(snapshot, "they meet", |s| s.members.len() == 1).await;
@@ -165,9 +165,9 @@ async fn start_reports_bind_and_advertise_errors() {
         keys: KeyFile::open(&path).unwrap(),
         role: Role::Observer,
     };
-    let refused = start_shell(with(taken.local_addr().unwrap()), Clock::start()).await;
+    let refused = start_gossip(with(taken.local_addr().unwrap()), Clock::start()).await;
     assert!(matches!(refused, Err(StartError::Bind { .. })));
-    let refused = start_shell(with(SocketAddr::from(([0, 0, 0, 0], 0))), Clock::start()).await;
+    let refused = start_gossip(with(SocketAddr::from(([0, 0, 0, 0], 0))), Clock::start()).await;
     assert!(matches!(refused, Err(StartError::Unreachable { .. })));
 }
 

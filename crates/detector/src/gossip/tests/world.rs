@@ -161,11 +161,11 @@ impl World {
         self.rng.random_range(0..100) < self.loss || (self.cut)(from, to)
     }
 
-    fn carry(&mut self, to: usize, parcel: Delivery) {
+    fn carry(&mut self, to: usize, delivery: Delivery) {
         let near = self.rng.random_range(200_000..2_000_000);
         let delay = self.one_way.map_or(near, |ms| ms.0 * 1_000_000);
         self.sent += 1;
-        self.wire.insert((Mono(self.now.0 + delay), self.sent), (to, parcel));
+        self.wire.insert((Mono(self.now.0 + delay), self.sent), (to, delivery));
     }
 
     /// Simulates a direct TCP check. A lost segment counts as no answer, since its retransmission would be too late.
@@ -193,8 +193,8 @@ impl World {
             let Some(next) = node.map(|n| n.0).into_iter().chain(wire).min().filter(|at| *at <= until) else { break };
             self.now = self.now.max(next);
             if wire == Some(next) {
-                if let Some((_, (to, parcel))) = self.wire.pop_first() {
-                    self.event(to, parcel.event());
+                if let Some((_, (to, delivery))) = self.wire.pop_first() {
+                    self.event(to, delivery.event());
                 }
             } else if let Some((_, i)) = node {
                 self.ticks += 1;
@@ -213,8 +213,8 @@ impl World {
         self.paused = Some(i);
         self.run(ms);
         self.paused = None;
-        for parcel in std::mem::take(&mut self.held) {
-            self.event(i, parcel.event());
+        for delivery in std::mem::take(&mut self.held) {
+            self.event(i, delivery.event());
         }
     }
 

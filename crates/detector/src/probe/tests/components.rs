@@ -183,7 +183,7 @@ fn connectivity_returns_with_two_references_in_two_networks() {
 }
 
 #[test]
-fn references_count_by_network_and_one_lost_packet_is_no_cut() {
+fn references_count_by_network_and_tolerate_one_failure() {
     let mut own = SelfCheck::default();
     own.set_references(vec!["a".to_owned(), "a".to_owned(), "b".to_owned()]);
     let counts = |own: &SelfCheck| (own.own().references_reached, own.own().reference_networks);

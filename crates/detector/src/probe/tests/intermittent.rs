@@ -63,7 +63,7 @@ impl Target {
         outcomes.chars().map(|c| self.take(one(c))).collect()
     }
     /// The number of consecutive failures until it is marked failing.
-    fn dies(&mut self) -> usize {
+    fn failures_until_failing(&mut self) -> usize {
         (1..).find(|_| self.take(BAD) == Failing).unwrap_or(usize::MAX)
     }
 }
@@ -113,24 +113,24 @@ fn mostly_failing_target_is_marked_failing() {
 #[test]
 fn clean_target_fails_at_configured_threshold() {
     for after in [1, 2, 3, 5] {
-        assert_eq!(Target::new(after).dies(), usize::from(after));
+        assert_eq!(Target::new(after).failures_until_failing(), usize::from(after));
         // One earlier outage, long or short, does not delay detecting the next.
         for outage in [usize::from(after), 10, 60] {
             let mut target = Target::new(after);
             target.all(&"x".repeat(outage));
             assert_eq!(target.all("......").last(), Some(&Ok), "it recovers as healthy");
-            assert_eq!(target.dies(), usize::from(after), "after an outage of {outage}");
+            assert_eq!(target.failures_until_failing(), usize::from(after), "after an outage of {outage}");
         }
         // A few results do not establish a rate.
         let mut young = Target { tracker: TargetTracker::default(), check: check(after) };
         young.all(".x.x..");
-        assert_eq!(young.dies(), usize::from(after));
+        assert_eq!(young.failures_until_failing(), usize::from(after));
     }
     // After one stray failure, a threshold of two needs one more result.
     let stray = |after| {
         let mut target = Target::new(after);
         target.all("x..........");
-        target.dies()
+        target.failures_until_failing()
     };
     assert_eq!((stray(2), stray(3)), (3, 3));
 }
@@ -144,7 +144,7 @@ fn outage_is_detected_on_intermittent_target() {
             (0..200).for_each(|_| _ = target.take(rng.result(percent)));
             target.take(OK);
             if target.tracker.state() != Failing {
-                took.push(target.dies());
+                took.push(target.failures_until_failing());
             }
         }
         took.sort_unstable();
@@ -169,7 +169,7 @@ fn intermittent_begins_at_three_of_twenty_and_ends_at_one() {
     // Forgetting clears the history.
     assert!(half.tracker.forget());
     assert_eq!(half.all("..........").last(), Some(&Ok));
-    assert_eq!(half.dies(), 2);
+    assert_eq!(half.failures_until_failing(), 2);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn timeouts_do_not_mark_target_intermittent() {
     assert!(target.all(&"-..-.-....".repeat(10)).iter().all(|s| *s == Ok), "one in three is lost");
     // Timeouts lengthen the required streak, so loss does not mark it failing, but a real outage is still detected.
     assert_eq!(target.all("--..----.....").last(), Some(&Ok));
-    assert!((5..=10).contains(&target.dies()));
+    assert!((5..=10).contains(&target.failures_until_failing()));
     // Timeouts on a clean target are an outage, not loss.
     let mut hung = Target::new(2);
     assert_eq!(hung.all("--"), [Ok, Failing]);
@@ -188,5 +188,5 @@ fn timeouts_do_not_mark_target_intermittent() {
 fn per_target_state_is_bounded() {
     assert!(size_of::<TargetTracker>() <= 64, "{}", size_of::<TargetTracker>());
     let mut target = Target::new(255);
-    assert_eq!(target.dies(), 255, "a streak longer than the history");
+    assert_eq!(target.failures_until_failing(), 255, "a streak longer than the history");
 }

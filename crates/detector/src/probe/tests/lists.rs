@@ -131,7 +131,7 @@ fn fleet() -> Fleet {
             named,
             service("tcp", CheckKind::Tcp),
             service("grpc", grpc("", None)),
-            service("asked", grpc("a.B", Some("asked.example"))),
+            service("custom", grpc("a.B", Some("custom.example"))),
         ],
         endpoints: vec![
             endpoint(0, "10.0.0.1"),

@@ -83,9 +83,9 @@ fn pause_invalidates_probes_and_sets_self_doubt() {
     assert_eq!(emitted[..2], [(woken, Effect::Paused), (woken, Effect::Skipped(HEALTH, SkipReason::Voided))]);
     let reports: Vec<_> = emitted.into_iter().filter_map(|(at, effect)| Some((at, report_of(effect)?))).collect();
     assert!(reports.iter().all(|(_, report)| report.states == [Ok; 2]), "the failure does not count");
-    let (doubting, clear): (Vec<_>, Vec<_>) = reports.iter().partition(|(_, report)| report.own.unreliable);
-    assert!(doubting.len() >= 4 && doubting.iter().all(|(at, _)| *at < woken + 1_000), "two rounds of 500 ms");
-    assert_eq!(doubting[0].0, woken, "reported at once");
+    let (unreliable, clear): (Vec<_>, Vec<_>) = reports.iter().partition(|(_, report)| report.own.unreliable);
+    assert!(unreliable.len() >= 4 && unreliable.iter().all(|(at, _)| *at < woken + 1_000), "two rounds of 500 ms");
+    assert_eq!(unreliable[0].0, woken, "reported at once");
     assert!(clear.iter().all(|(at, _)| *at >= woken + 1_000));
     assert!(clear.first().is_some_and(|(at, _)| *at <= woken + 1_050), "and as soon as it ends");
 }
@@ -112,13 +112,13 @@ fn changes_are_reported_at_once_and_confirmed_every_250ms() {
 
 #[test]
 fn a_report_says_why_targets_fail() {
-    let targets = ["ok", "refuses", "errs", "hangs", "silent", "slow"].map(|name| target(name, 500));
+    let targets = ["ok", "refuses", "errors", "hangs", "silent", "slow"].map(|name| target(name, 500));
     let mut world = World::with(list(1, targets.to_vec()));
     world.run(20_000);
     world.take_reports();
     world.answer = Box::new(|name| match name {
         "refuses" => Some((ProbeResult::Refused, 1)),
-        "errs" => Some((ProbeResult::Status(503), 1)),
+        "errors" => Some((ProbeResult::Status(503), 1)),
         "hangs" | "silent" => Some((ProbeResult::Ok, 60_000)),
         "slow" => Some((ProbeResult::Ok, 200)),
         _ => Some((ProbeResult::Ok, 1)),
@@ -207,7 +207,7 @@ fn new_list_drops_old_results_and_keeps_unchanged_targets() {
     }
     assert!(world.take(Some).is_empty(), "the stale result is ignored");
     world.run(400);
-    assert_eq!(world.take_reports().last().expect("told").1.states, [Ok, Ok, Unseen], "a is as silent as before");
+    assert_eq!(world.take_reports().last().expect("report").1.states, [Ok, Ok, Unseen], "a still does not answer");
 }
 
 #[test]
@@ -356,14 +356,14 @@ fn unsent_probe_does_not_change_target_state() {
     assert_eq!(probes(&mut world, 0), [500], "its slot is released");
     world.feed(Event::NotSent { list: 1, target: 0, kind: HEALTH, why: SkipReason::BadName });
     world.run(300);
-    assert_eq!(world.take_reports().last().expect("told").1.states, [Unseen]);
+    assert_eq!(world.take_reports().last().expect("report").1.states, [Unseen]);
 }
 
 #[test]
 fn repeatedly_skipped_target_becomes_unseen() {
     let mut world = World::with(list(1, vec![target("e0", 500)]));
     world.run(1_200);
-    assert_eq!(world.take_reports().last().expect("told").1.states, [Ok]);
+    assert_eq!(world.take_reports().last().expect("report").1.states, [Ok]);
     // The target never answers, so its slot stays in use until the test releases it.
     world.answer = Box::new(|_| None);
     let mut states = Vec::new();
@@ -376,14 +376,14 @@ fn repeatedly_skipped_target_becomes_unseen() {
     assert_eq!(states, [Ok, Unseen], "one skipped probe keeps the state; two reset it");
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 1)));
     world.run(1_000);
-    assert_eq!(world.take_reports().last().expect("told").1.states, [Ok]);
+    assert_eq!(world.take_reports().last().expect("report").1.states, [Ok]);
 }
 
 #[test]
 fn references_are_checked_every_second_and_loss_is_reported() {
     let mut world = ten();
     world.run(10);
-    assert_eq!(world.take_reports().last().expect("told").1.own.references_reached, 2);
+    assert_eq!(world.take_reports().last().expect("report").1.own.references_reached, 2);
     world.reached = false;
     world.run(1_900);
     let emitted = world.take_reports();
@@ -393,7 +393,7 @@ fn references_are_checked_every_second_and_loss_is_reported() {
     );
     world.run(1_000);
     let emitted = world.take_reports();
-    let cut = emitted.iter().find(|(_, report)| report.own.references_reached < 2).expect("told");
+    let cut = emitted.iter().find(|(_, report)| report.own.references_reached < 2).expect("report");
     assert_eq!((cut.0, cut.1.own.references_reached, cut.1.own.reference_networks), (2_800, 0, 0));
 }
 
@@ -409,7 +409,7 @@ fn failures_seen_while_disconnected_are_cleared() {
         world.reached = false;
         world.answer = Box::new(|_| Some((ProbeResult::Timeout, 900)));
         world.run(8_000);
-        let cut = world.take_reports().pop().expect("told").1;
+        let cut = world.take_reports().pop().expect("report").1;
         assert_eq!((cut.own.references_reached, cut.states), (0, vec![Failing; 10]));
         world.reached = true;
         let reached =
@@ -429,8 +429,8 @@ fn failures_seen_while_disconnected_are_cleared() {
             emitted.iter().all(|(_, r)| (0..10).all(|e| e == 7 || matches!(r.states[e], Ok | Unseen))),
             "{emitted:#?}"
         );
-        let (doubting, clear): (Vec<_>, Vec<_>) = emitted.iter().partition(|(_, r)| r.own.unreliable);
-        assert!(doubting.iter().all(|(at, _)| *at < again + 1_000), "two rounds");
+        let (unreliable, clear): (Vec<_>, Vec<_>) = emitted.iter().partition(|(_, r)| r.own.unreliable);
+        assert!(unreliable.iter().all(|(at, _)| *at < again + 1_000), "two rounds");
         let (at, first) = clear.first().expect("self-doubt ends");
         assert!((again + 1_000..=again + 1_050).contains(at), "{at}");
         assert!((0..10).all(|e| first.states[e] == if e == 7 { Failing } else { Ok }), "{first:?}");
@@ -453,17 +453,17 @@ fn reference_outage_alone_causes_no_self_doubt() {
 
 #[test]
 fn dns_outage_keeps_vote_while_other_references_suffice() {
-    let mut known = Arc::into_inner(list(1, vec![target("e0", 500)])).expect("ours alone");
+    let mut known = Arc::into_inner(list(1, vec![target("e0", 500)])).expect("not shared");
     let host = "slow.example.com".to_owned();
     known.references.push(Reference { host, port: 53, network: "n3".to_owned() });
     let mut world = World::with(Arc::new(known));
     world.lookup_ms = 30_000;
     world.run(1_500);
-    let own = world.take_reports().last().expect("told").1.own;
+    let own = world.take_reports().last().expect("report").1.own;
     assert_eq!((own.references_reached, own.unreliable), (2, false));
     (world.found, world.lookup_ms) = (vec!["192.0.2.3".parse().expect("an address")], 3);
     world.run(40_000);
-    assert_eq!(world.take_reports().last().expect("told").1.own.references_reached, 3);
+    assert_eq!(world.take_reports().last().expect("report").1.own.references_reached, 3);
 }
 
 #[test]
@@ -471,7 +471,7 @@ fn idle_prober_does_nothing_but_requests_ticks() {
     let mut world = World::new();
     assert_eq!(world.prober.next_deadline(), None);
     world.run(3_000);
-    assert!(world.emitted.is_empty(), "no pause either: the ticks that it wants are enough");
+    assert!(world.emitted.is_empty(), "the requested ticks prevent a pause");
 }
 
 /// One step of a misbehaving caller: results for any list and target, stale start times and long gaps.
@@ -493,7 +493,7 @@ fn arbitrary_event(step: (u8, u64, usize, u64), now: Mono) -> Event {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn whatever_comes_in_one_probe_of_a_target_is_in_flight_and_a_tick_is_wanted_soon(
+    fn any_event_order_keeps_one_probe_per_target_and_a_near_deadline(
         steps in prop::collection::vec(((0_u8..12, 0_u64..6, 0_usize..5, 0_u64..600), 0_u64..60), 1..200),
     ) {
         let mut prober = Prober::new(Tuning::default());

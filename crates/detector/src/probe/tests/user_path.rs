@@ -3,22 +3,22 @@
 use super::world::{World, list, target};
 use crate::probe::{Effect, ProbeKind, ProbeResult, SkipReason, Target};
 use tidegate_domain::TargetState::{self, Failing, Ok, Slow, Unseen, UserPath};
-use tidegate_domain::{Millis, UserPath as Page};
+use tidegate_domain::{Millis, UserPath as UserPathCheck};
 
-fn page(interval: u64, timeout: u64) -> Page {
+fn user_path_check(interval: u64, timeout: u64) -> UserPathCheck {
     let (interval, timeout) = (Millis(interval), Millis(timeout));
-    Page { path: "/ping".to_owned(), tls: false, host: None, header: None, interval, timeout }
+    UserPathCheck { path: "/ping".to_owned(), tls: false, host: None, header: None, interval, timeout }
 }
 
 /// A target with a health check every 500 ms and a user path every two seconds.
 fn with_user_path(name: &str) -> Target {
     let mut target = target(name, 500);
-    target.check.user_path = Some(page(2_000, 1_000));
+    target.check.user_path = Some(user_path_check(2_000, 1_000));
     target
 }
 
 fn starts(world: &mut World, of: ProbeKind) -> Vec<u64> {
-    let start = |effect| matches!(effect, Effect::Probe { kind: asked, .. } if asked == of).then_some(());
+    let start = |effect| matches!(effect, Effect::Probe { kind: probed, .. } if probed == of).then_some(());
     world.take(start).into_iter().map(|(at, ())| at).collect()
 }
 
@@ -68,7 +68,7 @@ fn liveness_alone_decides_that_a_target_fails() {
 /// After a full outage the target returns to Ok, unless its user path keeps failing.
 #[test]
 fn an_outage_is_not_held_against_the_user_path() {
-    for (still, expected) in [(false, &[Failing, Ok][..]), (true, &[Failing, Ok, UserPath])] {
+    for (keeps_failing, expected) in [(false, &[Failing, Ok][..]), (true, &[Failing, Ok, UserPath])] {
         let mut world = World::with(list(1, vec![with_user_path("a")]));
         world.run(20_000);
         world.answer = Box::new(|_| Some((ProbeResult::Connect, 1)));
@@ -76,9 +76,10 @@ fn an_outage_is_not_held_against_the_user_path() {
         world.run(20_000);
         world.take(Some);
         world.answer = Box::new(|_| Some((ProbeResult::Ok, 2)));
-        world.user_path = Box::new(move |_| Some((if still { ProbeResult::Status(503) } else { ProbeResult::Ok }, 20)));
+        world.user_path =
+            Box::new(move |_| Some((if keeps_failing { ProbeResult::Status(503) } else { ProbeResult::Ok }, 20)));
         world.run(5_200);
-        assert_eq!(reported_states(&mut world), expected, "{still}");
+        assert_eq!(reported_states(&mut world), expected, "{keeps_failing}");
     }
 }
 
@@ -94,7 +95,7 @@ fn user_path_has_its_own_schedule_and_streak() {
     world.user_path = Box::new(|_| Some((ProbeResult::Status(503), 5)));
     world.run(10_000);
     let reports = world.take_reports();
-    let gray = reports.iter().find(|(_, r)| r.states == [UserPath, Ok]).expect("told");
+    let gray = reports.iter().find(|(_, r)| r.states == [UserPath, Ok]).expect("report");
     assert_eq!(gray.0, 12_005, "with its second failure, at once");
 }
 
@@ -103,7 +104,7 @@ fn user_path_has_its_own_schedule_and_streak() {
 fn distant_user_path_is_not_marked_failing() {
     let mut far = with_user_path("far");
     far.check.timeout = Millis(400);
-    far.check.user_path = Some(page(2_000, 400));
+    far.check.user_path = Some(user_path_check(2_000, 400));
     let mut world = World::with(list(1, vec![far]));
     world.answer = Box::new(|_| Some((ProbeResult::Ok, 430)));
     world.user_path = Box::new(|_| Some((ProbeResult::Ok, 440)));

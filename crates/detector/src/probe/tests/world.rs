@@ -46,7 +46,7 @@ type Opens = Box<dyn Fn(&str) -> Option<u64>>;
 pub(crate) struct World {
     pub(crate) prober: Prober,
     now: Mono,
-    coming: BTreeMap<(Mono, usize), Event>,
+    pending: BTreeMap<(Mono, usize), Event>,
     count: usize,
     pub(crate) answer: Answer,
     /// The same for user-path probes.
@@ -68,7 +68,7 @@ impl World {
         Self {
             prober: Prober::new(Tuning::default()),
             now: START,
-            coming: BTreeMap::new(),
+            pending: BTreeMap::new(),
             count: 0,
             answer: Box::new(|_| Some((ProbeResult::Ok, 1))),
             user_path: Box::new(|_| Some((ProbeResult::Ok, 20))),
@@ -104,14 +104,14 @@ impl World {
         let until = self.now + Millis(ms);
         loop {
             let deadline = self.prober.next_deadline().unwrap_or(self.now);
-            let event = self.coming.first_key_value().map(|((at, _), _)| *at);
+            let event = self.pending.first_key_value().map(|((at, _), _)| *at);
             let next = event.map_or(deadline, |at| at.min(deadline)).max(self.now);
             if next > until {
                 self.now = until;
                 return;
             }
             self.now = next;
-            while let Some(first) = self.coming.first_entry().filter(|first| first.key().0 <= next) {
+            while let Some(first) = self.pending.first_entry().filter(|first| first.key().0 <= next) {
                 let event = first.remove();
                 self.feed(event);
             }
@@ -151,7 +151,7 @@ impl World {
 
     fn later(&mut self, ms: u64, event: Event) {
         self.count += 1;
-        self.coming.insert((self.now + Millis(ms), self.count), event);
+        self.pending.insert((self.now + Millis(ms), self.count), event);
     }
 
     /// Drains the emitted effects and returns those that `pick` selects.

@@ -23,7 +23,6 @@ pub enum GateAccess {
 /// An admitted client connection. It belongs to one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GateSession {
-    /// The kind of access granted.
     pub access: GateAccess,
     /// The stamp under which it was admitted.
     pub stamp: EpochStamp,
@@ -44,7 +43,7 @@ impl fmt::Display for GateClosedError {
         f.write_str(match self {
             Self::NotPrimary => "this member is not the primary",
             Self::NoLease => "this primary has no lease now",
-            Self::NotRunning => "PostgreSQL does not run here",
+            Self::NotRunning => "PostgreSQL is not running on this member",
         })
     }
 }
@@ -52,9 +51,6 @@ impl std::error::Error for GateClosedError {}
 
 impl Agent {
     /// Admits a client. The session gives its effective access, which may differ from what it requested.
-    ///
-    /// # Errors
-    /// When the gate is closed for this kind of access.
     pub fn admit(&self, access: GateAccess, now: Mono) -> Result<GateSession, GateClosedError> {
         let stamp = match (access, self.postgres) {
             (_, PostgresRole::Stopped) => return Err(GateClosedError::NotRunning),

@@ -1,5 +1,5 @@
-//! The clock that timestamps heartbeats. Lag is the difference between two of its readings, so it must not jump with
-//! the wall clock.
+//! The clock that timestamps heartbeats. Lag is the difference of two readings, so it must not jump with the wall
+//! clock.
 
 use tidegate_domain::{Mono, Wall};
 

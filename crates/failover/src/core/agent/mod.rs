@@ -23,9 +23,7 @@ use tidegate_domain::{DatabaseMembership, EpochStamp, MemberId, MemberSet, Mono,
 /// The state of the agent's PostgreSQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PostgresRole {
-    /// Not running.
     Stopped,
-    /// A standby.
     Standby,
     /// A primary, or one that is being promoted, under this stamp.
     Primary(EpochStamp),
@@ -36,7 +34,6 @@ pub enum PostgresRole {
 pub struct Lease {
     /// The stamp under which it was granted.
     pub stamp: EpochStamp,
-    /// Expiry time.
     pub until: Mono,
 }
 
@@ -49,7 +46,6 @@ pub struct ConfirmationRound {
     pub confirmed: MemberSet,
 }
 
-/// An agent's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AgentSettings {
     /// The agent's own member.
@@ -93,9 +89,8 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Starts an agent from its persisted stamp and the current state of PostgreSQL. It may have made a promise before
-    /// the restart, so it waits for the length of one. A running primary is stopped, because its lease is unknown (rule
-    /// 11).
+    /// Starts an agent from its persisted stamp and PostgreSQL's current state. It may have made a promise before the
+    /// restart, so it waits for the length of one. A running primary is stopped: its lease is unknown (rule 11).
     #[must_use]
     pub fn start(
         settings: AgentSettings,
@@ -200,8 +195,8 @@ impl Agent {
             // No writer is admitted yet, so just show the watchdog that the agent is alive.
             out.push(AgentEffect::ExtendWatchdog(now + times.lease));
         }
-        let held = status.caught_up.intersection(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
-        self.unsynced = status.overridden || (self.unsynced && !held);
+        let replicated = status.caught_up.intersection(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
+        self.unsynced = status.overridden || (self.unsynced && !replicated);
         // The responses to two claims with the same timestamp could not be told apart.
         if self.claimed < now {
             let claim = self.claim(stamp, status);
@@ -217,8 +212,7 @@ impl Agent {
         }
     }
 
-    /// Builds a claim that acknowledges the previous members and those that have caught up, except those that have left
-    /// (rule 22).
+    /// Builds a claim that acknowledges previous and caught-up members, except those that have left (rule 22).
     fn claim(&self, stamp: EpochStamp, status: &PrimaryStatus) -> LeaseClaim {
         let DatabaseMembership { members, acknowledged, leaving } = self.membership;
         let rest = self.waits_for();

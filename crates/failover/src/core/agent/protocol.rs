@@ -39,7 +39,7 @@ pub enum AgentEvent {
     Heartbeat(PrimaryStatus),
     /// The store accepted the claim that was sent at `sent`.
     Renewed {
-        /// As in [`AgentEffect::LeaseClaim`].
+        /// As in [`AgentEffect::Claim`].
         sent: Mono,
         /// The new record.
         summary: RecordSummary,
@@ -57,9 +57,9 @@ pub enum AgentEvent {
     /// A member confirmed the request that was sent at `sent`.
     Confirmed {
         from: MemberId,
-        /// As in its [`Call`].
+        /// As in its [`ConfirmationRequest`].
         stamp: EpochStamp,
-        /// As in its [`Call`].
+        /// As in its [`ConfirmationRequest`].
         sent: Mono,
     },
     /// PostgreSQL has stopped.
@@ -94,7 +94,7 @@ pub enum AgentEffect {
     WaitFor(SyncMode),
     /// Allow PostgreSQL to run as primary until this time, by extending the watchdog's deadline.
     ExtendWatchdog(Mono),
-    /// Renew the lease: compute the record with `kernel::promote::renew`, store it by compare-and-set, then send
+    /// Renew the lease: compute the record with [`crate::core::renew()`], store it by compare-and-set, then send
     /// [`AgentEvent::Renewed`].
     Claim {
         claim: LeaseClaim,
@@ -122,7 +122,7 @@ pub struct AgentReport {
     pub alive: Option<Wall>,
 }
 impl AgentReport {
-    /// Converts this report to the form that the planner evaluates. `asked` and `heard` are by the coordinator's clock.
+    /// Converts this report to the form that the coordinator evaluates. The times are by the coordinator's clock.
     /// `replica` is the standby's status, which must be read after this report was made.
     #[must_use]
     pub fn into_status(self, sent_at: Mono, received_at: Mono, replica: Option<ReplicaStatus>) -> AgentStatus {

@@ -75,7 +75,7 @@ fn lease_runs_from_when_the_claim_was_sent() {
 }
 
 #[test]
-fn synchronous_mode_is_claimed_while_it_is_in_force() {
+fn synchronous_mode_is_claimed_only_while_effective() {
     let mut agent = primary();
     let mut quorum = |ms, overridden, caught_up| {
         let effects = agent
@@ -85,7 +85,7 @@ fn synchronous_mode_is_claimed_while_it_is_in_force() {
             .find_map(|e| if let AgentEffect::Claim { claim, .. } = e { Some(claim.sync.quorum) } else { None })
     };
     assert_eq!(quorum(100, true, set(&[B])), Some(0));
-    assert_eq!(quorum(200, false, MemberSet::NONE), Some(0), "what was written meanwhile is on no standby yet");
+    assert_eq!(quorum(200, false, MemberSet::NONE), Some(0), "writes made meanwhile are on no standby yet");
     assert_eq!(quorum(300, false, set(&[B])), Some(1));
 }
 
@@ -102,7 +102,7 @@ fn a_reply_of_an_older_epoch_is_not_relayed() {
     let mut agent = primary();
     let session = agent.admit(GateAccess::Writer, at(10)).unwrap();
     assert!(agent.passes(&session, at(20)));
-    assert!(!agent.passes(&session, at(LEASE.0)), "the lease ended while PostgreSQL worked");
+    assert!(!agent.passes(&session, at(LEASE.0)), "the lease expired while PostgreSQL ran the query");
     agent.handle(AgentEvent::Stopped, at(30));
     agent.handle(AgentEvent::Recorded(summary(7)), at(40));
     heartbeat(&mut agent, 50);
@@ -145,7 +145,7 @@ fn a_reader_that_could_write_needs_a_lease() {
     assert_eq!(agent.admit(GateAccess::Reader, at(0)), Err(GateClosedError::NoLease));
     agent.handle(AgentEvent::Stopped, at(10));
     agent.handle(AgentEvent::Recorded(RecordSummary { primary: Some(B), ..summary(7) }), at(20));
-    assert!(!agent.passes(&before, at(30)), "what it wrote meanwhile is not acknowledged now");
+    assert!(!agent.passes(&before, at(30)), "its writes in between must not be acknowledged");
     let at_primary = primary().admit(GateAccess::Reader, at(10)).unwrap();
     assert_eq!(at_primary.access, GateAccess::Writer);
 }
@@ -196,13 +196,13 @@ fn a_sign_of_life_counts_until_another_primary_serves() {
     assert_eq!(
         after(AgentEvent::ConfirmationRequested(ConfirmationRequest { alive: Some(Wall(2)), ..call(6) })),
         Some(Wall(2)),
-        "another clock"
+        "the new primary has a different clock"
     );
     assert_eq!(after(AgentEvent::Recorded(RecordSummary { primary: Some(C), ..summary(7) })), None);
 }
 
 #[test]
-fn a_promise_is_kept() {
+fn promise_blocks_promotion_until_it_expires() {
     let mut agent = standby();
     agent.handle(AgentEvent::ConfirmationRequested(call(5)), at(0));
     let over = LeaseTimes::DEFAULT.promise().0;
@@ -224,7 +224,11 @@ fn promote_is_idempotent_and_ignored_when_stale() {
     ];
     assert_eq!(agent.handle(AgentEvent::Promote(stamp(6)), at(0)), expected);
     assert_eq!(agent.handle(AgentEvent::Promote(stamp(6)), at(1)), []);
-    assert_eq!(agent.admit(GateAccess::Writer, at(1)), Err(GateClosedError::NoLease), "a promotion opens nothing");
+    assert_eq!(
+        agent.admit(GateAccess::Writer, at(1)),
+        Err(GateClosedError::NoLease),
+        "promotion does not open the gate"
+    );
 }
 
 #[test]
@@ -314,7 +318,7 @@ fn leaving_member_is_dropped_once_the_others_have_caught_up() {
 }
 
 #[test]
-fn the_last_standby_that_writes_wait_for_stays() {
+fn last_synchronous_standby_is_not_dropped() {
     let mut agent = primary();
     agent.membership = DatabaseMembership { acknowledged: set(&[ME, B]), leaving: set(&[B]), ..all() };
     assert_eq!(agent.waits_for(), set(&[B]));
@@ -355,7 +359,7 @@ fn claim_carries_the_wal_position() {
 }
 
 #[test]
-fn a_handover_cuts_writers_and_goes_on_sending_the_log() {
+fn handover_cuts_writers_and_keeps_sending_wal() {
     let recorded = AgentEvent::Recorded(RecordSummary { primary: None, handover: true, ..summary(6) });
     for event in [AgentEvent::HandOver(stamp(6)), recorded] {
         let mut agent = primary();

@@ -10,7 +10,7 @@ pub struct Watchdog {
     until: Option<Mono>,
 }
 impl Watchdog {
-    /// Extends the deadline ([`super::Effect::ExtendWatchdog`]). An older extension that arrives late never shortens it.
+    /// Extends the deadline ([`super::AgentEffect::ExtendWatchdog`]). A late, older extension never shortens it.
     pub fn allow(&mut self, until: Mono) {
         self.until = self.until.max(Some(until));
     }

@@ -41,7 +41,7 @@ pub(crate) enum ModelEvent {
     Watches(u8),
     /// A coordinator seals a member and receives its status.
     Seals(u8, u8),
-    /// A coordinator applies the planner's next step.
+    /// A coordinator applies the next step.
     Steps(u8),
     /// A promote command arrives.
     PromoteArrives(u8),
@@ -108,7 +108,7 @@ impl Model for Bounds {
             out.extend([ModelEvent::Suspects(d), ModelEvent::Watches(d), ModelEvent::Steps(d)]);
             out.extend(nodes.clone().map(|n| ModelEvent::Seals(d, n)));
         }
-        out.extend((0..w.promote_commands.len()).map(|order| ModelEvent::PromoteArrives(order as u8)));
+        out.extend((0..w.promote_commands.len()).map(|command| ModelEvent::PromoteArrives(command as u8)));
         for write in 0..self.writes as u8 {
             out.extend([ModelEvent::Commits(write), ModelEvent::Replies(write), ModelEvent::Relays(write)]);
         }
@@ -147,7 +147,7 @@ impl Model for Bounds {
             ModelEvent::Watches(d) => self.watches(&mut next, d as usize),
             ModelEvent::Seals(d, n) => self.seals(&mut next, d as usize, n as usize),
             ModelEvent::Steps(d) => self.steps(&mut next, d as usize, false),
-            ModelEvent::PromoteArrives(order) => self.promote_arrives(&mut next, order as usize),
+            ModelEvent::PromoteArrives(command) => self.promote_arrives(&mut next, command as usize),
             ModelEvent::Streams(n, m) => streams(&mut next, n as usize, m as usize),
             ModelEvent::Forwards(n, write) => self.forwards(&mut next, n as usize, write as usize)?,
             ModelEvent::Commits(write) => commits(&mut next, write as usize),
@@ -296,8 +296,8 @@ impl Bounds {
         w.apply_effects(n, effects);
     }
 
-    fn promote_arrives(&self, w: &mut World, order: usize) {
-        let (stamp, to) = w.promote_commands[order];
+    fn promote_arrives(&self, w: &mut World, command: usize) {
+        let (stamp, to) = w.promote_commands[command];
         let n = usize::from(to.0);
         let effects =
             self.with_promise_mutation(&mut w.nodes[n].agent, |agent| agent.handle(AgentEvent::Promote(stamp), NOW));
@@ -342,11 +342,10 @@ impl Bounds {
         if self.has_mutation(Mutation::NothingIsSealed) && !foreign {
             (answer.seen, answer.promised) = (answer.seen.max(stamp), false);
         }
-        w.coordinators[d].statuses[n] = Some(answer).filter(|a| foreign || self.is_of_use(w, d, n, a));
+        w.coordinators[d].statuses[n] = Some(answer).filter(|a| foreign || self.is_useful(w, d, n, a));
     }
 
-    /// Applies the planner's step for everything that this coordinator knows. With `down`, the primary or candidate is
-    /// found down.
+    /// Applies the next step for everything that this coordinator knows. With `down`, the primary or candidate is down.
     fn steps(&self, w: &mut World, d: usize, down: bool) {
         let record = self.mutated_record(w);
         let suspect = match record.phase {
@@ -372,9 +371,9 @@ impl Bounds {
         if let FailoverPhase::Promoting(candidate) = w.record.phase {
             w.record.membership = old.membership;
             w.record.sync = old.sync;
-            let order = (w.record.stamp, candidate);
-            if !w.promote_commands.contains(&order) {
-                w.promote_commands.push(order);
+            let command = (w.record.stamp, candidate);
+            if !w.promote_commands.contains(&command) {
+                w.promote_commands.push(command);
             }
         }
         if self.has_mutation(Mutation::RestoredPrimaryCounts) && old.stamp.incarnation != w.record.stamp.incarnation {
@@ -432,22 +431,23 @@ impl Bounds {
         };
         let times = self.times();
         let timer = coordinator.timer.unwrap_or_else(|| StageTimer::begin(record, w.store, coordinator.now()));
-        let ask =
+        let next_step =
             |record: &DatabaseRecord| promote::step(record, timer, &facts, &times, &LIMITS, coordinator.now()).record;
         if !self.has_mutation(Mutation::OneIsRead) || !is_failing_over(w) {
-            return ask(record);
+            return next_step(record);
         }
         // Evaluate each candidate alone, as if no other member could have acknowledged writes.
         let alone = |m: &MemberFacts| {
             let sync = SyncMode { standbys: MemberSet::only(m.id), ..record.sync };
-            ask(&DatabaseRecord { sync, ..record.clone() }).filter(|next| next.phase == FailoverPhase::Promoting(m.id))
+            next_step(&DatabaseRecord { sync, ..record.clone() })
+                .filter(|next| next.phase == FailoverPhase::Promoting(m.id))
         };
         members.iter().find_map(alone)
     }
 
     /// Whether a response is worth keeping. One that was requested too early never proves anything, unless it reports a
     /// stop or the coordinator needs a response from every member.
-    fn is_of_use(&self, w: &World, d: usize, n: usize, answer: &AgentStatus) -> bool {
+    fn is_useful(&self, w: &World, d: usize, n: usize, answer: &AgentStatus) -> bool {
         let waited = answer.sent_at >= Mono(0) + self.times().wait();
         let stop = |m: usize, a: &AgentStatus| {
             (w.record.primary == Some(id(m)) || w.record.tried.contains(id(m))) && a.postgres != PostgresState::Primary
@@ -519,8 +519,8 @@ impl Bounds {
     /// The session through which a write reaches PostgreSQL: via the gate or, if there is none, via the proxy.
     fn session(&self, w: &World, n: usize) -> Option<GateSession> {
         let PostgresRole::Primary(stamp) = w.nodes[n].agent.postgres else { return None };
-        let led = (w.route == Some(id(n))).then_some(GateSession { access: GateAccess::Writer, stamp });
-        if self.proxy { led } else { w.gate(n) }
+        let routed = (w.route == Some(id(n))).then_some(GateSession { access: GateAccess::Writer, stamp });
+        if self.proxy { routed } else { w.gate(n) }
     }
 
     fn forwards(&self, w: &mut World, n: usize, write: usize) -> Result<(), &'static str> {
@@ -648,4 +648,4 @@ fn commits(w: &mut World, write: usize) {
     w.committed = w.committed.max(epoch);
 }
 
-const _: () = assert!(WRITES <= 8, "a log is a byte");
+const _: () = assert!(WRITES <= 8, "a node's log is one byte of write bits");

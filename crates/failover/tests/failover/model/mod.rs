@@ -1,5 +1,4 @@
-//! A bounded model checker that explores every order of events over the production state machines: the planner's
-//! failover and the agent.
+//! A bounded model checker that explores every order of events over the production failover and agent state machines.
 //!
 //! Properties:
 //! - **G**: two gates are never open at once.
@@ -9,8 +8,8 @@
 //! - **I2**: no two members open a gate under the same epoch.
 //! - From every state, a primary can serve again.
 //!
-//! `cargo test -p tidegate-promotion --test model -- --nocapture` prints the bounds and the shortest trace to each
-//! violation. Add `--include-ignored` to search wider bounds and longer traces.
+//! `cargo test -p tidegate-failover --test failover model -- --nocapture` prints the bounds and the shortest trace to
+//! each violation. Add `--include-ignored` to search wider bounds and longer traces.
 
 mod events;
 mod mutations;
@@ -41,10 +40,10 @@ const THREE: Bounds = Bounds { nodes: 3, ..TWO };
 /// A database without a gate, with asynchronous replication.
 const PROXY: Bounds = Bounds { proxy: true, writes: 2, quorum: 0, calls: false, ..TWO };
 
-fn run(name: &str, bounds: &Bounds, most: usize) -> Outcome {
+fn run(name: &str, bounds: &Bounds, max_states: usize) -> Outcome {
     #[allow(clippy::disallowed_methods, reason = "the clock only measures how long the search took")]
     let begun = Instant::now();
-    let outcome = search(bounds, most);
+    let outcome = search(bounds, max_states);
     let Outcome { states, depth, complete, .. } = outcome;
     let all = if complete { "all" } else { "the first" };
     eprintln!("{name}: {all} {states} states, depth {depth}, {:.1} s", begun.elapsed().as_secs_f32());
@@ -120,11 +119,11 @@ fn all_at_once_keeps_the_properties_in_the_first_states() {
 /// that depth, but prove nothing about the paths that they do not take.
 #[test]
 fn all_at_once_keeps_the_properties_on_long_walks() {
-    let is_through = |w: &World| w.crashes == 0 && w.record.stamp.incarnation.0 > 1 && w.record.primary.is_some();
-    let through = walk(&ALL_AT_ONCE, WALKS, is_through).unwrap_or_else(|v| panic!("{}{}", v.property, v.trace));
+    let is_recovered = |w: &World| w.crashes == 0 && w.record.stamp.incarnation.0 > 1 && w.record.primary.is_some();
+    let through = walk(&ALL_AT_ONCE, WALKS, is_recovered).unwrap_or_else(|v| panic!("{}{}", v.property, v.trace));
     eprintln!("{through} of {WALKS} walks end with a new primary after a crash and a restore");
     assert!(through > WALKS / 10);
-    assert!(walk(&Bounds { mutations: &[RestoreUnnoticed], ..ALL_AT_ONCE }, WALKS, is_through).is_err());
+    assert!(walk(&Bounds { mutations: &[RestoreUnnoticed], ..ALL_AT_ONCE }, WALKS, is_recovered).is_err());
 }
 
 const WALKS: usize = 5000;

@@ -38,21 +38,21 @@ struct Step<A> {
     action: Option<A>,
 }
 
-/// Visits at most `most` states.
-pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
+/// Visits at most `max_states` states.
+pub(crate) fn search<M: Model>(model: &M, max_states: usize) -> Outcome {
     let first = model.first();
     let mut seen: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>> = HashMap::default();
     seen.insert(fingerprint(&first), 0);
     let mut graph = StateGraph::default();
     let mut steps = vec![Step { from: 0, action: None }];
-    let mut front = VecDeque::from([(first, 0_u32, 0_usize)]);
+    let mut frontier = VecDeque::from([(first, 0_u32, 0_usize)]);
     let (mut actions, mut depth) = (Vec::new(), 0);
-    while let Some((state, at, deep)) = front.pop_front() {
+    while let Some((state, at, deep)) = frontier.pop_front() {
         depth = deep;
         if model.is_goal(&state) {
             graph.goals.push(at);
         }
-        if steps.len() >= most {
+        if steps.len() >= max_states {
             return Outcome { states: steps.len(), depth, complete: false, violation: None, stuck: None };
         }
         actions.clear();
@@ -65,7 +65,7 @@ pub(crate) fn search<M: Model>(model: &M, most: usize) -> Outcome {
                     let to = *seen.entry(fingerprint(&next)).or_insert(new);
                     graph.edges.push((to, at));
                     if to == new {
-                        front.push_back((next, new, deep + 1));
+                        frontier.push_back((next, new, deep + 1));
                         steps.push(Step { from: at, action: Some(*action) });
                     }
                 }
@@ -88,7 +88,7 @@ const WALK_LENGTH: usize = 1000;
 pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State) -> bool) -> Result<usize, Violation> {
     let (mut count, mut actions) = (0, Vec::new());
     for walk in 0..walks {
-        let (mut state, mut way) = (model.first(), Vec::new());
+        let (mut state, mut path) = (model.first(), Vec::new());
         for step in 0..WALK_LENGTH {
             actions.clear();
             model.actions(&state, &mut actions);
@@ -99,10 +99,10 @@ pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State
             if !fingerprint(&(step, walk, rarity)).is_multiple_of(rarity) {
                 continue;
             }
-            let broken = |property| Violation { property, trace: format!(" · {way:?} · {action:?}") };
+            let broken = |property| Violation { property, trace: format!(" · {path:?} · {action:?}") };
             if let Some(next) = model.after(&state, action).map_err(broken)? {
                 state = next;
-                way.push(action);
+                path.push(action);
             }
         }
         count += usize::from(counted(&state));
@@ -110,7 +110,6 @@ pub(crate) fn walk<M: Model>(model: &M, walks: usize, counted: impl Fn(&M::State
     Ok(count)
 }
 
-/// The transition graph.
 #[derive(Default)]
 struct StateGraph {
     /// Edges as (to, from).
@@ -125,8 +124,8 @@ impl StateGraph {
         let mut open = self.goals;
         open.iter().for_each(|goal| leads[*goal as usize] = true);
         while let Some(to) = open.pop() {
-            let first = self.edges.partition_point(|way| way.0 < to);
-            for (_, from) in self.edges[first..].iter().take_while(|way| way.0 == to) {
+            let first = self.edges.partition_point(|path| path.0 < to);
+            for (_, from) in self.edges[first..].iter().take_while(|path| path.0 == to) {
                 if !std::mem::replace(&mut leads[*from as usize], true) {
                     open.push(*from);
                 }
@@ -137,12 +136,12 @@ impl StateGraph {
 }
 
 fn trace<A: Copy + Debug>(steps: &[Step<A>], mut at: u32) -> String {
-    let mut way = Vec::new();
+    let mut path = Vec::new();
     while let Some(action) = steps[at as usize].action {
-        way.push(action);
+        path.push(action);
         at = steps[at as usize].from;
     }
-    way.iter().rev().fold(String::new(), |mut text, action| {
+    path.iter().rev().fold(String::new(), |mut text, action| {
         let _ = write!(text, " · {action:?}");
         text
     })

@@ -20,8 +20,7 @@ pub(crate) const WRITES: usize = 2;
 /// The current time on every agent's clock.
 pub(crate) const NOW: Mono = Mono(8 * TICK);
 pub(crate) const TICK: u64 = 1_000_000;
-/// A lease of two ticks, no clock drift, and no time for the watchdog, which only affects writes that are never
-/// acknowledged.
+/// A lease of two ticks, no clock drift, and no time for the watchdog, which only affects unacknowledged writes.
 pub(crate) const TIMES: LeaseTimes = LeaseTimes { lease: Millis(2), watchdog: Millis(0), drift_ppm: 0 };
 /// Timeouts are effectively disabled, because the model has explicit events for them.
 pub(crate) const LIMITS: FailoverLimits = FailoverLimits {
@@ -62,8 +61,7 @@ pub(crate) struct Bounds {
     pub(crate) calls: bool,
     /// There is no gate, and clients come through one proxy: `route_fenced`.
     pub(crate) proxy: bool,
-    /// Operators request switchovers and no member is suspected. No write may then be lost, even with asynchronous
-    /// replication.
+    /// Operators request switchovers and no member is suspected. No write may be lost, even if asynchronous.
     pub(crate) switchovers: bool,
     pub(crate) mutations: &'static [Mutation],
 }
@@ -361,8 +359,8 @@ impl World {
             // Responses and waits count only for the fence that is being watched.
             let foreign = self.record.stamp.incarnation != self.store;
             let watches = coordinator.watches(&self.record, self.store) && (fencing || foreign);
-            let may_again = self.snapshot.as_ref().is_some_and(|old| coordinator.watches(old, self.store));
-            if !watches && !may_again {
+            let watches_backup = self.snapshot.as_ref().is_some_and(|old| coordinator.watches(old, self.store));
+            if !watches && !watches_backup {
                 *coordinator = ModelCoordinator::default();
             }
         }

@@ -111,8 +111,7 @@ impl World {
         self.last = Some((input, output));
         violations
     }
-    /// Runs one cycle in which every prober is alive and sees exactly the `dead` endpoints fail. Returns the linter's
-    /// violations.
+    /// Runs one cycle in which every prober sees exactly the `dead` endpoints fail. Returns the linter's violations.
     pub fn tick_failing(&mut self, ms: u64, dead: impl Fn(usize) -> bool) -> Vec<lint::Violation> {
         self.tick_failing_per_prober(ms, |_, e| dead(e))
     }
@@ -120,11 +119,11 @@ impl World {
     pub fn tick_failing_per_prober(&mut self, ms: u64, dead: impl Fn(usize, usize) -> bool) -> Vec<lint::Violation> {
         self.clock += ms;
         let mut input = self.input();
-        let seen = view_of(&self.fleet, input.now, |v, e| match dead(v.at(), e.at()) {
+        let view = view_of(&self.fleet, input.now, |v, e| match dead(v.at(), e.at()) {
             true => TargetState::Failing,
             false => TargetState::Ok,
         });
-        input.view.reports = seen.reports;
+        input.view.reports = view.reports;
         let output = (self.planner)(&input);
         let violations = lint::check(&input, &output);
         self.state = output.state.clone();

@@ -62,7 +62,7 @@ round_trips! {
     row: row, encode_row, decode_row;
     batch: batch, encode_batch, decode_batch;
     lease: lease, encode_lease, decode_lease;
-    driver: leader_row, encode_driver, decode_driver;
+    driver: leader_row, encode_leader_row, decode_leader_row;
     rollout: rollout, encode_rollout, decode_rollout;
     database: database, encode_database, decode_database;
     weighed_view: weighed_view, encode_view, decode_view;
@@ -77,7 +77,7 @@ round_trips! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn a_chain_holds_until_any_entry_is_touched(seeds in prop::collection::vec(bytes(), 2..8), at in any::<prop::sample::Index>()) {
+    fn chain_detects_any_changed_entry(seeds in prop::collection::vec(bytes(), 2..8), at in any::<prop::sample::Index>()) {
         let mut last = ChainLink::default();
         let mut entries = Vec::new();
         for seed in &seeds {
@@ -142,7 +142,7 @@ fn golden_bytes() {
         ("row", encode_row(&draw().row())),
         ("batch", encode_batch(&draw().batch())),
         ("lease", encode_lease(&draw().lease())),
-        ("driver", encode_driver(&draw().leader_row())),
+        ("driver", encode_leader_row(&draw().leader_row())),
         ("rollout", encode_rollout(&draw().rollout())),
         ("database", encode_database(&draw().database())),
         ("rollout-moved", encode_entry(&rolled_back())),
@@ -303,7 +303,7 @@ fn replay_detects_a_different_output() {
 }
 
 #[test]
-fn an_input_that_was_kept_whole_is_still_read() {
+fn input_stored_as_one_value_is_still_read() {
     let seed: Vec<u8> = (0..900).map(|i: u32| (i * 91 % 253) as u8).collect();
     let (input, output) = (draw(&seed).input(), draw(&seed[300..]).output());
     let (mut decision, _) = decided(&input, &output);
@@ -335,7 +335,7 @@ fn inputs_share_fleet_and_mask_blobs_and_report_missing_ones() {
 }
 
 #[test]
-fn intents_outlive_a_change_of_the_fleet() {
+fn intents_survive_a_fleet_change() {
     let name = |n: &str| Name::new(n).unwrap();
     let fleet = |providers: &[&str]| Fleet {
         providers: providers.iter().map(|p| Provider { name: name(p) }).collect(),
@@ -366,14 +366,13 @@ fn intents_outlive_a_change_of_the_fleet() {
 }
 
 #[test]
-fn sentences_read_well() {
+fn events_are_described_in_one_sentence() {
     let describe = |subject: &str, reason: &str, kind| {
         Event { subject: Principal(subject.into()), reason: reason.into(), kind, decision: None }.sentence()
     };
-    let place = Location::new("aws/us-east-1").unwrap();
+    let location = Location::new("aws/us-east-1").unwrap();
     let until = Some(Wall(1_772_352_000_000));
-    let drain =
-        EventKind::DrainRequested { id: 7, location: place, service: Some(Name::new("payroll").unwrap()), until };
+    let drain = EventKind::DrainRequested { id: 7, location, service: Some(Name::new("payroll").unwrap()), until };
     assert_eq!(
         describe("ann", "kernel upgrade", drain),
         "ann asked to drain aws/us-east-1 for payroll until 2026-03-01 08:00:00 UTC (drain 7): kernel upgrade."
@@ -385,8 +384,8 @@ fn sentences_read_well() {
         evidence: "6 of 6 votes".into(),
     };
     let refused = |reason: &str| {
-        let (asked, why) = ("the drain of aws".into(), "shop/eu has no other place".into());
-        describe("anna", reason, EventKind::Refused { request: asked, why })
+        let (request, why) = ("the drain of aws".into(), "shop/eu has no other place".into());
+        describe("anna", reason, EventKind::Refused { request, why })
     };
     assert_eq!(refused(""), "anna was refused the drain of aws: shop/eu has no other place.");
     assert_eq!(
@@ -402,5 +401,5 @@ fn fuzz_corpus_is_accepted_or_rejected_as_named() {
     let files = std::fs::read_dir(replay::folder("record")).unwrap();
     let decoders: std::collections::BTreeSet<_> =
         files.filter_map(|file| corpus::decoder_of(&std::fs::read(file.unwrap().path()).unwrap())).collect();
-    assert_eq!(decoders.len(), corpus::COUNT, "every decoder has a file that it takes");
+    assert_eq!(decoders.len(), corpus::COUNT, "every decoder has a corpus file");
 }

@@ -2,7 +2,7 @@
 //! overhead.
 
 use super::testbed::{GossipTestbed, MemberEvent, MemberKind, TARGET_PORT, last_octet};
-use super::{HEADERS, N};
+use super::{HEADER_BYTES, N};
 use crate::clock::now_ns;
 use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
@@ -50,11 +50,11 @@ pub(super) struct GossipOverhead {
 impl GossipOverhead {
     /// Bytes sent per second per node, including IP and UDP headers.
     pub(super) fn sealed_rate(&self) -> f64 {
-        (self.sealed + HEADERS * self.datagrams) / self.node_seconds
+        (self.sealed + HEADER_BYTES * self.datagrams) / self.node_seconds
     }
     /// The same rate before encryption.
     pub(super) fn payload_rate(&self) -> f64 {
-        (self.payload + HEADERS * self.datagrams) / self.node_seconds
+        (self.payload + HEADER_BYTES * self.datagrams) / self.node_seconds
     }
     /// CPU use per node of the equally large peer cluster over the same interval.
     pub(super) fn peer_cpu_percent(&self) -> f64 {
@@ -96,8 +96,8 @@ impl GossipCluster {
 
     /// Whether every live member sees exactly the other live members.
     pub(super) fn is_converged(&self) -> bool {
-        let living: BTreeSet<usize> = (0..self.members.len()).filter(|i| self.members[*i].alive).collect();
-        living.iter().all(|i| living.iter().filter(|j| *j != i).eq(self.members[*i].peers.iter()))
+        let live: BTreeSet<usize> = (0..self.members.len()).filter(|i| self.members[*i].alive).collect();
+        live.iter().all(|i| live.iter().filter(|j| *j != i).eq(self.members[*i].peers.iter()))
     }
 
     /// Describes how far the cluster is from convergence.
@@ -136,7 +136,7 @@ impl GossipCluster {
     }
 
     /// Waits for `settled`, then measures the resources used by this cluster and by `peer` during `time`.
-    pub(super) async fn cost(
+    pub(super) async fn measure_overhead(
         &mut self,
         testbed: &GossipTestbed,
         (settled, time): (Duration, Duration),
@@ -254,7 +254,7 @@ mod tests {
         let mut c = cluster();
         c.record(&member_event(0, 0, 1, false));
         c.record(&MemberEvent { kind: MemberKind::Ours, ..member_event(0, 1, 1, false) });
-        assert_eq!((c.downs.len(), c.false_downs), (0, 0), "another run, another cluster");
+        assert_eq!((c.downs.len(), c.false_downs), (0, 0), "events from another incarnation or cluster are ignored");
         c.record(&member_event(0, 1, 1, false));
         assert_eq!(c.false_downs, 1);
     }

@@ -30,8 +30,8 @@ pub(super) fn write(
     };
     save("detection-times.svg", times(all, peer))?;
     let bars = [
-        ("SWIM, before sealing", swim.payload_rate(), 350.0),
-        ("SWIM, sealed", swim.sealed_rate(), 650.0),
+        ("SWIM, unencrypted", swim.payload_rate(), 350.0),
+        ("SWIM, encrypted", swim.sealed_rate(), 650.0),
         ("with reports of 100 targets", reports.sealed_rate(), 1_500.0),
     ];
     save("detection-bytes.svg", bytes(&bars))
@@ -48,11 +48,11 @@ fn frame(title: &str, height: f64) -> String {
 /// Cumulative distribution of the time until all members detected the failure.
 fn times(all: &[DetectionSamples], peer: &str) -> String {
     let peer = peer.split(" (").next().unwrap_or(peer);
-    let most = all.iter().flat_map(|t| t.ours.iter().chain(&t.serf)).map(|t| t.all).fold(1_000.0, f64::max);
-    let end = (most / 2_000.0).ceil() * 2_000.0;
+    let max = all.iter().flat_map(|t| t.ours.iter().chain(&t.serf)).map(|t| t.all).fold(1_000.0, f64::max);
+    let end = (max / 2_000.0).ceil() * 2_000.0;
     let x = |ms: f64| LEFT + ms / end * (WIDTH - LEFT - RIGHT);
     let y = |share: f64| HEIGHT - BOTTOM - share * (HEIGHT - TOP - BOTTOM);
-    let mut out = frame("Killed member seen down by all 31 others", HEIGHT);
+    let mut out = frame("Time until all 31 other members detect a killed one", HEIGHT);
     let mut tick = 0.0;
     while tick <= end {
         let _ = writeln!(
@@ -79,7 +79,7 @@ fn times(all: &[DetectionSamples], peer: &str) -> String {
     }
     let _ = writeln!(
         out,
-        "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">after kill -9; share of trials</text>",
+        "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">time since kill -9; share of samples</text>",
         x(end / 2.0),
         HEIGHT - 10.0
     );
@@ -116,10 +116,10 @@ fn bytes(bars: &[(&str, f64, f64)]) -> String {
     let end = bars.iter().map(|b| b.1.max(b.2)).fold(1.0, f64::max) * 1.15;
     let x = |v: f64| left + v / end * (WIDTH - left - 70.0);
     let height = 70.0 + bars.len() as f64 * 36.0;
-    let mut out = frame("Bytes per second and node at 5 % loss, 32 members, IP and UDP headers among them", height);
-    for (i, (name, value, gate)) in bars.iter().enumerate() {
+    let mut out = frame("Bytes per second per node at 5 % loss, 32 members, including IP and UDP headers", height);
+    for (i, (name, value, target)) in bars.iter().enumerate() {
         let y = TOP + i as f64 * 36.0;
-        let colour = if value <= gate { OURS } else { PEER };
+        let colour = if value <= target { OURS } else { PEER };
         let _ = writeln!(
             out,
             "<text x=\"{0}\" y=\"{1}\" text-anchor=\"end\">{name}</text>\
@@ -129,12 +129,12 @@ fn bytes(bars: &[(&str, f64, f64)]) -> String {
             left - 8.0,
             y + 15.0,
             x(*value) - left,
-            x(value.max(*gate)) + 6.0,
-            x(*gate),
+            x(value.max(*target)) + 6.0,
+            x(*target),
             y - 4.0
         );
     }
-    let _ = writeln!(out, "<text x=\"{left}\" y=\"{:.1}\" font-size=\"11\">dashed: the gate</text>", height - 14.0);
+    let _ = writeln!(out, "<text x=\"{left}\" y=\"{:.1}\" font-size=\"11\">dashed: target</text>", height - 14.0);
     out + "</svg>\n"
 }
 
@@ -148,11 +148,11 @@ mod tests {
         let of = |all: &[f64]| all.iter().map(|all| DetectionSample { first: 1.0, all: *all }).collect();
         let all =
             [5, 10].map(|loss_percent| DetectionSamples { loss_percent, ours: of(&[3e3, 4e3]), serf: of(&[9e3]) });
-        let picture = times(&all, "serf 1 (x)");
-        assert_eq!(picture.matches("fill=\"none\"").count(), 4);
-        assert!(picture.contains("serf 1, 10 %") && picture.contains("10 s") && picture.ends_with("</svg>\n"));
+        let svg = times(&all, "serf 1 (x)");
+        assert_eq!(svg.matches("fill=\"none\"").count(), 4);
+        assert!(svg.contains("serf 1, 10 %") && svg.contains("10 s") && svg.ends_with("</svg>\n"));
         // The slower of the two samples takes the curve to 100%.
-        assert!(picture.contains(&format!("V{TOP:.1}\" fill")), "{picture}");
+        assert!(svg.contains(&format!("V{TOP:.1}\" fill")), "{svg}");
         let bars = bytes(&[("a", 300.0, 350.0), ("b", 700.0, 650.0)]);
         assert_eq!((bars.matches(OURS).count(), bars.matches(PEER).count()), (1, 1));
     }

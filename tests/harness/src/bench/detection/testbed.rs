@@ -22,7 +22,7 @@ pub(super) fn last_octet(member: usize) -> u8 {
 /// Number of targets of a reporting prober. They share one address and are probed rarely, so probing adds little
 /// overhead.
 const TARGETS: usize = 100;
-const TARGETS_EVERY_MS: u64 = 10_000;
+const PROBE_INTERVAL_MS: u64 = 10_000;
 pub(super) const TARGET_PORT: u16 = 9000;
 
 /// The program that a member runs.
@@ -176,20 +176,20 @@ fn targets(network: &Network) -> String {
     let target = |i: usize| {
         serde_json::json!({
             "endpoint": format!("target-{i}"), "host": network.address(1).to_string(), "port": TARGET_PORT,
-            "check": {"kind": {"tcp": {}}, "interval_ms": TARGETS_EVERY_MS, "timeout_ms": 2_000, "unhealthy_after": 3,
+            "check": {"kind": {"tcp": {}}, "interval_ms": PROBE_INTERVAL_MS, "timeout_ms": 2_000, "unhealthy_after": 3,
                 "healthy_after": 1},
         })
     };
     serde_json::json!({"format": 1, "targets": (0..TARGETS).map(target).collect::<Vec<_>>()}).to_string()
 }
 
-/// Returns a label such as `serf 0.9.4~ds1-1+b13 (Serf v0.8.2-dev by its own word)`.
+/// Returns a label such as `serf 0.9.4~ds1-1+b13 (reports itself as Serf v0.8.2-dev)`.
 fn peer(serf: &Path) -> anyhow::Result<String> {
     let out = std::process::Command::new(serf).arg("version").output().context("cannot run serf")?;
     let own = String::from_utf8_lossy(&out.stdout).lines().next().unwrap_or("").trim().to_owned();
     let package = std::fs::read_to_string(serf.with_file_name("serf.version")).unwrap_or_default();
     let package = package.trim();
-    Ok(if package.is_empty() { format!("serf {own}") } else { format!("serf {package} ({own} by its own word)") })
+    Ok(if package.is_empty() { format!("serf {own}") } else { format!("serf {package} (reports itself as {own})") })
 }
 
 /// Parses a log line into a member index and whether that member is up.
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(parse_event(MemberKind::Ours, "INFO health_prober::cli: gossip name=n3"), None);
     }
     #[test]
-    fn every_member_has_an_address_and_a_hundred_targets() {
+    fn member_addresses_and_target_count() {
         assert_eq!((last_octet(0), last_octet(super::super::N - 1)), (10, 41));
         let text = targets(&Network::Loopback { slot: 3 });
         assert_eq!(text.matches("target-").count(), TARGETS);

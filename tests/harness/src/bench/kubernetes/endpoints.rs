@@ -1,7 +1,7 @@
 //! Benchmark rows with `reach: pods`, where Envoy has every pod's address.
 
 use super::setup::{Bench, DEPLOYMENTS, POD_NETWORK, POD_PORT, TIMEOUT, WARM_LABEL};
-use super::setup::{fleet, manifest, names, server_counts};
+use super::setup::{fleet, manifest, names, wait_for_ready_pods};
 use super::{ENDPOINT_CHANGE, ENDPOINTS};
 use crate::backend::{self, Backend};
 use crate::bench::row;
@@ -58,8 +58,8 @@ impl EnvoyAdmin {
         Ok(self.http.get(format!("{}{path}", self.base)).send().await?.text().await?)
     }
 
-    /// The healthy hosts of all clusters. Envoy's main thread answers, so it has finished and acknowledged any update
-    /// that the answer shows.
+    /// Counts the healthy hosts of all clusters. Envoy's main thread serves this request, so any update visible here
+    /// has been applied and acknowledged.
     async fn healthy_hosts(&self) -> Result<u64> {
         let text = self.get("/stats?type=Gauges&filter=membership_healthy").await?;
         Ok(text.lines().filter_map(|line| line.rsplit_once(": ")?.1.parse::<u64>().ok()).sum())
@@ -88,7 +88,7 @@ pub(super) async fn change(bench: &Bench<'_>, cluster: &Cluster) -> Result<Bench
     let _pods = PodServer::start().await?;
     let deployment =
         bench.deploy(&fleet(&["all".to_owned()], pods - changes, "pods", OBSERVE_ONLY)?, cluster, false).await?;
-    server_counts(&deployment, pods).await?;
+    wait_for_ready_pods(&deployment, pods).await?;
     let (envoy, api) = (EnvoyAdmin::of(&deployment)?, cluster.api::<Pod>());
     envoy.wait_for_hosts(|hosts| hosts >= pods.into()).await?;
     let victims = api.list(&ListParams::default().limit(changes)).await?.items;
@@ -101,7 +101,7 @@ pub(super) async fn change(bench: &Bench<'_>, cluster: &Cluster) -> Result<Bench
     }));
     let mut samples = Vec::new();
     for pod in &victims {
-        // Pauses of different lengths, so that the changes do not fall in step with a timer of the agent or the server.
+        // Random pauses keep the changes out of step with the agent's and the server's timers.
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..400))).await;
         let (before, begun) = (envoy.healthy_hosts().await?, Instant::now());
         api.patch_status(&pod.name_any(), &PatchParams::default(), &unready).await?;
@@ -171,7 +171,7 @@ async fn write_slices(cluster: &Cluster, numbers: Range<u32>) -> Result<()> {
 /// The peak resident memory in MiB of a new agent and a new server.
 async fn peak_memory(bench: &Bench<'_>, cluster: &Cluster, endpoints: u32) -> Result<[f64; 2]> {
     let deployment = bench.deploy(&fleet(&names(), endpoints, "pods", OBSERVE_ONLY)?, cluster, false).await?;
-    server_counts(&deployment, endpoints).await?;
+    wait_for_ready_pods(&deployment, endpoints).await?;
     EnvoyAdmin::of(&deployment)?.wait_for_hosts(|hosts| hosts >= endpoints.into()).await?;
     deployment.await_edges().await?;
     let peak = |name: &str| {
@@ -179,8 +179,8 @@ async fn peak_memory(bench: &Bench<'_>, cluster: &Cluster, endpoints: u32) -> Re
         let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.split_whitespace().next()?;
         Some(kib.parse::<f64>().ok()? / 1024.0)
     };
-    let agent = peak(&format!("agent {}", cluster.name)).context("the agent has ended")?;
-    let server = peak(&deployment.topology.servers[0].name).context("the server has ended")?;
+    let agent = peak(&format!("agent {}", cluster.name)).context("the agent has exited")?;
+    let server = peak(&deployment.topology.servers[0].name).context("the server has exited")?;
     bench.note(&format!("  {endpoints} endpoints: agent {agent:.0} MiB, server {server:.0} MiB"));
     deployment.close().await;
     Ok([agent, server])

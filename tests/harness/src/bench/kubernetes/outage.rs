@@ -1,7 +1,7 @@
 //! Benchmark rows for a provider outage. The failing provider serves from static endpoints; only the receiver is a
 //! cluster.
 
-use super::setup::{Bench, DEPLOYMENTS, ReadyEndpoints, TIMEOUT, fleet, names, server_counts};
+use super::setup::{Bench, DEPLOYMENTS, ReadyEndpoints, TIMEOUT, fleet, names, wait_for_ready_pods};
 use super::{COLD, OVERHEAD, SCALE_WRITES, WARM};
 use crate::bench::row;
 use crate::clock::{ms_between, now_ns};
@@ -67,7 +67,7 @@ async fn all_traffic_on(tidegate: &TestDeployment, region: &str) -> Result<()> {
 }
 
 /// Waits until traffic has moved. It must not have moved before `pods` were ready.
-async fn moved_onto(tidegate: &TestDeployment, pods: u32) -> Result<()> {
+async fn wait_for_move(tidegate: &TestDeployment, pods: u32) -> Result<()> {
     all_traffic_on(tidegate, RECEIVER).await?;
     let ready: u32 = tidegate.server.workloads().await?.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum();
     ensure!(ready >= pods, "all traffic moved while only {ready} of {pods} pods were ready");
@@ -83,8 +83,8 @@ pub(super) async fn warm(bench: &Bench<'_>, cluster: &Cluster) -> Result<BenchRo
     let mut samples = Vec::new();
     for _ in 0..bench.runs {
         let tidegate = bench.deploy(&shipped, cluster, true).await?;
-        server_counts(&tidegate, pods).await?;
-        let ms = Outage::run(tidegate, async |tidegate| moved_onto(tidegate, pods).await).await?.since_fault_ms();
+        wait_for_ready_pods(&tidegate, pods).await?;
+        let ms = Outage::run(tidegate, async |tidegate| wait_for_move(tidegate, pods).await).await?.since_fault_ms();
         bench.note(&format!("  {ms} ms"));
         samples.push(ms);
     }
@@ -121,7 +121,7 @@ async fn cold_outage(bench: &Bench<'_>, rates: Rates, pods: u32) -> Result<Outag
     let cluster = bench.cold_cluster(rates, pods).await?;
     let tidegate = bench.deploy(&fleet(&names(), pods, "gateway", COLD_SETTINGS)?, &cluster, true).await?;
     ensure!(cluster.replicas().await?.0 == 0, "the receiver was scaled before the outage");
-    Outage::run(tidegate, async |tidegate| moved_onto(tidegate, pods).await).await
+    Outage::run(tidegate, async |tidegate| wait_for_move(tidegate, pods).await).await
 }
 
 pub(super) async fn cold(bench: &Bench<'_>) -> Result<BenchRow> {
@@ -166,7 +166,7 @@ pub(super) async fn overhead(bench: &Bench<'_>) -> Result<BenchRow> {
 async fn plain_scaling_ms(bench: &Bench<'_>, pods: u32) -> Result<f64> {
     let cluster = bench.cold_cluster(Rates::Raised, pods).await?;
     let (mut ready, names) = (ReadyEndpoints::watch(&cluster).await?, names());
-    // A new control plane is busy for a moment. In the other half of the pair, the start of Tidegate covers this.
+    // A new control plane is busy for a moment. In the Tidegate run, startup provides the same delay.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let begun = now_ns();
     futures::future::try_join_all(names.iter().map(|name| cluster.scale(name, pods / DEPLOYMENTS))).await?;

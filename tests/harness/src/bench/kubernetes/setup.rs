@@ -140,7 +140,7 @@ pub(super) fn fleet(classes: &[String], pods: u32, reach: &str, settings: &str) 
 }
 
 /// Waits until the server reports at least `pods` ready pods.
-pub(super) async fn server_counts(deployment: &TestDeployment, pods: u32) -> Result<()> {
+pub(super) async fn wait_for_ready_pods(deployment: &TestDeployment, pods: u32) -> Result<()> {
     until("the server counts every pod", TIMEOUT, || async {
         let workloads = deployment.server.workloads().await.ok()?;
         (workloads.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum::<u32>() >= pods).then_some(())

@@ -189,7 +189,7 @@ impl PatroniComparison {
         }))
     }
 
-    /// Counts Tidegate's failed writes while all of etcd is down for `time`. With `struck`, a dead standby is first
+    /// Counts Tidegate's failed writes while all of etcd is down for `time`. With `evicted`, a dead standby is first
     /// evicted from the membership.
     pub(super) async fn store_dead(&mut self, time: Duration, evicted: bool) -> Result<u64> {
         let standby = (self.steady(Side::Tidegate).await? + 1) % self.db.members.len();

@@ -24,7 +24,7 @@ const DECODERS: [Reencode; 22] = [
     |data| decode_lease(data).map(|value| encode_lease(&value)),
     |data| decode_named_intents(data).map(|value| encode_named_intents(&value)),
     |data| decode_row(data).map(|value| encode_row(&value)),
-    |data| decode_driver(data).map(|value| encode_driver(&value)),
+    |data| decode_leader_row(data).map(|value| encode_leader_row(&value)),
     |data| backup(data).map_err(|error| RecordError::Malformed(error.to_string())),
     |data| decode_rollout(data).map(|value| encode_rollout(&value)),
     |data| decode_database(data).map(|value| encode_database(&value)),
@@ -56,6 +56,5 @@ pub(crate) fn decoder_of(bytes: &[u8]) -> Option<usize> {
     bytes.first().map(|which| usize::from(*which) % DECODERS.len())
 }
 
-/// How many decoders there are.
 #[allow(dead_code)]
 pub(crate) const COUNT: usize = DECODERS.len();

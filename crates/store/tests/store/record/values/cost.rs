@@ -129,7 +129,7 @@ impl Draw {
     fn tally(&mut self) -> EventTally {
         EventTally { observed: self.u64(), expected: self.u64() }
     }
-    fn trail(&mut self) -> MoveHistory {
+    fn move_history(&mut self) -> MoveHistory {
         MoveHistory { flaps: self.u32(), departures: vec![Departure { region: self.region(), at: self.millis() }] }
     }
     pub(crate) fn saved_cost_state(&mut self) -> SavedCostState {
@@ -151,7 +151,7 @@ impl Draw {
             weights: self.shares(),
             work: self.money(),
             best: self.money(),
-            history: self.trail(),
+            history: self.move_history(),
             last_used: self.millis(),
         };
         let account = CostAccount {
@@ -163,10 +163,10 @@ impl Draw {
             tracking: self.bit(),
             overflow: self.money(),
             rebate: self.money(),
-            history: self.trail(),
+            history: self.move_history(),
             totals,
         };
-        let spells = SpotHistory {
+        let spot_history = SpotHistory {
             up: self.bit(),
             age: self.millis(),
             baseline: self.tally(),
@@ -177,7 +177,7 @@ impl Draw {
             clock: self.millis(),
             month: self.u32(),
             spent: vec![MonthlySpend { moves: self.money(), running: self.money() }],
-            spot_history: vec![spells],
+            spot_history: vec![spot_history],
             pooled: self.list(Draw::tally),
             accounts: vec![account],
         };

@@ -30,7 +30,7 @@ impl Draw {
             11 => CandidateRejection::Lagging { lag: self.millis(), limit: self.millis(), bytes: self.u64() },
             12 => CandidateRejection::Behind { of: self.member(), bytes: self.u64() },
             13 => CandidateRejection::CapacityUnknown,
-            _ => CandidateRejection::TooSmall { has: MilliRps(self.u64()), needs: MilliRps(self.u64()) },
+            _ => CandidateRejection::TooSmall { capacity: MilliRps(self.u64()), needs: MilliRps(self.u64()) },
         }
     }
     fn blocker(&mut self) -> FailoverBlocker {

@@ -373,8 +373,8 @@ impl Draw {
                 healthy: d.u16(),
                 elsewhere: d.u16(),
             }),
-            passive_failures: self.list(Draw::blame),
-            outliers: self.list(|d| Outlier { endpoint: d.endpoint(), failure: d.blame() }),
+            passive_failures: self.list(Draw::passive_failure),
+            outliers: self.list(|d| Outlier { endpoint: d.endpoint(), failure: d.passive_failure() }),
             apis: self.list(Draw::impaired_api),
             partition: self.some(|d| Partition { since: d.mono(), lost: d.list(|d| VantageIx(d.u16())) }),
             suspected_paths: self.list(|d| SuspectedPath {
@@ -383,7 +383,7 @@ impl Draw {
                 since: d.mono(),
             }),
             low_visibility: self.list(|d| LowVisibility { provider: ProviderIx(d.u16()), until: d.some(Draw::mono) }),
-            diversions: self.list(Draw::received),
+            diversions: self.list(Draw::diversion),
             followed_failures: self.list(Draw::followed),
             pools: Vec::new(),
         }
@@ -405,7 +405,7 @@ impl Draw {
             slow_baseline: self.millis(),
         }
     }
-    fn blame(&mut self) -> PassiveFailure {
+    fn passive_failure(&mut self) -> PassiveFailure {
         PassiveFailure {
             service: ServiceIx(self.u32()),
             region: self.region(),
@@ -419,7 +419,7 @@ impl Draw {
             slowness: self.some(Draw::slowness),
         }
     }
-    fn received(&mut self) -> Diversion {
+    fn diversion(&mut self) -> Diversion {
         Diversion {
             service: ServiceIx(self.u32()),
             from: self.region(),

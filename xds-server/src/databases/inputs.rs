@@ -32,14 +32,14 @@ fn class(database: &Database, fleet: &Fleet) -> Option<ClassIx> {
 }
 
 /// Derives a database's planning inputs from the latest snapshot.
-pub(crate) fn known_now(database: &Database, model: &Model) -> CoordinatorInput {
+pub(crate) fn current_input(database: &Database, model: &Model) -> CoordinatorInput {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let paused = !model.intents.automation.safety.is_on(Wall(i64::try_from(now).unwrap_or(i64::MAX)));
-    let mut known = known(database, &model.fleet, &model.mask, &model.verdicts);
-    for (seen, member) in known.members.iter_mut().zip(&database.members) {
+    let mut known = coordinator_input(database, &model.fleet, &model.mask, &model.verdicts);
+    for (info, member) in known.members.iter_mut().zip(&database.members) {
         let region = member.region.as_ref().and_then(|name| model.fleet.region(name));
-        if seen.health == Health::Unknown && region.is_some_and(|region| is_idle_and_reporting(model, region)) {
-            seen.health = Health::Healthy;
+        if info.health == Health::Unknown && region.is_some_and(|region| is_idle_and_reporting(model, region)) {
+            info.health = Health::Healthy;
         }
     }
     CoordinatorInput { paused, ..known }
@@ -54,7 +54,12 @@ fn is_idle_and_reporting(model: &Model, region: RegionIx) -> bool {
 }
 
 /// Derives each member's eligibility, health and capacity from the fleet.
-pub(crate) fn known(database: &Database, fleet: &Fleet, mask: &PolicyMask, verdicts: &[Verdict]) -> CoordinatorInput {
+pub(crate) fn coordinator_input(
+    database: &Database,
+    fleet: &Fleet,
+    mask: &PolicyMask,
+    verdicts: &[Verdict],
+) -> CoordinatorInput {
     let class = class(database, fleet);
     let members = database.members.iter().filter_map(|member| {
         let region = member.region.as_ref().and_then(|name| fleet.region(name));

@@ -34,9 +34,9 @@ impl PlanningContext<'_> {
         let f = self.q.fleet;
         self.locations = vec![Location::EMPTY; self.backends.count() * self.regions];
         // Healthy, degraded, unknown and ejected endpoints per location. The rest of `total` is Down.
-        let mut seen = vec![[0_u32; 4]; self.locations.len()];
-        // Locations with recovering endpoints, excluding those that only wait for their region, which may stay down
-        // indefinitely.
+        let mut counts = vec![[0_u32; 4]; self.locations.len()];
+        // Locations with recovering endpoints, except those that only wait for their region, which may stay down for
+        // good.
         let mut recovering = vec![false; self.locations.len()];
         let region_down: Vec<bool> = (0..self.regions).map(|r| self.region_is_down(RegionIx::from(r))).collect();
         // Idle pools come last: they count only where there is nothing else.
@@ -64,14 +64,14 @@ impl PlanningContext<'_> {
                 continue;
             }
             match if region_down[e.region.at()] { Health::Down } else { verdict.health } {
-                Health::Healthy => seen[at][0] += 1,
-                Health::Unknown if unproven => seen[at][0] += 1,
+                Health::Healthy => counts[at][0] += 1,
+                Health::Unknown if unproven => counts[at][0] += 1,
                 Health::Degraded if self.q.health.is_ejected(i.into()) => {
-                    seen[at][3] += 1;
+                    counts[at][3] += 1;
                     self.all_up = false;
                 }
-                Health::Degraded => seen[at][1] += 1,
-                Health::Unknown => seen[at][2] += 1,
+                Health::Degraded => counts[at][1] += 1,
+                Health::Unknown => counts[at][2] += 1,
                 Health::Down => {
                     location.recovering += u32::from(verdict.healthy_since.is_some());
                     recovering[at] |= verdict.healthy_since.is_some_and(|s| s != crate::health::PRESUMED_HEALTHY);
@@ -80,7 +80,7 @@ impl PlanningContext<'_> {
                 }
             }
         }
-        self.set_statuses(seen, &recovering);
+        self.set_statuses(counts, &recovering);
         for (backend, region) in self.held_pools() {
             self.locations[backend * self.regions + region.at()].pods_held = true;
         }
@@ -93,9 +93,9 @@ impl PlanningContext<'_> {
         self.health_of(endpoint.into()) == Health::Unknown && (new || !self.carries_pods(backend, region))
     }
 
-    fn set_statuses(&mut self, seen: Vec<[u32; 4]>, recovering: &[bool]) {
+    fn set_statuses(&mut self, counts: Vec<[u32; 4]>, recovering: &[bool]) {
         let any_held = !self.safety_on || !self.held_services.is_empty();
-        for (at, [healthy, degraded, unknown, ejected]) in seen.into_iter().enumerate() {
+        for (at, [healthy, degraded, unknown, ejected]) in counts.into_iter().enumerate() {
             // Ejected endpoints count only if no sibling is alive; a sibling may still be recovering.
             let degraded = if healthy + degraded + unknown == 0 { ejected } else { degraded };
             let service = self.backends.service(at / self.regions.max(1));
@@ -279,17 +279,17 @@ impl PlanningContext<'_> {
         let all_down: BTreeSet<ClassIx> = self.q.health.all_down.iter().copied().collect();
         for split in 0..f.classes.len() * self.groups {
             let (class, group) = (self.class_of(split), self.group_of(split));
-            let lawful = || (0..self.regions).map(RegionIx::from).filter(|r| self.is_candidate(split, *r));
-            let width = lawful().count();
+            let candidates = || (0..self.regions).map(RegionIx::from).filter(|r| self.is_candidate(split, *r));
+            let width = candidates().count();
             // Verdicts ignore eviction notices. If the only other regions are Unknown, this is all-down too.
-            let noticed = |p: &Location| p.status == LocationStatus::Down && p.evicted > 0;
-            let serving = lawful().any(|r| {
+            let evicted = |p: &Location| p.status == LocationStatus::Down && p.evicted > 0;
+            let serving = candidates().any(|r| {
                 let location = self.location(split, r);
-                let unsure =
-                    location.status == LocationStatus::Unknown && lawful().any(|r| noticed(self.location(split, r)));
+                let unknown = location.status == LocationStatus::Unknown
+                    && candidates().any(|r| evicted(self.location(split, r)));
                 location.drain.is_none()
                     && !matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable)
-                    && !unsure
+                    && !unknown
             });
             // Pods can be started elsewhere, and take load as they become ready: nothing is gained by waiting for the old ones.
             let placed = self.backends.placement(self.backend_of(split)).is_some();
@@ -334,7 +334,7 @@ pub(super) fn permission_bits(f: &Fleet, mask: &PolicyMask) -> Vec<u8> {
     }
     let jurisdiction_at: Vec<usize> =
         f.regions.iter().map(|r| jurisdictions.binary_search(&r.jurisdiction).unwrap_or(0)).collect();
-    let mut leave = Vec::with_capacity(f.classes.len() * f.regions.len());
+    let mut bits = Vec::with_capacity(f.classes.len() * f.regions.len());
     for (c, class) in f.classes.iter().enumerate() {
         let answers = &mut answers[c * jurisdictions.len()..];
         answers
@@ -342,14 +342,14 @@ pub(super) fn permission_bits(f: &Fleet, mask: &PolicyMask) -> Vec<u8> {
             .zip(&jurisdictions)
             .filter(|(_, jurisdiction)| class.permitted.contains(**jurisdiction))
             .for_each(|(a, _)| *a |= CONFIG);
-        leave.extend(
+        bits.extend(
             f.regions
                 .iter()
                 .zip(&jurisdiction_at)
                 .map(|(r, jurisdiction)| answers[*jurisdiction] & if r.vantage_only { ANY } else { u8::MAX }),
         );
     }
-    leave
+    bits
 }
 
 /// Per split: the declared demand or, where it is larger, the measured one.

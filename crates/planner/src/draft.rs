@@ -1,7 +1,7 @@
 //! The plan under construction, which the tiers of one cycle share.
 
+use crate::context::{PlanningContext, SplitMode};
 use crate::ledger::{self, Ledger};
-use crate::place::{PlanningContext, SplitMode};
 use crate::previous::ramp;
 use std::collections::BTreeMap;
 use tidegate_domain::{Mono, MoveKind, PidState, Ramp, RampPhase, Reason};

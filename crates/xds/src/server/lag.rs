@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Time allowed for another server's publication to arrive through the store: two regular polls.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time allowed while it is being read, which covers a distant store.
+/// Time allowed while the newer state is being read, which covers a distant store.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Tracks how long this server has been behind.
@@ -17,17 +17,17 @@ pub struct LagDetector {
     /// Start of the current period without progress.
     since: Option<Duration>,
     own: u64,
-    lasts: bool,
+    persists: bool,
 }
 
 impl LagDetector {
-    /// Tells the engine what other servers serve. `own` is this server's generation and `others` are those of reachable
-    /// servers. `reads` is true while a newer state is being read from the store.
+    /// Returns the peers' generation to report to the engine. `own` is this server's generation and `others` are those
+    /// of reachable servers. `reads` is true while a newer state is being read from the store.
     pub fn update(
         &mut self,
         own: u64,
         others: impl IntoIterator<Item = u64>,
-        reads: bool,
+        reading: bool,
         now: Duration,
     ) -> PeerGeneration {
         let tag = others.into_iter().max().unwrap_or(0);
@@ -41,8 +41,8 @@ impl LagDetector {
         }
         let since = *self.since.get_or_insert(now);
         // Stay behind until caught up, so that a retried read does not bounce edges between servers.
-        self.lasts |= now.saturating_sub(since) >= if reads { READ_TIMEOUT } else { PROPAGATION_TIMEOUT };
-        PeerGeneration { tag, lag_persists: self.lasts }
+        self.persists |= now.saturating_sub(since) >= if reading { READ_TIMEOUT } else { PROPAGATION_TIMEOUT };
+        PeerGeneration { tag, lag_persists: self.persists }
     }
 }
 
@@ -52,27 +52,27 @@ mod tests {
 
     #[test]
     fn server_is_behind_only_if_newer_generation_does_not_arrive() {
-        let mut behind = LagDetector::default();
-        let mut look = |ms: u64, own: u64, others: &[u64]| {
+        let mut detector = LagDetector::default();
+        let mut update = |ms: u64, own: u64, others: &[u64]| {
             let PeerGeneration { tag, lag_persists } =
-                behind.update(own, others.iter().copied(), false, Duration::from_millis(ms));
+                detector.update(own, others.iter().copied(), false, Duration::from_millis(ms));
             (tag, lag_persists)
         };
-        assert_eq!(look(0, 7, &[7, 6]), (7, false));
-        assert_eq!(look(100, 7, &[8, 6]), (8, false), "it has just been decided");
-        assert_eq!(look(1_000, 8, &[8, 8]), (8, false), "it arrived");
-        assert_eq!(look(2_000, 8, &[9]), (9, false));
-        assert_eq!(look(2_900, 8, &[10]), (10, false));
-        assert_eq!(look(3_000, 8, &[10]), (10, true), "the newer generation did not arrive");
-        assert_eq!(look(3_100, 8, &[]), (0, false), "no reachable server is ahead, so this one keeps serving");
-        assert_eq!(look(3_200, 8, &[10]), (10, false));
+        assert_eq!(update(0, 7, &[7, 6]), (7, false));
+        assert_eq!(update(100, 7, &[8, 6]), (8, false), "the newer generation was just published");
+        assert_eq!(update(1_000, 8, &[8, 8]), (8, false), "it arrived");
+        assert_eq!(update(2_000, 8, &[9]), (9, false));
+        assert_eq!(update(2_900, 8, &[10]), (10, false));
+        assert_eq!(update(3_000, 8, &[10]), (10, true), "the newer generation did not arrive");
+        assert_eq!(update(3_100, 8, &[]), (0, false), "no reachable server is ahead, so this one keeps serving");
+        assert_eq!(update(3_200, 8, &[10]), (10, false));
     }
 
     #[test]
     fn read_in_progress_extends_the_timeout() {
-        let mut behind = LagDetector::default();
-        let mut lag_persists = |ms: u64, own: u64, other: u64, reads: bool| {
-            behind.update(own, [other], reads, Duration::from_millis(ms)).lag_persists
+        let mut detector = LagDetector::default();
+        let mut lag_persists = |ms: u64, own: u64, other: u64, reading: bool| {
+            detector.update(own, [other], reading, Duration::from_millis(ms)).lag_persists
         };
         for n in 0..9 {
             assert!(!lag_persists(n * 900, 7 + n, 9 + n, false), "plans are committed faster than they arrive");

@@ -128,8 +128,7 @@ pub(crate) struct PlanningContext<'a> {
     locations: Vec<Location>,
     /// Backend × region: when an operator last restored it. Empty if there are no restores.
     restored: Vec<Option<Wall>>,
-    /// Backend × region: since when an endpoint there has served without interruption. Computed only while something is
-    /// recovering.
+    /// Backend × region: since when an endpoint there has served without interruption. Computed only during recovery.
     serves_since: OnceCell<Vec<Option<Mono>>>,
     /// By split: its class, group, service and backend. Precomputed because a cycle looks these up millions of times.
     split_keys: Vec<(ClassIx, GroupIx, ServiceIx, u32)>,
@@ -137,7 +136,7 @@ pub(crate) struct PlanningContext<'a> {
     permissions: Vec<u8>,
     /// Split × region: alive, but unreachable from the group's side. Empty if no path has failed.
     cut: Vec<bool>,
-    /// `places` as seen by a split that cannot reach them.
+    /// `locations` as seen by a split that cannot reach them.
     cut_locations: Vec<Location>,
     /// Per split, in milli-rps.
     pub(crate) demand: Vec<u64>,
@@ -316,14 +315,14 @@ impl<'a> PlanningContext<'a> {
     /// Permitted by the configuration and by policy for this kind of move.
     #[inline]
     pub(crate) fn may(&self, split: usize, region: RegionIx, kind: MoveKind) -> bool {
-        let leave = self.permissions[self.class_of(split).at() * self.regions + region.at()];
-        leave & CONFIG != 0 && leave & bit(kind) != 0
+        let bits = self.permissions[self.class_of(split).at() * self.regions + region.at()];
+        bits & CONFIG != 0 && bits & bit(kind) != 0
     }
     /// Whether the region may have weight: some kind of move is permitted, and the service has an endpoint there.
     #[inline]
     pub(crate) fn is_candidate(&self, split: usize, region: RegionIx) -> bool {
-        let leave = self.permissions[self.class_of(split).at() * self.regions + region.at()];
-        leave & CONFIG != 0 && leave & ANY != 0 && self.location(split, region).status != LocationStatus::Empty
+        let bits = self.permissions[self.class_of(split).at() * self.regions + region.at()];
+        bits & CONFIG != 0 && bits & ANY != 0 && self.location(split, region).status != LocationStatus::Empty
     }
     /// The load that the split's backend may put on a region: the region's limit, less the share of its endpoints that is
     /// down, and no more than its pods can take, now or in a goal.
@@ -444,8 +443,8 @@ impl<'a> PlanningContext<'a> {
     /// The next time at which a region's wait to join the spill order expires.
     pub(crate) fn next_spill_join(&self) -> Option<Mono> {
         let regions = || (0..self.regions).map(RegionIx::from);
-        let rising = (0..self.backends.count()).filter(|b| self.has_recovering_endpoint(self.backends.service(*b)));
-        let each = rising.flat_map(|b| regions().filter_map(move |r| self.joins_spill_at(b, r)));
+        let recovering = (0..self.backends.count()).filter(|b| self.has_recovering_endpoint(self.backends.service(*b)));
+        let each = recovering.flat_map(|b| regions().filter_map(move |r| self.joins_spill_at(b, r)));
         each.filter(|at| *at > self.q.now).min()
     }
     /// Whether any endpoint of the service is recovering.
@@ -468,7 +467,7 @@ impl<'a> PlanningContext<'a> {
     }
     /// Whether a recovering split has weight on a region that does not even respond, and so will not be back soon.
     pub(crate) fn awaits_dead_region(&self) -> bool {
-        let under = |split: usize| {
+        let weighted_regions = |split: usize| {
             let plan = self.q.state.plan.as_ref();
             let active = plan.and_then(|p| p.split(self.class_of(split), self.group_of(split)));
             active.into_iter().flat_map(|s| &s.weights).map(|w| w.region).filter(|r| r.at() < self.regions)
@@ -477,7 +476,7 @@ impl<'a> PlanningContext<'a> {
             let location = self.location(split, r);
             location.status == LocationStatus::Down && location.recovering == 0
         };
-        self.resuming.iter().any(|(split, _)| under(*split).any(|r| dead(*split, r)))
+        self.resuming.iter().any(|(split, _)| weighted_regions(*split).any(|r| dead(*split, r)))
     }
     /// Makes the recovering splits keep their earlier weights.
     pub(crate) fn hold(&mut self) {

@@ -18,10 +18,8 @@ impl StampFile {
         Self { file: folder.join("seen") }
     }
 
-    /// Reads the stamp, or zeros if none was ever written.
-    ///
-    /// # Errors
-    /// If the file is unreadable or malformed. Refusing to start is safer than forgetting a stamp.
+    /// Reads the stamp, or zeros if none was ever written. An unreadable or malformed file is an error: refusing to
+    /// start is safer than forgetting a stamp.
     pub fn read(&self) -> io::Result<EpochStamp> {
         let text = match fs::read_to_string(&self.file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(EpochStamp::default()),
@@ -36,10 +34,7 @@ impl StampFile {
         }
     }
 
-    /// Writes the stamp durably.
-    ///
-    /// # Errors
-    /// If the write fails, in which case the previous stamp remains.
+    /// Writes the stamp durably. On failure the previous stamp remains.
     pub fn persist(&self, stamp: EpochStamp) -> io::Result<()> {
         write_atomic(&self.file, &format!("{} {}\n", stamp.incarnation.0, stamp.epoch))
     }
@@ -48,11 +43,11 @@ impl StampFile {
 /// Replaces a file atomically and durably.
 pub(super) fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
-    let beside = path.with_extension("new");
-    let mut file = File::create(&beside)?;
+    let temp = path.with_extension("new");
+    let mut file = File::create(&temp)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&beside, path)?;
+    fs::rename(&temp, path)?;
     File::open(folder)?.sync_all()
 }
 
@@ -63,15 +58,15 @@ mod tests {
     #[test]
     fn stamp_round_trips_and_malformed_files_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
-        let seals = StampFile::new(folder.path());
-        assert_eq!(seals.read().unwrap(), EpochStamp::default());
+        let stamp_file = StampFile::new(folder.path());
+        assert_eq!(stamp_file.read().unwrap(), EpochStamp::default());
         let stamp = EpochStamp { incarnation: Incarnation(17), epoch: Epoch(4) };
-        seals.persist(stamp).unwrap();
-        assert_eq!(seals.read().unwrap(), stamp);
+        stamp_file.persist(stamp).unwrap();
+        assert_eq!(stamp_file.read().unwrap(), stamp);
         assert_eq!(fs::read_to_string(folder.path().join("seen")).unwrap(), "17 4\n", "other versions read it");
         for wrong in ["", "17", "17 4 1", "17 x"] {
             fs::write(folder.path().join("seen"), wrong).unwrap();
-            assert!(seals.read().is_err(), "{wrong}");
+            assert!(stamp_file.read().is_err(), "{wrong}");
         }
     }
 }
