@@ -208,9 +208,7 @@ async fn join_token_admits_a_new_prober_once() -> Result<()> {
     })
     .await?;
     let audit = testbed.tidegate(&["audit"])?;
-    for expected in
-        [format!("join token for vantage {name}"), format!("vantage {name} was let in"), "nobody".to_owned()]
-    {
+    for expected in [format!("join token for vantage {name}"), format!("vantage {name} joined"), "nobody".to_owned()] {
         ensure!(audit.contains(&expected), "no `{expected}` in\n{audit}");
     }
     ensure!(!audit.contains(token.trim()), "the token must never be stored");

@@ -98,11 +98,11 @@ async fn untrusted_peer_is_rejected_and_both_sides_log_why() -> Result<()> {
     until("the server's log names the untrusted peer", TIMEOUT, || async {
         let log = testbed.server.printed();
         let line = log.lines().find(|l| l.contains("connection refused")).context("no such line")?;
-        for fragment in ["prober/one-1", "signed it", "which is no authority in", "pki/ca.pem"] {
+        for fragment in ["prober/one-1", "signed by", "which is not a CA in", "pki/ca.pem"] {
             ensure!(line.contains(fragment), "{fragment}: {line}");
         }
         let log = testbed.probers[0].printed();
-        ensure!(log.contains("the server trusts no authority that signed this program's certificate"), "{log}");
+        ensure!(log.contains("does not trust the CA that signed"), "{log}");
         Ok(())
     })
     .await?;
@@ -115,10 +115,10 @@ async fn untrusted_peer_is_rejected_and_both_sides_log_why() -> Result<()> {
         Ok(String::from_utf8(out.stderr)?)
     };
     let plain = run(&["status", "--server", &format!("http://{}", testbed.api)])?;
-    ensure!(plain.contains("this port speaks TLS: say https://"), "{plain}");
+    ensure!(plain.contains("use https://"), "{plain}");
     let (url, ca) = (format!("https://{}", testbed.api), other.join("pki/ca.pem").display().to_string());
     let untrusted = run(&["status", "--server", &url, "--tls-ca", &ca])?;
-    ensure!(untrusted.contains("server/server-1") && untrusted.contains("which is no authority in"), "{untrusted}");
+    ensure!(untrusted.contains("server/server-1") && untrusted.contains("which is not a CA in"), "{untrusted}");
     Ok(())
 }
 
