@@ -52,7 +52,7 @@ pub(crate) async fn config(
             let done: Done = client()?.post("/v1/config/reload", &request).await?;
             show(out, &done, print_done)?;
             // A dry run has no pending change if the revision is already active.
-            let pending = *dry_run && !done.messages.iter().any(|s| s.contains("and its policy are already active"));
+            let pending = *dry_run && !done.messages.iter().any(|s| s.contains("hold already"));
             Ok(if pending { PENDING } else { 0 })
         }
         ConfigVerb::Diff { old, new: Some(new) } => diff::offline(out, old, new),

@@ -335,9 +335,25 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 fn print_checks(checks: &Checks) {
     let rows = checks.checks.iter().map(|c| {
         let help = if c.grade == "ok" { "" } else { help(&c.name) };
-        vec![state(&c.grade), c.name.clone(), c.found.clone(), c.hint.clone(), help.to_owned()]
+        vec![state(&c.grade), title(&c.name).to_owned(), c.found.clone(), c.hint.clone(), help.to_owned()]
     });
     out!("{}", table(&["", "CHECK", "FOUND", "HINT", "HELP"], rows.collect()));
+}
+
+/// The label of a check in the table. Its name in JSON output is fixed.
+fn title(check: &str) -> &str {
+    match check {
+        "vantages vote" => "probers can vote",
+        "no place is gray" => "no gray failure",
+        "every place is reached from everywhere" => "no network path has failed",
+        "the gossip is whole" => "gossip is not partitioned",
+        "the server's certificate lasts" => "the server's certificate is valid",
+        "the store keeps writes" => "the store accepts writes",
+        "one server drives" => "a leader is elected",
+        "the servers hear each other" => "the servers reach each other",
+        "automation acts" => "automation is on",
+        other => other,
+    }
 }
 
 /// The page to read for a check. Unknown checks from a newer server get the runbook index.

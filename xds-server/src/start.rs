@@ -118,7 +118,7 @@ pub(crate) fn candidate(loaded: Loaded, widenings_refused: &IntCounter) -> Resul
             (entry.country.to_string(), entry.kind.as_str(), entry.widening_refused);
         widenings_refused.inc_by(u64::from(widening_refused));
         let class = &entry.class;
-        tracing::info!(target: "tidegate::policy", bundle = hash, question, class, location, kind, allow, widening_refused, reason);
+        tracing::info!(target: "tidegate::policy", bundle = hash, question, class, place = location, kind, allow, widening_refused, reason);
     }
     Ok(Candidate { fleet: Arc::new(loaded.fleet), bundle: Arc::new(bundle), sources: loaded.sources })
 }

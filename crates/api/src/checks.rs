@@ -209,7 +209,7 @@ fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
             "every single loss has a plan",
             graded(!status.unprotected.is_empty(), "warning"),
             format!("{} failure scenarios have no plan", status.unprotected.len()),
-            "add capacity or a permitted region; `tidegate plan --config DIR --lose PLACE` shows what fails",
+            "add capacity or a permitted region; `tidegate plan --config DIR --lose LOCATION` shows what fails",
         ),
         line(
             "automation acts",

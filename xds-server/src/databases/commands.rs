@@ -134,9 +134,10 @@ fn refusal(database: &Database, why: &RequestDeclinedError) -> Option<BoxedApiEr
     let refused = |why: &str, remedy: &str| ApiError::new(Code::PromotionRefused, with_names(database, &why), remedy);
     Some(Box::new(match why {
         RequestDeclinedError::AlreadyPrimary => return None,
-        RequestDeclinedError::PrimaryServing => {
-            refused("the primary is serving", "`tidegate switchover DB --to PLACE --reason WHY` moves it without loss")
-        }
+        RequestDeclinedError::PrimaryServing => refused(
+            "the primary is serving",
+            "`tidegate switchover DB --to LOCATION --reason WHY` moves it without loss",
+        ),
         RequestDeclinedError::WalEndUnknown => refused(
             "replication was asynchronous, and the primary cannot send its remaining log to the requested member",
             "omit --to to promote the most up-to-date member, then switch over",

@@ -36,7 +36,7 @@ fn site<'a>(database: &Database, model: &'a Model) -> Option<(&'a RegionName, Op
 pub(crate) fn colocation_alarm(database: &Database, snapshot: &DatabaseSnapshot, model: &Model) -> Option<String> {
     let ((site, _), name) = (site(database, model)?, &database.name);
     let primary = database.member(snapshot.record.as_ref()?.primary?)?.region.as_ref()?;
-    let remedy = "run `tidegate switchover DB --to PLACE --reason WHY` to colocate them";
+    let remedy = "run `tidegate switchover DB --to LOCATION --reason WHY` to colocate them";
     (primary != site)
         .then(|| format!("database {name}: its primary is in {primary}, and its class in {site}; {remedy}"))
 }

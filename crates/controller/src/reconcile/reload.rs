@@ -80,7 +80,8 @@ pub(crate) fn request_reload(
         return Err(Denial { details: options.removals, ..denial });
     }
     if fleet.revision == live.fleet.revision && mask == live.mask {
-        let messages = vec![format!("revision {} and its policy are already active", fleet.revision)];
+        // Released CLIs choose the exit code of a dry run by the words "hold already".
+        let messages = vec![format!("nothing to change: revision {} and its policy hold already", fleet.revision)];
         return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
     }
     let changed = config_diff::between(&live.fleet, &fleet);

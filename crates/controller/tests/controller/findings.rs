@@ -34,7 +34,7 @@ fn api_override_blocks_drains_and_expires() {
     assert!(findings(&w).is_empty());
     let (api_events, finding_events) = (w.notifications_of("api"), w.notifications_of("finding"));
     let texts: Vec<&str> = api_events.iter().map(|t| t.text.as_str()).collect();
-    assert!(texts[0].starts_with("ann said that the API of aws is in trouble until"), "{texts:?}");
+    assert!(texts[0].starts_with("ann marked the API of aws as impaired until"), "{texts:?}");
     assert!(texts[1].starts_with("expiry ended the override for the API of aws"), "{texts:?}");
     assert_eq!(finding_events.len(), 2, "one event at the start, one at the end");
     w.command(drain("aws")).unwrap();

@@ -140,8 +140,8 @@ impl Event {
             EventKind::RampsResumed => format!("{who} resumed the ramps"),
             EventKind::RampsAborted => format!("{who} aborted the running ramps"),
             EventKind::ApiOverrideSet { provider, impaired, until: end } => {
-                let state = if *impaired { "in trouble" } else { "well" };
-                format!("{who} said that the API of {provider} is {state}{}", until(Some(*end)))
+                let state = if *impaired { "impaired" } else { "healthy" };
+                format!("{who} marked the API of {provider} as {state}{}", until(Some(*end)))
             }
             EventKind::ApiOverrideEnded { provider } => {
                 format!("{who} ended the override for the API of {provider}; probes determine its health again")
