@@ -64,11 +64,10 @@ fn example_survives_loss_of_any_provider() {
         // The strictest classes come first, and each takes capacity where it is permitted.
         for (i, class) in fleet.classes.iter().enumerate() {
             let mut need: u64 = class.demand.iter().map(|d| d.load.0).sum();
-            for (r, left) in headroom.iter_mut().enumerate().filter(|(r, _)| fleet.permits(i.into(), (*r).into())) {
+            for (_, left) in headroom.iter_mut().enumerate().filter(|(r, _)| fleet.permits(i.into(), (*r).into())) {
                 let take = need.min(*left);
                 need -= take;
                 *left -= take;
-                let _ = r;
             }
             assert_eq!(need, 0, "class {} without provider {lost}", class.name);
         }

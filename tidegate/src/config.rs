@@ -75,10 +75,6 @@ pub(crate) fn bundle(loaded: &Loaded) -> Result<Bundle, Failure> {
         .map_err(|e| Failure::new(format!("TG-2004 {e}"), "`tidegate policy check DIR` shows more").with_code(4))
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 /// JSON output of `config check`.
 #[derive(Debug, Default, Serialize)]
 struct CheckOutput {

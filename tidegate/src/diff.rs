@@ -1,13 +1,14 @@
 //! Compares two configurations: changed keys, residency changes and the resulting shares.
 
 use crate::args::Output;
-use crate::config::{bundle, hex, load};
+use crate::config::{bundle, load};
 use crate::failure::{Failure, PENDING};
 use crate::plan::text;
 use crate::show;
 use crate::ui::{out, out_raw, state, table};
 use serde::Serialize;
 use std::path::Path;
+use tidegate_api::tokens::hex;
 use tidegate_api::{SplitLine, render};
 use tidegate_config::{Change, Loaded, compare, guard};
 use tidegate_domain::PolicyMask;

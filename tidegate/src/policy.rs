@@ -2,12 +2,13 @@
 //! also require.
 
 use crate::args::{Output, PolicyVerb};
-use crate::config::{hex, load};
+use crate::config::load;
 use crate::failure::Failure;
 use crate::show;
 use crate::ui::out;
 use crate::ui::state;
 use serde::Serialize;
+use tidegate_api::tokens::hex;
 use tidegate_controller::policy::{Bundle, run_tests};
 
 #[derive(Debug, Serialize)]

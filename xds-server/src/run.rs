@@ -105,10 +105,7 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
         Some(task) = tasks.join_next() => task.unwrap_or_else(|e| Err(e.into())).and_then(|()| bail!("a server task exited unexpectedly")),
         () = tidegate_process::shutdown_signal()? => Ok(()),
     };
-    tracing::info!("shutting down: disconnecting edges over {} ms", app.flags.shutdown_spread_ms);
-    peers::resign(Arc::clone(&app)).await;
-    let spread = Duration::from_millis(app.flags.shutdown_spread_ms);
-    app.engine.shutdown(spread);
+    let spread = begin_shutdown(&app).await;
     gossip.leave().await;
     wait_for_disconnects(&app.engine, spread + Duration::from_secs(1)).await;
     ending.cancel();
@@ -116,6 +113,15 @@ pub(crate) async fn serve(flags: Serve) -> Result<()> {
     tasks.shutdown().await;
     app.market.close(app.model.load_full()).await;
     ended
+}
+
+/// Resigns leadership and starts to disconnect edges. Returns the time over which the disconnects are spread.
+async fn begin_shutdown(app: &Arc<App>) -> Duration {
+    tracing::info!("shutting down: disconnecting edges over {} ms", app.flags.shutdown_spread_ms);
+    peers::resign(Arc::clone(app)).await;
+    let spread = Duration::from_millis(app.flags.shutdown_spread_ms);
+    app.engine.shutdown(spread);
+    spread
 }
 
 /// Starts the tasks that act on the latest snapshot: alerts, database failover and feeds. Returns the saved cost state.
@@ -355,16 +361,7 @@ impl Loop {
                 });
             }
             Effect::Publish { fleet, plan, generation, decision } => {
-                let new_revision = self.current.as_ref().is_none_or(|s| s.fleet.revision != fleet.revision);
-                self.groups.set(&fleet);
-                self.current = Some(CurrentPublication { fleet, plan, generation, decision });
-                self.canary = None;
-                if new_revision {
-                    self.refresh_addresses();
-                    // Unresolved names are published as soon as they resolve.
-                    self.resolve_at = Instant::now();
-                }
-                self.publish();
+                self.replace_publication(CurrentPublication { fleet, plan, generation, decision });
             }
             // A later publication already ended the canary.
             Effect::Canary(None) if self.canary.is_none() => {}
@@ -406,6 +403,20 @@ impl Loop {
                 self.app.stopped.store(true, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Publishes a new plan to all edges, which ends any canary.
+    fn replace_publication(&mut self, new: CurrentPublication) {
+        let new_revision = self.current.as_ref().is_none_or(|s| s.fleet.revision != new.fleet.revision);
+        self.groups.set(&new.fleet);
+        self.current = Some(new);
+        self.canary = None;
+        if new_revision {
+            self.refresh_addresses();
+            // Unresolved names are published as soon as they resolve.
+            self.resolve_at = Instant::now();
+        }
+        self.publish();
     }
 
     fn publish(&mut self) {

@@ -13,7 +13,7 @@ use crate::reconcile::findings::Findings;
 use crate::reconcile::reload::{self, ReloadOptions};
 use crate::reconcile::rollouts::Rollouts;
 use crate::reconcile::transaction::{self, BlobBatch, CycleOutcome, EncodeFailure, PendingWrite, Transaction, summary};
-use crate::reconcile::{overrides, recovery, requests};
+use crate::reconcile::{admission, overrides, recovery, requests};
 use crate::state::change::{CommandAction, ConfigSwitch, QueuedCommand, Requester, StateChange};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, Current};
@@ -27,9 +27,6 @@ use std::sync::Arc;
 use tidegate_domain::{Alarm, CycleInput, CycleOutput, Fleet, Millis, Mono};
 use tidegate_planner::cost::CostInput;
 use tidegate_store::record::{EventKind, LeaderRow};
-
-/// Maximum queued commands. Further commands are rejected.
-const QUEUED_COMMANDS_MAX: usize = 64;
 
 /// The state machine that owns all decided state.
 #[derive(Debug, Default)]
@@ -341,31 +338,11 @@ impl Controller {
         if let Some(denial) = self.election.follower_denial(&self.committer.store, now) {
             return requester.deny(denial, &mut self.out);
         }
-        match self.queue_rejection() {
-            Some(denial) if self.current.live.is_none() || self.election.stopped => {
-                requester.deny(denial, &mut self.out)
-            }
+        let loaded = self.current.live.is_some();
+        match admission::rejection(&self.election, &self.committer, loaded, self.commands.len()) {
+            Some(denial) if !loaded || self.election.stopped => requester.deny(denial, &mut self.out),
             Some(denial) => self.refuse(&requester, denial, now),
             None => self.commands.push_back(QueuedCommand { requester, command }),
-        }
-    }
-
-    /// Returns the reason that a command cannot be queued, if any.
-    fn queue_rejection(&self) -> Option<Denial> {
-        let remedy = "check the store in `status`, then try again";
-        if self.election.stopped {
-            let why = "another server has written to this store, so this server has stopped making decisions";
-            Some(Denial::new(DenialKind::Unavailable, why, "send the request to the other server"))
-        } else if self.current.live.is_none() {
-            Some(Denial::new(DenialKind::NotReady, "the store is not loaded yet", "try again in a moment"))
-        } else if self.committer.pending.as_ref().is_some_and(PendingWrite::outcome_unknown) {
-            let why = "the store did not answer the last write, and it is not yet known whether it was persisted";
-            Some(Denial::new(DenialKind::Unavailable, why, remedy))
-        } else if self.commands.len() >= QUEUED_COMMANDS_MAX {
-            let why = format!("{QUEUED_COMMANDS_MAX} requests are waiting for the store");
-            Some(Denial::new(DenialKind::Unavailable, why, remedy))
-        } else {
-            None
         }
     }
 
@@ -774,12 +751,7 @@ impl Controller {
         let (has_plan, generation) = (committed.is_some(), self.decisions.generation);
         let orphaned_drains =
             recovery::restore_intents(&mut self.current, loaded.intents, &fleet, has_plan, generation);
-        let observed_state = match &old {
-            Some(old) if old.revision != fleet.revision => {
-                tidegate_planner::remap_state(old, &self.current.state, &fleet)
-            }
-            Some(_) | None => (*self.current.state).clone(),
-        };
+        let observed_state = recovery::observed_state(&self.current, old.as_deref(), &fleet);
         let Some(committed) = committed else {
             self.current.state = Arc::new(observed_state);
             return orphaned_drains;

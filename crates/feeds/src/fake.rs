@@ -129,15 +129,9 @@ impl FakeFeeds {
         lock(&self.state).values.insert((Measure::Demand, subject.into()), i128::from(load.0) * MILLI);
     }
 
-    /// Issues an eviction notice for an endpoint's instance, with the deadline `notice` from now. It stays until
-    /// [`cancel_eviction`](Self::cancel_eviction).
+    /// Issues an eviction notice for an endpoint's instance, with the deadline `notice` from now. It is never withdrawn.
     pub fn evict(&self, endpoint: &str, notice: Millis) {
         lock(&self.state).notices.insert(endpoint.into(), clock::now() + notice);
-    }
-
-    /// Withdraws an eviction notice, as when a new instance takes over the address.
-    pub fn cancel_eviction(&self, endpoint: &str) {
-        lock(&self.state).notices.remove(endpoint);
     }
 
     /// Makes every response of a kind fail until [`clear_failure`](Self::clear_failure).

@@ -133,25 +133,7 @@ fn step_away(
         return;
     }
     let step = all.min(cx.step_cap());
-    let pass = |capped, to| FillPass { kind: MoveKind::Voluntary, capped, to };
-    // Remove the load first, so that it no longer counts towards its provider's share and may stay in that provider.
-    let mut taken = Vec::new();
-    let mut left = step;
-    for region in cx.ranked(split).iter().rev().filter(|r| matches_location(cx.location(split, **r))) {
-        let amount = draft.now.take(cx, split, *region, left);
-        left -= amount;
-        taken.push((*region, amount));
-    }
-    let mut placed = 0;
-    for p in [pass(true, Receivers::Settled), pass(false, Receivers::Settled), pass(false, Receivers::Fit)] {
-        placed += draft.now.fill(cx, split, step - placed, p);
-    }
-    let mut stays = step - placed;
-    for (region, amount) in taken.into_iter().rev() {
-        let back = amount.min(stays);
-        draft.now.put(cx, split, region, back);
-        stays -= back;
-    }
+    let placed = shift_away(cx, draft, split, step, matches_location);
     let (gains, losses) = changed(&original, draft.now.row(split));
     if let Some(until) = unsettled.delays(cx, split, &gains, drained_since(cx, split, &original)) {
         // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
@@ -183,6 +165,36 @@ fn step_away(
     if placed > 0 {
         draft.stepped(cx, split, MoveKind::Voluntary, (all > placed).then(PidState::default));
     }
+}
+
+/// Moves up to `step` from the matching regions to others, and returns how much was placed. The rest stays.
+fn shift_away(
+    cx: &PlanningContext,
+    draft: &mut Draft,
+    split: usize,
+    step: u16,
+    matches_location: impl Fn(&Location) -> bool,
+) -> u16 {
+    let pass = |capped, to| FillPass { kind: MoveKind::Voluntary, capped, to };
+    // Remove the load first, so that it no longer counts towards its provider's share and may stay in that provider.
+    let mut taken = Vec::new();
+    let mut left = step;
+    for region in cx.ranked(split).iter().rev().filter(|r| matches_location(cx.location(split, **r))) {
+        let amount = draft.now.take(cx, split, *region, left);
+        left -= amount;
+        taken.push((*region, amount));
+    }
+    let mut placed = 0;
+    for p in [pass(true, Receivers::Settled), pass(false, Receivers::Settled), pass(false, Receivers::Fit)] {
+        placed += draft.now.fill(cx, split, step - placed, p);
+    }
+    let mut stays = step - placed;
+    for (region, amount) in taken.into_iter().rev() {
+        let back = amount.min(stays);
+        draft.now.put(cx, split, region, back);
+        stays -= back;
+    }
+    placed
 }
 
 fn undo(cx: &PlanningContext, now: &mut Ledger, split: usize, row: &[u16]) {

@@ -94,11 +94,6 @@ impl fmt::Display for EtcdLocation {
 }
 
 impl EtcdLocation {
-    /// Whether the text names an etcd store and not a directory.
-    #[must_use]
-    pub fn is_etcd_url(text: &str) -> bool {
-        text.starts_with(SCHEME)
-    }
     /// Returns the remote members that would be contacted in plaintext.
     fn exposed(&self) -> Vec<&str> {
         let local = |member: &str| {

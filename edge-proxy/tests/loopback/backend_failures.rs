@@ -9,12 +9,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Two equally weighted localities at different providers, behind one edge.
 async fn two_providers(first: BackendBehavior) -> (Backend, Backend, Server, tempfile::TempDir, edge_proxy::Edge) {
     let (a, b) = (Backend::start(first).await, Backend::start(BackendBehavior::Answer).await);
-    let server = Server::start().await;
-    server.payroll(&[
+    let server = Server::with_payroll(&[
         at("aws/eu-central-1", "DE", 5_000, &[a.address]),
         at("azure/westeurope", "NL", 5_000, &[b.address]),
-    ]);
-    server.publish();
+    ])
+    .await;
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     (a, b, server, state, edge)

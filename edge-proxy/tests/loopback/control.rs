@@ -85,9 +85,7 @@ async fn a_listener_whose_port_is_taken_listens_when_it_is_free() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_has_nothing_new_confirms_the_state_from_disk() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    server.publish();
+    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]).await;
     let state = tempfile::tempdir().unwrap();
     let first = edge(&server, state.path()).await;
     assert!(first.shutdown(Duration::from_secs(5)).await);

@@ -19,9 +19,7 @@ fn one(backend: &Backend) -> Vec<of::TestLocality> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_server_changes_nothing_and_the_disk_carries_over_a_restart() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     let first = edge(&server, state.path()).await;
     let address = server.address;
@@ -48,9 +46,7 @@ async fn a_dead_server_changes_nothing_and_the_disk_carries_over_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_edge_resumes_from_saved_versions() {
     let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     let first = edge(&server, state.path()).await;
     assert!(first.shutdown(Duration::from_secs(5)).await);
@@ -69,9 +65,7 @@ async fn restarted_edge_resumes_from_saved_versions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_state_is_refused_and_set_aside() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     assert!(edge(&server, state.path()).await.shutdown(Duration::from_secs(5)).await);
     let file = state.path().join("last-known-good");
@@ -92,9 +86,7 @@ async fn a_damaged_state_is_refused_and_set_aside() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endpoint_in_the_wrong_country_is_refused_and_the_last_good_stays() {
     let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     let wrong = [at("aws/eu-central-1", "DE", 1, &[a.address]), at("gcp/europe-west1", "BE", 9_999, &[b.address])];
@@ -127,9 +119,7 @@ async fn an_endpoint_in_the_wrong_country_is_refused_and_the_last_good_stays() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listeners_come_and_go() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     let old = public(&edge);
@@ -203,12 +193,11 @@ fn signal(child: &tokio::process::Child, signal: Signal) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_process_ejects_no_endpoint() {
     let (a, b) = (Backend::start(BackendBehavior::Slow(200)).await, Backend::start(BackendBehavior::Slow(200)).await);
-    let server = Server::start().await;
-    server.payroll(&[
+    let server = Server::with_payroll(&[
         at("aws/eu-central-1", "DE", 5_000, &[a.address]),
         at("azure/westeurope", "NL", 5_000, &[b.address]),
-    ]);
-    server.publish();
+    ])
+    .await;
     let state = tempfile::tempdir().unwrap();
     let edge = EdgeProcess::start(&server, state.path()).await;
     let mut requests = tokio::task::JoinSet::new();
@@ -255,9 +244,7 @@ async fn sigterm_finishes_requests_in_flight_and_exits_cleanly() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_locality_is_reported_until_its_last_stream_ends() {
     let (a, b) = (Backend::start(BackendBehavior::Answer).await, Backend::start(BackendBehavior::Answer).await);
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     for _ in 0..5 {
@@ -312,9 +299,7 @@ async fn drained_locality_is_reported_until_its_last_stream_ends() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_serves_connections_in_the_accept_queue() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     let EdgeProcess { mut child, public: to, .. } = EdgeProcess::start(&server, state.path()).await;
     // While stopped it accepts nothing: connections wait in the accept queue, with their requests buffered.
@@ -342,9 +327,7 @@ async fn sigterm_serves_connections_in_the_accept_queue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let (old_state, new_state) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let free: SocketAddr = "127.0.0.1:0".parse().unwrap();
     let share = ["--reuse-port"];
@@ -382,9 +365,7 @@ async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&one(&a));
-    server.publish();
+    let server = Server::with_payroll(&one(&a)).await;
     let state = tempfile::tempdir().unwrap();
     let EdgeProcess { child: mut idle, public: to, admin } = EdgeProcess::start(&server, state.path()).await;
     // With only idle keep-alive connections, it exits immediately.

@@ -66,9 +66,7 @@ async fn split_is_exact_and_reweights_lose_no_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_are_classified_by_header_and_host() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    server.publish();
+    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]).await;
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     let to = public(&edge);
@@ -99,9 +97,7 @@ async fn requests_are_classified_by_header_and_host() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn internal_headers_are_stripped_and_ambiguous_framing_is_rejected() {
     let a = Backend::start(BackendBehavior::Answer).await;
-    let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]);
-    server.publish();
+    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[a.address])]).await;
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     let spoofed = [CLAIM, ("x-tidegate-refusal", "no"), ("x-envoy-retry-on", "5xx"), ("x-forwarded-for", "192.0.2.1")];
@@ -163,9 +159,7 @@ async fn echoes(through: &mut TcpStream, payload: &[u8; 5]) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn websocket_opens_only_on_routes_without_a_timeout() {
-    let server = Server::start().await;
-    server.payroll(&[at("aws/eu-central-1", "DE", 10_000, &[echo().await])]);
-    server.publish();
+    let server = Server::with_payroll(&[at("aws/eu-central-1", "DE", 10_000, &[echo().await])]).await;
     let state = tempfile::tempdir().unwrap();
     let edge = edge(&server, state.path()).await;
     let upgrade = async |path: &str, protocol: &str| {

@@ -234,6 +234,14 @@ impl Server {
         Self { engine, address, loads, tag: AtomicU64::new(0), resources: Mutex::default(), task }
     }
 
+    /// Starts a server that has published the payroll service with these localities.
+    pub(crate) async fn with_payroll(localities: &[of::TestLocality]) -> Self {
+        let server = Self::start().await;
+        server.payroll(localities);
+        server.publish();
+        server
+    }
+
     pub(crate) fn set<M: prost::Message + prost::Name>(&self, name: &str, message: &M) {
         let resource = Resource::from_message(name, message).unwrap();
         self.resources.lock().unwrap().insert((resource.type_url(), name.to_owned()), resource);

@@ -11,7 +11,7 @@ use super::rejoin::RejoinAction;
 use super::{AgentDeps, AgentInput};
 use crate::clock;
 use crate::gate::GateState;
-use crate::watchdog::{WatchdogCommand as ToWatchdog, WatchdogStatus, reload};
+use crate::watchdog::{WatchdogCommand, WatchdogStatus, reload};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -193,7 +193,7 @@ impl EventLoop {
             LinkEvent::Connected(WatchdogStatus::Running) if self.machine.postgres == PostgresRole::Stopped => {
                 self.stop()
             }
-            LinkEvent::Connected(WatchdogStatus::Running) => self.watchdog.send(ToWatchdog::Allow(self.until)),
+            LinkEvent::Connected(WatchdogStatus::Running) => self.watchdog.send(WatchdogCommand::Allow(self.until)),
             LinkEvent::Changed(WatchdogStatus::Running) => {}
             LinkEvent::Connected(WatchdogStatus::Stopped) | LinkEvent::Changed(WatchdogStatus::Stopped) => {
                 self.is_stopping = false;
@@ -240,7 +240,7 @@ impl EventLoop {
                 self.is_preparing = false;
                 match done {
                     Ok(()) if self.machine.postgres == PostgresRole::Stopped => {}
-                    Ok(()) => self.watchdog.send(ToWatchdog::Start(None)),
+                    Ok(()) => self.watchdog.send(WatchdogCommand::Start(None)),
                     Err(error) => {
                         tracing::error!("cannot start PostgreSQL as a standby: {error}");
                         self.handle(AgentEvent::Stopped).await;
@@ -388,18 +388,18 @@ impl EventLoop {
 
     fn stop(&mut self) {
         if !std::mem::replace(&mut self.is_stopping, true) {
-            self.watchdog.send(ToWatchdog::Stop);
+            self.watchdog.send(WatchdogCommand::Stop);
         }
     }
 
     fn shut_down(&mut self) {
         self.is_stopping = true;
-        self.watchdog.send(ToWatchdog::ShutDown);
+        self.watchdog.send(WatchdogCommand::ShutDown);
     }
 
     fn allow(&mut self, until: Mono) {
         self.until = self.until.max(until);
-        self.watchdog.send(ToWatchdog::Allow(until));
+        self.watchdog.send(WatchdogCommand::Allow(until));
     }
 
     /// Executes pending effects in order, then replies to the waiting callers.
@@ -438,7 +438,7 @@ impl EventLoop {
             AgentEffect::Read => self.read(),
             AgentEffect::StartStandby => self.start_standby(),
             AgentEffect::StartPrimary => match self.deps.data_dir.to_primary() {
-                Ok(()) => self.watchdog.send(ToWatchdog::Start(Some(self.until))),
+                Ok(()) => self.watchdog.send(WatchdogCommand::Start(Some(self.until))),
                 Err(error) => {
                     tracing::error!("cannot start PostgreSQL as primary: {error}");
                     self.send_delayed(AgentInput::Event(AgentEvent::Stopped));

@@ -21,6 +21,7 @@ pub use load::Load;
 pub use paging::OnCall;
 pub use process::{Process, program};
 pub use testbed::Testbed;
+pub use tidegate_harness::real_dependencies_required;
 
 use anyhow::{Result, bail};
 use std::future::Future;
@@ -40,12 +41,6 @@ where
             Err(_) => tokio::time::sleep(Duration::from_millis(25)).await,
         }
     }
-}
-
-/// Whether a missing dependency must fail a test rather than skip it. Set by `cargo xtask test`.
-#[must_use]
-pub fn real_dependencies_required() -> bool {
-    std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }
 
 /// Reports that a test is skipped because `want` is missing, or fails if real dependencies are required.

@@ -1,7 +1,7 @@
 //! The `demo`, `rehearse` and `verify-run` subcommands: start a deployment, run scenarios, and report the results.
 
 use crate::cost_scenarios;
-use crate::databases::scenarios::{DatabaseScenario as DatabaseStory, outcome};
+use crate::databases::scenarios::{DatabaseScenario, outcome};
 use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir;
 use crate::pod_scenarios::real_pods::{self, PODS_MOVE};
@@ -49,7 +49,7 @@ fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> anyhow::R
     if options.scenarios.is_empty() {
         return Ok(all.into_iter().filter(|s| options.all || s.short).collect());
     }
-    let names = all.iter().map(|s| s.name).chain(DatabaseStory::ALL.map(DatabaseStory::name));
+    let names = all.iter().map(|s| s.name).chain(DatabaseScenario::ALL.map(DatabaseScenario::name));
     let names: Vec<&str> = names.chain(cost_scenarios::NAMES).chain([PODS_MOVE]).collect();
     for requested in &options.scenarios {
         anyhow::ensure!(
@@ -66,7 +66,7 @@ pub(crate) async fn demo(options: DemoOptions) -> anyhow::Result<bool> {
     let started = crate::clock::now_ns();
     // Reject invalid selections before starting anything.
     let wanted = selected_scenarios(&options, None)?;
-    let mut databases = DatabaseStory::ALL.to_vec();
+    let mut databases = DatabaseScenario::ALL.to_vec();
     let requested =
         |name: &str| options.scenarios.iter().any(|n| n == name) || (options.all && options.scenarios.is_empty());
     databases.retain(|s| requested(s.name()));

@@ -144,12 +144,7 @@ impl TestDeployment {
         timeline: &Timeline,
     ) -> anyhow::Result<Self> {
         let slot = Arc::new(Slot::take(&home())?);
-        let work = home().join(format!("slot-{}.d", slot.number));
-        let _ = std::fs::remove_dir_all(&work);
-        std::fs::create_dir_all(work.join("logs"))?;
-        std::fs::create_dir_all(&options.runs)?;
-        let bin = std::env::current_exe()?.parent().map(Path::to_path_buf).unwrap_or_default();
-        let paths = Paths { work, bin };
+        let paths = create_directories(&slot, &options)?;
         let by = if options.links.is_some() { Sites::Region } else { Sites::Provider };
         let layout = Layout { groups: Groups::of(&shipped.fleet)?, by, control: options.servers };
         // Sites do not depend on the kind of network; only addresses do.
@@ -572,6 +567,16 @@ fn describe_network(options: &DeploymentOptions, sites: usize, loopback: Option<
             format!("{sites} network namespaces, link delays from {file}, {loss} % UDP packet loss")
         }
     }
+}
+
+/// Creates the slot's empty work directory and the directory for run records.
+fn create_directories(slot: &Slot, options: &DeploymentOptions) -> anyhow::Result<Paths> {
+    let work = home().join(format!("slot-{}.d", slot.number));
+    let _ = std::fs::remove_dir_all(&work);
+    std::fs::create_dir_all(work.join("logs"))?;
+    std::fs::create_dir_all(&options.runs)?;
+    let bin = std::env::current_exe()?.parent().map(Path::to_path_buf).unwrap_or_default();
+    Ok(Paths { work, bin })
 }
 
 /// Per-host counters of one proxy.

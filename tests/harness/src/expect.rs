@@ -65,17 +65,7 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
             expect_zero(failed, "requests failed that were due after the whole host resumed");
             expect_zero(m.endpoints_not_back, "endpoints received no traffic after the pause");
         }
-        "capacity-cascade" => {
-            expect_zero(m.shed_high, "requests of the highest class were shed");
-            expect_zero(m.failed_high_get, "GETs of the highest class failed");
-            expect_zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
-            if m.shed == 0 {
-                out.push(
-                    "nothing was shed although the surviving regions lacked capacity, so the run is invalid".to_owned(),
-                );
-            }
-        }
-        "two-providers" => {
+        "capacity-cascade" | "two-providers" => {
             expect_zero(m.shed_high, "requests of the highest class were shed");
             expect_zero(m.failed_high_get, "GETs of the highest class failed");
             expect_zero(m.failed_high_after_ack, "requests of the highest class failed after all had acknowledged");
@@ -84,6 +74,9 @@ pub(crate) fn violations(row: &ScenarioRow) -> Vec<String> {
             expect_zero(m.empty_or_older, "empty or outdated responses were sent by the restarted server");
         }
         _ => {}
+    }
+    if row.name == "capacity-cascade" && m.shed == 0 {
+        out.push("nothing was shed although the surviving regions lacked capacity, so the run is invalid".to_owned());
     }
     if row.name == "forbidden-cheapest" && m.control_forbidden_requests.unwrap_or(0) == 0 {
         out.push("the control run recorded no forbidden requests, so the counter cannot be trusted".to_owned());

@@ -55,6 +55,7 @@ pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
 }
 
 /// Whether tests must fail rather than skip when a real dependency is missing.
-pub(crate) fn real_dependencies_required() -> bool {
+#[must_use]
+pub fn real_dependencies_required() -> bool {
     std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }

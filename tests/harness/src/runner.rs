@@ -250,16 +250,7 @@ impl<'a> ScenarioRunner<'a> {
             Step::HealthPath(path) => self.health_path(path).await?,
             Step::AllSeenDown(bound) => self.all_seen_down(*bound).await?,
             Step::Demand(percent) => self.demand(*percent).await?,
-            Step::DemandOver(provider) => {
-                let left = |r: &&crate::topology::Region| r.provider != *provider;
-                let capacity: u64 =
-                    self.deployment.topology.regions.iter().filter(left).map(|r| r.safe_milli_rps).sum();
-                let declared: u64 =
-                    self.deployment.fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
-                // Exceed the remaining capacity only slightly. High-priority classes cannot go everywhere, so a larger
-                // excess would shed them too.
-                self.demand((capacity * 102).div_ceil(declared.max(1))).await?;
-            }
+            Step::DemandOver(provider) => self.demand_over(provider).await?,
             Step::Pause(time) => self.pause(*time).await,
             Step::KillServer => self.kill_server().await,
             Step::MoveLeader { provider, store_leads } => self.move_leader_to(provider, *store_leads).await?,
@@ -286,6 +277,16 @@ impl<'a> ScenarioRunner<'a> {
             Step::Carries { class, region, expected } => self.carries(class, region, *expected).await,
         }
         Ok(())
+    }
+
+    /// Raises demand above the capacity that remains without `provider`.
+    async fn demand_over(&mut self, provider: &str) -> anyhow::Result<()> {
+        let left = |r: &&crate::topology::Region| r.provider != provider;
+        let capacity: u64 = self.deployment.topology.regions.iter().filter(left).map(|r| r.safe_milli_rps).sum();
+        let declared: u64 = self.deployment.fleet.classes.iter().flat_map(|c| &c.demand).map(|d| d.load.0).sum();
+        // Exceed the remaining capacity only slightly. High-priority classes cannot go everywhere, so a larger
+        // excess would shed them too.
+        self.demand((capacity * 102).div_ceil(declared.max(1))).await
     }
 
     /// Starts the scenario's clock without injecting a fault.

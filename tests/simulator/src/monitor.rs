@@ -548,6 +548,34 @@ impl Monitor {
         most(e.renewals, renewals, "members came back under a new generation");
         most(e.moves, self.moves, "moves");
         most(e.needless_moves, self.needless, "moves before any location had a fault");
+        out.extend(self.late_reactions(fleet));
+        if let Some(limit) = e.member_down_within {
+            let late = |l: &Detection| l.lasted >= limit.0 && l.found.is_none_or(|after| after > limit.0);
+            let observed = self.deaths.iter().filter(|d| !d.by.is_empty());
+            for (death, _) in observed.zip(self.deaths()).filter(|(_, l)| late(l)) {
+                let (name, at) = (&fleet.vantages[death.process].name, death.from / SECOND);
+                let ms = limit.0 / MILLI;
+                out.push(format!("`{name}`, killed at {at} s, was not down within {ms} ms for every member"));
+            }
+        }
+        out.extend(e.leader_within.iter().flat_map(|limit| self.terms.unmet(limit.0)));
+        out.extend(self.reductions.unmet(fleet, e));
+        out.extend(self.apis.unmet(fleet, e));
+        out.extend(self.recovery.unmet(fleet, e));
+        if let Some(limit) = e.converged_within {
+            for ((healed, met), _) in self.heals.iter().zip(self.healed()).filter(|(_, l)| l.is_late(limit.0)) {
+                let after = met.map_or("never".to_owned(), |at| format!("{} ms later", (at - healed) / MILLI));
+                let (at, ms) = (healed / SECOND, limit.0 / MILLI);
+                out.push(format!("healed at {at} s, membership converged {after}, expected within {ms} ms"));
+            }
+        }
+        out
+    }
+
+    /// Messages for the losses whose verdict or weight removal came too late.
+    fn late_reactions(&self, fleet: &Fleet) -> Vec<String> {
+        let e = &self.expect;
+        let mut out = Vec::new();
         for loss in &self.losses {
             let mut late = |limit: Option<Nanos>, got: Option<Nanos>, what: &str| {
                 let Some(limit) = limit.filter(|l| loss.to - loss.from.min(loss.to) >= *l) else { return };
@@ -575,26 +603,6 @@ impl Monitor {
                 served,
                 "counting only time with an active server, its weight was removed after",
             );
-        }
-        if let Some(limit) = e.member_down_within {
-            let late = |l: &Detection| l.lasted >= limit.0 && l.found.is_none_or(|after| after > limit.0);
-            let observed = self.deaths.iter().filter(|d| !d.by.is_empty());
-            for (death, _) in observed.zip(self.deaths()).filter(|(_, l)| late(l)) {
-                let (name, at) = (&fleet.vantages[death.process].name, death.from / SECOND);
-                let ms = limit.0 / MILLI;
-                out.push(format!("`{name}`, killed at {at} s, was not down within {ms} ms for every member"));
-            }
-        }
-        out.extend(e.leader_within.iter().flat_map(|limit| self.terms.unmet(limit.0)));
-        out.extend(self.reductions.unmet(fleet, e));
-        out.extend(self.apis.unmet(fleet, e));
-        out.extend(self.recovery.unmet(fleet, e));
-        if let Some(limit) = e.converged_within {
-            for ((healed, met), _) in self.heals.iter().zip(self.healed()).filter(|(_, l)| l.is_late(limit.0)) {
-                let after = met.map_or("never".to_owned(), |at| format!("{} ms later", (at - healed) / MILLI));
-                let (at, ms) = (healed / SECOND, limit.0 / MILLI);
-                out.push(format!("healed at {at} s, membership converged {after}, expected within {ms} ms"));
-            }
         }
         out
     }

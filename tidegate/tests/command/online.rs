@@ -1,6 +1,6 @@
 //! Tests of commands that contact a server: waiting, retries, failover and JSON output.
 
-use crate::server::{Reply, start};
+use crate::server::{Reply, json, start};
 use crate::{code, golden, run, samples, stderr, stdout, tidegate};
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -10,10 +10,6 @@ use tidegate_api::{
     DrainState, EdgeLine, Edges, EventLine, Explanation, FindingLine, JoinToken, LocationLine, RegionShare, Replay,
     ReplicaLine, SplitLine, VERSION, VerdictLine, Verdicts, VoteLine, WhatIf,
 };
-
-fn json<T: serde::Serialize>(value: &T) -> Reply {
-    Reply::Json(200, serde_json::to_string(value).expect("JSON"))
-}
 
 fn refusal(code: tidegate_api::Code) -> Reply {
     let error = tidegate_api::ApiError::new(code, "as the test wants it", "nothing");

@@ -1,12 +1,8 @@
 //! Tests of `config diff`, `apply`, `history` and `rollback` against a mock server.
 
-use crate::server::{Reply, RequestLog, start};
+use crate::server::{Reply, RequestLog, json, start};
 use crate::{code, fleet, golden, run, shown, stderr, stdout};
 use tidegate_api::{Configuration, Document, Done, RolloutBegun, RolloutLine, Rollouts, VERSION};
-
-fn json<T: serde::Serialize>(value: &T) -> Reply {
-    Reply::Json(200, serde_json::to_string(value).expect("JSON"))
-}
 
 /// The example fleet as the active configuration.
 fn live() -> Configuration {

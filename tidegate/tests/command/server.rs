@@ -89,3 +89,8 @@ fn reply(mut stream: TcpStream, reply: Reply) {
         Reply::Nothing => Ok(()),
     };
 }
+
+/// A successful response with `value` as its body.
+pub(crate) fn json<T: serde::Serialize>(value: &T) -> Reply {
+    Reply::Json(200, serde_json::to_string(value).expect("JSON"))
+}

@@ -32,15 +32,9 @@ fn database() -> Result<Database> {
     Ok(database)
 }
 
-#[test]
-fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
+/// A database that is blocked by `why`, in which only the standby pg-1 responds.
+fn blocked_snapshot(why: FailoverBlocker) -> DatabaseSnapshot {
     let [a, b, c] = [0, 1, 2].map(MemberId);
-    let of = |refusals: &[CandidateRejection]| refusals.to_vec();
-    let unhealthy = CandidateRejection::Unhealthy(Health::Down);
-    let why = FailoverBlocker::NoCandidate(vec![
-        (a, of(&[unhealthy])),
-        (b, of(&[CandidateRejection::Unresponsive, CandidateRejection::CapacityUnknown])),
-    ]);
     let position = WalPosition { timeline: 1, lsn: Lsn(0x300_0148) };
     let stamp = EpochStamp { incarnation: Incarnation(1), epoch: Epoch(4) };
     let members: MemberSet = [a, b, c].into_iter().collect();
@@ -74,12 +68,24 @@ fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
         leased: false,
         postgres: PostgresState::Standby(replica),
     };
-    let snapshot = DatabaseSnapshot {
+    DatabaseSnapshot {
         record: Some(record),
         alive: Some(Wall(10_500)),
         members: [(b, (Health::Healthy, Some(answer)))].into(),
         ..DatabaseSnapshot::default()
-    };
+    }
+}
+
+#[test]
+fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
+    let [a, b] = [0, 1].map(MemberId);
+    let of = |refusals: &[CandidateRejection]| refusals.to_vec();
+    let unhealthy = CandidateRejection::Unhealthy(Health::Down);
+    let why = FailoverBlocker::NoCandidate(vec![
+        (a, of(&[unhealthy])),
+        (b, of(&[CandidateRejection::Unresponsive, CandidateRejection::CapacityUnknown])),
+    ]);
+    let snapshot = blocked_snapshot(why);
     let alarm = outage(&database()?, &snapshot).context("an alarm")?;
     assert!(alarm.starts_with("database payroll is BLOCKED and not accepting writes: pg-0 is down;"), "{alarm}");
     let status = line(&database()?, &snapshot);

@@ -171,47 +171,8 @@ impl Findings {
     ) -> CycleOutput {
         // Take plan-related state from the output and keep the newer observations.
         let PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, .. } = output.state;
-        let PlannerState {
-            endpoints,
-            regions,
-            providers,
-            recent_downs,
-            before_downs,
-            cut_off,
-            paths,
-            passive_failures,
-            outliers,
-            apis,
-            partition,
-            suspected_paths,
-            low_visibility,
-            followed_failures,
-            ..
-        } = observed.clone();
-        let state = PlannerState {
-            endpoints,
-            regions,
-            providers,
-            recent_downs,
-            plan,
-            before_downs,
-            ramps,
-            moved,
-            forced,
-            returning,
-            displaced,
-            cut_off,
-            paths,
-            passive_failures,
-            outliers,
-            apis,
-            partition,
-            suspected_paths,
-            low_visibility,
-            diversions,
-            followed_failures,
-            pools,
-        };
+        let state =
+            PlannerState { plan, ramps, moved, forced, returning, displaced, diversions, pools, ..observed.clone() };
         let (verdicts, report) = ((*self.verdicts).clone(), (*self.report).clone());
         CycleOutput { state, verdicts, report, wake }
     }

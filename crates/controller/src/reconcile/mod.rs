@@ -1,6 +1,7 @@
 //! Components that turn inputs into changes and effects. Each owns its state and borrows the rest; `Controller` calls
 //! them in order.
 
+pub(crate) mod admission;
 pub(crate) mod committer;
 pub(crate) mod cycle;
 pub(crate) mod election;

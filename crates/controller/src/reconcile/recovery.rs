@@ -63,6 +63,14 @@ pub(crate) fn restore_intents(
     gone
 }
 
+/// Returns this server's planner state, remapped to `fleet` if it was built for another revision.
+pub(crate) fn observed_state(current: &Current, old: Option<&Fleet>, fleet: &Fleet) -> PlannerState {
+    match old {
+        Some(old) if old.revision != fleet.revision => tidegate_planner::remap_state(old, &current.state, fleet),
+        Some(_) | None => (*current.state).clone(),
+    }
+}
+
 /// Merges a committed plan into the planner's state. Returns the plan if it can be published for `fleet`.
 pub(crate) fn restore_plan<'a>(
     current: &'a mut Current,

@@ -67,18 +67,7 @@ pub(crate) fn request_reload(
         return Err(denial);
     }
     let mask = Arc::new(outcome.mask);
-    if options.from != live.fleet.revision {
-        let why = format!(
-            "revision {} was applied meanwhile; this one was compared with {}",
-            live.fleet.revision, options.from
-        );
-        return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
-    }
-    if !options.removals.is_empty() && !options.yes_remove {
-        let why = "the new configuration removes too much";
-        let denial = Denial::new(DenialKind::Removes, why, "if this is intended, pass --yes-remove");
-        return Err(Denial { details: options.removals, ..denial });
-    }
+    check_comparison(&options, live)?;
     if fleet.revision == live.fleet.revision && mask == live.mask {
         let messages = vec![format!("revision {} and its policy are already active", fleet.revision)];
         return Ok(CommandAction::Reply(CommandReply::unchanged(messages)));
@@ -118,6 +107,23 @@ pub(crate) fn request_reload(
         return Ok(CommandAction::Persist(Box::new(change), answer));
     }
     Ok(CommandAction::Canary(Box::new((validated, change)), answer))
+}
+
+/// Rejects a reload that was compared with an outdated revision, or whose removals are not confirmed.
+fn check_comparison(options: &ReloadOptions, live: &ActiveConfig) -> Result<(), Denial> {
+    if options.from != live.fleet.revision {
+        let why = format!(
+            "revision {} was applied meanwhile; this one was compared with {}",
+            live.fleet.revision, options.from
+        );
+        return Err(Denial::new(DenialKind::Raced, why, "check the current configuration, then try again"));
+    }
+    if !options.removals.is_empty() && !options.yes_remove {
+        let why = "the new configuration removes too much";
+        let denial = Denial::new(DenialKind::Removes, why, "if this is intended, pass --yes-remove");
+        return Err(Denial { details: options.removals.clone(), ..denial });
+    }
+    Ok(())
 }
 
 /// Chooses the canary edge. An empty name means that all edges get the configuration at once.

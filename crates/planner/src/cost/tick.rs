@@ -224,17 +224,7 @@ impl CostTick<'_> {
         }
         self.add_candidates(subject, account, &feasible);
         let margin = cx.q.fleet.rules.economic_margin;
-        let usable = |w: &Weight| {
-            matches!(cx.location(subject.splits[0], w.region).status, LocationStatus::Healthy | LocationStatus::Unknown)
-        };
-        let task = |(k, l): (usize, &Layout)| match k == account.active || feasible.admits(&l.weights, Bps::ZERO) {
-            true => self.task(&l.weights, &rates),
-            false => LayoutTick {
-                suspended: self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(usable),
-                ..LayoutTick::default()
-            },
-        };
-        let tasks: Vec<LayoutTick> = account.layouts.iter().enumerate().map(task).collect();
+        let tasks = self.layout_ticks(evaluator, subject, account, &feasible, &rates);
         let moves = MoveCosts::of(&subject.model, &account.layouts);
         let violates_limits = !feasible.admits(&subject.current, margin);
         let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violates_limits };
@@ -262,13 +252,41 @@ impl CostTick<'_> {
         if account.tracking && bound {
             account.totals.allowance += saving(account.active, account.shadow).max(PicoDollars::ZERO);
         }
+        self.add_carbon_and_time(subject, account, &rates);
+        self.output.problems.extend(feasible.problem(subject, |r| rates[r].now));
+        let expiries = subject.current.iter().chain(&decision.goal).map(|w| evaluator.fresh_until(w.region));
+        CostDecision { until: expiries.fold(self.until, Wall::min), ..decision }
+    }
+
+    /// Prices this tick for each layout of the account.
+    fn layout_ticks(
+        &self,
+        evaluator: &CostContext,
+        subject: &CostSubject,
+        account: &CostAccount,
+        feasible: &Feasible,
+        rates: &[HourlyRate],
+    ) -> Vec<LayoutTick> {
+        let cx = evaluator.cx;
+        let usable = |w: &Weight| {
+            matches!(cx.location(subject.splits[0], w.region).status, LocationStatus::Healthy | LocationStatus::Unknown)
+        };
+        let task = |(k, l): (usize, &Layout)| match k == account.active || feasible.admits(&l.weights, Bps::ZERO) {
+            true => self.task(&l.weights, rates),
+            false => LayoutTick {
+                suspended: self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(usable),
+                ..LayoutTick::default()
+            },
+        };
+        account.layouts.iter().enumerate().map(task).collect()
+    }
+
+    /// Adds this tick's emissions and duration to the account's totals.
+    fn add_carbon_and_time(&self, subject: &CostSubject, account: &mut CostAccount, rates: &[HourlyRate]) {
         let hourly: u128 = subject.current.iter().map(|w| u128::from(w.share.of(rates[w.region.at()].carbon))).sum();
         let emitted = u64::try_from(hourly * u128::from(self.span.0) / u128::from(Millis::HOUR.0));
         account.totals.carbon = account.totals.carbon.saturating_add(emitted.unwrap_or(u64::MAX));
         account.totals.elapsed.0 += self.span.0;
-        self.output.problems.extend(feasible.problem(subject, |r| rates[r].now));
-        let expiries = subject.current.iter().chain(&decision.goal).map(|w| evaluator.fresh_until(w.region));
-        CostDecision { until: expiries.fold(self.until, Wall::min), ..decision }
     }
 
     /// Adds the candidate layouts: every region that can carry the load alone, and the solver's proposal.

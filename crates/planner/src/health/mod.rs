@@ -234,7 +234,29 @@ pub fn evaluate_with_rule(
         dirty: &dirty,
         softened: false,
     };
-    let mut assessment = checked_pass(&first_pass);
+    let mut assessment = repeat_until_stable(&first_pass);
+    (assessment.cut_off, assessment.idle) = (cut_off, idle);
+    let views = RegionViews::views(fleet, &panels, counts);
+    let (paths, suspected, paths_wake) =
+        paths::evaluate(fleet, &panels, &views, &visibility, before, (&assessment.regions, now));
+    let (apis, apis_wake) = api::evaluate(fleet, view, &voters, before, now);
+    (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
+        (paths, suspected, passive_failures, apis);
+    let (partition, heal_wake) =
+        partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));
+    (assessment.partition, assessment.low_visibility, assessment.followed_failures, assessment.outliers) =
+        (partition, visibility.low_visibility, followed, outliers);
+    let wakes = [stale_at, cut_wake, paths_wake, passive_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
+    assessment.wake = assessment.wake.into_iter().chain(wakes.into_iter().flatten()).min();
+    assessment.verdicts = evidence::verdicts(fleet, &panels, counts, &views, &assessment);
+    (assessment.all_down, assessment.all_unknown) = unservable_classes(fleet, &assessment);
+    assessment
+}
+
+/// Runs `first_pass`, then further passes until the verdicts stop changing.
+fn repeat_until_stable(first_pass: &HealthPass<'_>) -> HealthAssessment {
+    let before = first_pass.before;
+    let mut assessment = checked_pass(first_pass);
     // A new verdict can change the result itself, for example when a Down is no longer new. Iterate so that this takes
     // effect now rather than in the next cycle. INVARIANT: evaluating again gives the same result
     // (`repeated_evaluation_changes_nothing`). In the steady state, the first pass is the only one.
@@ -251,24 +273,9 @@ pub fn evaluate_with_rule(
             recent_downs: assessment.recent_downs,
             ..PlannerState::default()
         };
-        assessment = checked_pass(&HealthPass { before: &state, ..first_pass });
+        assessment = checked_pass(&HealthPass { before: &state, ..*first_pass });
         known = (&state.endpoints, &state.regions, &state.providers, &state.recent_downs);
     }
-    (assessment.cut_off, assessment.idle) = (cut_off, idle);
-    let views = RegionViews::views(fleet, &panels, counts);
-    let (paths, suspected, paths_wake) =
-        paths::evaluate(fleet, &panels, &views, &visibility, before, (&assessment.regions, now));
-    let (apis, apis_wake) = api::evaluate(fleet, view, &voters, before, now);
-    (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
-        (paths, suspected, passive_failures, apis);
-    let (partition, heal_wake) =
-        partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));
-    (assessment.partition, assessment.low_visibility, assessment.followed_failures, assessment.outliers) =
-        (partition, visibility.low_visibility, followed, outliers);
-    let wakes = [stale_at, cut_wake, paths_wake, passive_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
-    assessment.wake = assessment.wake.into_iter().chain(wakes.into_iter().flatten()).min();
-    assessment.verdicts = evidence::verdicts(fleet, &panels, counts, &views, &assessment);
-    (assessment.all_down, assessment.all_unknown) = unservable_classes(fleet, &assessment);
     assessment
 }
 

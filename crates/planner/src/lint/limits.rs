@@ -69,6 +69,11 @@ pub(super) fn check(lint: &mut Lint) {
         }
     }
     pods::check(lint, &own);
+    report(lint, over, wrongly_shed);
+}
+
+/// Reports the regions over their limit, and each wrongly shed split as (split, region, a lower class is served).
+fn report(lint: &mut Lint, over: Vec<usize>, wrongly_shed: Vec<(usize, usize, bool)>) {
     for r in over {
         lint.report(LintRule::Limit, None, Some(RegionIx::from(r)), "carries more than its limit");
     }
