@@ -60,8 +60,12 @@ fn add_alias(spec: &mut Value, key: &str, old: &str) {
 
 fn document(kind: &str, spec: &Value) -> Value {
     let part = "[a-z0-9][a-z0-9._-]{0,62}";
-    let name =
-        if matches!(kind, "Region" | "Pool" | "Workload") { format!("^{part}/{part}$") } else { format!("^{part}$") };
+    let name = match kind {
+        "Region" | "Pool" | "Workload" => format!("^{part}/{part}$"),
+        // A Placement is named after the class that it serves, but a worker has a plain name.
+        "Placement" => format!("^{part}(/{part})?$"),
+        _ => format!("^{part}$"),
+    };
     json!({
         "type": "object",
         "additionalProperties": false,
