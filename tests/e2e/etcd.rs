@@ -79,12 +79,6 @@ async fn server_survives_etcd_leader_loss_and_restarts_from_etcd() -> Result<()>
     testbed.verify_records()
 }
 
-async fn has_no_weight(testbed: &Testbed) -> Result<()> {
-    let share = testbed.share("one/a").await?;
-    ensure!(share == 0, "{share}");
-    Ok(())
-}
-
 /// Covers the procedure in docs/runbooks/store-full.md for freeing space without databases, and members that return
 /// without their data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,7 +86,7 @@ async fn emptied_etcd_is_repopulated_with_current_state() -> Result<()> {
     let Some(remote) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
     let mut testbed = Testbed::with_three_servers(&remote).await?;
     testbed.tidegate(&["drain", "one", "--reason", "it outlives its store"])?;
-    until("the drained region has no weight", TIMEOUT, || has_no_weight(&testbed)).await?;
+    until("the drained region has no weight", TIMEOUT, || testbed.check_no_weight("one/a")).await?;
     let before = testbed.status().await?.generation;
     let all = etcd_client::DeleteOptions::new().with_prefix();
     let gone = remote.client(0).await?.delete("/cell/", Some(all)).await?.deleted();
@@ -111,7 +105,7 @@ async fn emptied_etcd_is_repopulated_with_current_state() -> Result<()> {
     testbed.await_healthy().await?;
     let now = testbed.status().await?;
     ensure!(now.generation > before && now.drains.len() == 1, "{now:?}");
-    has_no_weight(&testbed).await?;
+    testbed.check_no_weight("one/a").await?;
     testbed.verify_records()
 }
 

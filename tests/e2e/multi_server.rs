@@ -84,12 +84,7 @@ async fn region_that_dies_with_the_leader_is_evacuated() -> Result<()> {
     let began = Instant::now();
     let (next, took) = await_takeover(&testbed, began).await?;
     testbed.api = next;
-    until("the failed region has no weight", TIMEOUT, || async {
-        let share = testbed.share("one/a").await?;
-        ensure!(share == 0, "{share}");
-        Ok(())
-    })
-    .await?;
+    until("the failed region has no weight", TIMEOUT, || testbed.check_no_weight("one/a")).await?;
     let left = began.elapsed();
     eprintln!("takeover after {} ms, region evacuated after {} ms", took.as_millis(), left.as_millis());
     ensure!(left < Duration::from_secs(12), "{left:?}");
@@ -172,13 +167,9 @@ async fn leader_acts_on_reports_from_followers_edges() -> Result<()> {
     // Every request fails there, while every probe succeeds.
     testbed.one.iter().for_each(Backend::fail_requests);
     let began = Instant::now();
-    until("a region that only edges see failing loses its weight", TIMEOUT, || async {
-        let share = testbed.share("one/a").await?;
-        ensure!(share == 0, "{share}");
-        Ok(())
-    })
-    .await
-    .with_context(|| testbed.server.printed())?;
+    until("a region that only edges see failing loses its weight", TIMEOUT, || testbed.check_no_weight("one/a"))
+        .await
+        .with_context(|| testbed.server.printed())?;
     eprintln!("a region that only edges see failing was evacuated after {} ms", began.elapsed().as_millis());
     ensure!(testbed.leader_at(testbed.api).await?.here, "the leader is still the server without edges");
     for load in loads {

@@ -147,12 +147,7 @@ async fn region_lost_during_store_outage_is_evacuated_on_recovery() -> Result<()
     (0..3).try_for_each(|i| remote.etcd.start(i))?;
     remote.etcd.leader().await?;
     let back = Instant::now();
-    until("the failed region has no weight", TIMEOUT, || async {
-        let share = testbed.share("one/a").await?;
-        ensure!(share == 0, "{share}");
-        Ok(())
-    })
-    .await?;
+    until("the failed region has no weight", TIMEOUT, || testbed.check_no_weight("one/a")).await?;
     eprintln!("the region was evacuated {} ms after the store was back", back.elapsed().as_millis());
     ensure!(testbed.status().await?.drains.is_empty(), "a rejected command took effect");
     await_accepted(&testbed, &DRAIN).await?;

@@ -453,6 +453,13 @@ impl Testbed {
         Ok(split.weights.iter().find(|w| w.region == region).map_or(0, |w| w.share_bps))
     }
 
+    /// Fails if `region` has a share of class `eu` in the committed plan.
+    pub async fn check_no_weight(&self, region: &str) -> Result<()> {
+        let share = self.share(region).await?;
+        ensure!(share == 0, "{share}");
+        Ok(())
+    }
+
     /// Sends one request through the edge and returns its status and body.
     pub async fn request(&self, class: &str) -> Result<(u16, String)> {
         let request = client()?
