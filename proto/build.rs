@@ -16,6 +16,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let set = protox::compile(files, ["."])?;
     // Otherwise every reason in a report would be as large as a cost decision.
-    tonic_prost_build::configure().boxed(".tidegate.record.v1.Reason.kind.weighed").compile_fds(set)?;
+    tonic_prost_build::configure().boxed(".tidegate.record.v1.Reason.kind.cost").compile_fds(set)?;
     Ok(())
 }

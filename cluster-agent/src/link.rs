@@ -69,7 +69,7 @@ impl Link {
         let id = self.cluster_id_when(|health| health.answered.is_some() || !health.error.is_empty()).await;
         let endpoint = self.endpoint.clone().http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
         let connecting = tidegate_identity::connect(endpoint.keep_alive_while_idle(true), self.identity.as_deref());
-        let channel = timeout(CONNECT_TIMEOUT, connecting).await.context("connecting")?.map_err(anyhow::Error::msg)?;
+        let channel = timeout(CONNECT_TIMEOUT, connecting).await.context("connecting")??;
         // One slot: a slow server gets fewer, merged reports instead of a backlog.
         let (reports, outgoing) = mpsc::channel(1);
         let (listed, listed_changes) = watch::channel(None);

@@ -164,7 +164,7 @@ impl Edge {
 fn identity_connector(identity: Option<Arc<Identity>>) -> Connect {
     Connect::new(move |endpoint| {
         let identity = identity.clone();
-        Box::pin(async move { tidegate_identity::connect(endpoint, identity.as_deref()).await })
+        Box::pin(async move { Ok(tidegate_identity::connect(endpoint, identity.as_deref()).await?) })
     })
 }
 

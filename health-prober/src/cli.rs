@@ -104,8 +104,8 @@ enum HiddenCommand {
     },
 }
 
-fn name(text: &str) -> Result<Name, String> {
-    Name::new(text).map_err(|error| error.to_string())
+fn name(text: &str) -> anyhow::Result<Name> {
+    Ok(Name::new(text)?)
 }
 
 /// Parses the flags and runs the prober. Exits with 0 after SIGTERM or SIGINT, and 1 on error.

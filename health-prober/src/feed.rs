@@ -51,8 +51,7 @@ impl Server {
 
     /// Opens a new connection with the current certificates.
     pub(crate) async fn connect(&self) -> anyhow::Result<Channel> {
-        let connected = tidegate_identity::connect(self.endpoint.clone(), self.identity.as_deref()).await;
-        connected.map_err(anyhow::Error::msg)
+        Ok(tidegate_identity::connect(self.endpoint.clone(), self.identity.as_deref()).await?)
     }
 }
 

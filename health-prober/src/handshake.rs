@@ -3,7 +3,7 @@
 use crate::feed::Server;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidegate_domain::Name;
-use tidegate_proto::v1::Greeting;
+use tidegate_proto::v1::HandshakeRequest;
 use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -35,7 +35,7 @@ async fn report_clock_offset(
         None => client.insert(ProberFeedClient::new(server.connect().await?)),
     };
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let mut handshake = Greeting { vantage: vantage.to_string(), version, ahead_ms: None, error_ms: 0 };
+    let mut handshake = HandshakeRequest { vantage: vantage.to_string(), version, ahead_ms: None, error_ms: 0 };
     let (sent, wall) = (Instant::now(), wall_ms());
     let there = client.greet(handshake.clone()).await?.into_inner().wall_ms;
     let half = i64::try_from(sent.elapsed().as_millis() / 2).unwrap_or(i64::MAX);

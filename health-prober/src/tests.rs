@@ -415,7 +415,10 @@ impl ProberFeed for FakeFeed {
         let refused = |e: RedeemTokenError| tonic::Status::permission_denied(e.to_string());
         redeemed.map(|(_, reply)| tonic::Response::new(reply)).map_err(refused)
     }
-    async fn greet(&self, _: tonic::Request<v1::Greeting>) -> Result<tonic::Response<v1::Greeted>, tonic::Status> {
+    async fn greet(
+        &self,
+        _: tonic::Request<v1::HandshakeRequest>,
+    ) -> Result<tonic::Response<v1::HandshakeReply>, tonic::Status> {
         Err(tonic::Status::unimplemented("older servers lack this RPC"))
     }
 }

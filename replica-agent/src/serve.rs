@@ -77,7 +77,7 @@ pub(crate) async fn serve(run: RunArgs, until: impl Future<Output = ()>) -> anyh
     let me = load_identity(&run.which)?;
     std::fs::create_dir_all(&run.state_dir).with_context(|| format!("--state-dir {}", run.state_dir.display()))?;
     let identity = Identity::open(&run.tls, ComponentRole::Agent, Some(&me.certificate(&run.which.member)))?;
-    let tls = run.door_cert.as_deref().map(certificate).transpose().map_err(anyhow::Error::msg)?;
+    let tls = run.door_cert.as_deref().map(certificate).transpose()?;
     // Bind first: an agent that cannot get its ports must not acquire a lease.
     let ports = bind_ports(&run)?;
     let listener = Listener::bind(run.listen, PortProtocol::Grpc, identity.as_ref(), false).await?;

@@ -64,7 +64,7 @@ async fn price_moves_traffic_once_it_pays_off_and_notice_moves_it_immediately() 
         Millis(60_000),
     )?;
     testbed.server_flags = vec![format!("--signals={}", file.display())];
-    let (token, line) = new_token("shop-b-0", Role::Machine, None).map_err(anyhow::Error::msg)?;
+    let (token, line) = new_token("shop-b-0", Role::Machine, None)?;
     fs::write(testbed.file("tokens"), fs::read_to_string(testbed.file("tokens"))? + &line)?;
     // Copying gives the file the permissions that a secret needs.
     fs::copy(testbed.file("token-admin"), testbed.file("token-machine"))?;

@@ -10,7 +10,7 @@ use tidegate_domain::{Millis, Mono};
 use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Process, TestEtcd, until};
 use tidegate_store::{
-    Clock, Condition, HeldLease, Op, Store, StoreError, Txn, UnavailableReason, WatchEnd, WriteEffect,
+    Clock, Condition, HeldLease, Op, Store, StoreError, Txn, UnavailableReason, WatchEndedError, WriteEffect,
 };
 
 /// Results of a writer.
@@ -165,7 +165,7 @@ async fn watch_survives_member_loss_and_reports_compaction() -> Result<()> {
     let last = missed[4];
     remote.client(leader).await?.compact(i64::try_from(last)?, None).await?;
     let end = tokio::time::timeout(TIMEOUT, passed.next()).await?;
-    ensure!(end == Err(WatchEnd::Compacted { oldest: last + 1 }), "{end:?}");
+    ensure!(end == Err(WatchEndedError::Compacted { oldest: last + 1 }), "{end:?}");
     remote.etcd.thaw(follower);
     let (at, rows) = reader.range("")?;
     ensure!((at, rows.len()) == (last, 1));

@@ -108,7 +108,7 @@ async fn pull(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result<
     config.subscriptions = vec![(TypeUrl::Cds, everything()), (TypeUrl::Lds, everything())];
     config.connect = Connect::new(move |endpoint| {
         let identity = identity.clone();
-        Box::pin(async move { connect(endpoint, identity.as_deref()).await })
+        Box::pin(async move { Ok(connect(endpoint, identity.as_deref()).await?) })
     });
     let (client, mut events, task) = AdsClient::spawn(config).map_err(|e| failed(&e))?;
     let mut received: BTreeMap<TypeUrl, BTreeMap<String, Vec<u8>>> = BTreeMap::new();

@@ -83,7 +83,7 @@ fn init(out: Output, dir: &Path, domain: &str, days: u32) -> Result<(), Failure>
 }
 
 fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
-    let who = ComponentId::new(args.part, &args.name).map_err(|error| Failure::usage(error, ""))?;
+    let who = ComponentId::new(args.part, &args.name).map_err(|error| Failure::usage(error.to_string(), ""))?;
     if !who.role.accepts_connections() && !args.san.is_empty() {
         return Err(Failure::usage(
             "--san is only for servers and agents: other components accept no connections",

@@ -14,8 +14,9 @@ use tidegate_domain::{Fleet, Name, RegionName, Subject};
 use tidegate_planner::contingencies;
 
 /// Validates a price change. The server parses it again.
-pub(crate) fn price(text: &str) -> Result<String, String> {
-    tidegate_api::parse_price_change(text).map(|_| text.to_owned())
+pub(crate) fn price(text: &str) -> anyhow::Result<String> {
+    tidegate_api::parse_price_change(text)?;
+    Ok(text.to_owned())
 }
 
 /// Queries a server, using its current drains, verdicts and measured demand.

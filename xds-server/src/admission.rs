@@ -24,7 +24,7 @@ impl Admission for Groups {
             return Err(AdmissionError::Unavailable("the fleet is not loaded yet".to_owned()));
         }
         expect(node.peer.identity.as_deref(), ComponentRole::Edge, Some(&node.region))
-            .map_err(AdmissionError::Permission)?;
+            .map_err(|error| AdmissionError::Permission(error.to_string()))?;
         if groups.contains(&node.region) {
             return Ok(Variant::new(&node.region));
         }

@@ -8,6 +8,7 @@ use crate::discovery::Discovery;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
 use crate::{clock, start};
+use anyhow::bail;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -110,10 +111,10 @@ impl App {
     }
 
     /// Replaces the accepted tokens with those in `lines`. On error, nothing changes.
-    pub(crate) fn replace_tokens(&self, lines: &str) -> Result<(), String> {
+    pub(crate) fn replace_tokens(&self, lines: &str) -> anyhow::Result<()> {
         let tokens = Tokens::parse(lines)?;
         if tokens.count() == 0 && self.tokens.load().count() > 0 {
-            return Err("the file has no tokens, which would lock everyone out; add at least one line".to_owned());
+            bail!("the file has no tokens, which would lock everyone out; add at least one line");
         }
         tracing::info!(tokens = tokens.count(), "token file read");
         self.tokens.store(Arc::new(tokens));

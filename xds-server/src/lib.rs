@@ -39,7 +39,7 @@ pub fn main() -> Result<()> {
         }
         Some(Verb::Token { subject, role, days }) => {
             let until = days.map(|d| clock::wall() + Millis(u64::from(d) * 86_400_000));
-            let (token, line) = tokens::new_token(&subject, role, until).map_err(anyhow::Error::msg)?;
+            let (token, line) = tokens::new_token(&subject, role, until)?;
             println!("{line}");
             eprintln!("token (shown only once): {token}\nadd the line above to the server's token file");
             Ok(())

@@ -17,7 +17,7 @@ use tidegate_detector::gossip::join::{JoinTokens, TOKEN_BYTES};
 use tidegate_domain::{Discovered, Fleet, Millis, Name, VantageIx};
 use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::prober_feed_server::ProberFeed;
-use tidegate_proto::v1::{Greeted, Greeting, JoinReply, JoinRequest, TargetList, WatchTargets};
+use tidegate_proto::v1::{HandshakeReply, HandshakeRequest, JoinReply, JoinRequest, TargetList, WatchTargets};
 use tidegate_xds::server::PeerInfo;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
@@ -61,7 +61,8 @@ impl JoinHandler {
 /// Checks that the client certificate matches `vantage`, and returns the remote address.
 fn authenticate<T>(request: &Request<T>, vantage: &str) -> Result<Option<SocketAddr>, Status> {
     let Some(peer) = request.extensions().get::<PeerInfo>() else { return Ok(None) };
-    expect(peer.identity.as_deref(), ComponentRole::Prober, Some(vantage)).map_err(Status::permission_denied)?;
+    expect(peer.identity.as_deref(), ComponentRole::Prober, Some(vantage))
+        .map_err(|e| Status::permission_denied(e.to_string()))?;
     Ok(peer.address)
 }
 
@@ -123,7 +124,7 @@ impl ProberFeed for TargetFeed {
         Ok(Response::new(Box::pin(lists.merge(end))))
     }
 
-    async fn greet(&self, request: Request<Greeting>) -> Result<Response<Greeted>, Status> {
+    async fn greet(&self, request: Request<HandshakeRequest>) -> Result<Response<HandshakeReply>, Status> {
         authenticate(&request, &request.get_ref().vantage)?;
         self.configured(&request.get_ref().vantage)?;
         Ok(Response::new(self.handshakes.record(request.into_inner(), clock::now())))

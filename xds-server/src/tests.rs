@@ -23,7 +23,7 @@ use tidegate_controller::{
     history, keys, persist,
 };
 use tidegate_domain::{Millis, RttClass, TargetState, VantageHealth};
-use tidegate_proto::v1::{NewsAsked, server_news_server::ServerNews};
+use tidegate_proto::v1::{UpdatesRequest, server_news_server::ServerNews};
 use tidegate_store::record::{Decision, Entry, EntryBody, encode_entry};
 use tidegate_store::{Op, Store, Txn};
 use tidegate_xds::server::{ChannelObserver, Engine, EngineConfig, Limits, PeerInfo, TokioClock};
@@ -54,7 +54,7 @@ fn app(store: Arc<dyn Store>, lines: &str) -> Result<(Arc<App>, mpsc::Receiver<I
     });
     let flags = Cli::parse_from(["xds-server"]).serve;
     let (inputs, requested) = mpsc::channel(16);
-    let tokens = Tokens::parse(lines).map_err(anyhow::Error::msg)?;
+    let tokens = Tokens::parse(lines)?;
     Ok((Arc::new(App::new(flags, None, engine, store, inputs, tokens, Metrics::new()?)), requested))
 }
 
@@ -70,7 +70,7 @@ impl TestServer {
     /// Creates a server that accepts Anna's token and those in `more`.
     fn with_tokens(more: &str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
-        let (token, line) = new_token("anna", Role::Operator, None).map_err(anyhow::Error::msg)?;
+        let (token, line) = new_token("anna", Role::Operator, None)?;
         let (app, requested) = app(start::open(&dir.path().join("store"))?, &format!("{line}\n{more}"))?;
         let candidate =
             start::candidate(example()?, &app.metrics.widenings_refused).map_err(|f| anyhow::anyhow!("{f:?}"))?;
@@ -132,7 +132,7 @@ impl TestServer {
 
     /// A server newly started on the same store, with no events in memory.
     fn restarted(&self) -> Result<Self> {
-        let (token, line) = new_token("anna", Role::Operator, None).map_err(anyhow::Error::msg)?;
+        let (token, line) = new_token("anna", Role::Operator, None)?;
         let (app, requested) = app(Arc::clone(&self.app.store), &line)?;
         app.model.store(self.app.model.load_full());
         Ok(Self {
@@ -370,7 +370,7 @@ async fn what_if_uses_current_state_and_rejects_unknown_locations() -> Result<()
 async fn peer_updates_require_server_identity() -> Result<()> {
     let server = TestServer::new()?;
     for (proven, refused) in [(None, false), (Some("server/server-2"), false), (Some("edge/edge-de"), true)] {
-        let mut request = tonic::Request::new(NewsAsked::default());
+        let mut request = tonic::Request::new(UpdatesRequest::default());
         request.extensions_mut().insert(PeerInfo { address: None, identity: proven.map(str::to_owned) });
         let answer = server.app.peers.news(request).await;
         // An authorized peer gets an unsupported-version error instead.

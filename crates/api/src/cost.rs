@@ -303,8 +303,13 @@ pub struct LaterMove {
     pub decision: CostDecisionLine,
 }
 
+/// A malformed price change. The message shows the expected form.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct PriceChangeError(String);
+
 /// Parses `azure/westeurope=3x` into a location and a percentage of its current price.
-pub fn parse_price_change(text: &str) -> Result<(String, u32), String> {
+pub fn parse_price_change(text: &str) -> Result<(String, u32), PriceChangeError> {
     let read = || {
         let (location, factor) = text.strip_suffix('x')?.split_once('=')?;
         let (whole, fraction) = factor.split_once('.').unwrap_or((factor, "0"));
@@ -314,7 +319,7 @@ pub fn parse_price_change(text: &str) -> Result<(String, u32), String> {
         (named && digits(whole, 3) && digits(fraction, 2)).then(|| (location.to_owned(), percent))
     };
     read().ok_or_else(|| {
-        format!("invalid price `{text}`: expected a provider or region and a factor from 0x to 999.99x, such as azure/westeurope=3x or aws=0.5x")
+        PriceChangeError(format!("invalid price `{text}`: expected a provider or region and a factor from 0x to 999.99x, such as azure/westeurope=3x or aws=0.5x"))
     })
 }
 

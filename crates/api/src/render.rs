@@ -107,7 +107,7 @@ pub fn members(
     fleet: &Fleet,
     gossip_members: &[(&str, bool)],
     reports: &[Option<VantageReport>],
-    state: impl Fn(usize) -> Result<(), String>,
+    ineligible_reason: impl Fn(usize) -> Option<String>,
     now: Mono,
 ) -> crate::Members {
     let label = |name: &str, reported: bool| match gossip_members.iter().find(|m| m.0 == name) {
@@ -117,7 +117,7 @@ pub fn members(
         None => "never seen",
     };
     let vantages = fleet.vantages.iter().enumerate().map(|(i, vantage)| {
-        let (report, state) = (reports.get(i).and_then(Option::as_ref), state(i));
+        let (report, why_not) = (reports.get(i).and_then(Option::as_ref), ineligible_reason(i));
         // Targets after the endpoints are provider APIs, which do not count here.
         let endpoints = report.into_iter().flat_map(|r| r.targets.iter().take(fleet.endpoints.len()));
         let failing = endpoints.filter(|t| **t == TargetState::Failing).count();
@@ -125,8 +125,8 @@ pub fn members(
             name: vantage.name.to_string(),
             location: fleet.regions[vantage.region.at()].name.to_string(),
             gossip: label(vantage.name.as_str(), report.is_some()).to_owned(),
-            eligible: state.is_ok(),
-            why_not: state.err().unwrap_or_default(),
+            eligible: why_not.is_none(),
+            why_not: why_not.unwrap_or_default(),
             report_age_ms: report.map(|r| now.since(r.arrived).0),
             references_reached: report.map_or(0, |r| r.local_health.references_reached),
             failing: u32::try_from(failing).unwrap_or(u32::MAX),

@@ -8,6 +8,11 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use tidegate_domain::Wall;
 
+/// Why a token, a role or a token file was rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct TokenError(String);
+
 /// A token's permissions. From `Viewer` upwards, each role includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
@@ -38,12 +43,12 @@ impl Role {
 }
 
 impl FromStr for Role {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = TokenError;
+    fn from_str(text: &str) -> Result<Self, TokenError> {
         // Token files keep the older name, so that an older server can still read them.
         let text = if text == "instance" { "machine" } else { text };
         let known = [Self::Machine, Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.as_str() == text);
-        known.ok_or_else(|| format!("`{text}` is not a role; use instance, viewer, operator or admin"))
+        known.ok_or_else(|| TokenError(format!("`{text}` is not a role; use instance, viewer, operator or admin")))
     }
 }
 
@@ -51,16 +56,16 @@ impl FromStr for Role {
 /// them out.
 pub const RESERVED_SUBJECTS: [&str; 6] = ["electorate", "kernel", "server", "edges", "edge", "expiry"];
 
-fn subject(text: &str) -> Result<String, String> {
+fn subject(text: &str) -> Result<String, TokenError> {
     let good =
         !text.is_empty() && text.len() <= 63 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.@".contains(&b));
     if !good {
-        return Err(format!("invalid subject `{text}`: use 1 to 63 letters, digits, `-`, `_`, `.` or `@`"));
+        return Err(TokenError(format!("invalid subject `{text}`: use 1 to 63 letters, digits, `-`, `_`, `.` or `@`")));
     }
     if RESERVED_SUBJECTS.contains(&text) {
-        return Err(format!(
+        return Err(TokenError(format!(
             "`{text}` is reserved for Tidegate itself: use the name of the operator or program that holds the token"
-        ));
+        )));
     }
     Ok(text.to_owned())
 }
@@ -111,18 +116,20 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
     Some(out)
 }
 
-fn holder(line: &str) -> Result<(Credential, Holder), String> {
+fn holder(line: &str) -> Result<(Credential, Holder), TokenError> {
     let parts: Vec<&str> = line.split_whitespace().collect();
     let [name, role, end, digest] = parts[..] else {
-        return Err("expected `subject role end hash`; `xds-server token` generates such lines".to_owned());
+        return Err(TokenError("expected `subject role end hash`; `xds-server token` generates such lines".to_owned()));
     };
     let role = role.parse()?;
-    let no_end = || format!("invalid expiry `{end}`; use milliseconds since 1970 or `-`");
+    let no_end = || TokenError(format!("invalid expiry `{end}`; use milliseconds since 1970 or `-`"));
     let digits = end.bytes().all(|b| b.is_ascii_digit());
     let until = if end == "-" { None } else { Some(end.parse().ok().filter(|_| digits).map(Wall).ok_or_else(no_end)?) };
     let credential = match digest {
         CERTIFICATE => Credential::Certificate(name.to_owned()),
-        digest => Credential::Token(unhex(digest).ok_or("the hash must be 64 hex digits or `certificate`")?),
+        digest => Credential::Token(
+            unhex(digest).ok_or_else(|| TokenError("the hash must be 64 hex digits or `certificate`".to_owned()))?,
+        ),
     };
     Ok((credential, Holder { subject: subject(name)?, role, until }))
 }
@@ -130,28 +137,30 @@ fn holder(line: &str) -> Result<(Credential, Holder), String> {
 impl Tokens {
     /// Parses lines of `subject role end hash`, where `end` is Unix milliseconds or `-`. [`CERTIFICATE`] may replace
     /// the hash. `#` starts a comment.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, TokenError> {
         let mut all = BTreeMap::new();
         for (number, line) in text.lines().enumerate().map(|(i, l)| (i + 1, l.trim())) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let (credential, holder) = holder(line).map_err(|error| format!("line {number}: {error}"))?;
+            let (credential, holder) = holder(line).map_err(|error| TokenError(format!("line {number}: {error}")))?;
             if all.insert(credential, holder).is_some() {
-                return Err(format!("line {number}: duplicate token or certificate; remove one of the two lines"));
+                return Err(TokenError(format!(
+                    "line {number}: duplicate token or certificate; remove one of the two lines"
+                )));
             }
         }
         Ok(Self(all))
     }
 
     /// Authenticates by token or, if there is none, by the name in an operator certificate.
-    pub fn admit(&self, token: Option<&str>, certificate: Option<&str>, now: Wall) -> Result<&Holder, String> {
+    pub fn admit(&self, token: Option<&str>, certificate: Option<&str>, now: Wall) -> Result<&Holder, TokenError> {
         match (token, certificate) {
-            (Some(token), _) => self.holder(token, now).ok_or_else(|| "the token is unknown or has expired".to_owned()),
+            (Some(token), _) => self.holder(token, now).ok_or_else(|| TokenError("the token is unknown or has expired".to_owned())),
             (None, Some(name)) => self.certified(name, now).ok_or_else(|| {
-                format!("the request carries no token, and the server's token file has no line for the certificate of `{name}`")
+                TokenError(format!("the request carries no token, and the server's token file has no line for the certificate of `{name}`"))
             }),
-            (None, None) => Err("the request carries no token".to_owned()),
+            (None, None) => Err(TokenError("the request carries no token".to_owned())),
         }
     }
 
@@ -178,10 +187,12 @@ impl Tokens {
 }
 
 /// Generates a token and its line for the token file.
-pub fn new_token(name: &str, role: Role, until: Option<Wall>) -> Result<(String, String), String> {
+pub fn new_token(name: &str, role: Role, until: Option<Wall>) -> Result<(String, String), TokenError> {
     let subject = subject(name)?;
     let mut secret = [0_u8; 24];
-    SystemRandom::new().fill(&mut secret).map_err(|_| "cannot read the system's random source".to_owned())?;
+    SystemRandom::new()
+        .fill(&mut secret)
+        .map_err(|_| TokenError("cannot read the system's random source".to_owned()))?;
     Ok(format_token(&subject, role, until, secret))
 }
 
@@ -197,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_is_valid_until_expiry() -> Result<(), String> {
+    fn token_is_valid_until_expiry() -> Result<(), TokenError> {
         let (token, line) = new_token("anna", Role::Operator, Some(Wall(1000)))?;
         let tokens = Tokens::parse(&format!("# people\n{line}\n"))?;
         assert_eq!(tokens.holder(&token, Wall(999)).map(|h| h.subject.as_str()), Some("anna"));
@@ -207,7 +218,7 @@ mod tests {
         Ok(())
     }
     #[test]
-    fn certificate_is_accepted_only_if_listed() -> Result<(), String> {
+    fn certificate_is_accepted_only_if_listed() -> Result<(), TokenError> {
         let tokens = Tokens::parse("anna operator 1000 certificate\n")?;
         assert_eq!(tokens.certified("anna", Wall(999)).map(|h| h.role), Some(Role::Operator));
         assert_eq!(tokens.certified("anna", Wall(1000)), None);
@@ -215,13 +226,13 @@ mod tests {
         assert_eq!(tokens.holder("certificate", Wall(0)), None, "the keyword is not a token");
         assert!(tokens.admit(None, Some("anna"), Wall(0)).is_ok());
         assert!(tokens.admit(Some("tg_wrong"), Some("anna"), Wall(0)).is_err(), "a presented token takes precedence");
-        let unknown = tokens.admit(None, Some("bert"), Wall(0)).err().unwrap_or_default();
+        let unknown = tokens.admit(None, Some("bert"), Wall(0)).unwrap_err().to_string();
         assert!(unknown.contains("certificate of `bert`"), "{unknown}");
         Ok(())
     }
     /// Operators have files like `golden/tokens`, so its lines must stay valid in every release.
     #[test]
-    fn token_file_format_is_stable() -> Result<(), String> {
+    fn token_file_format_is_stable() -> Result<(), TokenError> {
         let operators = [
             ("anna", Role::Operator, Some(Wall(1_790_000_000_000))),
             ("bot-1@ci", Role::Viewer, None),
@@ -257,7 +268,7 @@ mod tests {
             ("a admin - zz", "64 hex"),
             (&format!("a admin - {}", "+f".repeat(32)), "64 hex"),
         ] {
-            let error = Tokens::parse(text).err().unwrap_or_default();
+            let error = Tokens::parse(text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -21,6 +21,11 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Keep-alive interval and timeout. A vanished host is noticed after two of these.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
+/// Why a call to an agent failed. The agent may still have received it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct CallError(String);
+
 /// The address of a member's agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentAddress {
@@ -72,46 +77,49 @@ impl Agents {
     }
 
     /// Sends a command to an agent and returns its status. On error, the command may still have arrived.
-    pub async fn command(&self, member: MemberId, command: AgentCommand) -> Result<AgentResponse, String> {
+    pub async fn command(&self, member: MemberId, command: AgentCommand) -> Result<AgentResponse, CallError> {
         let request = encode_command(&self.database, member, command);
         let answer = async {
             let answer = self.client(member).await?.ask(request).await;
-            answer.map_err(|status| describe_status(&status))
+            answer.map_err(|status| CallError(describe_status(&status)))
         };
         decode_response(self.with_timeout(member, answer).await?.into_inner())
+            .map_err(|error| CallError(error.to_string()))
     }
 
     /// Asks a member to promise not to be promoted during this primary's lease. On error, it may still have promised.
-    pub async fn request_confirmation(&self, member: MemberId, call: ConfirmationRequest) -> Result<(), String> {
+    pub async fn request_confirmation(&self, member: MemberId, call: ConfirmationRequest) -> Result<(), CallError> {
         let request = encode_hold(&self.database, member, call);
         let answer = async {
             let answer = self.client(member).await?.hold(request).await;
-            answer.map_err(|status| describe_status(&status))
+            answer.map_err(|status| CallError(describe_status(&status)))
         };
         self.with_timeout(member, answer).await.map(drop)
     }
 
-    fn connection(&self, member: MemberId) -> Result<&AgentConnection, String> {
-        self.connections.get(&member).ok_or_else(|| format!("no agent is configured for {member}"))
+    fn connection(&self, member: MemberId) -> Result<&AgentConnection, CallError> {
+        self.connections.get(&member).ok_or_else(|| CallError(format!("no agent is configured for {member}")))
     }
 
-    async fn client(&self, member: MemberId) -> Result<DatabaseAgentClient<Channel>, String> {
+    async fn client(&self, member: MemberId) -> Result<DatabaseAgentClient<Channel>, CallError> {
         let connection = self.connection(member)?;
         let cached = connection.cached_client().clone();
         if let Some(client) = cached {
             return Ok(client);
         }
-        let channel = connect_to(ComponentRole::Agent, connection.endpoint.clone(), self.identity.as_deref()).await?;
+        let channel = connect_to(ComponentRole::Agent, connection.endpoint.clone(), self.identity.as_deref()).await;
+        let channel = channel.map_err(|error| CallError(error.to_string()))?;
         Ok(connection.cached_client().insert(DatabaseAgentClient::new(channel)).clone())
     }
 
     async fn with_timeout<T>(
         &self,
         member: MemberId,
-        answer: impl Future<Output = Result<T, String>>,
-    ) -> Result<T, String> {
-        let answer =
-            timeout(CALL_TIMEOUT, answer).await.unwrap_or_else(|_| Err(format!("no answer within {CALL_TIMEOUT:?}")));
+        answer: impl Future<Output = Result<T, CallError>>,
+    ) -> Result<T, CallError> {
+        let answer = timeout(CALL_TIMEOUT, answer)
+            .await
+            .unwrap_or_else(|_| Err(CallError(format!("no answer within {CALL_TIMEOUT:?}"))));
         if answer.is_err() {
             *self.connection(member)?.cached_client() = None;
         }

@@ -3,7 +3,7 @@
 //! Any number of coordinators may run at once. A step counts only for the one whose write succeeds, and every effect is
 //! idempotent.
 
-use crate::calls::Agents;
+use crate::calls::{Agents, CallError};
 use crate::core::coordinator::{Coordinator, CoordinatorInput, MemberInfo};
 use crate::core::{
     AgentStatus, FailoverAction, FailoverEffect, FailoverLimits, FailoverStep, FailoverTransition, LeaseTimes,
@@ -90,7 +90,7 @@ pub struct CoordinatorTask {
     pub clock: fn() -> Mono,
 }
 
-type PendingResponses = JoinSet<(MemberId, Mono, Result<AgentResponse, String>)>;
+type PendingResponses = JoinSet<(MemberId, Mono, Result<AgentResponse, CallError>)>;
 
 /// Calls in flight, and the polling schedule.
 #[derive(Default)]
@@ -192,14 +192,14 @@ impl CoordinatorTask {
         coordinator: &mut Coordinator,
         member: MemberId,
         sent: Mono,
-        response: Result<AgentResponse, String>,
+        response: Result<AgentResponse, CallError>,
     ) {
         match response {
             Ok(AgentResponse { status, replica }) => {
                 coordinator.responded(member, status.into_status(sent, (self.clock)(), replica), status.alive);
             }
             Err(why) => {
-                tracing::debug!(%member, why, "an agent did not answer");
+                tracing::debug!(%member, why = why.to_string(), "an agent did not answer");
                 coordinator.missed_response(member);
             }
         }

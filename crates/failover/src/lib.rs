@@ -8,6 +8,6 @@ mod poll;
 mod record_store;
 pub mod wire;
 
-pub use calls::{AgentAddress, Agents};
+pub use calls::{AgentAddress, Agents, CallError};
 pub use coordinator::{CoordinatorTask, DatabaseSnapshot, FailoverRequest, FailoverRequestError, TransitionEvent};
 pub use record_store::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};

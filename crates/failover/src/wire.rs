@@ -3,8 +3,8 @@
 use crate::core::ReplicaStatus;
 use crate::core::agent::{AgentReport, ConfirmationRequest};
 use tidegate_domain::{Epoch, EpochStamp, Incarnation, Lsn, MemberId, Mono, Wall};
-use tidegate_proto::v1::agent_asked::Order as WireOrder;
-use tidegate_proto::v1::{AgentAsked, AgentTold, EpochStamp as WireStamp, HoldAsked, StandbyTold};
+use tidegate_proto::v1::agent_request::Command as WireCommand;
+use tidegate_proto::v1::{AgentReply, AgentRequest, EpochStamp as WireStamp, HoldRequest, StandbyStatus};
 
 /// The protocol version.
 pub const FORMAT: u32 = 1;
@@ -33,6 +33,11 @@ pub struct AgentResponse {
     pub replica: Option<ReplicaStatus>,
 }
 
+/// A message is incomplete, of another version, or for another member.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct WireError(String);
+
 fn encode_stamp(stamp: EpochStamp) -> WireStamp {
     WireStamp { incarnation: stamp.incarnation.0, epoch: stamp.epoch.0 }
 }
@@ -41,61 +46,64 @@ fn decode_stamp(wire: WireStamp) -> EpochStamp {
 }
 
 #[must_use]
-pub fn encode_command(database: &str, member: MemberId, order: AgentCommand) -> AgentAsked {
-    let hand_over = matches!(order, AgentCommand::HandOver(_));
-    let order = match order {
-        AgentCommand::Checkpoint => Some(WireOrder::Checkpoint(true)),
+pub fn encode_command(database: &str, member: MemberId, command: AgentCommand) -> AgentRequest {
+    let hand_over = matches!(command, AgentCommand::HandOver(_));
+    let command = match command {
+        AgentCommand::Checkpoint => Some(WireCommand::Checkpoint(true)),
         AgentCommand::Status => None,
-        AgentCommand::Seal(stamp) | AgentCommand::HandOver(stamp) => Some(WireOrder::Seal(encode_stamp(stamp))),
-        AgentCommand::Promote(stamp) => Some(WireOrder::Promote(encode_stamp(stamp))),
+        AgentCommand::Seal(stamp) | AgentCommand::HandOver(stamp) => Some(WireCommand::Seal(encode_stamp(stamp))),
+        AgentCommand::Promote(stamp) => Some(WireCommand::Promote(encode_stamp(stamp))),
     };
-    AgentAsked { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), order, hand_over }
+    AgentRequest { format: FORMAT, database: database.to_owned(), member: u32::from(member.0), command, hand_over }
 }
 
 /// Rejects a message for another member or of another version.
-fn check_recipient(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> Result<(), String> {
+fn check_recipient(format: u32, database: &str, member: u32, me: (&str, MemberId)) -> Result<(), WireError> {
     if format != FORMAT {
-        return Err(format!("protocol version {format} is not supported; this agent uses version {FORMAT}"));
+        return Err(WireError(format!("protocol version {format} is not supported; this agent uses version {FORMAT}")));
     }
     if (database, member) != (me.0, u32::from(me.1.0)) {
-        return Err(format!("this is the agent of `{}`, {}, and not of `{database}`, member {member}", me.0, me.1));
+        return Err(WireError(format!(
+            "this is the agent of `{}`, {}, and not of `{database}`, member {member}",
+            me.0, me.1
+        )));
     }
     Ok(())
 }
 
 /// Decodes a command addressed to `me`.
-pub fn decode_command(wire: AgentAsked, me: (&str, MemberId)) -> Result<AgentCommand, String> {
-    let AgentAsked { format, database, member, order, hand_over } = wire;
+pub fn decode_command(wire: AgentRequest, me: (&str, MemberId)) -> Result<AgentCommand, WireError> {
+    let AgentRequest { format, database, member, command, hand_over } = wire;
     check_recipient(format, &database, member, me)?;
-    Ok(match order {
+    Ok(match command {
         None => AgentCommand::Status,
-        Some(WireOrder::Checkpoint(_)) => AgentCommand::Checkpoint,
-        Some(WireOrder::Seal(wire)) if hand_over => AgentCommand::HandOver(decode_stamp(wire)),
-        Some(WireOrder::Seal(wire)) => AgentCommand::Seal(decode_stamp(wire)),
-        Some(WireOrder::Promote(wire)) => AgentCommand::Promote(decode_stamp(wire)),
+        Some(WireCommand::Checkpoint(_)) => AgentCommand::Checkpoint,
+        Some(WireCommand::Seal(wire)) if hand_over => AgentCommand::HandOver(decode_stamp(wire)),
+        Some(WireCommand::Seal(wire)) => AgentCommand::Seal(decode_stamp(wire)),
+        Some(WireCommand::Promote(wire)) => AgentCommand::Promote(decode_stamp(wire)),
     })
 }
 
 #[must_use]
-pub fn encode_response(response: &AgentResponse) -> AgentTold {
+pub fn encode_response(response: &AgentResponse) -> AgentReply {
     let AgentResponse { status: AgentReport { seen, promised, leased, primary, alive }, replica } = *response;
-    let standby = replica.map(|ReplicaStatus { system_id, timeline, received, replayed, heartbeat }| StandbyTold {
-        system: system_id,
+    let standby = replica.map(|ReplicaStatus { system_id, timeline, received, replayed, heartbeat }| StandbyStatus {
+        system_id,
         timeline,
         received: received.map(|lsn| lsn.0),
         replayed: replayed.map(|lsn| lsn.0),
         heartbeat_ms: heartbeat.map(|at| at.0),
     });
-    AgentTold { seen: Some(encode_stamp(seen)), promised, leased, primary, alive_ms: alive.map(|at| at.0), standby }
+    AgentReply { seen: Some(encode_stamp(seen)), promised, leased, primary, alive_ms: alive.map(|at| at.0), standby }
 }
 
 /// Decodes a response, which must carry the stamp that the agent has seen.
-pub fn decode_response(wire: AgentTold) -> Result<AgentResponse, String> {
-    let AgentTold { seen, promised, leased, primary, alive_ms, standby } = wire;
-    let seen = decode_stamp(seen.ok_or("the agent's response has no stamp")?);
+pub fn decode_response(wire: AgentReply) -> Result<AgentResponse, WireError> {
+    let AgentReply { seen, promised, leased, primary, alive_ms, standby } = wire;
+    let seen = decode_stamp(seen.ok_or_else(|| WireError("the agent's response has no stamp".to_owned()))?);
     let status = AgentReport { seen, promised, leased, primary, alive: alive_ms.map(Wall) };
     let replica =
-        standby.map(|StandbyTold { system: system_id, timeline, received, replayed, heartbeat_ms }| ReplicaStatus {
+        standby.map(|StandbyStatus { system_id, timeline, received, replayed, heartbeat_ms }| ReplicaStatus {
             system_id,
             timeline,
             received: received.map(Lsn),
@@ -107,9 +115,9 @@ pub fn decode_response(wire: AgentTold) -> Result<AgentResponse, String> {
 
 /// Encodes a primary's confirmation request to `member`.
 #[must_use]
-pub fn encode_hold(database: &str, member: MemberId, call: ConfirmationRequest) -> HoldAsked {
+pub fn encode_hold(database: &str, member: MemberId, call: ConfirmationRequest) -> HoldRequest {
     let ConfirmationRequest { from, stamp, sent, alive } = call;
-    HoldAsked {
+    HoldRequest {
         format: FORMAT,
         database: database.to_owned(),
         member: u32::from(member.0),
@@ -121,11 +129,14 @@ pub fn encode_hold(database: &str, member: MemberId, call: ConfirmationRequest) 
 }
 
 /// Decodes a primary's confirmation request addressed to `me`.
-pub fn decode_hold(wire: HoldAsked, me: (&str, MemberId)) -> Result<ConfirmationRequest, String> {
-    let HoldAsked { format, database, member, from, stamp: wire_stamp, sent, alive_ms } = wire;
+pub fn decode_hold(wire: HoldRequest, me: (&str, MemberId)) -> Result<ConfirmationRequest, WireError> {
+    let HoldRequest { format, database, member, from, stamp: wire_stamp, sent, alive_ms } = wire;
     check_recipient(format, &database, member, me)?;
-    let from = u8::try_from(from).ok().filter(|from| *from < 64).ok_or("the sender's member number is out of range")?;
-    let stamp = decode_stamp(wire_stamp.ok_or("the request has no stamp")?);
+    let from = u8::try_from(from)
+        .ok()
+        .filter(|from| *from < 64)
+        .ok_or_else(|| WireError("the sender's member number is out of range".to_owned()))?;
+    let stamp = decode_stamp(wire_stamp.ok_or_else(|| WireError("the request has no stamp".to_owned()))?);
     Ok(ConfirmationRequest { from: MemberId(from), stamp, sent: Mono(sent), alive: alive_ms.map(Wall) })
 }
 
@@ -143,8 +154,8 @@ mod tests {
     proptest! {
         #[test]
         fn messages_round_trip(s in stamps(), bits in any::<[bool; 5]>(), n in any::<u64>(), at in any::<i64>()) {
-            for order in [AgentCommand::Status, AgentCommand::Checkpoint, AgentCommand::Seal(s), AgentCommand::HandOver(s), AgentCommand::Promote(s)] {
-                prop_assert_eq!(decode_command(encode_command(ME.0, ME.1, order), ME), Ok(order));
+            for command in [AgentCommand::Status, AgentCommand::Checkpoint, AgentCommand::Seal(s), AgentCommand::HandOver(s), AgentCommand::Promote(s)] {
+                prop_assert_eq!(decode_command(encode_command(ME.0, ME.1, command), ME), Ok(command));
             }
             let [promised, leased, primary, some, whole] = bits;
             let report = AgentReport { seen: s, promised, leased, primary, alive: some.then_some(Wall(at)) };
@@ -164,13 +175,13 @@ mod tests {
 
     #[test]
     fn message_for_another_member_or_version_is_rejected() {
-        let order = |database: &str, member| {
+        let command = |database: &str, member| {
             decode_command(encode_command(database, MemberId(member), AgentCommand::Status), ME)
         };
-        assert!(order("payroll", 3).is_ok());
-        assert!(order("payroll", 2).unwrap_err().contains("this is the agent of `payroll`, member 3"));
-        assert!(order("ledger", 3).is_err());
-        let newer = AgentAsked { format: 2, ..encode_command(ME.0, ME.1, AgentCommand::Status) };
-        assert!(decode_command(newer, ME).unwrap_err().contains("version 2"));
+        assert!(command("payroll", 3).is_ok());
+        assert!(command("payroll", 2).unwrap_err().to_string().contains("this is the agent of `payroll`, member 3"));
+        assert!(command("ledger", 3).is_err());
+        let newer = AgentRequest { format: 2, ..encode_command(ME.0, ME.1, AgentCommand::Status) };
+        assert!(decode_command(newer, ME).unwrap_err().to_string().contains("version 2"));
     }
 }

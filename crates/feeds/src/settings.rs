@@ -7,7 +7,6 @@ use reqwest::Url;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidegate_domain::{CarbonMethod, Name, RegionName};
@@ -74,15 +73,15 @@ impl Default for HistorySettings {
     }
 }
 
+/// An invalid value in the settings file. The message includes a hint.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+struct ValueError(String);
+
 /// All errors found, each as `FILE:LINE: FIELD: what: fix`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.join("\n"))]
 pub struct SettingsError(pub Vec<String>);
-impl fmt::Display for SettingsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.join("\n"))
-    }
-}
-impl std::error::Error for SettingsError {}
 
 impl Settings {
     /// Reads and validates a settings file. Paths in it are relative to its directory. Key files must exist and must
@@ -119,8 +118,8 @@ impl Feed {
         }
         let defaults = kind.defaults();
         let subject = FeedSubject {
-            name: plain_token(endpoint).map_err(|e| refuse("endpoint", e))?,
-            url: address(url.or(defaults.url).unwrap_or_default(), false).map_err(|e| refuse("url", e))?,
+            name: plain_token(endpoint).map_err(|e| refuse("endpoint", e.0))?,
+            url: address(url.or(defaults.url).unwrap_or_default(), false).map_err(|e| refuse("url", e.0))?,
             provider_key: String::new(),
             machine: String::new(),
             zones: Vec::new(),
@@ -262,15 +261,15 @@ impl SettingsValidator<'_> {
         &mut self,
         text: impl Into<Option<&'t Text>>,
         field: &str,
-        read: impl Fn(&str) -> Result<T, String>,
+        read: impl Fn(&str) -> Result<T, ValueError>,
     ) -> Option<T> {
         let text = text.into()?;
-        read(&text.value).map_err(|what| self.report(text, field, &what)).ok()
+        read(&text.value).map_err(|what| self.report(text, field, &what.0)).ok()
     }
 
     fn key_file(&mut self, text: Option<&Text>) -> Option<PathBuf> {
         let path = self.file.with_file_name(&text?.value);
-        self.take(text, "keyFile", |_| secret::read(&path).map_err(|e| e.to_string()));
+        self.take(text, "keyFile", |_| secret::read(&path).map_err(|e| ValueError(e.to_string())));
         Some(path)
     }
 
@@ -331,7 +330,7 @@ impl SettingsValidator<'_> {
     fn feed(&mut self, raw: &RawFeed) -> Option<Feed> {
         let kinds = FeedKind::ALL.map(FeedKind::as_str).join(", ");
         let kind = self.take(&raw.kind, "kind", |t| {
-            FeedKind::named(t).ok_or(format!("`{t}` is not a feed kind: use one of {kinds}"))
+            FeedKind::named(t).ok_or_else(|| ValueError(format!("`{t}` is not a feed kind: use one of {kinds}")))
         })?;
         let defaults = kind.defaults();
         for (text, field, may, must) in [
@@ -358,7 +357,10 @@ impl SettingsValidator<'_> {
             self.report(raw.fresh_for.as_ref().unwrap_or(&raw.kind), "freshFor", &what);
         }
         let count = |t: &str| {
-            t.parse().ok().filter(|n| *n > 0).ok_or(format!("`{t}` is not a positive integer: write 1 or more"))
+            t.parse()
+                .ok()
+                .filter(|n| *n > 0)
+                .ok_or_else(|| ValueError(format!("`{t}` is not a positive integer: write 1 or more")))
         };
         let access = ProviderAccess {
             key_file: self.key_file(raw.key_file.as_ref()),
@@ -369,7 +371,9 @@ impl SettingsValidator<'_> {
         let direct = self.take(&raw.method, "method", |text| match text {
             "average-lifecycle" => Ok(false),
             "average-direct" => Ok(true),
-            _ => Err(format!("`{text}` is not a supported method: write average-lifecycle or average-direct")),
+            _ => Err(ValueError(format!(
+                "`{text}` is not a supported method: write average-lifecycle or average-direct"
+            ))),
         });
         let name = self.take(&raw.name, "name", name).unwrap_or_else(|| kind.as_str().into());
         Some(Feed { name, kind, access, every, fresh_for, direct: direct == Some(true), subjects: Vec::new() })
@@ -383,10 +387,11 @@ impl SettingsValidator<'_> {
                 self.report(at, key, &format!("a subject of {} has {}: {fix} it", kind.as_str(), must.join(", ")));
             }
         }
-        let region = self.take(&raw.region, "region", |text| RegionName::new(text).map_err(|e| e.to_string()));
+        let region =
+            self.take(&raw.region, "region", |text| RegionName::new(text).map_err(|e| ValueError(e.to_string())));
         let class = self.take(&raw.class, "class", |text| match text.split_once('/') {
             Some((service, class)) => Ok(format!("{}/{}", name(service)?, name(class)?)),
-            None => Err(format!("`{text}` names no service: write it as payroll/eu")),
+            None => Err(ValueError(format!("`{text}` names no service: write it as payroll/eu"))),
         });
         let demand = class.zip(self.take(&raw.group, "group", name)).map(|(class, group)| format!("{class}@{group}"));
         let provider_key = (self.take(&raw.provider_region, "providerRegion", name))
@@ -407,7 +412,7 @@ impl SettingsValidator<'_> {
         let url = match own {
             Some(url) => url,
             None => address(&url.or(kind.defaults().url)?.replace("{region}", &provider_key), false)
-                .map_err(|what| self.report(at, "url", &what))
+                .map_err(|what| self.report(at, "url", &what.0))
                 .ok()?,
         };
         let zones = raw.zones.clone().unwrap_or_default();
@@ -443,47 +448,49 @@ impl SettingsValidator<'_> {
     }
 }
 
-fn name(text: &str) -> Result<String, String> {
-    Name::new(text).map(|_| text.to_owned()).map_err(|e| e.to_string())
+fn name(text: &str) -> Result<String, ValueError> {
+    Name::new(text).map(|_| text.to_owned()).map_err(|e| ValueError(e.to_string()))
 }
 
 /// Accepts text that needs no escaping in a filter, a header or a CSV line.
-fn plain_token(text: &str) -> Result<String, String> {
+fn plain_token(text: &str) -> Result<String, ValueError> {
     let plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@[]".contains(c));
-    plain.then(|| text.to_owned()).ok_or(format!("`{text}` is not one word: use letters, digits and -_./:@[]"))
+    plain
+        .then(|| text.to_owned())
+        .ok_or_else(|| ValueError(format!("`{text}` is not one word: use letters, digits and -_./:@[]")))
 }
 
-fn amount(text: &str) -> Result<u64, String> {
+fn amount(text: &str) -> Result<u64, ValueError> {
     let amount = decimal::parse(text).and_then(decimal::thousandths).filter(|n| (1..=100_000_000).contains(n));
-    amount.ok_or(format!("`{text}` is not a valid instance size: write a number such as 4 or 3.75"))
+    amount.ok_or_else(|| ValueError(format!("`{text}` is not a valid instance size: write a number such as 4 or 3.75")))
 }
 
 fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     units.iter().find_map(|(unit, worth)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(*worth))
 }
 
-fn parse_duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, ValueError> {
     tidegate_process::duration::parse_millis(text)
         .ok()
         .filter(|ms| (200..=31 * 86_400_000).contains(ms))
         .map(Duration::from_millis)
-        .ok_or(format!("`{text}` is not a duration from 200ms to 31d: write it as 30s, 5m or 2h"))
+        .ok_or_else(|| ValueError(format!("`{text}` is not a duration from 200ms to 31d: write it as 30s, 5m or 2h")))
 }
 
-fn size(text: &str) -> Result<u64, String> {
+fn size(text: &str) -> Result<u64, ValueError> {
     let bytes = with_unit(text, &[("MiB", 1 << 20), ("GiB", 1 << 30)]).filter(|bytes| *bytes > 0);
-    bytes.ok_or(format!("`{text}` is not a valid size: write it as 512MiB or 4GiB"))
+    bytes.ok_or_else(|| ValueError(format!("`{text}` is not a valid size: write it as 512MiB or 4GiB")))
 }
 
 /// A rejected URL is not quoted in the error, because it may contain a key.
-fn address(text: &str, with_key: bool) -> Result<Url, String> {
+fn address(text: &str, with_key: bool) -> Result<Url, ValueError> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let url = url.ok_or("this is not a valid URL: write it as https://host/path")?;
+    let url = url.ok_or_else(|| ValueError("this is not a valid URL: write it as https://host/path".to_owned()))?;
     if !url.username().is_empty() || url.password().is_some() || url.query().is_some() {
-        return Err("a URL must not contain a user, password or query: a key goes into keyFile".into());
+        return Err(ValueError("a URL must not contain a user, password or query: a key goes into keyFile".to_owned()));
     }
     if with_key && url.scheme() == "http" && !is_loopback(&url) {
-        return Err("the key would cross the network in plain text: use https".into());
+        return Err(ValueError("the key would cross the network in plain text: use https".to_owned()));
     }
     Ok(url)
 }

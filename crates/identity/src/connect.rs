@@ -49,9 +49,14 @@ pub fn error_chain(error: &dyn Error) -> String {
     text
 }
 
+/// Why a connection could not be opened. For TLS errors, the message includes a hint.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ConnectError(String);
+
 /// Opens a channel to the server at `endpoint`. An `https://` address uses the current certificates. An error is a
 /// message for the operator, and the next attempt may succeed.
-pub async fn connect(endpoint: Endpoint, identity: Option<&Identity>) -> Result<Channel, String> {
+pub async fn connect(endpoint: Endpoint, identity: Option<&Identity>) -> Result<Channel, ConnectError> {
     connect_to(ComponentRole::Server, endpoint, identity).await
 }
 
@@ -60,20 +65,23 @@ pub async fn connect_to(
     role: ComponentRole,
     endpoint: Endpoint,
     identity: Option<&Identity>,
-) -> Result<Channel, String> {
+) -> Result<Channel, ConnectError> {
     if endpoint.uri().scheme_str() != Some("https") {
-        return endpoint.connect().await.map_err(|error| error_chain(&error));
+        return endpoint.connect().await.map_err(|error| ConnectError(error_chain(&error)));
     }
-    let identity = identity.ok_or("https:// needs certificates: name them with --tls-cert and --tls-ca")?;
-    let loaded = identity.loaded().map_err(|fault| fault.to_string())?;
+    let identity = identity.ok_or_else(|| {
+        ConnectError("https:// needs certificates: name them with --tls-cert and --tls-ca".to_owned())
+    })?;
+    let loaded = identity.loaded().map_err(|error| ConnectError(error.to_string()))?;
     let mut tls = ClientTlsConfig::new();
     if let Some((certificate, key)) = &loaded.files.own {
         tls = tls.identity(tonic::transport::Identity::from_pem(certificate, key));
     }
     let wanted = if role == ComponentRole::Agent { &loaded.agents } else { &loaded.servers };
-    let endpoint = endpoint.tls_config_with_verifier(tls, Arc::clone(wanted) as _).map_err(|e| error_chain(&e))?;
+    let endpoint =
+        endpoint.tls_config_with_verifier(tls, Arc::clone(wanted) as _).map_err(|e| ConnectError(error_chain(&e)))?;
     let (connected, why) = with_rejection_reason(endpoint.connect()).await;
-    connected.map_err(|error| why.unwrap_or_else(|| explain_tls_error(&error_chain(&error))))
+    connected.map_err(|error| ConnectError(why.unwrap_or_else(|| explain_tls_error(&error_chain(&error)))))
 }
 
 /// Parses and checks a server address. TLS needs certificates, and plaintext is permitted only to this host or if

@@ -3,6 +3,7 @@
 //! An unusable file changes nothing: the previous contents stay in effect, and the error is logged once.
 
 use crate::IdentityError;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -58,7 +59,7 @@ struct WatchedFile {
 
 impl WatchedFile {
     /// Polls once and passes changed contents to `take`. Returns an error if it should be logged now.
-    fn poll(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), String>) -> Option<IdentityError> {
+    fn poll<E: Display>(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), E>) -> Option<IdentityError> {
         let found = secret::read(path).map_err(IdentityError::from).and_then(|text| {
             if self.accepted.as_ref() != Some(&text) {
                 take(&text).map_err(|why| IdentityError(format!("{}, {why}", path.display())))?;
@@ -72,7 +73,7 @@ impl WatchedFile {
 
 /// Passes the contents of the secret file `path` to `take`, immediately and on every change, forever. If `take` rejects
 /// them (with the line and a hint) or the file is unreadable, the previous contents stay and the error is logged.
-pub async fn follow(path: PathBuf, take: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
+pub async fn follow<E: Display>(path: PathBuf, take: impl Fn(&str) -> Result<(), E> + Send + Sync + 'static) {
     let (at, file) = (path.display().to_string(), Mutex::new(WatchedFile::default()));
     let poll = move || {
         let error = file.lock().unwrap_or_else(PoisonError::into_inner).poll(&path, &take);

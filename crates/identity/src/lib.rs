@@ -22,13 +22,13 @@ mod verify;
 pub use access::TlsArgs;
 pub use certificate::{Certificate, day};
 pub use connect::{
-    check_url, connect, connect_to, error_chain, explain_tls_error, is_local_address, refuse_plain_text,
+    ConnectError, check_url, connect, connect_to, error_chain, explain_tls_error, is_local_address, refuse_plain_text,
 };
 pub use follow::follow;
 pub use identity::Identity;
 pub use listen::{Listener, Peer, Stream};
 pub use loaded::PortProtocol;
-pub use role::{ComponentId, ComponentRole, RoleMapping, expect, is_domain};
+pub use role::{ComponentId, ComponentRole, RoleError, RoleMapping, expect, is_domain};
 pub use verify::with_rejection_reason;
 
 /// Why certificates cannot be used. The message names the file or flag and gives a hint. Nothing was changed, and the

@@ -11,6 +11,11 @@ const OURS: &str = "tidegate";
 /// The id prefix (SPIFFE-ID standard, section 2).
 const SCHEME: &str = "spiffe://";
 
+/// A role, name or mapping is invalid, or a peer has the wrong identity.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RoleError(String);
+
 /// The role of a Tidegate component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ComponentRole {
@@ -70,10 +75,12 @@ impl fmt::Display for ComponentRole {
 }
 
 impl FromStr for ComponentRole {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = RoleError;
+    fn from_str(text: &str) -> Result<Self, RoleError> {
         let known = Self::ALL.into_iter().find(|role| role.as_str() == text);
-        known.ok_or_else(|| format!("`{text}` is not a role: write server, prober, edge, operator, agent or cluster"))
+        known.ok_or_else(|| {
+            RoleError(format!("`{text}` is not a role: write server, prober, edge, operator, agent or cluster"))
+        })
     }
 }
 
@@ -92,11 +99,11 @@ impl fmt::Display for ComponentId {
 
 impl ComponentId {
     /// Validates that `name` can appear in an id: 1 to 63 letters, digits, `-`, `_`, `.`.
-    pub fn new(role: ComponentRole, name: &str) -> Result<Self, String> {
+    pub fn new(role: ComponentRole, name: &str) -> Result<Self, RoleError> {
         if !is_path_segment(name) || name.len() > 63 {
-            return Err(format!(
+            return Err(RoleError(format!(
                 "`{name}` is not a valid certificate name: use 1 to 63 letters, digits, `-`, `_`, `.`"
-            ));
+            )));
         }
         Ok(Self { role, name: name.to_owned() })
     }
@@ -136,17 +143,17 @@ pub struct RoleMapping {
 }
 
 impl FromStr for RoleMapping {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
+    type Err = RoleError;
+    fn from_str(text: &str) -> Result<Self, RoleError> {
         let form = "write ROLE[/NAME]=ID, as in prober=spiffe://corp.example/ns/probers/sa/*";
-        let (who, id) = text.split_once('=').ok_or_else(|| format!("`{text}` has no `=`: {form}"))?;
+        let (who, id) = text.split_once('=').ok_or_else(|| RoleError(format!("`{text}` has no `=`: {form}")))?;
         let (role, name) = who.split_once('/').map_or((who, None), |(role, name)| (role, Some(name)));
         let role = role.parse()?;
         let name = name.map(|name| ComponentId::new(role, name)).transpose()?.map(|who| who.name);
         let (id, is_prefix) = id.strip_suffix('*').map_or((id, false), |id| (id, true));
         // Without a complete trust domain, a pattern would match everybody.
         if domain_of(id).is_none() || !id[SCHEME.len()..].contains('/') {
-            return Err(format!("`{id}` is not a SPIFFE id with a trust domain and a path: {form}"));
+            return Err(RoleError(format!("`{id}` is not a SPIFFE id with a trust domain and a path: {form}")));
         }
         Ok(Self { role, name, id: id.to_owned(), is_prefix })
     }
@@ -204,7 +211,7 @@ impl Roles {
 /// Checks that a peer has `role`, and `name` if given. `proven` is its certificate's identity, formatted as a
 /// [`ComponentId`]. `None` means an allowed plaintext peer, whose own claim is trusted. An error is a message for the
 /// peer.
-pub fn expect(proven: Option<&str>, role: ComponentRole, name: Option<&str>) -> Result<(), String> {
+pub fn expect(proven: Option<&str>, role: ComponentRole, name: Option<&str>) -> Result<(), RoleError> {
     let Some(who) = proven else { return Ok(()) };
     let (is, called) = who.split_once('/').unwrap_or((who, ""));
     if is == role.as_str() && name.is_none_or(|name| name == called) {
@@ -214,7 +221,9 @@ pub fn expect(proven: Option<&str>, role: ComponentRole, name: Option<&str>) -> 
         if matches!(role, ComponentRole::Edge | ComponentRole::Operator | ComponentRole::Agent) { "an" } else { "a" };
     let wanted = name.map_or_else(|| format!("{article} {role}"), |name| format!("`{role}/{name}`"));
     let hint = role.issued_by();
-    Err(format!("the certificate is of `{who}`, but only {wanted} is allowed here: {hint} issues such a certificate"))
+    Err(RoleError(format!(
+        "the certificate is of `{who}`, but only {wanted} is allowed here: {hint} issues such a certificate"
+    )))
 }
 
 #[cfg(test)]
@@ -282,7 +291,7 @@ mod tests {
             ("edge=*", "not a SPIFFE id"),
             ("edge=https://corp.example/a", "not a SPIFFE id"),
         ] {
-            let error = text.parse::<RoleMapping>().unwrap_err();
+            let error = text.parse::<RoleMapping>().unwrap_err().to_string();
             assert!(error.contains(fragment), "{text}: {error}");
         }
         let text = "prober=spiffe://corp.example/ns/probers/sa/*";
@@ -304,7 +313,7 @@ mod tests {
             ("edge/edge-de", ComponentRole::Server, None),
             ("", ComponentRole::Server, None),
         ] {
-            let message = expect(Some(proven), role, name).unwrap_err();
+            let message = expect(Some(proven), role, name).unwrap_err().to_string();
             assert!(message.contains(&format!("of `{proven}`")) && message.contains(role.issued_by()), "{message}");
         }
     }

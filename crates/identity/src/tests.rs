@@ -72,7 +72,8 @@ impl Health for ForEdges {
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
         let peer = request.extensions().get::<Peer>().ok_or_else(|| Status::internal("no peer"))?;
         let proven = peer.component.as_ref().map(ComponentId::to_string);
-        expect(proven.as_deref(), ComponentRole::Edge, Some("edge-de")).map_err(Status::permission_denied)?;
+        expect(proven.as_deref(), ComponentRole::Edge, Some("edge-de"))
+            .map_err(|e| Status::permission_denied(e.to_string()))?;
         Ok(Response::new(HealthCheckResponse::default()))
     }
     type WatchStream = tokio_stream::Pending<Result<HealthCheckResponse, Status>>;
@@ -104,7 +105,8 @@ async fn check(channel: Channel) -> Result<(), String> {
 /// One request on a connection of its own.
 async fn call(url: &str, args: &TlsArgs) -> Result<(), String> {
     let identity = Identity::open_any_role(args).map_err(|error| error.to_string())?;
-    check(connect(Endpoint::from_shared(url.to_owned()).unwrap(), identity.as_ref()).await?).await
+    check(connect(Endpoint::from_shared(url.to_owned()).unwrap(), identity.as_ref()).await.map_err(|e| e.to_string())?)
+        .await
 }
 
 async fn refusal(url: &str, args: &TlsArgs) -> String {

@@ -17,6 +17,11 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 #[error("no Kubernetes credentials: {0}. Run in a pod with a service account, or pass --kubeconfig and --context")]
 pub struct ConnectError(String);
 
+/// Why the API failed its check, as a phrase that follows its URL.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+struct LivenessError(String);
+
 /// The outcome of the periodic check.
 #[derive(Debug, Clone, Default)]
 pub struct ApiHealth {
@@ -106,17 +111,17 @@ impl Client {
     }
 
     /// `/livez` covers etcd, which `/version` does not, and every authenticated user may read it.
-    async fn check(&self) -> Result<(), String> {
+    async fn check(&self) -> Result<(), LivenessError> {
         const REACH: &str = "check the control plane and the agent's network path to it";
         let mut request = http::Request::new(Vec::new());
         *request.uri_mut() = http::Uri::from_static("/livez");
         match timeout(CHECK_TIMEOUT, self.kube.request_text(request)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(kube::Error::Api(status))) => Err(match status.code {
+            Ok(Err(kube::Error::Api(status))) => Err(LivenessError(match status.code {
                 401 => "rejects the agent's credentials: renew its token or kubeconfig".to_owned(),
                 403 => "denies `get /livez`: apply the ClusterRole of deploy/kubernetes/rbac.yaml".to_owned(),
                 code => format!("answers /livez with status {code}: check the API server and its etcd"),
-            }),
+            })),
             Ok(Err(error)) => {
                 let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
                 let cause = causes.last().unwrap_or(&error).to_string();
@@ -124,9 +129,9 @@ impl Client {
                     true => "check the API server's certificate and the CA in the kubeconfig",
                     false => REACH,
                 };
-                Err(format!("is unreachable ({cause}): {fix}"))
+                Err(LivenessError(format!("is unreachable ({cause}): {fix}")))
             }
-            Err(_) => Err(format!("does not answer in time: {REACH}")),
+            Err(_) => Err(LivenessError(format!("does not answer in time: {REACH}"))),
         }
     }
 }

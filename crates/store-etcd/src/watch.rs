@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_store::record::Batch;
-use tidegate_store::{StoreError, WatchEnd, WatchSender};
+use tidegate_store::{StoreError, WatchEndedError, WatchSender};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 /// Interval between progress requests.
@@ -76,7 +76,7 @@ pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: W
         match end {
             StreamEnd::Reader => break,
             StreamEnd::Compacted(oldest) => {
-                feed.end(WatchEnd::Compacted { oldest });
+                feed.end(WatchEndedError::Compacted { oldest });
                 break;
             }
             StreamEnd::Unavailable(why) => {

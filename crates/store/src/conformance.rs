@@ -3,7 +3,7 @@
 use crate::api::{Condition, LeaseId, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
 use crate::error::StoreError;
 use crate::record::{BLOB_MAX, Batch, BlobHash};
-use crate::{Clock, Watch, WatchEnd};
+use crate::{Clock, Watch, WatchEndedError};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -91,7 +91,7 @@ fn eventually(env: &dyn ConformanceEnv, what: &str, mut condition: impl FnMut() 
 }
 /// Waits for the watch's next batch.
 #[track_caller]
-fn next(watch: &mut Watch, env: &dyn ConformanceEnv) -> Result<Batch, WatchEnd> {
+fn next(watch: &mut Watch, env: &dyn ConformanceEnv) -> Result<Batch, WatchEndedError> {
     let mut result = Ok(None);
     eventually(env, "the watch yields a result", || {
         result = watch.try_next();
@@ -317,7 +317,7 @@ fn lagging(store: &dyn Store, env: &dyn ConformanceEnv) {
             Err(end) => break end,
         }
     };
-    assert_eq!(end, WatchEnd::Lagged);
+    assert_eq!(end, WatchEndedError::Lagged);
     assert!(reads < written.len());
 }
 

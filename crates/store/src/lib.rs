@@ -23,7 +23,7 @@ pub use embedded::{Embedded, Options};
 pub use error::{StoreError, UnavailableReason, WriteEffect};
 pub use lease::{HeldLease, LeaseRenewal};
 pub use memory::Memory;
-pub use watch::{Watch, WatchEnd, WatchSender};
+pub use watch::{Watch, WatchEndedError, WatchSender};
 
 use std::sync::Arc;
 use tidegate_domain::Mono;

@@ -10,7 +10,7 @@ const QUEUE: usize = 1024;
 
 /// Why a watch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum WatchEnd {
+pub enum WatchEndedError {
     /// The reader was too slow. Read the range and watch from its revision on.
     #[error("the reader of the watch was too slow")]
     Lagged,
@@ -28,18 +28,18 @@ pub enum WatchEnd {
 #[derive(Debug)]
 pub struct Watch {
     queue: mpsc::Receiver<Batch>,
-    end: Arc<OnceLock<WatchEnd>>,
+    end: Arc<OnceLock<WatchEndedError>>,
 }
 impl Watch {
     /// Waits for the next batch.
-    pub async fn next(&mut self) -> Result<Batch, WatchEnd> {
+    pub async fn next(&mut self) -> Result<Batch, WatchEndedError> {
         match self.queue.recv().await {
             Some(batch) => Ok(batch),
             None => Err(self.end()),
         }
     }
     /// Returns the next batch if one is ready.
-    pub fn try_next(&mut self) -> Result<Option<Batch>, WatchEnd> {
+    pub fn try_next(&mut self) -> Result<Option<Batch>, WatchEndedError> {
         match self.queue.try_recv() {
             Ok(batch) => Ok(Some(batch)),
             Err(TryRecvError::Empty) => Ok(None),
@@ -47,11 +47,11 @@ impl Watch {
         }
     }
     /// Blocks until the next batch. Never call this on the async runtime.
-    pub fn blocking_next(&mut self) -> Result<Batch, WatchEnd> {
+    pub fn blocking_next(&mut self) -> Result<Batch, WatchEndedError> {
         self.queue.blocking_recv().ok_or_else(|| self.end())
     }
-    fn end(&self) -> WatchEnd {
-        self.end.get().copied().unwrap_or(WatchEnd::Closed)
+    fn end(&self) -> WatchEndedError {
+        self.end.get().copied().unwrap_or(WatchEndedError::Closed)
     }
 }
 
@@ -59,7 +59,7 @@ impl Watch {
 #[derive(Debug)]
 pub struct WatchSender {
     queue: mpsc::Sender<Batch>,
-    end: Arc<OnceLock<WatchEnd>>,
+    end: Arc<OnceLock<WatchEndedError>>,
 }
 impl WatchSender {
     /// Creates a watch and its sender, with room for `history` extra batches.
@@ -75,14 +75,14 @@ impl WatchSender {
         match self.queue.try_send(batch) {
             Ok(()) => true,
             Err(TrySendError::Full(_)) => {
-                let _ = self.end.set(WatchEnd::Lagged);
+                let _ = self.end.set(WatchEndedError::Lagged);
                 false
             }
             Err(TrySendError::Closed(_)) => false,
         }
     }
     /// Ends the watch after the reader has drained its queue.
-    pub fn end(self, end: WatchEnd) {
+    pub fn end(self, end: WatchEndedError) {
         let _ = self.end.set(end);
     }
     /// Returns when the reader has gone.

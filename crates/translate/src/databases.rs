@@ -68,6 +68,11 @@ pub fn listener_name(database: &Name, role: &str) -> String {
     format!("database/{database}/{role}")
 }
 
+/// Why a fleet cannot serve a database route. The message includes a hint.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+struct RouteError(String);
+
 impl DatabaseRoute {
     #[must_use]
     pub fn name(&self) -> String {
@@ -82,17 +87,20 @@ impl DatabaseRoute {
             let Upstream { member, region, .. } = self.upstreams.iter().find(|to| !inside(to))?;
             Some(format!("{member} is in {region}, where {} is not permitted; switch over", self.class))
         };
-        self.class_in(fleet).map_or_else(Some, outside)
+        self.class_in(fleet).map_or_else(|error| Some(error.0), outside)
     }
 
     /// The class under which `fleet` serves it, or why no proxy gets it.
-    fn class_in(&self, fleet: &Fleet) -> Result<ClassIx, String> {
+    fn class_in(&self, fleet: &Fleet) -> Result<ClassIx, RouteError> {
         let port = self.listen.port();
         // A proxy gives the port to whichever listener comes first, and that must not cost a service its traffic.
         if let Some(service) = fleet.services.iter().find(|service| service.listener.port == port) {
-            return Err(format!("service {} listens at port {port} too; choose another in spec.routes", service.name));
+            return Err(RouteError(format!(
+                "service {} listens at port {port} too; choose another in spec.routes",
+                service.name
+            )));
         }
-        let unknown = || format!("the fleet has no class `{}`; correct spec.class", self.class);
+        let unknown = || RouteError(format!("the fleet has no class `{}`; correct spec.class", self.class));
         crate::names::class(fleet, &self.class).ok_or_else(unknown)
     }
 

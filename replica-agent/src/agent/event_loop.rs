@@ -465,7 +465,10 @@ impl EventLoop {
                             let (stamp, sent) = (call.stamp, call.sent);
                             let _ = inputs.send(AgentInput::Event(AgentEvent::Confirmed { from: member, stamp, sent })).await;
                         }
-                        Err(why) => tracing::warn!(%member, why, "a member did not confirm this primary while the store is unavailable"),
+                        Err(error) => {
+let why = error.to_string();
+                    tracing::warn!(%member, why, "a member did not confirm this primary while the store is unavailable");
+}
                     }
                 });
             }),

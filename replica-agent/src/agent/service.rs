@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tidegate_failover::wire::{AgentCommand, AgentResponse, decode_command, decode_hold, encode_response};
 use tidegate_identity::{ComponentRole, Peer, expect};
 use tidegate_proto::v1::database_agent_server::DatabaseAgent;
-use tidegate_proto::v1::{AgentAsked, AgentTold, HoldAsked, HoldTold};
+use tidegate_proto::v1::{AgentReply, AgentRequest, HoldReply, HoldRequest};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
@@ -34,9 +34,11 @@ impl AgentService {
 
 #[tonic::async_trait]
 impl DatabaseAgent for AgentService {
-    async fn ask(&self, request: Request<AgentAsked>) -> Result<Response<AgentTold>, Status> {
-        expect(peer_identity(&request).as_deref(), ComponentRole::Server, None).map_err(Status::permission_denied)?;
-        let command = decode_command(request.into_inner(), self.me.address()).map_err(Status::invalid_argument)?;
+    async fn ask(&self, request: Request<AgentRequest>) -> Result<Response<AgentReply>, Status> {
+        expect(peer_identity(&request).as_deref(), ComponentRole::Server, None)
+            .map_err(|e| Status::permission_denied(e.to_string()))?;
+        let command = decode_command(request.into_inner(), self.me.address())
+            .map_err(|e| Status::invalid_argument(e.to_string()))?;
         if command == AgentCommand::Checkpoint {
             let written = async { self.sql.connect().await?.execute("checkpoint").await };
             written.await.map_err(Status::unavailable)?;
@@ -55,13 +57,15 @@ impl DatabaseAgent for AgentService {
         Ok(Response::new(encode_response(&AgentResponse { status, replica })))
     }
 
-    async fn hold(&self, request: Request<HoldAsked>) -> Result<Response<HoldTold>, Status> {
+    async fn hold(&self, request: Request<HoldRequest>) -> Result<Response<HoldReply>, Status> {
         let identity = peer_identity(&request);
-        let call = decode_hold(request.into_inner(), self.me.address()).map_err(Status::invalid_argument)?;
+        let call = decode_hold(request.into_inner(), self.me.address())
+            .map_err(|e| Status::invalid_argument(e.to_string()))?;
         let caller = self.me.database.member(call.from).map(|member| self.me.certificate(member.name.as_str()));
         let caller = caller.ok_or_else(|| Status::invalid_argument(format!("{} is unknown here", call.from)))?;
-        expect(identity.as_deref(), ComponentRole::Agent, Some(&caller)).map_err(Status::permission_denied)?;
+        expect(identity.as_deref(), ComponentRole::Agent, Some(&caller))
+            .map_err(|e| Status::permission_denied(e.to_string()))?;
         self.submit(|reply| AgentInput::HoldRequest(call, reply)).await?;
-        Ok(Response::new(HoldTold {}))
+        Ok(Response::new(HoldReply {}))
     }
 }

@@ -1,5 +1,6 @@
 //! The protocol between agent and watchdog. Each message is one line of text, so that either can be upgraded alone.
 
+use anyhow::anyhow;
 use std::fmt;
 use std::str::FromStr;
 use tidegate_domain::Mono;
@@ -28,9 +29,9 @@ impl fmt::Display for WatchdogCommand {
     }
 }
 impl FromStr for WatchdogCommand {
-    type Err = String;
-    fn from_str(line: &str) -> Result<Self, String> {
-        let unknown = || format!("unknown command `{line}`");
+    type Err = anyhow::Error;
+    fn from_str(line: &str) -> anyhow::Result<Self> {
+        let unknown = || anyhow!("unknown command `{line}`");
         let until = |text: &str| text.parse().map(Mono).map_err(|_| unknown());
         match line.split_once(' ') {
             None if line == "start" => Ok(Self::Start(None)),
@@ -60,12 +61,12 @@ impl fmt::Display for WatchdogStatus {
     }
 }
 impl FromStr for WatchdogStatus {
-    type Err = String;
-    fn from_str(line: &str) -> Result<Self, String> {
+    type Err = anyhow::Error;
+    fn from_str(line: &str) -> anyhow::Result<Self> {
         match line {
             "runs" => Ok(Self::Running),
             "stopped" => Ok(Self::Stopped),
-            _ => Err(format!("unknown status `{line}`")),
+            _ => Err(anyhow!("unknown status `{line}`")),
         }
     }
 }

@@ -14,10 +14,10 @@ fn messages_round_trip() {
         (WatchdogCommand::ShutDown, "shut-down"),
         (WatchdogCommand::Stop, "stop"),
     ] {
-        assert_eq!((command.to_string().as_str(), line.parse()), (line, Ok(command)));
+        assert_eq!((command.to_string().as_str(), line.parse().ok()), (line, Some(command)));
     }
     for (status, line) in [(WatchdogStatus::Running, "runs"), (WatchdogStatus::Stopped, "stopped")] {
-        assert_eq!((status.to_string().as_str(), line.parse()), (line, Ok(status)));
+        assert_eq!((status.to_string().as_str(), line.parse().ok()), (line, Some(status)));
     }
     for wrong in ["", "allow", "allow -1", "start  7", "stop 7", "Stop"] {
         assert!(wrong.parse::<WatchdogCommand>().is_err(), "{wrong}");

@@ -92,7 +92,7 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> Cl
         connect: Connect::new(move |endpoint| {
             let bytes = Arc::clone(&bytes);
             let open = tower::service_fn(move |to: Uri| CountedStream::open(to, Arc::clone(&bytes)));
-            Box::pin(async move { endpoint.connect_with_connector(open).await.map_err(|e| format!("{e:?}")) })
+            Box::pin(async move { endpoint.connect_with_connector(open).await.map_err(|e| format!("{e:?}").into()) })
         }),
         ..ClientConfig::new(servers, node)
     }

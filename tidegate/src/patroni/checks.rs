@@ -11,7 +11,7 @@ const REGION: &str = "tidegate_region";
 
 /// One reason not to promote. Each message ends with the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum PromotionRefusal {
+pub(crate) enum PromotionCheckError {
     /// The standby cluster has no responding leader. Holds the unresponsive addresses.
     #[error("no leader of the standby cluster responds (unreachable: [{}]): list all its members in --standby", .0.join(", "))]
     NoLeader(Vec<String>),
@@ -83,20 +83,20 @@ pub(crate) fn newest_commit(leader: &Status) -> Option<Wall> {
 }
 
 /// Returns all refusals that can be determined without waiting.
-pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRequest) -> Vec<PromotionRefusal> {
-    let Some((_, leader)) = new.leader() else { return vec![PromotionRefusal::NoLeader(new.silent.clone())] };
+pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRequest) -> Vec<PromotionCheckError> {
+    let Some((_, leader)) = new.leader() else { return vec![PromotionCheckError::NoLeader(new.silent.clone())] };
     // Patroni may make any member the leader later.
     let misplaced = new.listed.iter().filter_map(|member| match member.tags[REGION].as_str() {
-        None => Some(PromotionRefusal::RegionUnknown(member.name.clone())),
+        None => Some(PromotionCheckError::RegionUnknown(member.name.clone())),
         Some(region) if request.permitted.contains(region) => None,
-        Some(region) => Some(PromotionRefusal::Forbidden(member.name.clone(), region.to_owned())),
+        Some(region) => Some(PromotionCheckError::Forbidden(member.name.clone(), region.to_owned())),
     });
-    let mut all: Vec<PromotionRefusal> = misplaced.collect();
+    let mut all: Vec<PromotionCheckError> = misplaced.collect();
     let paused = [("primary", old), ("standby", new)].into_iter().filter(|(_, view)| view.setting("pause") == true);
-    all.extend(paused.map(|(which, _)| PromotionRefusal::Paused(which)));
+    all.extend(paused.map(|(which, _)| PromotionCheckError::Paused(which)));
     let foreign = |s: &&Status| s.lsn().is_some() && s.database_system_identifier != leader.database_system_identifier;
     all.extend(
-        old.answers.iter().filter(foreign).map(|status| PromotionRefusal::OtherSystem(status.patroni.name.clone())),
+        old.answers.iter().filter(foreign).map(|status| PromotionCheckError::OtherSystem(status.patroni.name.clone())),
     );
     all.extend(fence(old, request));
     let source = old.setting("standby_cluster");
@@ -105,9 +105,9 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
         address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
     };
     // An interrupted run may have left it following the standby cluster.
-    all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(PromotionRefusal::FollowsAnother));
+    all.extend((old.is_standby() && !new.listed.iter().any(is_source)).then_some(PromotionCheckError::FollowsAnother));
     if !new.is_standby() {
-        all.extend(old.writer().map(|writer| PromotionRefusal::TwoPrimaries(writer.patroni.name.clone())));
+        all.extend(old.writer().map(|writer| PromotionCheckError::TwoPrimaries(writer.patroni.name.clone())));
     } else if !wal_end_known(old) {
         all.extend(loss(leader, request));
     }
@@ -115,39 +115,41 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
 }
 
 /// Returns the reasons that a demotion would not fence the primary cluster.
-fn fence(old: &ClusterView, request: &PromoteRequest) -> Vec<PromotionRefusal> {
-    let mut all: Vec<PromotionRefusal> =
-        unproven(old).into_iter().filter(|_| !request.fenced).map(PromotionRefusal::Unfenced).collect();
+fn fence(old: &ClusterView, request: &PromoteRequest) -> Vec<PromotionCheckError> {
+    let mut all: Vec<PromotionCheckError> =
+        unproven(old).into_iter().filter(|_| !request.fenced).map(PromotionCheckError::Unfenced).collect();
     let unqueried: Vec<_> =
         old.listed.iter().filter(|m| old.answers.iter().all(|s| s.patroni.name != m.name)).collect();
     if unqueried.len() > old.silent.len() {
-        all.extend(unqueried.iter().map(|member| PromotionRefusal::NotQueried(member.name.clone())));
+        all.extend(unqueried.iter().map(|member| PromotionCheckError::NotQueried(member.name.clone())));
     }
-    all.extend((old.config.is_none() && !old.answers.is_empty()).then_some(PromotionRefusal::NoStore));
+    all.extend((old.config.is_none() && !old.answers.is_empty()).then_some(PromotionCheckError::NoStore));
     all
 }
 
 /// Checks the loss bound. If the primary is gone, everything that it wrote after the standby's last commit may be lost.
-fn loss(leader: &Status, request: &PromoteRequest) -> Option<PromotionRefusal> {
+fn loss(leader: &Status, request: &PromoteRequest) -> Option<PromotionCheckError> {
     match (request.loss, newest_commit(leader).map(|at| request.now - at)) {
-        (None, _) => Some(PromotionRefusal::LagUnknown),
+        (None, _) => Some(PromotionCheckError::LagUnknown),
         (Some(LossBound::Unbounded), _) => None,
-        (Some(LossBound::UpTo(_)), None) => Some(PromotionRefusal::NoCommit),
-        (Some(LossBound::UpTo(bound)), Some(age)) => (age > bound).then_some(PromotionRefusal::OverBound(age, bound)),
+        (Some(LossBound::UpTo(_)), None) => Some(PromotionCheckError::NoCommit),
+        (Some(LossBound::UpTo(bound)), Some(age)) => {
+            (age > bound).then_some(PromotionCheckError::OverBound(age, bound))
+        }
     }
 }
 
 /// Whether the standby leader lacks anything that a member of the primary cluster held when `old` was read.
-pub(crate) fn lag(old: &ClusterView, new: &ClusterView, limit: Millis) -> Option<PromotionRefusal> {
-    let Some((_, leader)) = new.leader() else { return Some(PromotionRefusal::NoLeader(new.silent.clone())) };
+pub(crate) fn lag(old: &ClusterView, new: &ClusterView, limit: Millis) -> Option<PromotionCheckError> {
+    let Some((_, leader)) = new.leader() else { return Some(PromotionCheckError::NoLeader(new.silent.clone())) };
     let timeline = old.answers.iter().filter_map(|status| status.timeline).max();
     if leader.timeline.is_none() || leader.timeline != timeline {
-        return Some(PromotionRefusal::OtherTimeline);
+        return Some(PromotionCheckError::OtherTimeline);
     }
     let Some((end, has)) = old.answers.iter().filter_map(Status::lsn).max().zip(leader.lsn()) else {
-        return Some(PromotionRefusal::LagUnknown);
+        return Some(PromotionCheckError::LagUnknown);
     };
-    (has < end).then(|| PromotionRefusal::Lagging(end - has, limit))
+    (has < end).then(|| PromotionCheckError::Lagging(end - has, limit))
 }
 
 /// Returns what is still missing to prove the demotion. The operator's attestation covers only members that were silent

@@ -5,7 +5,7 @@ use crate::args::{Global, duration_ms};
 use crate::client::read_secret;
 use crate::config::{bundle, load};
 use crate::failure::Failure;
-use crate::patroni::{Cluster, Fence, PromoteError, PromoteRequest, Promotion, PromotionRefusal, promote};
+use crate::patroni::{Cluster, Fence, PromoteError, PromoteRequest, Promotion, PromotionCheckError, promote};
 use crate::show;
 use crate::ui::{out, when};
 use clap::{Args, Subcommand};
@@ -147,7 +147,9 @@ fn http(args: &Promote) -> Result<reqwest::Client, Failure> {
 
 fn failure(error: &PromoteError) -> Failure {
     let (code, next) = match error {
-        PromoteError::Refused(all) if all.iter().any(|refusal| matches!(refusal, PromotionRefusal::Forbidden(..))) => {
+        PromoteError::Refused(all)
+            if all.iter().any(|refusal| matches!(refusal, PromotionCheckError::Forbidden(..))) =>
+        {
             (4, "")
         }
         PromoteError::Refused(_) => (6, ""),

@@ -11,9 +11,10 @@ mod rest;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use checks::PromotionRefusal;
+pub(crate) use checks::PromotionCheckError;
 pub(crate) use rest::Cluster;
 
+use anyhow::anyhow;
 use rest::ClusterView;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -73,16 +74,16 @@ pub(crate) struct Promotion {
 pub(crate) enum PromoteError {
     /// All reasons for refusing. Nothing was changed.
     #[error("refused, and nothing was changed:{}", .0.iter().map(|r| format!("\n  - {r}")).collect::<String>())]
-    Refused(Vec<PromotionRefusal>),
+    Refused(Vec<PromotionCheckError>),
     /// The standby cluster rejects configuration changes. Nothing was changed.
     #[error("the standby cluster rejects configuration changes, and nothing was changed: {0}")]
-    Denied(String),
+    Denied(anyhow::Error),
     /// The primary cluster may be demoted, and the standby cluster was not asked to promote.
     #[error("the primary cluster may be demoted, and the standby cluster is not promoted: {0}")]
-    Demoting(String),
+    Demoting(anyhow::Error),
     /// The fence is in place, and the standby cluster may still promote.
     #[error("the standby cluster was asked to promote, but is not accepting writes yet: {0}")]
-    Promoting(String),
+    Promoting(anyhow::Error),
 }
 
 /// Promotes `standby` and makes the reachable members of `primary` follow it. Each [`PromoteError`] states what was
@@ -111,15 +112,16 @@ pub(crate) async fn promote(
         }
         if lossless {
             let held = caught_up(&old, standby, request.timeout).await;
-            new = held.map_err(|why| PromoteError::Demoting(why.to_string()))?;
+            new = held.map_err(|why| PromoteError::Demoting(why.into()))?;
         }
         standby.set_standby(&new, &Value::Null).await.map_err(PromoteError::Promoting)?;
     }
     let mut checked = new.leader().map(|(_, status)| status);
     let mut leader = checked.map(|status| status.patroni.name.clone()).unwrap_or_default();
     if !request.dry_run {
-        let writer =
-            |view: ClusterView| view.writer().map(|w| w.patroni.name.clone()).ok_or("all are still in recovery".into());
+        let writer = |view: ClusterView| {
+            view.writer().map(|w| w.patroni.name.clone()).ok_or_else(|| anyhow!("all are still in recovery"))
+        };
         leader = until(standby, request.timeout, writer).await.map_err(PromoteError::Promoting)?;
     }
     // Patroni may have changed its leader at the last moment, and nothing is known about the new one.
@@ -140,15 +142,18 @@ async fn demote(
     old: &ClusterView,
     new: &ClusterView,
     request: &PromoteRequest,
-) -> Result<ClusterView, String> {
-    let (host, port) =
-        new.leader().and_then(|(l, _)| l.host.as_ref().zip(l.port)).ok_or("the standby leader has no address")?;
+) -> anyhow::Result<ClusterView> {
+    let (host, port) = new
+        .leader()
+        .and_then(|(l, _)| l.host.as_ref().zip(l.port))
+        .ok_or_else(|| anyhow!("the standby leader has no address"))?;
     primary.set_standby(old, &json!({ "host": host, "port": port })).await?;
     until(primary, request.timeout, |view| checks::missing_demotion_proof(old, &view, request).map_or(Ok(view), Err))
         .await
+        .map_err(anyhow::Error::msg)
 }
 
-async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Result<ClusterView, PromotionRefusal> {
+async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Result<ClusterView, PromotionCheckError> {
     until(standby, within, |new| checks::lag(old, &new, within).map_or(Ok(new), Err)).await
 }
 

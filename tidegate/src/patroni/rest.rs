@@ -3,6 +3,7 @@
 //! Calls only the configured addresses, never one named in a response, so that the password goes nowhere else. Source:
 //! <https://patroni.readthedocs.io/en/latest/rest_api.html>, as of Patroni 4.1.
 
+use anyhow::anyhow;
 use futures::future::join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -149,13 +150,13 @@ impl Cluster {
     }
 
     /// Sets `standby_cluster` in the dynamic configuration; null removes it.
-    pub(crate) async fn set_standby(&self, view: &ClusterView, to: &Value) -> Result<(), String> {
-        let (url, _) = view.config.as_ref().ok_or("no member can reach its configuration store")?;
+    pub(crate) async fn set_standby(&self, view: &ClusterView, to: &Value) -> anyhow::Result<()> {
+        let (url, _) = view.config.as_ref().ok_or_else(|| anyhow!("no member can reach its configuration store"))?;
         let mut request = self.http.patch(format!("{url}/config")).json(&json!({ "standby_cluster": to }));
         if let Some((user, password)) = &self.login {
             request = request.basic_auth(user, Some(password));
         }
         let answer = request.timeout(REQUEST_TIMEOUT).send().await.and_then(reqwest::Response::error_for_status);
-        answer.map(drop).map_err(|error| format!("PATCH {url}/config: {}", cause(&error)))
+        answer.map(drop).map_err(|error| anyhow!("PATCH {url}/config: {}", cause(&error)))
     }
 }

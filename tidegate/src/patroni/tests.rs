@@ -1,9 +1,9 @@
 //! Tests every refusal against responses in Patroni's format. End-to-end tests against Patroni itself are in `tests/`.
 
-use crate::patroni::PromotionRefusal::*;
+use crate::patroni::PromotionCheckError::*;
 use crate::patroni::checks::{lag, missing_demotion_proof, refusals};
 use crate::patroni::rest::{ClusterView, Status};
-use crate::patroni::{PromoteRequest, PromotionRefusal};
+use crate::patroni::{PromoteRequest, PromotionCheckError};
 use serde_json::{Value, from_value, json};
 use tidegate_domain::{LossBound, Millis, Wall};
 
@@ -46,7 +46,7 @@ fn request() -> PromoteRequest {
 
 #[test]
 fn operator_flags_cannot_override_these_refusals() {
-    let check = |change: fn(&mut ClusterView, &mut ClusterView), expected: &[PromotionRefusal]| {
+    let check = |change: fn(&mut ClusterView, &mut ClusterView), expected: &[PromotionCheckError]| {
         let (mut old, mut new) = (primary(), standby("b", 900));
         change(&mut old, &mut new);
         assert_eq!(
@@ -59,7 +59,7 @@ fn operator_flags_cannot_override_these_refusals() {
     check(|_, new| new.listed[0].tags = Value::Null, &[RegionUnknown("b".into())]);
     check(|_, new| new.listed[0].tags["tidegate_region"] = json!("x/y"), &[Forbidden("b".into(), "x/y".into())]);
     check(|old, _| old.config = Some(("a".into(), json!({ "pause": true }))), &[Paused("primary")]);
-    check(|old, _| *old = standby("a", 900), &[PromotionRefusal::FollowsAnother]);
+    check(|old, _| *old = standby("a", 900), &[PromotionCheckError::FollowsAnother]);
     check(|old, _| old.config = None, &[NoStore]);
     check(|old, _| old.answers[0].database_system_identifier = None, &[OtherSystem("a".into())]);
     check(|old, _| old.listed.extend(standby("c", 0).listed), &[NotQueried("c".into())]);

@@ -32,10 +32,10 @@ pub(crate) fn members() -> Members {
     let gossip_members = [(name(0), false), (name(1), true), ("gate-1", false)];
     let reports = [Some(report(&fleet, 0, 3)), Some(report(&fleet, 1, 1)), Some(report(&fleet, 2, 3))];
     let state = |v: usize| match v {
-        0 => Ok(()),
-        1 => Err("it reaches 1 of 3 references".to_owned()),
-        2 => Err("its report is older than 3 s".to_owned()),
-        _ => Err("it has not reported yet".to_owned()),
+        0 => None,
+        1 => Some("it reaches 1 of 3 references".to_owned()),
+        2 => Some("its report is older than 3 s".to_owned()),
+        _ => Some("it has not reported yet".to_owned()),
     };
     let mut members = Members { servers: servers(), ..render::members(&fleet, &gossip_members, &reports, state, NOW) };
     // The other probers are too old to report a version or have not sent a handshake yet.

@@ -4,7 +4,7 @@
 use crate::alerting::active::active_alerts;
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use backon::BackoffBuilder;
 use reqwest::{Certificate, Url};
 use std::path::PathBuf;
@@ -208,25 +208,25 @@ impl Paging {
         }
     }
 
-    async fn post(&self, address: &str, client: &mut Option<Client>, alerts: &[Alert]) -> Result<(), String> {
+    async fn post(&self, address: &str, client: &mut Option<Client>, alerts: &[Alert]) -> Result<()> {
         let Client { http, user } = match client {
             Some(client) => client,
-            None => client.insert(self.flags.client().map_err(|error| format!("{error:#}"))?),
+            None => client.insert(self.flags.client()?),
         };
         let mut request = http.post(format!("{address}/api/v2/alerts")).json(alerts);
         if let Some((user, password)) = user {
             request = request.basic_auth(user, Some(password));
         }
-        let response = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
+        let response = request.send().await.map_err(|error| anyhow!(error_chain(&error.without_url())))?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
         }
         let body_text: String = response.text().await.unwrap_or_default().trim().chars().take(200).collect();
-        Err(format!("HTTP {status} {body_text}").trim_end().to_owned())
+        bail!("{}", format!("HTTP {status} {body_text}").trim_end())
     }
 
-    fn record_result(&self, target: &AlertmanagerTarget, result: Result<(), String>) {
+    fn record_result(&self, target: &AlertmanagerTarget, result: Result<()>) {
         let (address, now) = (&target.address, (self.clock)().mono);
         let mut failure = target.error.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
@@ -235,7 +235,8 @@ impl Paging {
                     tracing::info!(address, "Alertmanager is accepting alerts");
                 }
             }
-            Err(why) => {
+            Err(error) => {
+                let why = format!("{error:#}");
                 if failure.as_ref().is_none_or(|(_, before)| *before != why) {
                     tracing::warn!(address, "Alertmanager is not accepting alerts: {why}");
                 }

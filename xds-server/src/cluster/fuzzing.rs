@@ -4,12 +4,12 @@ use crate::cluster::table::PeerTable;
 use prost::Message;
 use tidegate_controller::{Input, Now};
 use tidegate_domain::{Mono, Wall};
-use tidegate_proto::v1::{NewsTold, ServerRow};
+use tidegate_proto::v1::{ServerRow, UpdatesReply};
 
 /// Processes `data` as another server's response and returns whether it was accepted. Checks that accepted data has no
 /// future timestamps and can be rendered.
 pub fn news(data: &[u8]) -> bool {
-    let Ok(response) = NewsTold::decode(data) else { return false };
+    let Ok(response) = UpdatesReply::decode(data) else { return false };
     let (name, now) = (response.name.clone(), Now { mono: Mono(60_000_000_000), wall: Wall(1_700_000_000_000) });
     let mut others = PeerTable::default();
     others.update_members(vec![(1, ServerRow { name: name.clone(), ..ServerRow::default() })], now.mono);

@@ -6,7 +6,7 @@ use tidegate_api::MemberLine;
 use tidegate_api::skew::ComponentInfo;
 use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono};
-use tidegate_proto::v1::{Greeted, Greeting};
+use tidegate_proto::v1::{HandshakeReply, HandshakeRequest};
 
 /// How long a handshake stays valid. Probers repeat it every 30 s.
 const HANDSHAKE_TTL: Millis = Millis(100_000);
@@ -17,15 +17,15 @@ pub struct ProberHandshakes(Mutex<BTreeMap<String, (Mono, ComponentInfo)>>);
 
 impl ProberHandshakes {
     /// Records a handshake. The caller must check that the vantage is in the fleet.
-    pub fn record(&self, handshake: Greeting, now: Now) -> Greeted {
-        let Greeting { vantage, version, ahead_ms, error_ms } = handshake;
+    pub fn record(&self, handshake: HandshakeRequest, now: Now) -> HandshakeReply {
+        let HandshakeRequest { vantage, version, ahead_ms, error_ms } = handshake;
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, (at, _)| now.mono.since(*at) < HANDSHAKE_TTL);
         // The first of the two handshakes has no measurement yet.
         let before = all.get(&vantage).and_then(|(_, before)| before.ahead);
         let ahead = ahead_ms.map(|ahead| (ahead, error_ms)).or(before);
         all.insert(vantage.clone(), (now.mono, ComponentInfo { name: vantage, version, ahead }));
-        Greeted { wall_ms: now.wall.0 }
+        HandshakeReply { wall_ms: now.wall.0 }
     }
 
     /// Lists probers with a recent handshake.

@@ -11,7 +11,7 @@ use crate::cluster::rebalance::{EdgeRebalancer, REBALANCE_PERIOD};
 use crate::cluster::table::{PeerTable, PeerUpdate};
 use crate::cluster::updates::UpdateLog;
 use crate::cluster::wire::FORMAT;
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -28,7 +28,7 @@ use tidegate_identity::{
 };
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
-use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldRoute};
+use tidegate_proto::v1::{PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn};
 use tidegate_xds::server::LagDetector;
 use tidegate_xds::server::{Engine, FreshnessBound, NodeStatus, PeerInfo, Progress};
@@ -160,13 +160,13 @@ impl Peers {
     }
 
     /// Sets the database routes reported to other servers.
-    pub fn set_routes(&self, routes: Vec<ToldRoute>) {
+    pub fn set_routes(&self, routes: Vec<PeerRoute>) {
         lock(&self.updates).1.routes = routes;
     }
 
     /// The database routes of reachable servers, with each server's name.
     #[must_use]
-    pub fn routes_elsewhere(&self) -> Vec<(String, ToldRoute)> {
+    pub fn routes_elsewhere(&self) -> Vec<(String, PeerRoute)> {
         lock(&self.others).routes((self.clock)().mono)
     }
 
@@ -421,13 +421,13 @@ impl Peers {
             ticks.tick().await;
             let update = match timeout(POLL_TIMEOUT, self.poll_once(&name, &endpoint, &mut client)).await {
                 Ok(update) => update,
-                Err(_) => Err(format!("no answer within {POLL_TIMEOUT:?}")),
+                Err(_) => Err(anyhow!("no answer within {POLL_TIMEOUT:?}")),
             };
             self.check_lag();
             let update = match update {
                 Ok(update) => update,
                 Err(why) => {
-                    mark_unreachable(why);
+                    mark_unreachable(why.to_string());
                     continue;
                 }
             };
@@ -454,7 +454,7 @@ impl Peers {
         name: &str,
         endpoint: &Endpoint,
         client: &mut Option<ServerNewsClient<Channel>>,
-    ) -> Result<PeerUpdate, String> {
+    ) -> Result<PeerUpdate> {
         let mut connected = match client.take() {
             Some(client) => client,
             None => {
@@ -463,7 +463,7 @@ impl Peers {
             }
         };
         let (request, asked) = (lock(&self.others).next_request(name), (self.clock)());
-        let response = connected.news(request).await.map_err(|status| status_message(&status))?.into_inner();
+        let response = connected.news(request).await.map_err(|status| anyhow!(status_message(&status)))?.into_inner();
         *client = Some(connected);
         let generation = self.engine.tag().unwrap_or(0);
         lock(&self.others).apply_response(name, response, generation, (asked, (self.clock)()))
@@ -472,9 +472,9 @@ impl Peers {
 
 #[tonic::async_trait]
 impl ServerNews for Peers {
-    async fn news(&self, request: Request<NewsAsked>) -> Result<Response<NewsTold>, Status> {
+    async fn news(&self, request: Request<UpdatesRequest>) -> Result<Response<UpdatesReply>, Status> {
         let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
-        expect(proven, ComponentRole::Server, None).map_err(Status::permission_denied)?;
+        expect(proven, ComponentRole::Server, None).map_err(|e| Status::permission_denied(e.to_string()))?;
         let asked = request.into_inner();
         if asked.format != FORMAT {
             let why = format!("unsupported message version {}; this server uses {FORMAT}", asked.format);

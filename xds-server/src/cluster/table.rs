@@ -2,12 +2,13 @@
 //! respond is reported as unreachable.
 
 use crate::cluster::wire;
+use anyhow::bail;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_api::ServerLine;
 use tidegate_controller::{Input, Now};
 use tidegate_domain::{Millis, Mono};
-use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow, ToldEdge, ToldRoute};
+use tidegate_proto::v1::{PeerEdge, PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{NodeStatus, Progress};
 
@@ -46,9 +47,9 @@ struct PeerState {
     /// Identifies the process, because stream numbers restart with every start.
     process_id: Arc<str>,
     /// Edge state by stream, with the time it was reported.
-    edges: BTreeMap<u64, (Mono, ToldEdge)>,
+    edges: BTreeMap<u64, (Mono, PeerEdge)>,
     generation: u64,
-    routes: Vec<ToldRoute>,
+    routes: Vec<PeerRoute>,
     /// When it last served the same generation as this server.
     in_sync_at: Mono,
     /// Its clock minus this server's, and the margin of error (half the round trip), in milliseconds.
@@ -64,7 +65,7 @@ impl PeerState {
     }
 
     /// Applies its edge updates and returns any new NACKs.
-    fn edges(&mut self, response: &mut NewsTold, now: Mono) -> Vec<Input> {
+    fn edges(&mut self, response: &mut UpdatesReply, now: Mono) -> Vec<Input> {
         let whole = response.whole || response.process != self.process;
         let mut before = if whole { std::mem::take(&mut self.edges) } else { BTreeMap::new() };
         if response.process != self.process {
@@ -78,7 +79,8 @@ impl PeerState {
                 if let (Some(generation), Some(kind)) =
                     (t.nacked.filter(|n| known != Some(*n)), TypeUrl::ALL.get(t.kind as usize))
                 {
-                    let (node, resource_type, message) = (edge.node.clone(), kind.short().to_owned(), t.words.clone());
+                    let (node, resource_type, message) =
+                        (edge.node.clone(), kind.short().to_owned(), t.message.clone());
                     nacks.push(Input::Nacked { node, resource_type, generation, message });
                 }
             }
@@ -115,9 +117,9 @@ impl PeerTable {
     }
 
     /// The next request to send to a server.
-    pub(crate) fn next_request(&self, name: &str) -> NewsAsked {
+    pub(crate) fn next_request(&self, name: &str) -> UpdatesRequest {
         let (after, process) = self.0.get(name).map_or((0, 0), |o| (o.last, o.process));
-        NewsAsked { format: wire::FORMAT, after, process }
+        UpdatesRequest { format: wire::FORMAT, after, process }
     }
 
     /// Applies the response of `name` to a request sent at `sent_at`. Half the round trip is added to the ages in it.
@@ -125,14 +127,14 @@ impl PeerTable {
     pub(crate) fn apply_response(
         &mut self,
         name: &str,
-        mut response: NewsTold,
+        mut response: UpdatesReply,
         generation: u64,
         (sent_at, now): (Now, Now),
-    ) -> Result<PeerUpdate, String> {
+    ) -> anyhow::Result<PeerUpdate> {
         let Some(other) = self.0.get_mut(name) else { return Ok(PeerUpdate::default()) };
         if response.name != name {
             let (found, at) = (&response.name, &other.row.grpc);
-            return Err(format!("{at} leads to {found}: start {name} with an --xds-url that other servers can reach"));
+            bail!("{at} leads to {found}: start {name} with an --xds-url that other servers can reach");
         }
         let loads = wire::loads(&response)?;
         let round_trip = now.mono.since(sent_at.mono).0;
@@ -173,7 +175,7 @@ impl PeerTable {
     }
 
     /// The database routes of reachable servers, with each server's name.
-    pub(crate) fn routes(&self, now: Mono) -> Vec<(String, ToldRoute)> {
+    pub(crate) fn routes(&self, now: Mono) -> Vec<(String, PeerRoute)> {
         self.reachable(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()
     }
 
@@ -202,8 +204,8 @@ impl PeerTable {
     /// Adds other servers' edges to this server's acknowledgement progress.
     pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
         let edges = self.reachable(now).flat_map(|(_, o)| o.edges.values()).map(|(_, edge)| edge);
-        let holds = |edge: &&ToldEdge| edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation));
-        let (holding, behind): (Vec<&ToldEdge>, Vec<&ToldEdge>) =
+        let holds = |edge: &&PeerEdge| edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation));
+        let (holding, behind): (Vec<&PeerEdge>, Vec<&PeerEdge>) =
             edges.filter(|edge| !edge.types.is_empty()).partition(holds);
         // An edge that is moving has streams at two servers, and an acknowledgement at either counts.
         let names: BTreeSet<&str> = holding.iter().map(|edge| edge.node.as_str()).collect();

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadEvent, Now, RegionLoad, keys};
 use tidegate_domain::{EndpointIx, Millis, Mono, Revision, Wall};
-use tidegate_proto::v1::{NewsAsked, NewsTold, ServerRow};
+use tidegate_proto::v1::{ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_store::{Memory, Store};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{
@@ -55,7 +55,7 @@ fn node(stream: u64, name: &str, synced: u64, nacked: Option<u64>) -> NodeStatus
     NodeStatus { node, stream, variant, connected: true, age_ms: 900, types: TypeUrl::ALL.map(one).to_vec() }
 }
 
-/// A one-second load report for `classes` classes, each in `places` regions with two endpoints.
+/// A one-second load report for `classes` classes, each in `region_count` regions with two endpoints.
 fn report(edge: &str, stream: u64, (classes, region_count): (u32, u32)) -> LoadEvent {
     let region_load = |p: u32| RegionLoad {
         region: format!("aws/region-{p}"),
@@ -226,7 +226,7 @@ fn response_from_wrong_server_is_rejected() {
     let (mut updates, mut others) = (UpdateLog::new("server-1".to_owned(), 1), peer_table());
     updates.load(opened("edge-1", 1), at(0).mono);
     let response = updates.respond(&others.next_request("server-2"), 7, at(0));
-    let why = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap_err();
+    let why = others.apply_response("server-2", response, 7, (at(0), at(0))).unwrap_err().to_string();
     assert!(why.contains("leads to server-1") && why.contains("--xds-url"), "{why}");
     assert!(
         others.mark_unreachable("server-2", why.clone()) && !others.mark_unreachable("server-2", why),
@@ -439,11 +439,11 @@ fn golden_bytes() {
     {
         updates.load(load, at(20).mono);
     }
-    let request = NewsAsked { format: 1, after: 300, process: 1_700_000_000_000 };
+    let request = UpdatesRequest { format: 1, after: 300, process: 1_700_000_000_000 };
     let made = [
         ("row", row("server-2").encode_to_vec()),
         ("asked", request.encode_to_vec()),
-        ("told", updates.respond(&NewsAsked::default(), 7, at(50)).encode_to_vec()),
+        ("told", updates.respond(&UpdatesRequest::default(), 7, at(50)).encode_to_vec()),
     ];
     let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let text: String = made.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
@@ -458,7 +458,7 @@ fn golden_bytes() {
     assert_eq!(ServerRow::decode(older).unwrap(), ServerRow { start: 0, ..row("server-2") });
     // Fields added by a newer server are ignored.
     let newer = [made[2].1.as_slice(), &[0xf8, 0x06, 0x01]].concat();
-    assert_eq!(NewsTold::decode(newer.as_slice()).unwrap(), NewsTold::decode(made[2].1.as_slice()).unwrap());
+    assert_eq!(UpdatesReply::decode(newer.as_slice()).unwrap(), UpdatesReply::decode(made[2].1.as_slice()).unwrap());
 }
 
 #[test]

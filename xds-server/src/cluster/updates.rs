@@ -7,7 +7,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_controller::{LoadEvent, Now};
 use tidegate_domain::{Millis, Mono, Revision};
-use tidegate_proto::v1::{NewsAsked, NewsTold, ToldEdge, ToldRoute};
+use tidegate_proto::v1::{PeerEdge, PeerRoute, UpdatesReply, UpdatesRequest};
 use tidegate_xds::server::NodeStatus;
 
 /// Retention of load reports: the longest window in which they are counted.
@@ -31,7 +31,7 @@ pub(crate) struct UpdateLog {
     process: u64,
     last: u64,
     /// Stream states and their change times, keyed by the number of the last change.
-    edges: BTreeMap<u64, (Mono, ToldEdge)>,
+    edges: BTreeMap<u64, (Mono, PeerEdge)>,
     /// The latest change number of each stream.
     numbers: BTreeMap<u64, u64>,
     /// Numbered entries, oldest first.
@@ -39,7 +39,7 @@ pub(crate) struct UpdateLog {
     /// The highest number that has been dropped.
     forgotten: u64,
     /// The database routes served here.
-    pub(crate) routes: Vec<ToldRoute>,
+    pub(crate) routes: Vec<PeerRoute>,
 }
 
 impl UpdateLog {
@@ -93,12 +93,12 @@ impl UpdateLog {
     }
 
     /// Returns the updates after the requester's position. `generation` is the one served to edges.
-    pub(crate) fn respond(&mut self, request: &NewsAsked, generation: u64, now: Now) -> NewsTold {
+    pub(crate) fn respond(&mut self, request: &UpdatesRequest, generation: u64, now: Now) -> UpdatesReply {
         self.forget(now.mono);
         let whole = request.process != self.process || request.after < self.forgotten || request.after > self.last;
         let after = if whole { 0 } else { request.after };
         let edges = self.edges.range(after + 1..).map(|(_, (at, edge))| wire::aged(edge, now.mono.since(*at)));
-        let mut response = NewsTold {
+        let mut response = UpdatesReply {
             format: FORMAT,
             name: self.name.clone(),
             process: self.process,
@@ -108,7 +108,7 @@ impl UpdateLog {
             generation,
             edges: edges.collect(),
             routes: self.routes.clone(),
-            ..NewsTold::default()
+            ..UpdatesReply::default()
         };
         let first = self.entries.partition_point(|(number, ..)| *number <= after);
         let (mut names, mut bytes) = (NameTable::default(), 0);

@@ -1,11 +1,12 @@
 //! Encodes and decodes edge updates between servers. Names are sent once per response and counts in flat rows.
 //! Inconsistent responses are rejected.
 
+use anyhow::{anyhow, bail};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
 use tidegate_domain::{EndpointIx, Millis, Revision};
-use tidegate_proto::v1::{LoadWord, NewsTold, ToldClass, ToldEdge, ToldLoad, ToldType};
+use tidegate_proto::v1::{LoadEventKind, PeerClassLoad, PeerEdge, PeerLoad, PeerResourceType, UpdatesReply};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, TypeStatus, Variant};
 
@@ -13,20 +14,20 @@ use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, Peer
 pub(crate) const FORMAT: u32 = 1;
 
 /// Encodes a stream's state.
-pub(crate) fn edge(of: &NodeStatus) -> ToldEdge {
+pub(crate) fn edge(of: &NodeStatus) -> PeerEdge {
     let one = |t: &TypeStatus| {
         let answered = t.nacked.as_ref().map(|n| n.generation).or(t.acked);
-        ToldType {
+        PeerResourceType {
             kind: u32::try_from(t.type_url.index()).unwrap_or(u32::MAX),
             sent: t.sent.map(|m| m.tag),
             acked: t.acked.map(|m| m.tag),
             synced: t.synced_tag,
             nacked: t.nacked.as_ref().map(|n| n.generation.tag),
-            words: t.nacked.as_ref().map_or_else(String::new, |n| n.message.clone()),
+            message: t.nacked.as_ref().map_or_else(String::new, |n| n.message.clone()),
             answered_ms: answered.map_or(0, |m| m.age_ms),
         }
     };
-    ToldEdge {
+    PeerEdge {
         stream: of.stream,
         node: of.node.id.clone(),
         group: of.node.region.clone(),
@@ -39,7 +40,7 @@ pub(crate) fn edge(of: &NodeStatus) -> ToldEdge {
 }
 
 /// Adds `by` to the ages in a stream's state.
-pub(crate) fn aged(of: &ToldEdge, by: Millis) -> ToldEdge {
+pub(crate) fn aged(of: &PeerEdge, by: Millis) -> PeerEdge {
     let mut edge = of.clone();
     edge.connected_ms = edge.connected_ms.saturating_add(by.0);
     for t in &mut edge.types {
@@ -49,16 +50,16 @@ pub(crate) fn aged(of: &ToldEdge, by: Millis) -> ToldEdge {
 }
 
 /// Compares two stream states, ignoring their ages.
-pub(crate) fn same(a: &ToldEdge, b: &ToldEdge) -> bool {
-    let ageless = |t: &ToldType| ToldType { answered_ms: 0, ..t.clone() };
+pub(crate) fn same(a: &PeerEdge, b: &PeerEdge) -> bool {
+    let ageless = |t: &PeerResourceType| PeerResourceType { answered_ms: 0, ..t.clone() };
     (a.stream, &a.node, &a.group, &a.agent, &a.peer, &a.variant)
         == (b.stream, &b.node, &b.group, &b.agent, &b.peer, &b.variant)
         && a.types.iter().map(ageless).eq(b.types.iter().map(ageless))
 }
 
 /// Decodes a stream's state. Response counts and rejected resources are not transmitted.
-pub(crate) fn node(of: &ToldEdge) -> NodeStatus {
-    let one = |t: &ToldType| {
+pub(crate) fn node(of: &PeerEdge) -> NodeStatus {
+    let one = |t: &PeerResourceType| {
         let mark = |tag| GenerationAge { tag, age_ms: t.answered_ms };
         Some(TypeStatus {
             type_url: *TypeUrl::ALL.get(t.kind as usize)?,
@@ -68,7 +69,7 @@ pub(crate) fn node(of: &ToldEdge) -> NodeStatus {
             synced_tag: t.synced,
             nacked: t.nacked.map(|tag| NackStatus {
                 generation: mark(tag),
-                message: t.words.clone(),
+                message: t.message.clone(),
                 resources: Vec::new(),
             }),
             sent_count: 0,
@@ -112,19 +113,19 @@ impl NameTable {
 }
 
 /// Encodes a load event, omitting endpoint rows whose indexes are not for `revision`.
-pub(crate) fn load(names: &mut NameTable, of: &LoadEvent, age: Millis, revision: Revision) -> ToldLoad {
-    let bare = |word: LoadWord, edge: u32, stream: u64| ToldLoad {
-        word: word.into(),
+pub(crate) fn load(names: &mut NameTable, of: &LoadEvent, age: Millis, revision: Revision) -> PeerLoad {
+    let bare = |kind: LoadEventKind, edge: u32, stream: u64| PeerLoad {
+        kind: kind.into(),
         edge,
         stream,
         age_ms: age.0,
-        ..ToldLoad::default()
+        ..PeerLoad::default()
     };
     match of {
-        LoadEvent::Opened { edge, stream } => bare(LoadWord::Opened, names.intern(edge), *stream),
-        LoadEvent::Gone { edge, stream } => bare(LoadWord::Gone, names.intern(edge), *stream),
+        LoadEvent::Opened { edge, stream } => bare(LoadEventKind::Opened, names.intern(edge), *stream),
+        LoadEvent::Gone { edge, stream } => bare(LoadEventKind::Gone, names.intern(edge), *stream),
         LoadEvent::Reported { edge, group, stream, classes, endpoints } => {
-            let mut message = bare(LoadWord::Reported, names.intern(edge), *stream);
+            let mut message = bare(LoadEventKind::Reported, names.intern(edge), *stream);
             message.group = names.intern(group);
             message.classes = classes.iter().map(|c| class(names, c)).collect();
             for row in endpoints.rows.iter().filter(|_| endpoints.revision == revision) {
@@ -136,66 +137,66 @@ pub(crate) fn load(names: &mut NameTable, of: &LoadEvent, age: Millis, revision:
     }
 }
 
-fn class(names: &mut NameTable, of: &ClassLoad) -> ToldClass {
+fn class(names: &mut NameTable, of: &ClassLoad) -> PeerClassLoad {
     let ClassLoad { class, interval, dropped, regions } = of;
     let mut message =
-        ToldClass { class: names.intern(class), interval_ms: interval.0, dropped: *dropped, places: Vec::new() };
+        PeerClassLoad { class: names.intern(class), interval_ms: interval.0, dropped: *dropped, regions: Vec::new() };
     for RegionLoad { region, issued, errors, open, timed, took } in regions {
-        message.places.extend([u64::from(names.intern(region)), *issued, *errors, *open, *timed, took.0]);
+        message.regions.extend([u64::from(names.intern(region)), *issued, *errors, *open, *timed, took.0]);
     }
     message
 }
 
 /// Decodes a response's load events, each with its age. On error, the whole response must be discarded.
-pub(crate) fn loads(message: &NewsTold) -> Result<Vec<(Millis, LoadEvent)>, String> {
+pub(crate) fn loads(message: &UpdatesReply) -> anyhow::Result<Vec<(Millis, LoadEvent)>> {
     if message.format != FORMAT {
-        return Err(format!("it uses message version {}, but this server uses {FORMAT}", message.format));
+        bail!("it uses message version {}, but this server uses {FORMAT}", message.format);
     }
     let revision = match message.revision.len() {
         0 => Revision::default(),
-        _ => Revision(
-            message.revision.as_slice().try_into().map_err(|_| "a fleet revision must be 32 bytes".to_owned())?,
-        ),
+        _ => {
+            Revision(message.revision.as_slice().try_into().map_err(|_| anyhow!("a fleet revision must be 32 bytes"))?)
+        }
     };
     message.loads.iter().map(|load| Ok((Millis(load.age_ms), load_in(load, &message.names, revision)?))).collect()
 }
 
-fn name(names: &[String], index: u64) -> Result<String, String> {
+fn name(names: &[String], index: u64) -> anyhow::Result<String> {
     let named = usize::try_from(index).ok().and_then(|index| names.get(index));
-    named.cloned().ok_or_else(|| format!("name index {index} is out of range for {} names", names.len()))
+    named.cloned().ok_or_else(|| anyhow!("name index {index} is out of range for {} names", names.len()))
 }
 
 /// Splits `numbers` into rows of `N`.
-fn rows<const N: usize>(numbers: &[u64]) -> Result<&[[u64; N]], String> {
+fn rows<const N: usize>(numbers: &[u64]) -> anyhow::Result<&[[u64; N]]> {
     let (rows, rest) = numbers.as_chunks::<N>();
-    if rest.is_empty() { Ok(rows) } else { Err(format!("{} numbers do not divide into rows of {N}", numbers.len())) }
+    if rest.is_empty() { Ok(rows) } else { Err(anyhow!("{} numbers do not divide into rows of {N}", numbers.len())) }
 }
 
-fn load_in(of: &ToldLoad, names: &[String], revision: Revision) -> Result<LoadEvent, String> {
+fn load_in(of: &PeerLoad, names: &[String], revision: Revision) -> anyhow::Result<LoadEvent> {
     let (edge, stream) = (name(names, of.edge.into())?, of.stream);
-    match LoadWord::try_from(of.word) {
-        Ok(LoadWord::Opened) => return Ok(LoadEvent::Opened { edge, stream }),
-        Ok(LoadWord::Gone) => return Ok(LoadEvent::Gone { edge, stream }),
-        Ok(LoadWord::Reported) => {}
-        Err(_) => return Err(format!("unknown load event type {}", of.word)),
+    match LoadEventKind::try_from(of.kind) {
+        Ok(LoadEventKind::Opened) => return Ok(LoadEvent::Opened { edge, stream }),
+        Ok(LoadEventKind::Gone) => return Ok(LoadEvent::Gone { edge, stream }),
+        Ok(LoadEventKind::Reported) => {}
+        Err(_) => bail!("unknown load event type {}", of.kind),
     }
     let index = |[region, issued, errors, open, timed, took]: &[u64; 6]| {
         let region = name(names, *region)?;
         let (issued, errors, open, timed, took) = (*issued, *errors, *open, *timed, Millis(*took));
         Ok(RegionLoad { region, issued, errors, open, timed, took })
     };
-    let class = |c: &ToldClass| {
-        let regions = rows(&c.places)?.iter().map(index).collect::<Result<_, String>>()?;
+    let class = |c: &PeerClassLoad| {
+        let regions = rows(&c.regions)?.iter().map(index).collect::<anyhow::Result<_>>()?;
         let (class, interval) = (name(names, c.class.into())?, Millis(c.interval_ms));
         Ok(ClassLoad { class, interval, dropped: c.dropped, regions })
     };
     let endpoint = |[endpoint, issued, errors, timed, took]: &[u64; 5]| {
         let endpoint =
-            EndpointIx(u32::try_from(*endpoint).map_err(|_| format!("{endpoint} is not a valid endpoint index"))?);
+            EndpointIx(u32::try_from(*endpoint).map_err(|_| anyhow!("{endpoint} is not a valid endpoint index"))?);
         Ok(EndpointLoad { endpoint, issued: *issued, errors: *errors, timed: *timed, took: Millis(*took) })
     };
-    let classes = of.classes.iter().map(class).collect::<Result<_, String>>()?;
-    let endpoints = rows(&of.endpoints)?.iter().map(endpoint).collect::<Result<_, String>>()?;
+    let classes = of.classes.iter().map(class).collect::<anyhow::Result<_>>()?;
+    let endpoints = rows(&of.endpoints)?.iter().map(endpoint).collect::<anyhow::Result<_>>()?;
     let (group, endpoints) = (name(names, of.group.into())?, EndpointLoads { revision, rows: endpoints });
     Ok(LoadEvent::Reported { edge, group, stream, classes, endpoints })
 }

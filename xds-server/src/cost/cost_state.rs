@@ -5,12 +5,12 @@ use anyhow::{Context, Result};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
-use tidegate_store::record::{SavedCostState, decode_kept_books, encode_kept_books, sha256};
+use tidegate_store::record::{SavedCostState, decode_cost_state, encode_cost_state, sha256};
 
 const FILE: &str = "books";
 
 pub(crate) fn write(dir: &Path, saved: &SavedCostState) -> Result<()> {
-    let (bytes, new) = (encode_kept_books(saved), dir.join("books.new"));
+    let (bytes, new) = (encode_cost_state(saved), dir.join("books.new"));
     let replace = || {
         fs::create_dir_all(dir)?;
         let mut file = File::create(&new)?;
@@ -29,7 +29,7 @@ pub(crate) fn read(dir: &Path) -> Option<SavedCostState> {
     let checked = || {
         let bytes = fs::read(&path)?;
         let whole = bytes.split_first_chunk::<32>().filter(|(sum, record)| **sum == sha256(record));
-        anyhow::Ok(decode_kept_books(whole.context("its checksum is wrong")?.1)?)
+        anyhow::Ok(decode_cost_state(whole.context("its checksum is wrong")?.1)?)
     };
     let set_aside = |why: anyhow::Error| {
         let aside = fs::rename(&path, dir.join("books.damaged")).map_or("", |()| ", and kept as books.damaged");

@@ -25,10 +25,10 @@ impl WhatIfQuery {
         if lost.is_empty() && price_args.is_empty() {
             return Err(bad("the query specifies neither a lost location nor a price change".to_owned()));
         }
-        let prices = price_args.iter().map(|text| {
-            parse_price_change(text).map(|(location, percent)| PriceChange { location: location, percent })
-        });
-        let prices = prices.collect::<Result<Vec<_>, _>>().map_err(bad)?;
+        let prices = price_args
+            .iter()
+            .map(|text| parse_price_change(text).map(|(location, percent)| PriceChange { location, percent }));
+        let prices = prices.collect::<Result<Vec<_>, _>>().map_err(|error| bad(error.to_string()))?;
         let (cost, found) = if prices.is_empty() && fleet.economics.is_none() {
             (None, model.what_if(&lost, now)?)
         } else {

@@ -79,7 +79,7 @@ impl DatabaseHandle {
         for _ in 0..CHECKPOINTS {
             match self.agents.command(primary, AgentCommand::Checkpoint).await {
                 Ok(_) => return Ok(()),
-                Err(why) => last = why,
+                Err(why) => last = why.to_string(),
             }
         }
         let why = format!(

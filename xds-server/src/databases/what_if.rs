@@ -5,6 +5,7 @@
 
 use crate::databases::render::{name, with_names};
 use crate::databases::risks::serves;
+use anyhow::{anyhow, bail};
 use tidegate_config::Database;
 use tidegate_domain::MemberSet;
 use tidegate_failover::DatabaseSnapshot;
@@ -15,20 +16,20 @@ pub(crate) fn what_if(
     database: &Database,
     snapshot: &DatabaseSnapshot,
     locations: &[String],
-) -> Result<String, String> {
+) -> anyhow::Result<String> {
     let is_lost = |region: String| locations.iter().any(|p| *p == region || region.split('/').next() == Some(p));
     let there = database.members.iter().filter(|m| m.region.as_ref().is_some_and(|r| is_lost(r.to_string())));
     let lost: MemberSet = there.map(|member| member.id).collect();
     let serving = snapshot.record.as_ref().filter(|_| serves(snapshot));
     let Some((record, primary)) = serving.and_then(|record| Some((record, record.primary?))) else {
-        return Err("is already not accepting writes".to_owned());
+        bail!("is already not accepting writes");
     };
     let (who, quorum, left) =
         (name(database, primary), u32::from(record.sync.quorum), record.sync.standbys.difference(lost).len());
     let waits = format!("writes would wait: fewer than the required {quorum} synchronous standbys remain");
     if !lost.contains(primary) {
         let keeps = format!("keeps its primary {who}");
-        return if left < quorum { Err(format!("{keeps}, but {waits}")) } else { Ok(keeps) };
+        return if left < quorum { Err(anyhow!("{keeps}, but {waits}")) } else { Ok(keeps) };
     }
     let loses = format!("loses its primary {who}");
     let standbys = || snapshot.outlook.iter().filter(|(id, _)| !lost.contains(*id));
@@ -36,21 +37,18 @@ pub(crate) fn what_if(
         standbys().filter(|(_, why)| why.is_empty()).map(|(id, _)| name(database, *id)).collect();
     if successors.is_empty() {
         let why = standbys().flat_map(|(id, all)| all.iter().map(move |why| format!("; {id} {why}")));
-        return Err(format!(
-            "{loses}, and no standby could be promoted{}",
-            with_names(database, &why.collect::<String>())
-        ));
+        bail!("{loses}, and no standby could be promoted{}", with_names(database, &why.collect::<String>()));
     }
     if quorum > 0 && left < record.sync.read_quorum() {
-        return Err(format!("{loses} and would be BLOCKED: an acknowledged write may exist only on lost members"));
+        bail!("{loses} and would be BLOCKED: an acknowledged write may exist only on lost members");
     }
     if snapshot.paused {
-        return Err(format!("{loses}, and automation is paused: an operator must promote a standby"));
+        bail!("{loses}, and automation is paused: an operator must promote a standby");
     }
     let follows = format!("{loses}; {} would be promoted", successors.join(" or "));
     match quorum {
         0 => Ok(format!("{follows}; the newest writes may be lost")),
-        _ if left <= quorum => Err(format!("{follows}, but {waits}")),
+        _ if left <= quorum => Err(anyhow!("{follows}, but {waits}")),
         _ => Ok(format!("{follows}; no acknowledged write is lost")),
     }
 }

@@ -14,6 +14,7 @@ pub(crate) use saved::{restore, sync_saved};
 pub(crate) use service::Agents;
 
 use crate::clock;
+use anyhow::anyhow;
 use dashmap::DashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -122,7 +123,7 @@ impl Discovery {
 
     /// Binds a name to the Kubernetes cluster `id`. An agent with the wrong name or kubeconfig would otherwise start
     /// one country's pods in another. An agent that cannot read its ID is admitted.
-    fn identify(&self, cluster: &Name, id: &str, now: Mono) -> Result<(), String> {
+    fn identify(&self, cluster: &Name, id: &str, now: Mono) -> anyhow::Result<()> {
         if id.is_empty() {
             return Ok(());
         }
@@ -136,7 +137,7 @@ impl Discovery {
                 return Ok(());
             }
         };
-        Err(format!("{cause}; check --cluster and --kubeconfig. A name is released ten minutes after its agent stops"))
+        Err(anyhow!("{cause}; check --cluster and --kubeconfig. A name is released ten minutes after its agent stops"))
     }
 
     /// Registers a new stream of `cluster` and returns its number. Forgets the pools that `model` does not have.

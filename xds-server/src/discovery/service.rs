@@ -37,14 +37,15 @@ impl ClusterAgents for Agents {
 
     async fn sync(&self, request: Request<Streaming<ClusterReport>>) -> Result<Response<Self::SyncStream>, Status> {
         let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.clone());
-        expect(identity.as_deref(), ComponentRole::Cluster, None).map_err(Status::permission_denied)?;
+        expect(identity.as_deref(), ComponentRole::Cluster, None)
+            .map_err(|e| Status::permission_denied(e.to_string()))?;
         let id = request.metadata().get("tidegate-cluster-id").and_then(|id| id.to_str().ok()).map(printable);
         let mut reports = request.into_inner();
         let first = reports.message().await?.ok_or_else(|| Status::invalid_argument("the stream has no report"))?;
         let cluster =
             Name::new(&first.cluster).map_err(|error| Status::invalid_argument(printable(&error.to_string())))?;
         expect(identity.as_deref(), ComponentRole::Cluster, Some(cluster.as_str()))
-            .map_err(Status::permission_denied)?;
+            .map_err(|e| Status::permission_denied(e.to_string()))?;
 
         let mut model = self.discovery.model.subscribe();
         let current = model.borrow().clone().ok_or_else(|| Status::unavailable("the server is starting"))?;
@@ -52,7 +53,7 @@ impl ClusterAgents for Agents {
         model.mark_changed();
         self.discovery
             .identify(&cluster, &id.unwrap_or_default(), crate::clock::mono())
-            .map_err(Status::already_exists)?;
+            .map_err(|e| Status::already_exists(e.to_string()))?;
         let stream = self.discovery.open(&cluster, &current);
         tracing::info!(%cluster, "cluster agent connected");
         let session = Session { agents: self.clone(), cluster, stream, reports, model, sent: None };

@@ -29,7 +29,9 @@ impl FromRequestParts<Arc<App>> for Caller {
         let holder = tokens.admit(token, operator, clock::wall()).map_err(|why| {
             let who =
                 peer.filter(|_| token.is_none()).and_then(|peer| peer.component.as_ref()).map(ToString::to_string);
-            let why = expect(who.as_deref(), ComponentRole::Operator, None).err().unwrap_or(why);
+            let why = expect(who.as_deref(), ComponentRole::Operator, None)
+                .err()
+                .map_or_else(|| why.to_string(), |e| e.to_string());
             let remedy =
                 "pass a token file with --token-file or TIDEGATE_TOKEN_FILE; `xds-server token` generates tokens";
             ApiError::new(Code::Unauthenticated, why, remedy)

@@ -33,7 +33,7 @@ pub(super) async fn members(_: Caller, State(app): State<Arc<App>>) -> JsonResul
     let (gossip, now) = (app.gossip.load_full(), clock::mono());
     let gossip_members: Vec<(&str, bool)> = gossip.members.iter().map(|m| (m.name.as_str(), m.suspect)).collect();
     let mut members =
-        api_render::members(&model.fleet, &gossip_members, &model.reports, |i| model.vantage_state(i, now), now);
+        api_render::members(&model.fleet, &gossip_members, &model.reports, |i| model.ineligible_reason(i, now), now);
     app.peers.handshakes.fill(&mut members.members, now);
     Ok(Json(api::Members { servers: render::servers(&app, &model), ..members }))
 }

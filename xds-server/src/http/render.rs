@@ -38,7 +38,7 @@ pub(super) fn status(app: &App, model: &Model) -> api::Status {
         (true, false, false) => "degraded",
         (true, false, true) => "ok",
     };
-    let eligible = (0..fleet.vantages.len()).filter(|i| model.vantage_state(*i, now).is_ok()).count();
+    let eligible = (0..fleet.vantages.len()).filter(|i| model.ineligible_reason(*i, now).is_none()).count();
     api::Status {
         api_version: api::VERSION.to_owned(),
         server_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -95,7 +95,7 @@ async fn provider_api_override_is_applied_shown_and_cleared() -> Result<()> {
 
 #[tokio::test]
 async fn invalid_provider_api_override_is_rejected_and_audited() -> Result<()> {
-    let (viewer, line) = new_token("vera", Role::Viewer, None).map_err(anyhow::Error::msg)?;
+    let (viewer, line) = new_token("vera", Role::Viewer, None)?;
     let mut server = TestServer::with_tokens(&line)?;
     let word = |word: &str, reason: &str| json!({"word": word, "reason": reason});
     let with_duration = |ms: u64| json!({"word": "trouble", "for_ms": ms, "reason": "a test"});
@@ -129,7 +129,7 @@ async fn invalid_provider_api_override_is_rejected_and_audited() -> Result<()> {
 
 #[tokio::test]
 async fn host_names_are_resolved_before_reload() -> Result<()> {
-    let (admin, line) = new_token("root", Role::Admin, None).map_err(anyhow::Error::msg)?;
+    let (admin, line) = new_token("root", Role::Admin, None)?;
     let mut server = TestServer::with_tokens(&line)?;
     let swapped = |swaps: [(&str, &str); 2]| {
         let documents = tidegate_config::example_payroll().into_iter().map(|(name, text)| {
@@ -159,11 +159,11 @@ async fn host_names_are_resolved_before_reload() -> Result<()> {
 #[tokio::test]
 async fn removed_token_is_revoked_and_invalid_file_is_ignored() -> Result<()> {
     let server = TestServer::new()?;
-    let (_, other) = new_token("bert", Role::Viewer, None).map_err(anyhow::Error::msg)?;
+    let (_, other) = new_token("bert", Role::Viewer, None)?;
     let refused = server.app.replace_tokens(&format!("{other}\nanna operator\n"));
-    assert!(refused.is_err_and(|why| why.starts_with("line 2")));
+    assert!(refused.is_err_and(|why| why.to_string().starts_with("line 2")));
     assert_eq!(server.text("/v1/status").await?.0, StatusCode::OK);
-    server.app.replace_tokens(&other).map_err(anyhow::Error::msg)?;
+    server.app.replace_tokens(&other)?;
     assert_eq!(server.text("/v1/status").await?.0, StatusCode::UNAUTHORIZED);
     Ok(())
 }

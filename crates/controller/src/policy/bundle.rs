@@ -127,7 +127,7 @@ impl Bundle {
                 inner.cache.insert(input_hash, answer.clone());
                 PolicyEvaluation::Fresh(answer)
             }
-            Err(why) => PolicyEvaluation::Failed(why),
+            Err(why) => PolicyEvaluation::Failed(why.0),
         }
     }
 }
@@ -192,39 +192,47 @@ pub(crate) fn compile_error(message: &str) -> PolicyError {
     }
 }
 
-fn evaluate(engine: &mut Engine, input: &str) -> Result<PolicyAnswer, String> {
-    engine.set_input_json(input).map_err(|e| format!("the input was rejected: {e}"))?;
-    let value = engine.eval_rule(RULE.to_owned()).map_err(|e| match compile_error(&e.to_string()) {
-        PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
-        PolicyError::Compile { message, .. } => message,
-        other => other.to_string(),
-    })?;
+/// Why a policy gave no valid answer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+struct EvaluationError(String);
+
+fn evaluate(engine: &mut Engine, input: &str) -> Result<PolicyAnswer, EvaluationError> {
+    engine.set_input_json(input).map_err(|e| EvaluationError(format!("the input was rejected: {e}")))?;
+    let value = engine
+        .eval_rule(RULE.to_owned())
+        .map_err(|e| match compile_error(&e.to_string()) {
+            PolicyError::Compile { file, line, message } if line > 0 => format!("{file}:{line}: {message}"),
+            PolicyError::Compile { message, .. } => message,
+            other => other.to_string(),
+        })
+        .map_err(EvaluationError)?;
     answer(&value)
 }
 
 /// Exactly `{"allow": bool, "reason": string}`, with a reason on a denial.
-fn answer(value: &Value) -> Result<PolicyAnswer, String> {
+fn answer(value: &Value) -> Result<PolicyAnswer, EvaluationError> {
     const REASON_MAX_CHARS: usize = 512;
     let Value::Object(object) = value else {
-        return Err(match value {
+        return Err(EvaluationError(match value {
             Value::Undefined => "the answer is undefined".to_owned(),
             other => format!("the answer is not an object: {}", shortened(&other.to_string())),
-        });
+        }));
     };
     if let Some((key, _)) =
         object.iter().find(|(k, _)| !matches!(k, Value::String(s) if matches!(&**s, "allow" | "reason")))
     {
-        return Err(format!("the answer has an unknown key: {}", shortened(&key.to_string())));
+        return Err(EvaluationError(format!("the answer has an unknown key: {}", shortened(&key.to_string()))));
     }
     let Value::Bool(allow) = value["allow"] else {
-        return Err("`allow` is missing or not a boolean".to_owned());
+        return Err(EvaluationError("`allow` is missing or not a boolean".to_owned()));
     };
     let Value::String(reason) = &value["reason"] else {
-        return Err("`reason` is missing or not a string".to_owned());
+        return Err(EvaluationError("`reason` is missing or not a string".to_owned()));
     };
     match (allow, reason.trim().is_empty(), reason.chars().count() > REASON_MAX_CHARS) {
-        (_, _, true) => Err(format!("`reason` is longer than {REASON_MAX_CHARS} characters")),
-        (false, true, _) => Err("a denial without a reason".to_owned()),
+        (_, _, true) => Err(EvaluationError(format!("`reason` is longer than {REASON_MAX_CHARS} characters"))),
+        (false, true, _) => Err(EvaluationError("a denial without a reason".to_owned())),
         (true, _, _) => Ok(PolicyAnswer { allow, reason: String::new() }),
         (false, _, _) => Ok(PolicyAnswer { allow, reason: reason.trim().to_owned() }),
     }

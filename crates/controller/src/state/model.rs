@@ -176,15 +176,16 @@ impl Model {
         all
     }
 
-    /// Checks whether a vantage is eligible to vote, and returns the reason if not.
-    pub fn vantage_state(&self, vantage: usize, now: Mono) -> Result<(), String> {
+    /// Explains why a vantage is not eligible to vote. `None` if it is.
+    #[must_use]
+    pub fn ineligible_reason(&self, vantage: usize, now: Mono) -> Option<String> {
         let Some(report) = self.reports.get(vantage).and_then(Option::as_ref) else {
-            return Err("never reported".to_owned());
+            return Some("never reported".to_owned());
         };
         let why = match tidegate_planner::health::not_eligible(&self.fleet, Some(report), now) {
             None => match self.state.cut_off.iter().find(|c| c.vantage.at() == vantage) {
                 Some(cut) => tidegate_planner::why::cut_off_message(cut),
-                None => return Ok(()),
+                None => return None,
             },
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),
             Some(VoteKind::CutOff) => format!("reaches only {} references", report.local_health.references_reached),
@@ -196,6 +197,6 @@ impl Model {
                 "its vote does not count".to_owned()
             }
         };
-        Err(why)
+        Some(why)
     }
 }

@@ -197,7 +197,7 @@ fn head(vantage: &str, incarnation: u64, sequence: u64, revision: u64, own: &Van
         revision,
         references_reached: u32::from(own.references_reached),
         reference_networks: u32::from(own.reference_networks),
-        self_doubt: own.unreliable,
+        unreliable: own.unreliable,
         states: Vec::new(),
         rtt: Vec::new(),
         target_count: 0,
@@ -253,7 +253,7 @@ fn parse(wire: &Wire) -> Option<DecodedReport> {
     let own = VantageHealth {
         references_reached: u8::try_from(wire.references_reached).ok()?,
         reference_networks: u8::try_from(wire.reference_networks).ok()?,
-        unreliable: wire.self_doubt,
+        unreliable: wire.unreliable,
     };
     let count = usize::try_from(wire.target_count).ok()?;
     let body = if wire.unchanged_since == 0 {

@@ -22,7 +22,7 @@ pub struct SavedCostState {
 }
 
 record! {
-    encode_kept_books, decode_kept_books, SavedCostState, KeptBooks, "cost state";
+    encode_cost_state, decode_cost_state, SavedCostState, CostState, "cost state";
 }
 
 /// Implements `Wire` for structs whose message has the same fields. Fields after `;` are required messages.
@@ -133,29 +133,29 @@ impl<T: Wire> Wire for Arc<T> {
 }
 
 impl Wire for StayReason {
-    type Msg = w::Stay;
-    fn to_wire(&self) -> w::Stay {
-        use w::stay::Kind;
+    type Msg = w::StayReason;
+    fn to_wire(&self) -> w::StayReason {
+        use w::stay_reason::Kind;
         let kind = match self {
             Self::Best => Kind::Best(w::Nothing {}),
             Self::Evidence => Kind::Evidence(w::Nothing {}),
             Self::Regret(least) => Kind::Regret(least.to_wire()),
             Self::ReturnBudget(left) => Kind::ReturnBudget(left.0),
-            Self::DwellTime(dwell) => Kind::Residency(dwell.0),
+            Self::DwellTime(dwell) => Kind::DwellTime(dwell.0),
             Self::Budget(left) => Kind::Budget(left.to_wire()),
             Self::Stale(region) => Kind::Stale(region.to_wire()),
             Self::Held(message) => Kind::Held(message.clone()),
         };
-        w::Stay { kind: Some(kind) }
+        w::StayReason { kind: Some(kind) }
     }
-    fn from_wire(w::Stay { kind }: w::Stay) -> Result<Self, RecordError> {
-        use w::stay::Kind;
+    fn from_wire(w::StayReason { kind }: w::StayReason) -> Result<Self, RecordError> {
+        use w::stay_reason::Kind;
         Ok(match kind.ok_or_else(|| missing("ruling.stay"))? {
             Kind::Best(w::Nothing {}) => Self::Best,
             Kind::Evidence(w::Nothing {}) => Self::Evidence,
             Kind::Regret(least) => Self::Regret(Wire::from_wire(least)?),
             Kind::ReturnBudget(left) => Self::ReturnBudget(Millis(left)),
-            Kind::Residency(dwell) => Self::DwellTime(Millis(dwell)),
+            Kind::DwellTime(dwell) => Self::DwellTime(Millis(dwell)),
             Kind::Budget(left) => Self::Budget(Wire::from_wire(left)?),
             Kind::Stale(region) => Self::Stale(Wire::from_wire(region)?),
             Kind::Held(message) => Self::Held(message),

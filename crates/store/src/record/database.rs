@@ -59,11 +59,11 @@ impl Wire for DatabaseRecord {
             leaving: leaving.bits(),
             sample: sample.as_ref().map(Wire::to_wire),
             sync_quorum: u32::from(*quorum),
-            sync_of: standbys.bits(),
+            sync_standbys: standbys.bits(),
             fenced_by_routes: *fenced_by == FencedBy::Routes,
-            glass: accepted_loss.as_ref().map(Wire::to_wire),
-            heir: switchover_target.map(|m| u32::from(m.0)),
-            choice: last_promotion.as_ref().map(Wire::to_wire),
+            accepted_loss: accepted_loss.as_ref().map(Wire::to_wire),
+            switchover_target: switchover_target.map(|m| u32::from(m.0)),
+            last_promotion: last_promotion.as_ref().map(Wire::to_wire),
             peak_rate: *peak_rate,
         }
     }
@@ -78,11 +78,11 @@ impl Wire for DatabaseRecord {
             leaving,
             sample,
             sync_quorum,
-            sync_of,
+            sync_standbys,
             fenced_by_routes,
-            glass: accepted_loss,
-            heir: switchover_target,
-            choice: last_promotion,
+            accepted_loss,
+            switchover_target,
+            last_promotion,
             peak_rate,
         } = msg;
         Ok(Self {
@@ -98,7 +98,7 @@ impl Wire for DatabaseRecord {
             sample: sample.map(Wire::from_wire).transpose()?,
             sync: SyncMode {
                 quorum: narrow("database.sync_quorum", sync_quorum)?,
-                standbys: MemberSet::from_bits(sync_of),
+                standbys: MemberSet::from_bits(sync_standbys),
             },
             fenced_by: if fenced_by_routes { FencedBy::Routes } else { FencedBy::Lease },
             accepted_loss: accepted_loss.map(Wire::from_wire).transpose()?,
@@ -160,14 +160,14 @@ impl Wire for PromotionDecision {
 }
 
 impl Wire for (MemberId, Vec<CandidateRejection>) {
-    type Msg = w::Judged;
-    fn to_wire(&self) -> w::Judged {
-        let (member, against) = self;
-        w::Judged { member: u32::from(member.0), against: to_wire_all(against) }
+    type Msg = w::RejectedCandidate;
+    fn to_wire(&self) -> w::RejectedCandidate {
+        let (member, rejections) = self;
+        w::RejectedCandidate { member: u32::from(member.0), rejections: to_wire_all(rejections) }
     }
-    fn from_wire(msg: w::Judged) -> Result<Self, RecordError> {
-        let w::Judged { member: number, against } = msg;
-        Ok((member("judged.member", number)?, from_wire_all(against)?))
+    fn from_wire(msg: w::RejectedCandidate) -> Result<Self, RecordError> {
+        let w::RejectedCandidate { member: number, rejections } = msg;
+        Ok((member("judged.member", number)?, from_wire_all(rejections)?))
     }
 }
 
@@ -213,10 +213,10 @@ impl Wire for PrimarySample {
     type Msg = w::Sample;
     fn to_wire(&self) -> w::Sample {
         let Self { position: WalPosition { timeline, lsn }, system_id, taken_at } = self;
-        w::Sample { timeline: *timeline, lsn: lsn.0, system: *system_id, taken: taken_at.0 }
+        w::Sample { timeline: *timeline, lsn: lsn.0, system_id: *system_id, taken_at: taken_at.0 }
     }
     fn from_wire(msg: w::Sample) -> Result<Self, RecordError> {
-        let w::Sample { timeline, lsn, system: system_id, taken: taken_at } = msg;
+        let w::Sample { timeline, lsn, system_id, taken_at } = msg;
         Ok(Self { position: WalPosition { timeline, lsn: Lsn(lsn) }, system_id, taken_at: Wall(taken_at) })
     }
 }
@@ -227,7 +227,7 @@ impl Wire for LossBound {
         use w::loss_bound::Bound as B;
         let bound = match self {
             Self::UpTo(bound) => B::UpToMs(bound.0),
-            Self::Unbounded => B::Whatever(w::Nothing {}),
+            Self::Unbounded => B::Unbounded(w::Nothing {}),
         };
         w::LossBound { bound: Some(bound) }
     }
@@ -235,49 +235,49 @@ impl Wire for LossBound {
         use w::loss_bound::Bound as B;
         match msg.bound.ok_or_else(|| missing("loss_bound"))? {
             B::UpToMs(bound) => Ok(Self::UpTo(Millis(bound))),
-            B::Whatever(w::Nothing {}) => Ok(Self::Unbounded),
+            B::Unbounded(w::Nothing {}) => Ok(Self::Unbounded),
         }
     }
 }
 
 impl Wire for FailoverBlocker {
-    type Msg = w::Obstacle;
-    fn to_wire(&self) -> w::Obstacle {
-        use w::obstacle::Kind as K;
+    type Msg = w::FailoverBlocker;
+    fn to_wire(&self) -> w::FailoverBlocker {
+        use w::failover_blocker::Kind as K;
         let kind = match self {
-            Self::MembersUnreachable(silent) => K::Unheard(silent.bits()),
-            Self::ProxiesUnconfirmed(proxies) => K::Uncut(*proxies),
+            Self::MembersUnreachable(silent) => K::MembersUnreachable(silent.bits()),
+            Self::ProxiesUnconfirmed(proxies) => K::ProxiesUnconfirmed(*proxies),
             Self::TooFewPositions { read, needed, silent } => {
-                K::TooFewRead(w::TooFewRead { read: *read, needed: *needed, silent: silent.bits() })
+                K::TooFewPositions(w::TooFewPositions { read: *read, needed: *needed, silent: silent.bits() })
             }
-            Self::NoCandidate(judged) => K::NoCandidate(w::NoCandidate { judged: to_wire_all(judged) }),
+            Self::NoCandidate(rejected) => K::NoCandidate(w::NoCandidate { rejected: to_wire_all(rejected) }),
         };
-        w::Obstacle { kind: Some(kind) }
+        w::FailoverBlocker { kind: Some(kind) }
     }
-    fn from_wire(msg: w::Obstacle) -> Result<Self, RecordError> {
-        use w::obstacle::Kind as K;
+    fn from_wire(msg: w::FailoverBlocker) -> Result<Self, RecordError> {
+        use w::failover_blocker::Kind as K;
         Ok(match msg.kind.ok_or_else(|| missing("obstacle"))? {
-            K::Unheard(silent) => Self::MembersUnreachable(MemberSet::from_bits(silent)),
-            K::Uncut(proxies) => Self::ProxiesUnconfirmed(proxies),
-            K::TooFewRead(w::TooFewRead { read, needed, silent }) => {
+            K::MembersUnreachable(silent) => Self::MembersUnreachable(MemberSet::from_bits(silent)),
+            K::ProxiesUnconfirmed(proxies) => Self::ProxiesUnconfirmed(proxies),
+            K::TooFewPositions(w::TooFewPositions { read, needed, silent }) => {
                 Self::TooFewPositions { read, needed, silent: MemberSet::from_bits(silent) }
             }
-            K::NoCandidate(w::NoCandidate { judged }) => Self::NoCandidate(from_wire_all(judged)?),
+            K::NoCandidate(w::NoCandidate { rejected }) => Self::NoCandidate(from_wire_all(rejected)?),
         })
     }
 }
 
 impl Wire for CandidateRejection {
-    type Msg = w::Against;
-    fn to_wire(&self) -> w::Against {
-        use w::against::Kind as K;
+    type Msg = w::CandidateRejection;
+    fn to_wire(&self) -> w::CandidateRejection {
+        use w::candidate_rejection::Kind as K;
         let nothing = w::Nothing {};
-        let differs = |actual: u64, expected: u64| w::Differs { has: actual, wants: expected };
+        let differs = |actual: u64, expected: u64| w::Mismatch { actual, expected };
         let kind = match self {
             Self::Forbidden(country) => K::Forbidden(country.to_string()),
-            Self::Unhealthy(health) => K::Unwell(health_out(*health)),
+            Self::Unhealthy(health) => K::Unhealthy(health_out(*health)),
             Self::Unacknowledged => K::Unacknowledged(nothing),
-            Self::Unresponsive => K::Silent(nothing),
+            Self::Unresponsive => K::Unresponsive(nothing),
             Self::Promised => K::Promised(nothing),
             Self::NoPosition => K::NoPosition(nothing),
             Self::OtherSystem { actual, expected } => K::OtherSystem(differs(*actual, *expected)),
@@ -285,9 +285,7 @@ impl Wire for CandidateRejection {
                 K::OtherTimeline(differs(u64::from(*actual), u64::from(*expected)))
             }
             Self::NothingRecorded => K::NothingRecorded(nothing),
-            Self::RecordTooOld { age, limit } => {
-                K::RecordedTooEarly(w::Exceeds { ms: age.0, limit_ms: limit.0, bytes: 0 })
-            }
+            Self::RecordTooOld { age, limit } => K::RecordTooOld(w::Exceeds { ms: age.0, limit_ms: limit.0, bytes: 0 }),
             Self::LagUnknown => K::LagUnknown(nothing),
             Self::Lagging { lag, limit, bytes } => {
                 K::Lagging(w::Exceeds { ms: lag.0, limit_ms: limit.0, bytes: *bytes })
@@ -296,24 +294,24 @@ impl Wire for CandidateRejection {
             Self::CapacityUnknown => K::CapacityUnknown(nothing),
             Self::TooSmall { capacity: actual, needs } => K::TooSmall(differs(actual.0, needs.0)),
         };
-        w::Against { kind: Some(kind) }
+        w::CandidateRejection { kind: Some(kind) }
     }
-    fn from_wire(msg: w::Against) -> Result<Self, RecordError> {
-        use w::against::Kind as K;
+    fn from_wire(msg: w::CandidateRejection) -> Result<Self, RecordError> {
+        use w::candidate_rejection::Kind as K;
         let timeline = |number: u64| u32::try_from(number).map_err(|_| bad("against.other_timeline", number));
         Ok(match msg.kind.ok_or_else(|| missing("against"))? {
             K::Forbidden(country) => Self::Forbidden(jurisdiction("against.forbidden", &country)?),
-            K::Unwell(number) => Self::Unhealthy(health("against.unwell", number)?),
+            K::Unhealthy(number) => Self::Unhealthy(health("against.unwell", number)?),
             K::Unacknowledged(w::Nothing {}) => Self::Unacknowledged,
-            K::Silent(w::Nothing {}) => Self::Unresponsive,
+            K::Unresponsive(w::Nothing {}) => Self::Unresponsive,
             K::Promised(w::Nothing {}) => Self::Promised,
             K::NoPosition(w::Nothing {}) => Self::NoPosition,
-            K::OtherSystem(w::Differs { has: actual, wants: expected }) => Self::OtherSystem { actual, expected },
-            K::OtherTimeline(w::Differs { has: actual, wants: expected }) => {
+            K::OtherSystem(w::Mismatch { actual, expected }) => Self::OtherSystem { actual, expected },
+            K::OtherTimeline(w::Mismatch { actual, expected }) => {
                 Self::OtherTimeline { actual: timeline(actual)?, expected: timeline(expected)? }
             }
             K::NothingRecorded(w::Nothing {}) => Self::NothingRecorded,
-            K::RecordedTooEarly(w::Exceeds { ms, limit_ms, bytes: _ }) => {
+            K::RecordTooOld(w::Exceeds { ms, limit_ms, bytes: _ }) => {
                 Self::RecordTooOld { age: Millis(ms), limit: Millis(limit_ms) }
             }
             K::LagUnknown(w::Nothing {}) => Self::LagUnknown,
@@ -324,7 +322,7 @@ impl Wire for CandidateRejection {
                 Self::Behind { of: member("against.behind", standbys)?, bytes }
             }
             K::CapacityUnknown(w::Nothing {}) => Self::CapacityUnknown,
-            K::TooSmall(w::Differs { has: actual, wants: expected }) => {
+            K::TooSmall(w::Mismatch { actual, expected }) => {
                 Self::TooSmall { capacity: MilliRps(actual), needs: MilliRps(expected) }
             }
         })

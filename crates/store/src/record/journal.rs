@@ -407,7 +407,7 @@ impl Wire for Decision {
             input_last: input_range.1,
             fleet: fleet.0.to_vec(),
             policy: policy.to_vec(),
-            kernel_version: planner_version.clone(),
+            planner_version: planner_version.clone(),
             seed: *seed,
             output_hash: output_hash.to_vec(),
             moves: to_wire_all(moves),
@@ -426,7 +426,7 @@ impl Wire for Decision {
             input_last,
             fleet,
             policy,
-            kernel_version: planner_version,
+            planner_version,
             seed,
             output_hash,
             moves,
@@ -485,12 +485,12 @@ impl Wire for CommittedPlan {
 }
 
 impl Wire for CommittedRamp {
-    type Msg = w::UnderWay;
-    fn to_wire(&self) -> w::UnderWay {
+    type Msg = w::CommittedRamp;
+    fn to_wire(&self) -> w::CommittedRamp {
         let Self { class, group, kind } = self;
-        w::UnderWay { class: class.0, group: u32::from(group.0), kind: kind_out(*kind) }
+        w::CommittedRamp { class: class.0, group: u32::from(group.0), kind: kind_out(*kind) }
     }
-    fn from_wire(w::UnderWay { class, group, kind: of }: w::UnderWay) -> Result<Self, RecordError> {
+    fn from_wire(w::CommittedRamp { class, group, kind: of }: w::CommittedRamp) -> Result<Self, RecordError> {
         let group = GroupIx(narrow("ramp.group", group)?);
         Ok(Self { class: ClassIx(class), group, kind: kind("ramp.kind", of)? })
     }
@@ -515,11 +515,11 @@ impl Wire for Entry {
     }
 }
 
-fn location_out(location: &Location, service: Option<&Name>) -> w::Place {
-    w::Place { place: location.to_string(), service: service.map(ToString::to_string) }
+fn location_out(location: &Location, service: Option<&Name>) -> w::Location {
+    w::Location { location: location.to_string(), service: service.map(ToString::to_string) }
 }
-fn location_in(msg: Option<w::Place>) -> Result<(Location, Option<Name>), RecordError> {
-    let w::Place { place: text, service } = msg.ok_or_else(|| missing("event.place"))?;
+fn location_in(msg: Option<w::Location>) -> Result<(Location, Option<Name>), RecordError> {
+    let w::Location { location: text, service } = msg.ok_or_else(|| missing("event.place"))?;
     Ok((parse_location("event.place", &text)?, service.map(|s| name("event.service", &s)).transpose()?))
 }
 
@@ -541,12 +541,12 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
     match kind {
         EventKind::DrainRequested { id, location, service, until } => K::DrainRequested(w::DrainRequested {
             id: *id,
-            place: Some(location_out(location, service.as_ref())),
+            location: Some(location_out(location, service.as_ref())),
             until: until.map(|t| t.0),
         }),
         EventKind::Restored { location, service } => K::Restored(location_out(location, service.as_ref())),
         EventKind::DrainExpired { id, location, service } => {
-            K::DrainExpired(w::DrainEnded { id: *id, place: Some(location_out(location, service.as_ref())) })
+            K::DrainExpired(w::DrainEnded { id: *id, location: Some(location_out(location, service.as_ref())) })
         }
         EventKind::AutomationPaused { kind, until } => {
             K::AutomationPaused(w::AutomationPaused { kind: kind_out(*kind), until: until.map(|t| t.0) })
@@ -557,7 +557,7 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
             let (yes_remove, accept_gap) = (*yes_remove, *accept_gap);
             K::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps: gaps.clone() })
         }
-        EventKind::Refused { request, why } => K::Refused(w::Refused { asked: request.clone(), why: why.clone() }),
+        EventKind::Refused { request, why } => K::Refused(w::Refused { request: request.clone(), why: why.clone() }),
         EventKind::Acked { node, resource_type, version, generation } => K::Acked(w::Acked {
             node: node.clone(),
             resource_type: resource_type.clone(),
@@ -568,47 +568,37 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
             node: node.clone(),
             resource_type: resource_type.clone(),
             version: version.clone(),
-            words: message.clone(),
+            message: message.clone(),
         }),
         EventKind::AlarmRaised { alarm } => K::AlarmRaised(alarm.clone()),
         EventKind::AlarmCleared { alarm } => K::AlarmCleared(alarm.clone()),
         EventKind::FindingChanged { about, finding, active, evidence } => K::FindingChanged(w::FindingChanged {
             about: about.clone(),
             finding: finding.clone(),
-            stands: *active,
+            active: *active,
             evidence: evidence.clone(),
         }),
-        EventKind::VerdictChanged { subject: subject_name, from, to, evidence } => {
-            K::VerdictChanged(w::VerdictChanged {
-                accused: subject_name.clone(),
-                from: health_out(*from),
-                to: health_out(*to),
-                evidence: evidence.clone(),
-            })
+        EventKind::VerdictChanged { subject, from, to, evidence } => {
+            let (from, to) = (health_out(*from), health_out(*to));
+            K::VerdictChanged(w::VerdictChanged { subject: subject.clone(), from, to, evidence: evidence.clone() })
         }
         EventKind::ProberInvited { vantage, until } => {
             K::ProberInvited(w::ProberInvited { vantage: vantage.to_string(), until: until.0 })
         }
         EventKind::ProberJoined { vantage } => K::ProberJoined(vantage.to_string()),
         EventKind::DatabaseCommand { database, command } => {
-            K::DatabaseOrdered(w::DatabaseOrdered { database: database.clone(), order: command.clone() })
+            K::DatabaseCommand(w::DatabaseCommand { database: database.clone(), command: command.clone() })
         }
         EventKind::RampsPaused => K::RampsPaused(w::Nothing {}),
         EventKind::RampsResumed => K::RampsResumed(w::Nothing {}),
         EventKind::RampsAborted => K::RampsAborted(w::Nothing {}),
         EventKind::ApiOverrideSet { provider, impaired, until } => {
-            K::ApiSaid(w::ApiSaid { provider: provider.to_string(), trouble: *impaired, until: until.0 })
+            K::ApiOverrideSet(w::ApiOverrideSet { provider: provider.to_string(), impaired: *impaired, until: until.0 })
         }
-        EventKind::ApiOverrideEnded { provider } => K::ApiWordEnded(provider.to_string()),
+        EventKind::ApiOverrideEnded { provider } => K::ApiOverrideEnded(provider.to_string()),
         EventKind::RolloutMoved { id, to, edge, stage, message } => {
-            let (edge, message) = (edge.clone(), message.clone());
-            K::RolloutMoved(w::RolloutMoved {
-                id: *id,
-                to: to.0.to_vec(),
-                edge,
-                stage: stage_out(*stage),
-                words: message,
-            })
+            let (to, edge, message) = (to.0.to_vec(), edge.clone(), message.clone());
+            K::RolloutMoved(w::RolloutMoved { id: *id, to, edge, stage: stage_out(*stage), message })
         }
         EventKind::TermTaken { term } => K::TermTaken(*term),
         EventKind::Started { version } => K::Started(version.clone()),
@@ -618,7 +608,7 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
 fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
     use w::event::Kind as K;
     Ok(match msg {
-        K::DrainRequested(w::DrainRequested { id, place: location, until }) => {
+        K::DrainRequested(w::DrainRequested { id, location, until }) => {
             let (location, service) = location_in(location)?;
             EventKind::DrainRequested { id, location, service, until: until.map(Wall) }
         }
@@ -626,7 +616,7 @@ fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
             let (location, service) = location_in(Some(location))?;
             EventKind::Restored { location, service }
         }
-        K::DrainExpired(w::DrainEnded { id, place: location }) => {
+        K::DrainExpired(w::DrainEnded { id, location }) => {
             let (location, service) = location_in(location)?;
             EventKind::DrainExpired { id, location, service }
         }
@@ -638,41 +628,39 @@ fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
             let (from, to) = (revision("event.from", &from)?, revision("event.to", &to)?);
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }
         }
-        K::Refused(w::Refused { asked: request, why }) => EventKind::Refused { request, why },
+        K::Refused(w::Refused { request, why }) => EventKind::Refused { request, why },
         K::Acked(w::Acked { node, resource_type, version, generation }) => {
             EventKind::Acked { node, resource_type, version, generation }
         }
-        K::Nacked(w::Nacked { node, resource_type, version, words: message }) => {
+        K::Nacked(w::Nacked { node, resource_type, version, message }) => {
             EventKind::Nacked { node, resource_type, version, message }
         }
         K::AlarmRaised(alarm) => EventKind::AlarmRaised { alarm },
         K::AlarmCleared(alarm) => EventKind::AlarmCleared { alarm },
-        K::FindingChanged(w::FindingChanged { about, finding, stands: active, evidence }) => {
+        K::FindingChanged(w::FindingChanged { about, finding, active, evidence }) => {
             EventKind::FindingChanged { about, finding, active, evidence }
         }
-        K::VerdictChanged(w::VerdictChanged { accused: subject_name, from, to, evidence }) => {
-            EventKind::VerdictChanged {
-                subject: subject_name,
-                from: health("event.from", from)?,
-                to: health("event.to", to)?,
-                evidence,
-            }
-        }
+        K::VerdictChanged(w::VerdictChanged { subject, from, to, evidence }) => EventKind::VerdictChanged {
+            subject,
+            from: health("event.from", from)?,
+            to: health("event.to", to)?,
+            evidence,
+        },
         K::ProberInvited(w::ProberInvited { vantage, until }) => {
             EventKind::ProberInvited { vantage: name("event.vantage", &vantage)?, until: Wall(until) }
         }
         K::ProberJoined(vantage) => EventKind::ProberJoined { vantage: name("event.vantage", &vantage)? },
-        K::DatabaseOrdered(w::DatabaseOrdered { database, order: command }) => {
+        K::DatabaseCommand(w::DatabaseCommand { database, command }) => {
             EventKind::DatabaseCommand { database, command }
         }
         K::RampsPaused(w::Nothing {}) => EventKind::RampsPaused,
         K::RampsResumed(w::Nothing {}) => EventKind::RampsResumed,
         K::RampsAborted(w::Nothing {}) => EventKind::RampsAborted,
-        K::ApiSaid(w::ApiSaid { provider, trouble: impaired, until }) => {
+        K::ApiOverrideSet(w::ApiOverrideSet { provider, impaired, until }) => {
             EventKind::ApiOverrideSet { provider: name("event.provider", &provider)?, impaired, until: Wall(until) }
         }
-        K::ApiWordEnded(provider) => EventKind::ApiOverrideEnded { provider: name("event.provider", &provider)? },
-        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage: number, words: message }) => {
+        K::ApiOverrideEnded(provider) => EventKind::ApiOverrideEnded { provider: name("event.provider", &provider)? },
+        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage: number, message }) => {
             let (to, stage) = (revision("event.to", &to)?, stage("event.stage", number)?);
             EventKind::RolloutMoved { id, to, edge, stage, message }
         }

@@ -27,7 +27,7 @@ mod scalars;
 pub use backup::{BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter};
 pub use blob::{BLOB_MAX, BlobError, BlobHash, Chunked, VALUE_MAX, assemble, chunk, parts_of, sha256};
 pub use codec::{FORMAT, RecordError};
-pub use cost::{SavedCostState, decode_kept_books, encode_kept_books};
+pub use cost::{SavedCostState, decode_cost_state, encode_cost_state};
 pub use database::{DATABASES, INCARNATION, database_key, decode_database, encode_database};
 pub use fleet::{decode_fleet, encode_fleet};
 pub use input::{

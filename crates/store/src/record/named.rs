@@ -177,9 +177,9 @@ impl Wire for NamedIntents {
     fn to_wire(&self) -> w::NamedIntents {
         let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
         let api_override =
-            |NamedApiOverride { provider, impaired, reason, by, until }: &NamedApiOverride| w::NamedApiWord {
+            |NamedApiOverride { provider, impaired, reason, by, until }: &NamedApiOverride| w::NamedApiOverride {
                 provider: provider.to_string(),
-                trouble: *impaired,
+                impaired: *impaired,
                 reason: reason.clone(),
                 by: by.0.clone(),
                 until: until.0,
@@ -187,7 +187,7 @@ impl Wire for NamedIntents {
         let Automation { safety, economic } = automation;
         let drain = |NamedDrain { id, location, service, until, grace, reason, by, at }: &NamedDrain| w::NamedDrain {
             id: *id,
-            place: location.to_string(),
+            location: location.to_string(),
             service: service.as_ref().map(ToString::to_string),
             until: until.map(|t| t.0),
             grace_ms: grace.0,
@@ -196,7 +196,7 @@ impl Wire for NamedIntents {
             at: at.0,
         };
         let restore = |NamedRestore { location, service, at }: &NamedRestore| w::NamedRestore {
-            place: location.to_string(),
+            location: location.to_string(),
             service: service.as_ref().map(ToString::to_string),
             at: at.0,
         };
@@ -207,25 +207,18 @@ impl Wire for NamedIntents {
             economic: Some(economic.to_wire()),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(|t| t.0),
-            api_words: api_overrides.iter().map(api_override).collect(),
+            api_overrides: api_overrides.iter().map(api_override).collect(),
         }
     }
     fn from_wire(msg: w::NamedIntents) -> Result<Self, RecordError> {
-        let w::NamedIntents {
-            drains,
-            restores,
-            safety,
-            economic,
-            ramps_paused,
-            ramps_aborted_until,
-            api_words: api_overrides,
-        } = msg;
-        let api_override = |w::NamedApiWord { provider, trouble: impaired, reason, by, until }| {
+        let w::NamedIntents { drains, restores, safety, economic, ramps_paused, ramps_aborted_until, api_overrides } =
+            msg;
+        let api_override = |w::NamedApiOverride { provider, impaired, reason, by, until }| {
             let provider = name("intents.api_words", &provider)?;
             Ok(NamedApiOverride { provider, impaired, reason, by: Principal(by), until: Wall(until) })
         };
         let service = |of: Option<String>| of.map(|s| name("intents.service", &s)).transpose();
-        let drain = |w::NamedDrain { id, place: p, service: of, until, grace_ms, reason, by, at }| {
+        let drain = |w::NamedDrain { id, location: p, service: of, until, grace_ms, reason, by, at }| {
             Ok(NamedDrain {
                 id,
                 location: parse_location("intents.place", &p)?,
@@ -237,7 +230,7 @@ impl Wire for NamedIntents {
                 at: Wall(at),
             })
         };
-        let restore = |w::NamedRestore { place: p, service: of, at }| {
+        let restore = |w::NamedRestore { location: p, service: of, at }| {
             Ok(NamedRestore { location: parse_location("intents.place", &p)?, service: service(of)?, at: Wall(at) })
         };
         Ok(Self {

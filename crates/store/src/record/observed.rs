@@ -84,7 +84,7 @@ impl Wire for Observations {
                 false => lost_members.iter().map(|m| m.since.0).collect(),
             },
             held_receivers: held_receivers.iter().map(|r| u32::from(r.0)).collect(),
-            weighed: unless_empty(cost),
+            cost: unless_empty(cost),
             pods: unless_empty(pods),
             intents: Some(intents.to_wire()),
             wall: wall.0,
@@ -99,7 +99,7 @@ impl Wire for Observations {
             lost_members,
             mut lost_since,
             held_receivers,
-            weighed: cost,
+            cost,
             pods,
             intents,
             wall,
@@ -148,7 +148,7 @@ impl Wire for TrafficStats {
             slow,
             slow_requests,
             slow_duration: Millis(slow_ms),
-            slow_baseline: Millis(usual_ms),
+            slow_baseline: Millis(baseline_ms),
         } = *self;
         let (service, region, group) = (service.0, u32::from(region.0), u32::from(group.0));
         w::Traffic {
@@ -156,15 +156,15 @@ impl Wire for TrafficStats {
             region,
             group,
             edges,
-            erring: degraded,
+            degraded,
             failing,
-            answered: succeeding,
+            succeeding,
             issued,
             errors,
             slow,
             slow_requests,
             slow_ms,
-            usual_ms,
+            baseline_ms,
         }
     }
     fn from_wire(msg: w::Traffic) -> Result<Self, RecordError> {
@@ -173,15 +173,15 @@ impl Wire for TrafficStats {
             region,
             group,
             edges,
-            erring: degraded,
+            degraded,
             failing,
-            answered: succeeding,
+            succeeding,
             issued,
             errors,
             slow,
             slow_requests,
             slow_ms,
-            usual_ms,
+            baseline_ms,
         } = msg;
         Ok(Self {
             service: ServiceIx(service),
@@ -196,7 +196,7 @@ impl Wire for TrafficStats {
             slow,
             slow_requests,
             slow_duration: Millis(slow_ms),
-            slow_baseline: Millis(usual_ms),
+            slow_baseline: Millis(baseline_ms),
         })
     }
 }
@@ -232,7 +232,7 @@ impl Wire for VantageReport {
             arrived: arrived.0,
             references_reached: u32::from(*references_reached),
             reference_networks: u32::from(*reference_networks),
-            self_doubt: *unreliable,
+            unreliable: *unreliable,
             targets: targets.iter().map(state).collect(),
             rtt: rtt.iter().map(|r| r.0).collect(),
             cause_targets: causes.iter().map(|c| c.0).collect(),
@@ -248,7 +248,7 @@ impl Wire for VantageReport {
             arrived,
             references_reached,
             reference_networks,
-            self_doubt: unreliable,
+            unreliable,
             targets,
             rtt,
             cause_targets,
@@ -296,19 +296,11 @@ impl Wire for Intents {
             economic: Some(economic.to_wire()),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(|t| t.0),
-            api_words: to_wire_all(api_overrides),
+            api_overrides: to_wire_all(api_overrides),
         }
     }
     fn from_wire(msg: w::Intents) -> Result<Self, RecordError> {
-        let w::Intents {
-            drains,
-            restores,
-            safety,
-            economic,
-            ramps_paused,
-            ramps_aborted_until,
-            api_words: api_overrides,
-        } = msg;
+        let w::Intents { drains, restores, safety, economic, ramps_paused, ramps_aborted_until, api_overrides } = msg;
         Ok(Self {
             drains: from_wire_all(drains)?,
             restores: from_wire_all(restores)?,
@@ -324,14 +316,14 @@ impl Wire for Intents {
 }
 
 impl Wire for ApiOverride {
-    type Msg = w::ApiWord;
-    fn to_wire(&self) -> w::ApiWord {
+    type Msg = w::ApiOverride;
+    fn to_wire(&self) -> w::ApiOverride {
         let Self { provider, impaired, reason, by, until } = self;
         let (reason, by) = (reason.clone(), by.0.clone());
-        w::ApiWord { provider: u32::from(provider.0), trouble: *impaired, reason, by, until: until.0 }
+        w::ApiOverride { provider: u32::from(provider.0), impaired: *impaired, reason, by, until: until.0 }
     }
     fn from_wire(
-        w::ApiWord { provider, trouble: impaired, reason, by, until }: w::ApiWord,
+        w::ApiOverride { provider, impaired, reason, by, until }: w::ApiOverride,
     ) -> Result<Self, RecordError> {
         let provider = ProviderIx(narrow("api_word.provider", provider)?);
         Ok(Self { provider, impaired, reason, by: Principal(by), until: Wall(until) })

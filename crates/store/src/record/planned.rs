@@ -27,13 +27,11 @@ impl Wire for Plan {
         w::Plan {
             fleet: fleet.0.to_vec(),
             splits: to_wire_all(splits),
-            endpoints_out: excluded_endpoints.iter().map(|e| e.0).collect(),
+            excluded_endpoints: excluded_endpoints.iter().map(|e| e.0).collect(),
             replicas: to_wire_all(replicas),
         }
     }
-    fn from_wire(
-        w::Plan { fleet, splits, endpoints_out: excluded_endpoints, replicas }: w::Plan,
-    ) -> Result<Self, RecordError> {
+    fn from_wire(w::Plan { fleet, splits, excluded_endpoints, replicas }: w::Plan) -> Result<Self, RecordError> {
         Ok(Self {
             fleet: revision("plan.fleet", &fleet)?,
             splits: from_wire_all(splits)?,
@@ -50,7 +48,7 @@ impl Wire for ClassSplit {
         let serving = match serving {
             Serving::Routed { shed } => w::class_split::Serving::RoutedShedBps(bps_out(*shed)),
             Serving::WrongJurisdiction => w::class_split::Serving::WrongJurisdiction(w::Nothing {}),
-            Serving::NoRegion => w::class_split::Serving::NoPlace(w::Nothing {}),
+            Serving::NoRegion => w::class_split::Serving::NoRegion(w::Nothing {}),
         };
         let weight =
             |Weight { region, share }: &Weight| w::Weight { region: u32::from(region.0), share_bps: bps_out(*share) };
@@ -68,7 +66,7 @@ impl Wire for ClassSplit {
         let serving = match serving.ok_or_else(|| missing("split.serving"))? {
             w::class_split::Serving::RoutedShedBps(shed) => Serving::Routed { shed: bps("split.shed", shed)? },
             w::class_split::Serving::WrongJurisdiction(w::Nothing {}) => Serving::WrongJurisdiction,
-            w::class_split::Serving::NoPlace(w::Nothing {}) => Serving::NoRegion,
+            w::class_split::Serving::NoRegion(w::Nothing {}) => Serving::NoRegion,
         };
         let region = |r| Ok::<_, RecordError>(RegionIx(narrow("split.region", r)?));
         let weight = |w::Weight { region: r, share_bps }| {
@@ -135,14 +133,14 @@ impl Wire for PlannerState {
             displaced: to_wire_all(displaced),
             cut_off: to_wire_all(cut_off),
             paths: to_wire_all(paths),
-            blamed: to_wire_all(passive_failures),
+            passive_failures: to_wire_all(passive_failures),
             outliers: to_wire_all(outliers),
             apis: to_wire_all(apis),
             partition: partition.as_ref().map(Wire::to_wire),
             suspected_paths: to_wire_all(suspected_paths),
-            unheard: to_wire_all(low_visibility),
-            received: to_wire_all(diversions),
-            followed: to_wire_all(followed_failures),
+            low_visibility: to_wire_all(low_visibility),
+            diversions: to_wire_all(diversions),
+            followed_failures: to_wire_all(followed_failures),
             pools: to_wire_all(pools),
         }
     }
@@ -161,14 +159,14 @@ impl Wire for PlannerState {
             displaced,
             cut_off,
             paths,
-            blamed: passive_failures,
+            passive_failures,
             outliers,
             apis,
             partition,
             suspected_paths,
-            unheard: low_visibility,
-            received: diversions,
-            followed: followed_failures,
+            low_visibility,
+            diversions,
+            followed_failures,
             pools,
         } = msg;
         let moments = |each: Vec<w::MaybeMono>| each.into_iter().map(|w::MaybeMono { at }| at.map(Mono)).collect();
@@ -219,12 +217,10 @@ impl Wire for CutOffProber {
             vantage: u32::from(vantage.0),
             since: since.0,
             cause: Some(cause),
-            well_since: healthy_since.map(|m| m.0),
+            healthy_since: healthy_since.map(|m| m.0),
         }
     }
-    fn from_wire(
-        w::CutOff { vantage, since, cause, well_since: healthy_since }: w::CutOff,
-    ) -> Result<Self, RecordError> {
+    fn from_wire(w::CutOff { vantage, since, cause, healthy_since }: w::CutOff) -> Result<Self, RecordError> {
         use w::cut_off::Cause;
         let cause = match cause.ok_or_else(|| missing("state.cut_off"))? {
             Cause::ReferencesReached(reached) => {
@@ -259,64 +255,64 @@ impl Wire for Partition {
 }
 
 impl Wire for ApiImpairment {
-    type Msg = w::ApiTrouble;
-    fn to_wire(&self) -> w::ApiTrouble {
-        use w::api_trouble::Cause;
+    type Msg = w::ApiImpairment;
+    fn to_wire(&self) -> w::ApiImpairment {
+        use w::api_impairment::Cause;
         let Self { provider, since, cause } = self;
         let cause = match cause {
             ApiCause::Probed { healthy_since, failing, eligible, voters } => Cause::Probed(w::ApiProbed {
-                well_since: healthy_since.map(|m| m.0),
+                healthy_since: healthy_since.map(|m| m.0),
                 failing: u32::from(*failing),
                 eligible: u32::from(*eligible),
-                electorate: u32::from(*voters),
+                voters: u32::from(*voters),
             }),
-            ApiCause::Override { by, reason } => Cause::Told(w::ApiTold { by: by.clone(), reason: reason.clone() }),
-        };
-        w::ApiTrouble { provider: u32::from(provider.0), since: since.0, cause: Some(cause) }
-    }
-    fn from_wire(w::ApiTrouble { provider, since, cause }: w::ApiTrouble) -> Result<Self, RecordError> {
-        use w::api_trouble::Cause;
-        let cause = match cause.ok_or_else(|| missing("state.apis"))? {
-            Cause::Probed(w::ApiProbed { well_since: healthy_since, failing, eligible, electorate: voters }) => {
-                ApiCause::Probed {
-                    healthy_since: healthy_since.map(Mono),
-                    failing: narrow("api.failing", failing)?,
-                    eligible: narrow("api.eligible", eligible)?,
-                    voters: narrow("api.electorate", voters)?,
-                }
+            ApiCause::Override { by, reason } => {
+                Cause::Overridden(w::ApiOverridden { by: by.clone(), reason: reason.clone() })
             }
-            Cause::Told(w::ApiTold { by, reason }) => ApiCause::Override { by, reason },
+        };
+        w::ApiImpairment { provider: u32::from(provider.0), since: since.0, cause: Some(cause) }
+    }
+    fn from_wire(w::ApiImpairment { provider, since, cause }: w::ApiImpairment) -> Result<Self, RecordError> {
+        use w::api_impairment::Cause;
+        let cause = match cause.ok_or_else(|| missing("state.apis"))? {
+            Cause::Probed(w::ApiProbed { healthy_since, failing, eligible, voters }) => ApiCause::Probed {
+                healthy_since: healthy_since.map(Mono),
+                failing: narrow("api.failing", failing)?,
+                eligible: narrow("api.eligible", eligible)?,
+                voters: narrow("api.electorate", voters)?,
+            },
+            Cause::Overridden(w::ApiOverridden { by, reason }) => ApiCause::Override { by, reason },
         };
         Ok(Self { provider: ProviderIx(narrow("api.provider", provider)?), since: Mono(since), cause })
     }
 }
 
 impl Wire for PassiveFailure {
-    type Msg = w::Blame;
-    fn to_wire(&self) -> w::Blame {
+    type Msg = w::PassiveFailure;
+    fn to_wire(&self) -> w::PassiveFailure {
         let Self { service, region, health, since, last_seen, relapses, affected, edges, rate, slowness } = *self;
-        w::Blame {
+        w::PassiveFailure {
             service: service.0,
             region: u32::from(region.0),
             health: health_out(health),
             since: since.0,
-            seen: last_seen.0,
+            last_seen: last_seen.0,
             relapses: u32::from(relapses),
-            against: affected,
+            affected,
             edges,
             rate_bps: bps_out(rate),
             slowness: slowness.map(|s| s.to_wire()),
         }
     }
-    fn from_wire(msg: w::Blame) -> Result<Self, RecordError> {
-        let w::Blame {
+    fn from_wire(msg: w::PassiveFailure) -> Result<Self, RecordError> {
+        let w::PassiveFailure {
             service,
             region,
             health: of,
             since,
-            seen: last_seen,
+            last_seen,
             relapses,
-            against: affected,
+            affected,
             edges,
             rate_bps,
             slowness,
@@ -339,11 +335,11 @@ impl Wire for PassiveFailure {
 impl Wire for Slowness {
     type Msg = w::Slowness;
     fn to_wire(&self) -> w::Slowness {
-        let Self { mean: Millis(took_ms), baseline: Millis(usual_ms) } = *self;
-        w::Slowness { took_ms, usual_ms }
+        let Self { mean: Millis(mean_ms), baseline: Millis(baseline_ms) } = *self;
+        w::Slowness { mean_ms, baseline_ms }
     }
-    fn from_wire(w::Slowness { took_ms, usual_ms }: w::Slowness) -> Result<Self, RecordError> {
-        Ok(Self { mean: Millis(took_ms), baseline: Millis(usual_ms) })
+    fn from_wire(w::Slowness { mean_ms, baseline_ms }: w::Slowness) -> Result<Self, RecordError> {
+        Ok(Self { mean: Millis(mean_ms), baseline: Millis(baseline_ms) })
     }
 }
 
@@ -360,17 +356,16 @@ impl Wire for PathFailure {
             from: Some(from),
             to: u32::from(to.0),
             since: since.0,
-            well_since: healthy_since.map(|m| m.0),
+            healthy_since: healthy_since.map(|m| m.0),
             failing: u32::from(*failing),
             near: u32::from(*near),
-            well: u32::from(*healthy),
+            healthy: u32::from(*healthy),
             elsewhere: u32::from(*elsewhere),
         }
     }
     fn from_wire(msg: w::PathFailure) -> Result<Self, RecordError> {
         use w::path_failure::From;
-        let w::PathFailure { from, to, since, well_since: healthy_since, failing, near, well: healthy, elsewhere } =
-            msg;
+        let w::PathFailure { from, to, since, healthy_since, failing, near, healthy, elsewhere } = msg;
         let from = match from.ok_or_else(|| missing("path.from"))? {
             From::Group(g) => PathFrom::Group(GroupIx(narrow("path.group", g)?)),
             From::Provider(p) => PathFrom::Provider(ProviderIx(narrow("path.provider", p)?)),
@@ -413,37 +408,39 @@ impl Wire for Outlier {
     type Msg = w::Outlier;
     fn to_wire(&self) -> w::Outlier {
         let Self { endpoint, failure } = self;
-        w::Outlier { endpoint: endpoint.0, blame: Some(failure.to_wire()) }
+        w::Outlier { endpoint: endpoint.0, failure: Some(failure.to_wire()) }
     }
-    fn from_wire(w::Outlier { endpoint, blame: failure }: w::Outlier) -> Result<Self, RecordError> {
+    fn from_wire(w::Outlier { endpoint, failure }: w::Outlier) -> Result<Self, RecordError> {
         Ok(Self { endpoint: EndpointIx(endpoint), failure: required("outlier.blame", failure)? })
     }
 }
 
 impl Wire for Diversion {
-    type Msg = w::Received;
-    fn to_wire(&self) -> w::Received {
+    type Msg = w::Diversion;
+    fn to_wire(&self) -> w::Diversion {
         let Self { service, from, to, since, at, baseline } = *self;
         let (from, to) = (u32::from(from.0), u32::from(to.0));
-        w::Received { service: service.0, from, to, since: since.0, at: at.0, usual_bps: bps_out(baseline) }
+        w::Diversion { service: service.0, from, to, since: since.0, at: at.0, baseline_bps: bps_out(baseline) }
     }
-    fn from_wire(w::Received { service, from, to, since, at, usual_bps }: w::Received) -> Result<Self, RecordError> {
+    fn from_wire(
+        w::Diversion { service, from, to, since, at, baseline_bps }: w::Diversion,
+    ) -> Result<Self, RecordError> {
         Ok(Self {
             service: ServiceIx(service),
             from: RegionIx(narrow("received.from", from)?),
             to: RegionIx(narrow("received.to", to)?),
             since: Mono(since),
             at: Mono(at),
-            baseline: bps("received.usual", usual_bps)?,
+            baseline: bps("received.usual", baseline_bps)?,
         })
     }
 }
 
 impl Wire for FollowedFailure {
-    type Msg = w::Followed;
-    fn to_wire(&self) -> w::Followed {
+    type Msg = w::FollowedFailure;
+    fn to_wire(&self) -> w::FollowedFailure {
         let Self { service, from, to, since, until, origin_rate, rate, slow } = *self;
-        w::Followed {
+        w::FollowedFailure {
             service: service.0,
             from: u32::from(from.0),
             to: u32::from(to.0),
@@ -454,8 +451,8 @@ impl Wire for FollowedFailure {
             slow,
         }
     }
-    fn from_wire(msg: w::Followed) -> Result<Self, RecordError> {
-        let w::Followed { service, from, to, since, until, origin_bps, rate_bps, slow } = msg;
+    fn from_wire(msg: w::FollowedFailure) -> Result<Self, RecordError> {
+        let w::FollowedFailure { service, from, to, since, until, origin_bps, rate_bps, slow } = msg;
         Ok(Self {
             service: ServiceIx(service),
             from: RegionIx(narrow("followed.from", from)?),
@@ -470,24 +467,26 @@ impl Wire for FollowedFailure {
 }
 
 impl Wire for LowVisibility {
-    type Msg = w::Unheard;
-    fn to_wire(&self) -> w::Unheard {
+    type Msg = w::LowVisibility;
+    fn to_wire(&self) -> w::LowVisibility {
         let Self { provider, until } = self;
-        w::Unheard { provider: u32::from(provider.0), until: until.map(|m| m.0) }
+        w::LowVisibility { provider: u32::from(provider.0), until: until.map(|m| m.0) }
     }
-    fn from_wire(w::Unheard { provider, until }: w::Unheard) -> Result<Self, RecordError> {
+    fn from_wire(w::LowVisibility { provider, until }: w::LowVisibility) -> Result<Self, RecordError> {
         Ok(Self { provider: ProviderIx(narrow("unheard.provider", provider)?), until: until.map(Mono) })
     }
 }
 
 impl Wire for DisplacedShare {
-    type Msg = w::Displaced;
-    fn to_wire(&self) -> w::Displaced {
+    type Msg = w::DisplacedShare;
+    fn to_wire(&self) -> w::DisplacedShare {
         let Self { class, group, region, share } = self;
         let (group, region) = (u32::from(group.0), u32::from(region.0));
-        w::Displaced { class: class.0, group, region, share_bps: bps_out(*share) }
+        w::DisplacedShare { class: class.0, group, region, share_bps: bps_out(*share) }
     }
-    fn from_wire(w::Displaced { class, group, region, share_bps }: w::Displaced) -> Result<Self, RecordError> {
+    fn from_wire(
+        w::DisplacedShare { class, group, region, share_bps }: w::DisplacedShare,
+    ) -> Result<Self, RecordError> {
         Ok(Self {
             class: ClassIx(class),
             group: GroupIx(narrow("displaced.group", group)?),
@@ -501,10 +500,10 @@ impl Wire for EndpointHealth {
     type Msg = w::EndpointHealth;
     fn to_wire(&self) -> w::EndpointHealth {
         let Self { health, since, healthy_since } = self;
-        w::EndpointHealth { health: health_out(*health), since: since.0, well_since: healthy_since.map(|m| m.0) }
+        w::EndpointHealth { health: health_out(*health), since: since.0, healthy_since: healthy_since.map(|m| m.0) }
     }
     fn from_wire(
-        w::EndpointHealth { health: h, since, well_since: healthy_since }: w::EndpointHealth,
+        w::EndpointHealth { health: h, since, healthy_since }: w::EndpointHealth,
     ) -> Result<Self, RecordError> {
         Ok(Self { health: health("state.endpoints", h)?, since: Mono(since), healthy_since: healthy_since.map(Mono) })
     }
@@ -567,10 +566,10 @@ impl Wire for Verdict {
     fn to_wire(&self) -> w::Verdict {
         let Self { subject, health, since, voters, eligible, agreeing, agreeing_providers, votes } = self;
         w::Verdict {
-            accused: Some(subject.to_wire()),
+            subject: Some(subject.to_wire()),
             health: health_out(*health),
             since: since.0,
-            electorate: u32::from(*voters),
+            voters: u32::from(*voters),
             eligible: u32::from(*eligible),
             agreeing: u32::from(*agreeing),
             agreeing_providers: u32::from(*agreeing_providers),
@@ -578,16 +577,7 @@ impl Wire for Verdict {
         }
     }
     fn from_wire(msg: w::Verdict) -> Result<Self, RecordError> {
-        let w::Verdict {
-            accused: subject,
-            health: h,
-            since,
-            electorate: voters,
-            eligible,
-            agreeing,
-            agreeing_providers,
-            votes,
-        } = msg;
+        let w::Verdict { subject, health: h, since, voters, eligible, agreeing, agreeing_providers, votes } = msg;
         Ok(Self {
             subject: required("verdict.accused", subject)?,
             health: health("verdict.health", h)?,

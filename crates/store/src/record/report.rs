@@ -114,45 +114,45 @@ impl Wire for Reason {
                 Kind::DeniedByPolicy(w::PolicyDenial { kind: kind_out(*kind), reason: reason.clone() })
             }
             Self::Unfit { subject, health } => {
-                Kind::Unfit(w::Unfit { accused: Some(subject.to_wire()), health: health_out(*health) })
+                Kind::Unfit(w::Unfit { subject: Some(subject.to_wire()), health: health_out(*health) })
             }
-            Self::Unreachable { failing, near, healthy, elsewhere } => Kind::NotReached(w::NotReached {
+            Self::Unreachable { failing, near, healthy, elsewhere } => Kind::Unreachable(w::Unreachable {
                 failing: u32::from(*failing),
                 near: u32::from(*near),
-                well: u32::from(*healthy),
+                healthy: u32::from(*healthy),
                 elsewhere: u32::from(*elsewhere),
             }),
             Self::RequestErrors { affected, edges, rate } => {
-                Kind::Erring(w::Erring { against: *affected, edges: *edges, rate_bps: bps_out(*rate) })
+                Kind::RequestErrors(w::RequestErrors { affected: *affected, edges: *edges, rate_bps: bps_out(*rate) })
             }
             Self::Slow { affected, edges, slowness } => {
-                Kind::Slow(w::Slow { against: *affected, edges: *edges, slowness: Some(slowness.to_wire()) })
+                Kind::Slow(w::Slow { affected: *affected, edges: *edges, slowness: Some(slowness.to_wire()) })
             }
             Self::UserPath { affected, eligible } => {
-                Kind::UserPath(w::AtUserPath { against: u32::from(*affected), eligible: u32::from(*eligible) })
+                Kind::UserPath(w::UserPathFailure { affected: u32::from(*affected), eligible: u32::from(*eligible) })
             }
-            Self::Recovering { left } => Kind::ComingUpMs(left.0),
+            Self::Recovering { left } => Kind::RecoveringMs(left.0),
             Self::Drained { id } => Kind::Drained(*id),
             Self::NoEndpoint => Kind::NoEndpoint(N),
             Self::Full { limit } => Kind::FullMrps(limit.0),
             Self::FartherRing { ring } => Kind::FartherRing(u32::from(*ring)),
-            Self::MoreExpensive => Kind::Dearer(N),
+            Self::MoreExpensive => Kind::MoreExpensive(N),
             Self::ProviderShare { max } => Kind::ProviderShareBps(bps_out(*max)),
             Self::ShareCap { cap, left } => Kind::ShareCap(w::ShareCap { cap_bps: bps_out(*cap), left_ms: left.0 }),
-            Self::DwellTime { left } => Kind::MinResidencyMs(left.0),
+            Self::DwellTime { left } => Kind::DwellTimeMs(left.0),
             Self::Frozen { reason } => Kind::Frozen(reason.clone()),
-            Self::ApiImpaired { provider } => Kind::ApiTrouble(u32::from(provider.0)),
+            Self::ApiImpaired { provider } => Kind::ApiImpaired(u32::from(provider.0)),
             Self::AutomationPaused { kind } => Kind::AutomationPaused(kind_out(*kind)),
             Self::RampHeld => Kind::RampHeld(N),
-            Self::BelowMargin { margin } => Kind::NotWorthItBps(bps_out(*margin)),
-            Self::Cost(decision) => Kind::Weighed(Box::new(decision.to_wire())),
-            Self::Evicted { endpoints, total } => Kind::Evicted(w::Evicted { endpoints: *endpoints, of: *total }),
-            Self::MassFailureHold => Kind::Doubted(N),
+            Self::BelowMargin { margin } => Kind::BelowMarginBps(bps_out(*margin)),
+            Self::Cost(decision) => Kind::Cost(Box::new(decision.to_wire())),
+            Self::Evicted { endpoints, total } => Kind::Evicted(w::Evicted { endpoints: *endpoints, total: *total }),
+            Self::MassFailureHold => Kind::MassFailureHold(N),
             Self::AllDownHeld => Kind::AllDownHeld(N),
             Self::SafetyFirst => Kind::SafetyFirst(N),
             Self::Unsettled { left } => Kind::UnsettledMs(left.0),
             Self::FailureFollowed { from, to } => {
-                Kind::Followed(w::FollowedTo { from: u32::from(from.0), to: u32::from(to.0) })
+                Kind::FailureFollowed(w::FailureFollowed { from: u32::from(from.0), to: u32::from(to.0) })
             }
             Self::ReadyPods { region, ready } => {
                 Kind::ReadyPods(w::ReadyPods { region: region.to_wire(), ready: *ready })
@@ -172,48 +172,50 @@ impl Wire for Reason {
             Kind::DeniedByPolicy(w::PolicyDenial { kind: total, reason }) => {
                 Self::DeniedByPolicy { kind: kind("reason.denied", total)?, reason }
             }
-            Kind::Unfit(w::Unfit { accused: subject, health: h }) => {
+            Kind::Unfit(w::Unfit { subject, health: h }) => {
                 Self::Unfit { subject: required("reason.accused", subject)?, health: health("reason.health", h)? }
             }
-            Kind::NotReached(w::NotReached { failing, near, well: healthy, elsewhere }) => Self::Unreachable {
+            Kind::Unreachable(w::Unreachable { failing, near, healthy, elsewhere }) => Self::Unreachable {
                 failing: narrow("reason.failing", failing)?,
                 near: narrow("reason.near", near)?,
                 healthy: narrow("reason.well", healthy)?,
                 elsewhere: narrow("reason.elsewhere", elsewhere)?,
             },
-            Kind::Erring(w::Erring { against: affected, edges, rate_bps }) => {
+            Kind::RequestErrors(w::RequestErrors { affected, edges, rate_bps }) => {
                 Self::RequestErrors { affected, edges, rate: bps("reason.rate", rate_bps)? }
             }
-            Kind::Slow(w::Slow { against: affected, edges, slowness }) => {
+            Kind::Slow(w::Slow { affected, edges, slowness }) => {
                 Self::Slow { affected, edges, slowness: required("reason.slowness", slowness)? }
             }
-            Kind::UserPath(w::AtUserPath { against: affected, eligible }) => Self::UserPath {
+            Kind::UserPath(w::UserPathFailure { affected, eligible }) => Self::UserPath {
                 affected: narrow("reason.against", affected)?,
                 eligible: narrow("reason.eligible", eligible)?,
             },
-            Kind::ComingUpMs(left) => Self::Recovering { left: Millis(left) },
+            Kind::RecoveringMs(left) => Self::Recovering { left: Millis(left) },
             Kind::Drained(id) => Self::Drained { id },
             Kind::NoEndpoint(w::Nothing {}) => Self::NoEndpoint,
             Kind::FullMrps(limit) => Self::Full { limit: MilliRps(limit) },
             Kind::FartherRing(ring) => Self::FartherRing { ring: narrow("reason.ring", ring)? },
-            Kind::Dearer(w::Nothing {}) => Self::MoreExpensive,
+            Kind::MoreExpensive(w::Nothing {}) => Self::MoreExpensive,
             Kind::ProviderShareBps(max) => Self::ProviderShare { max: bps("reason.provider_share", max)? },
             Kind::ShareCap(w::ShareCap { cap_bps, left_ms }) => {
                 Self::ShareCap { cap: bps("reason.share_cap", cap_bps)?, left: Millis(left_ms) }
             }
-            Kind::MinResidencyMs(left) => Self::DwellTime { left: Millis(left) },
+            Kind::DwellTimeMs(left) => Self::DwellTime { left: Millis(left) },
             Kind::Frozen(reason) => Self::Frozen { reason },
-            Kind::ApiTrouble(total) => Self::ApiImpaired { provider: ProviderIx(narrow("reason.api_trouble", total)?) },
+            Kind::ApiImpaired(total) => {
+                Self::ApiImpaired { provider: ProviderIx(narrow("reason.api_trouble", total)?) }
+            }
             Kind::AutomationPaused(total) => Self::AutomationPaused { kind: kind("reason.paused", total)? },
             Kind::RampHeld(w::Nothing {}) => Self::RampHeld,
-            Kind::NotWorthItBps(margin) => Self::BelowMargin { margin: bps("reason.margin", margin)? },
-            Kind::Weighed(decision) => Self::Cost(Box::new(Wire::from_wire(*decision)?)),
-            Kind::Evicted(w::Evicted { endpoints, of: total }) => Self::Evicted { endpoints, total },
-            Kind::Doubted(w::Nothing {}) => Self::MassFailureHold,
+            Kind::BelowMarginBps(margin) => Self::BelowMargin { margin: bps("reason.margin", margin)? },
+            Kind::Cost(decision) => Self::Cost(Box::new(Wire::from_wire(*decision)?)),
+            Kind::Evicted(w::Evicted { endpoints, total }) => Self::Evicted { endpoints, total },
+            Kind::MassFailureHold(w::Nothing {}) => Self::MassFailureHold,
             Kind::AllDownHeld(w::Nothing {}) => Self::AllDownHeld,
             Kind::SafetyFirst(w::Nothing {}) => Self::SafetyFirst,
             Kind::UnsettledMs(left) => Self::Unsettled { left: Millis(left) },
-            Kind::Followed(w::FollowedTo { from, to }) => Self::FailureFollowed {
+            Kind::FailureFollowed(w::FailureFollowed { from, to }) => Self::FailureFollowed {
                 from: RegionIx(narrow("reason.followed.from", from)?),
                 to: RegionIx(narrow("reason.followed.to", to)?),
             },
@@ -232,16 +234,16 @@ impl Wire for Alarm {
         use w::alarm::Kind;
         let kind = match self {
             Self::AllDown { class } => Kind::AllDown(class.0),
-            Self::NoRegion { class } => Kind::NoPlace(class.0),
-            Self::MassFailureHold { service } => Kind::Doubt(service.0),
+            Self::NoRegion { class } => Kind::NoRegion(class.0),
+            Self::MassFailureHold { service } => Kind::MassFailureHold(service.0),
             Self::Shedding { class, group, shed } => {
                 Kind::Shedding(w::Shedding { class: class.0, group: u32::from(group.0), shed_bps: bps_out(*shed) })
             }
             Self::LongUnknown { region } => Kind::LongUnknown(u32::from(region.0)),
             Self::CutOff { vantage } => Kind::CutOff(u32::from(vantage.0)),
-            Self::ApiImpaired { provider } => Kind::ApiTrouble(u32::from(provider.0)),
+            Self::ApiImpaired { provider } => Kind::ApiImpaired(u32::from(provider.0)),
             Self::Partition => Kind::Partition(w::Nothing {}),
-            Self::FailureFollowed { service } => Kind::Followed(service.0),
+            Self::FailureFollowed { service } => Kind::FailureFollowed(service.0),
             Self::ClusterUnreachable { cluster, api_error } => Kind::ClusterUnreachable(w::ClusterUnreachable {
                 cluster: cluster.to_wire(),
                 api_error: api_error.clone(),
@@ -257,8 +259,8 @@ impl Wire for Alarm {
         use w::alarm::Kind;
         Ok(match kind.ok_or_else(|| missing("alarm"))? {
             Kind::AllDown(class) => Self::AllDown { class: ClassIx(class) },
-            Kind::NoPlace(class) => Self::NoRegion { class: ClassIx(class) },
-            Kind::Doubt(service) => Self::MassFailureHold { service: ServiceIx(service) },
+            Kind::NoRegion(class) => Self::NoRegion { class: ClassIx(class) },
+            Kind::MassFailureHold(service) => Self::MassFailureHold { service: ServiceIx(service) },
             Kind::Shedding(w::Shedding { class, group, shed_bps }) => Self::Shedding {
                 class: ClassIx(class),
                 group: GroupIx(narrow("alarm.group", group)?),
@@ -266,9 +268,9 @@ impl Wire for Alarm {
             },
             Kind::LongUnknown(region) => Self::LongUnknown { region: RegionIx(narrow("alarm.region", region)?) },
             Kind::CutOff(vantage) => Self::CutOff { vantage: VantageIx(narrow("alarm.cut_off", vantage)?) },
-            Kind::ApiTrouble(total) => Self::ApiImpaired { provider: ProviderIx(narrow("alarm.api_trouble", total)?) },
+            Kind::ApiImpaired(total) => Self::ApiImpaired { provider: ProviderIx(narrow("alarm.api_trouble", total)?) },
             Kind::Partition(w::Nothing {}) => Self::Partition,
-            Kind::Followed(service) => Self::FailureFollowed { service: ServiceIx(service) },
+            Kind::FailureFollowed(service) => Self::FailureFollowed { service: ServiceIx(service) },
             Kind::ClusterUnreachable(w::ClusterUnreachable { cluster, api_error }) => {
                 Self::ClusterUnreachable { cluster: Wire::from_wire(cluster)?, api_error }
             }

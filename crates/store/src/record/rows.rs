@@ -52,7 +52,7 @@ pub struct LeaderRow {
 }
 
 record! {
-    encode_leader_row, decode_leader_row, LeaderRow, Driver, "driver";
+    encode_leader_row, decode_leader_row, LeaderRow, LeaderRow, "driver";
     encode_row, decode_row, Row, Row, "store row";
     encode_batch, decode_batch, Batch, Batch, "batch of changes";
     encode_lease, decode_lease, LeaseRow, Lease, "lease";
@@ -97,13 +97,19 @@ impl Wire for LeaseRow {
 }
 
 impl Wire for LeaderRow {
-    type Msg = w::Driver;
-    fn to_wire(&self) -> w::Driver {
+    type Msg = w::LeaderRow;
+    fn to_wire(&self) -> w::LeaderRow {
         let Self { term, heartbeat, name, api, stepping_down } = self;
-        w::Driver { term: *term, beat: *heartbeat, name: name.clone(), api: api.clone(), yields: *stepping_down }
+        w::LeaderRow {
+            term: *term,
+            heartbeat: *heartbeat,
+            name: name.clone(),
+            api: api.clone(),
+            stepping_down: *stepping_down,
+        }
     }
     fn from_wire(
-        w::Driver { term, beat: heartbeat, name, api, yields: stepping_down }: w::Driver,
+        w::LeaderRow { term, heartbeat, name, api, stepping_down }: w::LeaderRow,
     ) -> Result<Self, RecordError> {
         Ok(Self { term, heartbeat, name, api, stepping_down })
     }

@@ -60,18 +60,18 @@ numbers! {
 }
 
 impl Wire for Subject {
-    type Msg = w::Accused;
-    fn to_wire(&self) -> w::Accused {
-        use w::accused::Kind;
+    type Msg = w::Subject;
+    fn to_wire(&self) -> w::Subject {
+        use w::subject::Kind;
         let kind = match self {
             Self::Endpoint(e) => Kind::Endpoint(e.0),
             Self::Region(r) => Kind::Region(u32::from(r.0)),
             Self::Provider(p) => Kind::Provider(u32::from(p.0)),
         };
-        w::Accused { kind: Some(kind) }
+        w::Subject { kind: Some(kind) }
     }
-    fn from_wire(w::Accused { kind }: w::Accused) -> Result<Self, RecordError> {
-        use w::accused::Kind;
+    fn from_wire(w::Subject { kind }: w::Subject) -> Result<Self, RecordError> {
+        use w::subject::Kind;
         Ok(match kind.ok_or_else(|| missing("accused"))? {
             Kind::Endpoint(e) => Self::Endpoint(EndpointIx(e)),
             Kind::Region(r) => Self::Region(RegionIx(crate::record::codec::narrow("accused.region", r)?)),

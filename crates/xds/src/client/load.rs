@@ -350,7 +350,7 @@ impl LoadReporter {
         };
         let channel = match connecting.await {
             Ok(Ok(channel)) => channel,
-            Ok(Err(error)) => return (false, error),
+            Ok(Err(error)) => return (false, error.to_string()),
             Err(_) => return (false, "time-out while connecting".to_owned()),
         };
         let (requests, outgoing) = mpsc::channel(2);

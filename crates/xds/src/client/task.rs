@@ -24,8 +24,8 @@ use crate::TypeUrl;
 /// Maximum requests queued for a server that is not reading. Beyond this the connection is treated as dead.
 const REQUESTS_MAX: usize = 256;
 
-/// Result of a connection attempt: a channel or an error message.
-pub type Connecting = Pin<Box<dyn Future<Output = Result<Channel, String>> + Send>>;
+/// Result of a connection attempt: a channel, or an error whose message includes its causes.
+pub type Connecting = Pin<Box<dyn Future<Output = Result<Channel, Box<dyn std::error::Error + Send + Sync>>> + Send>>;
 
 /// Connector. Called for every connection, so certificates can be rotated between connections.
 #[derive(Clone)]
@@ -44,7 +44,9 @@ impl Connect {
 impl Default for Connect {
     /// Connects without TLS.
     fn default() -> Self {
-        Self::new(|endpoint| Box::pin(async move { endpoint.connect().await.map_err(|error| error_text(&error)) }))
+        Self::new(|endpoint| {
+            Box::pin(async move { endpoint.connect().await.map_err(|error| error_text(&error).into()) })
+        })
     }
 }
 
@@ -324,7 +326,7 @@ impl ClientTask {
         let connecting = timeout(limit, self.config.connect.to(endpoint));
         let channel = match self.serve_caller_during(connecting).await? {
             Ok(Ok(channel)) => channel,
-            Ok(Err(error)) => return self.disconnected(address, &error).map(|()| false),
+            Ok(Err(error)) => return self.disconnected(address, &error.to_string()).map(|()| false),
             Err(_) => return self.disconnected(address, "time-out while connecting").map(|()| false),
         };
         let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);

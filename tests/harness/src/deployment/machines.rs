@@ -37,7 +37,7 @@ impl TestDeployment {
         let (api, limit) = (self.topology.servers[0].api, Duration::from_secs(30));
         let mut lines = std::fs::read_to_string(&self.secrets.tokens)?;
         let mut admit = |subject: &str, role| {
-            let (token, line) = new_token(subject, role, None).map_err(anyhow::Error::msg)?;
+            let (token, line) = new_token(subject, role, None)?;
             lines += &format!("{line}\n");
             anyhow::Ok(token)
         };

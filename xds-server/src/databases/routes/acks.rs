@@ -7,7 +7,7 @@ use super::target::{Target, WriterTarget};
 use std::collections::BTreeSet;
 use tidegate_domain::{Millis, Mono};
 use tidegate_failover::core::ProxyConfirmations;
-use tidegate_proto::v1::ToldRoute;
+use tidegate_proto::v1::PeerRoute;
 
 /// Maximum wait for proxies. The gates make a late proxy harmless, and it switches as soon as it reconnects.
 pub(crate) const ACK_TIMEOUT: Millis = Millis(5_000);
@@ -31,7 +31,7 @@ impl Acks {
     }
 
     /// Sums each server's report on its proxies. Returns true exactly once, when the wait ends.
-    pub(crate) fn count<'a>(&mut self, servers: impl Iterator<Item = (&'a str, &'a ToldRoute)>, now: Mono) -> bool {
+    pub(crate) fn count<'a>(&mut self, servers: impl Iterator<Item = (&'a str, &'a PeerRoute)>, now: Mono) -> bool {
         (self.all, self.acked, self.late) = (0, 0, BTreeSet::new());
         for (server, report) in servers.filter(|(_, report)| report.proxies > 0) {
             self.all = self.all.saturating_add(report.proxies);

@@ -19,7 +19,7 @@ use tidegate_controller::{Input, Model};
 use tidegate_domain::{FailoverPhase, Fleet, MemberSet, Millis, Mono};
 use tidegate_failover::core::ProxyConfirmations;
 use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
-use tidegate_proto::v1::ToldRoute;
+use tidegate_proto::v1::PeerRoute;
 use tidegate_store::Store;
 use tidegate_translate::databases::{DatabaseRoute, listener_name};
 use tidegate_xds::TypeUrl;
@@ -219,13 +219,13 @@ impl Routed {
     }
 
     /// Reports this server's published route and which of its proxies have acknowledged it.
-    fn local_report(&self, engine: &Engine) -> Option<ToldRoute> {
+    fn local_report(&self, engine: &Engine) -> Option<PeerRoute> {
         let (target, seq) = self.published?;
         let progress = engine.holders(TypeUrl::Lds, &listener_name(&self.database.name, "writer"), seq);
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         let (proxies, acked) = (count(progress.acked + progress.outstanding.len()), count(progress.acked));
         let late = progress.outstanding.into_iter().take(LATE_NAMES_MAX).collect();
-        Some(ToldRoute { proxies, acked, late, ..target.to_report(&self.database) })
+        Some(PeerRoute { proxies, acked, late, ..target.to_report(&self.database) })
     }
 
     fn finding(&self) -> Input {

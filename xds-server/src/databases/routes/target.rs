@@ -5,7 +5,7 @@
 use tidegate_config::{Database, DatabaseMember};
 use tidegate_domain::{DatabaseRecord, Epoch, EpochStamp, Incarnation, MemberId, MemberSet};
 use tidegate_failover::core::RecordSummary;
-use tidegate_proto::v1::ToldRoute;
+use tidegate_proto::v1::PeerRoute;
 use tidegate_translate::databases::{DatabaseRoute, Role, Upstream};
 
 /// The writer route's target. Ordered by age: an epoch starts without a primary and has at most one.
@@ -35,21 +35,21 @@ impl Target {
     }
 
     /// Converts from another server's report.
-    pub(crate) fn from_report(report: &ToldRoute) -> Self {
+    pub(crate) fn from_report(report: &PeerRoute) -> Self {
         let stamp = EpochStamp { incarnation: Incarnation(report.incarnation), epoch: Epoch(report.epoch) };
         let primary = report.primary.and_then(|number| u8::try_from(number).ok()).map(MemberId);
         Self { writer: WriterTarget { stamp, primary }, standbys: MemberSet::from_bits(report.standbys) }
     }
 
     /// Converts to a report for other servers, without proxy counts.
-    pub(crate) fn to_report(self, database: &Database) -> ToldRoute {
-        ToldRoute {
+    pub(crate) fn to_report(self, database: &Database) -> PeerRoute {
+        PeerRoute {
             database: database.name.to_string(),
             incarnation: self.writer.stamp.incarnation.0,
             epoch: self.writer.stamp.epoch.0,
             primary: self.writer.primary.map(|id| id.0.into()),
             standbys: self.standbys.bits(),
-            ..ToldRoute::default()
+            ..PeerRoute::default()
         }
     }
 

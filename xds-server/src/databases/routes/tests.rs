@@ -6,7 +6,7 @@ use super::{Routed, STALE};
 use std::sync::Arc;
 use tidegate_config::{Database, load_database};
 use tidegate_domain::*;
-use tidegate_proto::v1::ToldRoute;
+use tidegate_proto::v1::PeerRoute;
 
 const A: MemberId = MemberId(0);
 pub(crate) const B: MemberId = MemberId(1);
@@ -88,7 +88,7 @@ fn readers_use_permitted_standbys_or_fall_back_to_primary() {
 #[test]
 fn routing_ends_when_all_proxies_ack_or_time_out() {
     let (closed, open) = (target(FailoverPhase::Fencing), target(FailoverPhase::Routing));
-    let report = |target: Target| ToldRoute { proxies: 1, acked: 1, ..target.to_report(&database()) };
+    let report = |target: Target| PeerRoute { proxies: 1, acked: 1, ..target.to_report(&database()) };
     let (switched, behind) = (report(open), report(closed));
     let routed = |acks: &Acks| acks.proxies().switched >= acks.proxies().all;
     let mut acks = Acks::new(closed.writer, Mono(0));

@@ -13,7 +13,7 @@ use support::*;
 use tidegate_controller::{Input, OperatorCommand, PriceChange, RampCommand};
 use tidegate_domain::*;
 use tidegate_planner::why::reason_message;
-use tidegate_store::record::{SavedCostState, decode_kept_books, encode_kept_books};
+use tidegate_store::record::{SavedCostState, decode_cost_state, encode_cost_state};
 
 /// AWS costs $2 an hour more than Azure; Belgium next to nothing.
 const SPIKE: [u64; 4] = [300, 100, 150, 10];
@@ -100,7 +100,7 @@ fn budget_holds_until_month_end_and_across_restart() {
     };
     fleet.regions[AZURE.at()].cost_per_million = PicoDollars(1);
     let mut fixture = EconomyFixture::new(fleet, [300, 300, 50, 10]);
-    fixture.send(Input::CostState(decode_kept_books(&encode_kept_books(&saved)).unwrap()));
+    fixture.send(Input::CostState(decode_cost_state(&encode_cost_state(&saved)).unwrap()));
     fixture.minutes(200);
     fixture.waits_for("the month's budget for moves has $1.00 left");
     fixture.advance(31 * 86_400);

@@ -449,10 +449,10 @@ proptest! {
     #[test]
     fn reports_round_trip(
         targets in prop::collection::vec((any_state(), 0..16_u8), 0..600),
-        revision: u64, incarnation: u64, sequence in 1..u64::MAX, references: u8, networks: u8, self_doubt: bool,
+        revision: u64, incarnation: u64, sequence in 1..u64::MAX, references: u8, networks: u8, unreliable: bool,
         causes in prop::collection::vec(prop_oneof![0..9_u32, Just(503)], 0..600),
     ) {
-        let own = VantageHealth { references_reached: references, reference_networks: networks, unreliable: self_doubt };
+        let own = VantageHealth { references_reached: references, reference_networks: networks, unreliable };
         let (states, rtt): (Vec<_>, Vec<_>) = targets.into_iter().map(|(s, r)| (s, RttClass(r))).unzip();
         let bad = |s: &TargetState| matches!(s, TargetState::Slow | TargetState::UserPath | TargetState::Failing);
         let bad = (0..).zip(&states).filter(|(_, s)| bad(s)).map(|(at, _): (u32, _)| at);

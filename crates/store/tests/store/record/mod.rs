@@ -62,7 +62,7 @@ round_trips! {
     row: row, encode_row, decode_row;
     batch: batch, encode_batch, decode_batch;
     lease: lease, encode_lease, decode_lease;
-    driver: leader_row, encode_leader_row, decode_leader_row;
+    leader_row: leader_row, encode_leader_row, decode_leader_row;
     rollout: rollout, encode_rollout, decode_rollout;
     database: database, encode_database, decode_database;
     weighed_view: weighed_view, encode_view, decode_view;
@@ -70,7 +70,7 @@ round_trips! {
     kubernetes_fleet: kubernetes_fleet, encode_fleet, decode_fleet;
     kubernetes_view: kubernetes_view, encode_view, decode_view;
     kubernetes_output: kubernetes_output, encode_cycle_output, decode_cycle_output;
-    kept_books: saved_cost_state, encode_kept_books, decode_kept_books;
+    cost_state: saved_cost_state, encode_cost_state, decode_cost_state;
     named_intents: named, encode_named_intents, decode_named_intents;
 }
 
@@ -152,7 +152,7 @@ fn golden_bytes() {
         ("kubernetes-fleet", encode_fleet(&draw().kubernetes_fleet())),
         ("kubernetes-view", encode_view(&draw().kubernetes_view())),
         ("kubernetes-output", encode_cycle_output(&draw().kubernetes_output())),
-        ("books", encode_kept_books(&draw().saved_cost_state())),
+        ("books", encode_cost_state(&draw().saved_cost_state())),
         ("blob", chunk(b"blob").unwrap().blobs.remove(0).1),
     ]);
     let lines: String = found.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
