@@ -20,17 +20,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum BenchSection {
-    /// All days, and the reference rows.
+    /// All days of the traces. On the tuning traces, also compares the results with the design model's.
     Whole,
     /// The first two thirds of the longest file and the first half of every other.
     Tuning,
     /// The held-out days.
     Rest,
-    /// Checks with a shuffled future, and with cheaper forbidden locations.
+    /// Checks that decisions do not depend on future data, and that cheaper forbidden regions stay unused.
     Conduct,
     /// Adversarial prices.
     Adversaries,
-    /// 200 services for 45 days, and Rego.
+    /// Times a 45-day backtest of 200 services, and Rego evaluation.
     Speed,
 }
 
@@ -40,7 +40,7 @@ struct Cli {
     /// A folder of traces; without it a month is generated.
     #[arg(long, value_name = "DIR")]
     traces: Option<PathBuf>,
-    /// Apply the held-out gates to all days. This is the default for any traces except the two used for tuning.
+    /// Judge all days by the pass/fail limits meant for data not used in tuning. This is the default for any traces except the two used for tuning.
     #[arg(long)]
     unseen: bool,
     /// Treat spot as available where a trace counts at least this many instances.
@@ -83,7 +83,10 @@ fn main() -> ExitCode {
 fn run(cli: &Cli) -> Result<(), Box<dyn std::error::Error>> {
     let traces = cli.traces.as_deref().map_or_else(|| Ok(Traces::generated(cli.seed)), Traces::read)?;
     if traces.availability.is_empty() {
-        return Err("the bench needs a trace of availability; `tidegate backtest` replays readings".into());
+        return Err(
+            "this benchmark needs a spot availability trace; to replay exported feed readings, use `tidegate backtest`"
+                .into(),
+        );
     }
     let (policy, options) = (Policy::shipped()?, Options { fleet: None, sweep: true, need: cli.need, seed: cli.seed });
     let designed = designed::on(&traces.availability);

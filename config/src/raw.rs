@@ -157,7 +157,7 @@ pub(crate) struct ApiStatusSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct AreaSpec {
-    /// Rings of areas by increasing distance from this one. The first ring must contain this area.
+    /// Groups of equally distant areas (rings), nearest first. The first ring must contain this area.
     pub(crate) rings: At<Vec<Vec<At<String>>>>,
 }
 
@@ -196,7 +196,7 @@ pub(crate) struct ServiceSpec {
     pub(crate) health_check: HealthCheckSpec,
     /// Residency classes.
     pub(crate) classes: At<Vec<ClassSpec>>,
-    /// The class for requests that match no class. If omitted, they are served only where every class is permitted.
+    /// Default class for unmatched requests. If omitted, they are served only in countries that every class permits.
     pub(crate) unmatched: Option<At<String>>,
     /// Static addresses of the service. Optional if its classes have Placements.
     pub(crate) endpoints: Option<At<Vec<EndpointSpec>>>,

@@ -273,7 +273,7 @@ fn countries_are_those_of_iso_3166() {
         &[("clients.yaml", "jurisdiction: DE", "jurisdiction: de")],
         "`de` is not a country code; write it in upper case: `DE`",
     );
-    assert_one_diagnostic(&[("places.yaml", "jurisdiction: BE", "jurisdiction: EU")], "list each country");
+    assert_one_diagnostic(&[("places.yaml", "jurisdiction: BE", "jurisdiction: EU")], "the EU is not a country");
 }
 
 #[test]

@@ -141,8 +141,11 @@ fn check_export(testbed: &Testbed) -> Result<()> {
         rows.map(|row| Ok(row.rsplit(',').next().unwrap_or_default().parse::<f64>()?)).sum()
     };
     ensure!(sum(",migration,")? == 2.0 && sum(",two,b,b,Migration")? == 2.0, "{costs}");
-    // Ticks without a price, just after startup, appear only in the history.
-    ensure!((paid * 0.8..total_paid()? * 1.5).contains(&sum("")?), "{paid} were paid: {costs}");
+    // The totals differ: ticks just after startup have no price, so they are in the export but not in the report.
+    ensure!(
+        (paid * 0.8..total_paid()? * 1.5).contains(&sum("")?),
+        "the export does not match the reported total of ${paid}: {costs}"
+    );
     ensure!(fs::read_to_string(testbed.file("out/readings.csv"))?.contains(",one/a,spot,1.2"));
     Ok(())
 }

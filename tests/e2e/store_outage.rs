@@ -1,4 +1,4 @@
-//! The etcd under three servers is paused, killed or down, with a real Envoy and our edge under load. The published
+//! Pauses or kills the etcd that three servers share, while Envoy and `edge-proxy` are under load. The published
 //! plan keeps being served, commands that cannot be persisted are rejected, and missed events are acted on when the
 //! store returns.
 
@@ -134,7 +134,10 @@ async fn region_lost_during_store_outage_is_evacuated_on_recovery() -> Result<()
     refused(&testbed, &DRAIN)?;
     await_requests(&loads, 100).await?;
     let at_death = loads.each_ref().map(Load::counts);
-    ensure!(at_death.iter().all(|(_, failed)| *failed == 0), "sent and failed without a store: {at_death:?}");
+    ensure!(
+        at_death.iter().all(|(_, failed)| *failed == 0),
+        "requests failed while the store was down; (sent, failed) per proxy: {at_death:?}"
+    );
     testbed.one.clear();
     until("the outage is detected without a store", TIMEOUT, || async {
         let verdict = testbed.verdict("region", "one/a").await?;

@@ -44,7 +44,7 @@ pub(crate) struct Global {
     /// TLS settings for https:// servers. A client certificate can replace the token.
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
-    /// Allow plaintext to other hosts, for the token or in a generated Envoy bootstrap. Use only on a trusted network.
+    /// Allow sending the token to another host without TLS, or generating an Envoy bootstrap without TLS. Use only on a trusted network.
     #[arg(long, global = true)]
     pub(crate) insecure_plaintext: bool,
     /// Output format: tables, or versioned JSON for scripts.
@@ -387,7 +387,7 @@ pub(crate) enum ConfigVerb {
         #[arg(long)]
         reason: String,
     },
-    /// Compare a directory with the active configuration or another directory, highlighting widened residency. Exits
+    /// Compare a directory with the active configuration or another directory, highlighting newly permitted countries. Exits
     /// with 3 if they differ.
     Diff {
         /// The directory to compare. With NEW, this is the old configuration.
@@ -457,7 +457,7 @@ pub(crate) enum PolicyVerb {
         #[arg(long, value_name = "TEXT")]
         run: Option<String>,
     },
-    /// Compare two policies: which permissions widen, and which decisions differ over a month.
+    /// Compare two policies: what the new one additionally allows, and which decisions differ in a backtest.
     Diff(crate::backtest::command::PolicyDiff),
 }
 

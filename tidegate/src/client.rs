@@ -146,7 +146,7 @@ impl Client {
         let body = response.text().await.unwrap_or_default();
         match serde_json::from_str::<ApiError>(&body) {
             Ok(ApiError { redirect: Some(leader), .. }) => Ok(ServerOutcome::Redirect(leader)),
-            Ok(error) if matches!(error.catalogued(), Code::Follows | Code::NotReady) => {
+            Ok(error) if matches!(error.catalogued(), Code::NotLeader | Code::NotReady) => {
                 Ok(ServerOutcome::NotReady(Failure::from(error)))
             }
             Ok(error) => Err(Failure::from(error)),

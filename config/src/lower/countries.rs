@@ -20,7 +20,7 @@ const COMMON_MISTAKES: &[(&str, &str)] = &[
     ("UK", "did you mean `GB`?"),
     ("EN", "did you mean `GB`?"),
     ("EL", "did you mean `GR`?"),
-    ("EU", "list each country, such as `[DE, NL]`: the EU is not a jurisdiction for a region"),
+    ("EU", "the EU is not a country: write one code for `jurisdiction`, or a list such as `[DE, NL]` for `permitted`"),
     ("SU", "did you mean `RU`?"),
     ("YU", "did you mean `RS`?"),
     ("XK", "Kosovo has no ISO 3166-1 code: use the jurisdiction that applies, such as `AL` or `RS`"),

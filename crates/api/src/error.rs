@@ -54,7 +54,7 @@ catalogue! {
     /// The server has not loaded its store or its configuration yet.
     NotReady = "1005", 503, 1, "the server is not ready yet";
     /// This server is a follower; the request must go to the leader.
-    Follows = "1007", 421, 1, "this server is not the leader";
+    NotLeader = "1007", 421, 1, "this server is not the leader";
     /// A drain would break a safety rule.
     DrainRefused = "2001", 409, 6, "the drain would break a safety rule";
     /// A reload would drop a class or too many endpoints.
@@ -74,9 +74,9 @@ catalogue! {
     /// The active configuration changed after this one was compared with it.
     ReloadRaced = "2009", 409, 1, "another configuration was applied concurrently";
     /// A canary is running, and only one can run at a time.
-    OnTrial = "2010", 409, 1, "a canary is already running";
+    CanaryRunning = "2010", 409, 1, "a canary is already running";
     /// No edge, or not the requested one, can be the canary.
-    NobodyTries = "2011", 409, 1, "no edge can run the canary";
+    NoCanaryEdge = "2011", 409, 1, "no edge can run the canary";
     /// The canary edge rejected the configuration or performed worse, so it was rolled back.
     RolledBack = "2012", 409, 1, "the configuration was rolled back";
     /// No member can be promoted as requested.

@@ -6,9 +6,9 @@ use crate::trace::Measure;
 use std::ops::RangeInclusive;
 use tidegate_domain::{CarbonMethod, FeedReading, Millis, Wall};
 
-/// How far ahead a value may be dated. WattTime's current point may be the five minutes about to begin.
+/// How far ahead a value may be dated. WattTime may date its latest value up to five minutes ahead.
 const FUTURE_TOLERANCE: Millis = Millis(360_000);
-/// The longest notice that a provider gives: Azure's, of a termination.
+/// The longest eviction notice of any provider: Azure's 15 minutes before a termination.
 pub(crate) const NOTICE_MAX: Millis = Millis(900_000);
 
 /// One value from a provider's response.
@@ -34,7 +34,7 @@ pub(crate) enum ValueTime {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PollTimes {
     pub(crate) now: Wall,
-    /// When its oldest page was generated, by our clock.
+    /// When the oldest page of the response was generated, by our clock.
     pub(crate) generated_at: Wall,
     /// Milliseconds by which the provider's clock is ahead.
     pub(crate) skew: i64,
@@ -66,7 +66,7 @@ fn plausible(measure: Measure) -> (RangeInclusive<i128>, &'static str) {
 /// Validation state for one subject.
 #[derive(Debug, Default)]
 pub(crate) struct ReadingValidator {
-    /// The last dated value and its time by our clock. A revision keeps that time even if the measured skew drifts.
+    /// The last dated value and its time by our clock. A corrected value keeps that time even if the skew drifts.
     last: Option<(ProviderValue, Wall)>,
 }
 

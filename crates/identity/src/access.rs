@@ -14,7 +14,7 @@ pub struct TlsArgs {
     /// Mode 0600. Reloaded when it changes.
     #[arg(long, value_name = "FILE", env = "TIDEGATE_TLS_CERT")]
     pub tls_cert: Option<PathBuf>,
-    /// The certificate's key, mode 0600, where it has a file of its own.
+    /// Private key file (mode 0600), if the key is not in the --tls-cert file.
     #[arg(long, value_name = "FILE", env = "TIDEGATE_TLS_KEY")]
     pub tls_key: Option<PathBuf>,
     /// CA certificates trusted to identify components.

@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 
 /// The value of `--log-format`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -24,10 +25,14 @@ pub fn init(format: LogFormat, default_filter: &str) {
 
 fn filter(variable: impl Fn(&str) -> Option<String>, default_filter: &str) -> EnvFilter {
     for name in ["TIDEGATE_LOG", "RUST_LOG"] {
-        match variable(name).filter(|value| !value.is_empty()).map(EnvFilter::try_new) {
-            Some(Ok(filter)) => return filter,
-            Some(Err(error)) => eprintln!("ignoring {name}: {error}. Use a filter such as `debug` or `info,h2=warn`"),
-            None => {}
+        let Some(value) = variable(name).filter(|value| !value.is_empty()) else { continue };
+        match EnvFilter::try_new(&value) {
+            // A plain word that is not a level would be read as a target, and would silence the whole log.
+            Ok(_) if value.bytes().all(|b| b.is_ascii_alphabetic()) && value.parse::<LevelFilter>().is_err() => {
+                eprintln!("ignoring {name}: `{value}` is not a level. Use error, warn, info, debug or `TARGET=LEVEL`");
+            }
+            Ok(filter) => return filter,
+            Err(error) => eprintln!("ignoring {name}: {error}. Use a filter such as `debug` or `info,h2=warn`"),
         }
     }
     EnvFilter::new(default_filter)
@@ -45,6 +50,7 @@ mod tests {
         assert_eq!(level(None, None), "info");
         assert_eq!(level(None, Some("warn")), "warn");
         assert_eq!(level(Some("debug"), Some("warn")), "debug");
+        assert_eq!(level(Some("warning"), None), "info");
         assert_eq!(level(Some(""), Some("warn")), "warn");
         assert_eq!(level(Some("h2=loud"), Some("warn")), "warn");
     }

@@ -112,7 +112,7 @@ pub(crate) fn cluster(name: &str, permitted: &[&str]) -> Cluster {
 pub(crate) struct TestLocality {
     pub(crate) region: &'static str,
     pub(crate) jurisdiction: &'static str,
-    /// 0: its endpoints are draining.
+    /// Locality weight. A weight of 0 marks its endpoints as draining.
     pub(crate) weight: u32,
     pub(crate) priority: u32,
     pub(crate) endpoints: Vec<SocketAddr>,
@@ -218,7 +218,7 @@ fn string_match(name: &str, pattern: MatchPattern) -> HeaderMatcher {
     }
 }
 
-fn claims(classes: &[&str], class: Option<&str>) -> Vec<HeaderMatcher> {
+fn class_header_matchers(classes: &[&str], class: Option<&str>) -> Vec<HeaderMatcher> {
     let matcher = |of: &&str| {
         let value = of.rsplit('/').next().unwrap_or_default().to_owned();
         let wanted = Some(*of) == class;
@@ -246,7 +246,7 @@ fn websocket() -> UpgradeConfig {
     UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() }
 }
 
-fn forwards(class: &str, select: &[HeaderMatcher], times: RouteTimeouts) -> Vec<Route> {
+fn forwarding_routes(class: &str, select: &[HeaderMatcher], times: RouteTimeouts) -> Vec<Route> {
     let mut all = Vec::new();
     let stream = RouteTimeouts { timeout_ms: 0, per_try_ms: 0, retries: 0 };
     for (prefix, times) in [("/stream", stream), ("/", times)] {
@@ -295,21 +295,21 @@ pub(crate) fn refusal(class: Option<&str>, select: Vec<HeaderMatcher>, status: u
 }
 
 /// Routes of one service at `payroll.example`. `served` classes are routed and `elsewhere` ones get 451. A request that
-/// claims none, or two, has no class.
+/// names no class, or two, in `x-residency-class` also gets 451.
 pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: RouteTimeouts) -> RouteConfiguration {
     let classes: Vec<&str> = served.iter().chain(elsewhere).copied().collect();
     let mut routes = Vec::new();
     for class in served {
-        routes.extend(forwards(class, &claims(&classes, Some(class)), times));
+        routes.extend(forwarding_routes(class, &class_header_matchers(&classes, Some(class)), times));
     }
     for class in elsewhere {
-        routes.push(refusal(Some(class), claims(&classes, Some(class)), 451, "jurisdiction"));
+        routes.push(refusal(Some(class), class_header_matchers(&classes, Some(class)), 451, "jurisdiction"));
     }
     routes.push(refusal(None, Vec::new(), 451, "no-class"));
     let own_host = VirtualHost {
         name: "own".to_owned(),
         domains: vec!["own.payroll.example".to_owned()],
-        routes: forwards(served[0], &[], times),
+        routes: forwarding_routes(served[0], &[], times),
         ..VirtualHost::default()
     };
     let shared = VirtualHost {

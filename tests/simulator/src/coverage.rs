@@ -1,4 +1,4 @@
-//! Checks that each expectation is exercised: before a run from the scenario file, and afterwards from what happened.
+//! Checks that a fault exercises each expectation: in the scenario file before a run, and in the results after it.
 //! An expectation that was never tested does not count as met.
 
 use crate::bandwidth::BandwidthMeter;
@@ -26,7 +26,13 @@ type Need = (&'static str, fn(&Expect) -> Option<Length>, Applies, fn(&PlannedFa
 const NEEDS: &[Need] = &[
     ("verdictWithin", |e| e.verdict_within, While, is_lost, LOST),
     ("verdictP99", |e| e.verdict_p99, While, is_lost, LOST),
-    ("movedWithin", |e| e.moved_within, While, |f| is_lost(f) || is_location(f) && lies_mostly(f), LOST_OR_LYING),
+    (
+        "movedWithin",
+        |e| e.moved_within,
+        While,
+        |f| is_lost(f) || is_location(f) && fails_behind_passing_checks(f),
+        LOST_OR_LYING,
+    ),
     (
         "lighterWithin",
         |e| e.reduced_within,
@@ -62,7 +68,8 @@ const NEEDS: &[Need] = &[
     ),
 ];
 const LOST: &str = "a provider or region that is `down` or `cut`";
-const LOST_OR_LYING: &str = "a provider or region that is `down` or `cut`, or `lies` to half of all requests";
+const LOST_OR_LYING: &str =
+    "a provider or region that is `down` or `cut`, or has a `lies` fault on at least half of its requests";
 const DEATH: &str = "a `crash` of a vantage";
 
 fn is_location(f: &PlannedFault) -> bool {
@@ -77,7 +84,7 @@ fn is_lost(f: &PlannedFault) -> bool {
 fn is_degraded(f: &PlannedFault) -> bool {
     matches!(f.fault.what, FaultKind::Slow | FaultKind::Errors | FaultKind::Lies)
 }
-fn lies_mostly(f: &PlannedFault) -> bool {
+fn fails_behind_passing_checks(f: &PlannedFault) -> bool {
     f.fault.what == FaultKind::Lies && f.fault.share.0 >= Share::ALL / 2
 }
 fn is_path(f: &PlannedFault) -> bool {
@@ -100,7 +107,7 @@ pub fn check_coverage(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
         };
         let long = match applies {
             While => format!("for {limit} or longer"),
-            After => format!("and then {limit} of the run"),
+            After => format!("ending at least {limit} before the run does"),
         };
         let has = all.iter().filter(|f| fits(f)).any(|f| enough(&f));
         ensure!(has, "{file}: spec.expect.{key}: no fault exercises it: it needs {what}, {long}");
@@ -118,7 +125,7 @@ pub fn check_coverage(scenario: &Scenario, fleet: &Fleet) -> Result<()> {
     Ok(())
 }
 
-/// How often each expectation was exercised in one run, by its key in the file. Pure counters are omitted.
+/// How often each expectation was exercised in one run, by its key in the file. Expectations that only limit a count are omitted.
 pub(crate) fn exercise_counts(expect: &Expect, monitor: &Monitor, bytes: &BandwidthMeter) -> Vec<(&'static str, u64)> {
     let of = |key: &str| -> Vec<Detection> {
         match key {

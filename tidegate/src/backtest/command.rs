@@ -24,7 +24,7 @@ struct ReplayArgs {
     /// Treat spot capacity as available where a trace has at least this many instances.
     #[arg(long, value_name = "INSTANCES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     need: u32,
-    /// Random seed for generated traces, synthetic prices and short lifetimes.
+    /// Random seed for generated traces, synthetic prices and the choice of short runs in a sweep.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Backtest {
     /// four-hour, rent-or-buy, work-function. Defaults to all built-in baselines.
     #[arg(long, value_name = "BASELINE", value_delimiter = ',', num_args = 1..)]
     against: Vec<String>,
-    /// Run seven price models and lifetimes of 2 to 16 days. Takes about ten times as long.
+    /// Run all seven price models, and add short runs of 2 to 16 days. Takes about ten times as long.
     #[arg(long, conflicts_with = "fleet")]
     sweep: bool,
     /// Also write an HTML report with plots.

@@ -1,4 +1,4 @@
-//! The plots of the page, as SVG.
+//! SVG plots for the backtest's HTML report.
 
 use crate::backtest::DAY;
 use crate::backtest::oracle::Oracle;
@@ -49,7 +49,7 @@ fn chart<'a, 'b>(area: &'a Area<'b>, left: u32, x: Axis, y: Axis) -> Drawn<Chart
     Ok(chart)
 }
 
-fn around(values: impl Iterator<Item = f64>) -> Range<f64> {
+fn padded_range(values: impl Iterator<Item = f64>) -> Range<f64> {
     let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), value| (low.min(value), high.max(value)));
     let margin = ((high - low) * 0.08).max(0.01);
     low - margin..high + margin
@@ -65,7 +65,7 @@ fn excess(ratio: f64) -> f64 {
     ((ratio - 1.0) * 100.0).max(0.1).log10()
 }
 
-/// From a power of ten to a power of ten.
+/// A logarithmic axis of cost above the optimum, with both ends rounded outwards to a power of ten.
 fn excess_axis(ratios: impl Iterator<Item = f64>) -> Axis<'static> {
     let (low, high) =
         ratios.map(excess).fold((0.0_f64, 1.0_f64), |(low, high), e| (low.min(e.floor()), high.max(e.ceil())));
@@ -119,13 +119,14 @@ pub(crate) fn by_migration(rows: &[Row]) -> String {
     })
 }
 
-/// Billed dollars against another metric, for the players that followed the rules.
+/// Billed dollars against another metric, for Tidegate and each baseline policy that broke no rule.
 pub(crate) fn front(rows: &[Row], title: &str, figure: fn(&Row) -> f64) -> String {
     let mut rows = coloured(rows);
     rows.retain(|(row, _)| row.role == Role::Product || (row.role == Role::Alternative && !row.disqualified));
     svg(HALF, |area| {
         let label = |value: &f64| format!("{}", (value * 1e3).round() / 1e3 + 0.0);
-        let (x, y) = (around(rows.iter().map(|r| r.0.total.billed())), around(rows.iter().map(|r| figure(r.0))));
+        let (x, y) =
+            (padded_range(rows.iter().map(|r| r.0.total.billed())), padded_range(rows.iter().map(|r| figure(r.0))));
         let mut chart = chart(area, 80, ("billed dollars", x, 6, &label), (title, y, 6, &label))?;
         for (row, colour) in rows.iter().rev() {
             let at = (row.total.billed(), figure(row));

@@ -127,7 +127,7 @@ fn reads_fail_over_but_interrupted_writes_do_not() {
 /// One of several servers has lost the store or is starting.
 #[test]
 fn write_skips_server_without_leader() {
-    for idle in [tidegate_api::Code::Follows, tidegate_api::Code::NotReady] {
+    for idle in [tidegate_api::Code::NotLeader, tidegate_api::Code::NotReady] {
         let (cut_off, _) = start(move |_, _| refusal(idle));
         let (leader, requests) = start(|_, _| json(&answer()));
         let run_drain = |servers: String| run(&["drain", "aws", "--reason", "maintenance", "--server", &servers]);
@@ -148,7 +148,7 @@ fn remote_plaintext_token_requires_insecure_flag() {
     let (leader, requests) = start(|_, _| json(&samples::verdicts()));
     // This address is not recognized as local, but still reaches the test server.
     let far = leader.replace("127.0.0.1", "[::ffff:127.0.0.1]");
-    let elsewhere = tidegate_api::ApiError::new(tidegate_api::Code::Follows, "another server drives", "ask that one")
+    let elsewhere = tidegate_api::ApiError::new(tidegate_api::Code::NotLeader, "another server drives", "ask that one")
         .with_redirect(Some(far.clone()));
     let follows = serde_json::to_string(&elsewhere).expect("JSON");
     let (follower, _) = start(move |_, _| Reply::Json(503, follows.clone()));

@@ -18,12 +18,12 @@ pub fn refusal(denial: Denial) -> ApiError {
         K::Removes => Code::ReloadRefused,
         K::Raced => Code::ReloadRaced,
         K::Gap => Code::GapRefused,
-        K::CanaryRunning => Code::OnTrial,
-        K::NoCanaryEdge => Code::NobodyTries,
+        K::CanaryRunning => Code::CanaryRunning,
+        K::NoCanaryEdge => Code::NoCanaryEdge,
         K::Full => Code::StoreFull,
         K::Unavailable => Code::StoreUnavailable,
         K::NotReady => Code::NotReady,
-        K::NotLeader => Code::Follows,
+        K::NotLeader => Code::NotLeader,
     };
     let error = ApiError::new(code, why, remedy).with_details(details).with_redirect(leader_url);
     match kind {

@@ -14,7 +14,7 @@ pub(crate) struct WhatIfQuery {
 }
 
 impl WhatIfQuery {
-    /// Computes the immediate result and, if cost evaluation is configured, the following day. May take seconds.
+    /// Computes the immediate plan and, with `Economics` or a price change, forecasts the next day's cost moves. May take seconds.
     pub(crate) fn answer(&self, model: &Model, now: Now) -> Result<WhatIf, Denial> {
         let list = |text: &str| text.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>();
         let (fleet, lost, price_args) = (&model.fleet, list(&self.lose), list(&self.price));

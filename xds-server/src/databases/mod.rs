@@ -74,7 +74,7 @@ impl Databases {
         Ok(api::Databases { api_version: api::VERSION.to_owned(), databases })
     }
 
-    /// Adds each database's outcome to a what-if result, as a gap if writes would stop. Fails on a follower that has
+    /// Adds each database's outcome to a what-if result; one that would stop taking writes goes in `gaps`. Fails on a follower that has
     /// databases.
     pub(crate) fn what_if(&self, model: &Model, mut plan: api::WhatIf) -> Result<api::WhatIf, Box<ApiError>> {
         if !model.is_leader && self.configured.load(Ordering::Relaxed) {
@@ -150,7 +150,7 @@ fn require_leader(model: &Model) -> Result<(), Box<ApiError>> {
     let leader = model.leader.as_ref();
     let who = leader.map_or("nobody", |leader| leader.name.as_str());
     let why = format!("this server is a follower; the leader ({who}) manages databases");
-    let error = ApiError::new(Code::Follows, why, "send the request to the leader");
+    let error = ApiError::new(Code::NotLeader, why, "send the request to the leader");
     Err(Box::new(error.with_redirect(leader.map(|leader| leader.api.clone())).retryable()))
 }
 

@@ -1,4 +1,4 @@
-//! Sorted lists with unique keys. Summing thousands of edges' reports on the same thousands of sites takes linear
+//! Sorted lists with unique keys. Edge reports cover the same (service, region) sites, so they are summed by linear
 //! merges instead of a lookup per site.
 
 /// Merges `from` into `to`. New keys start from the default value.

@@ -1,4 +1,4 @@
-//! Builds the mask from a bundle and a fleet.
+//! Evaluates the Rego bundle into a mask: allow or deny for each class, country and kind of move.
 //!
 //! When evaluation fails, the same bundle's last answer applies, or else the move is denied. Every answer is then
 //! intersected with the configuration.
@@ -59,7 +59,7 @@ pub struct PolicyEvaluationError {
 /// A complete mask with its decision log and errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MaskOutcome {
-    /// One answer per class, country of a serving region and kind of move.
+    /// One answer per (class, country, kind of move), for the countries that have a serving region.
     pub mask: PolicyMask,
     /// New decisions, in the mask's order.
     pub decisions: Vec<DecisionLogEntry>,

@@ -143,7 +143,7 @@ pub(crate) fn prepare(
     let (blobs, decision, documents) =
         match fill(cx, term, &mut draft, config_change.as_ref(), intents.as_ref(), &outcome) {
             Ok(filled) => filled,
-            Err(error) => return Err(Box::new(EncodeFailure { error, reply: reply, outcome })),
+            Err(error) => return Err(Box::new(EncodeFailure { error, reply, outcome })),
         };
     let CycleOutcome { input, output, safety, .. } = outcome;
     let cycled = input.now;
@@ -160,7 +160,7 @@ pub(crate) fn prepare(
         rows: rollout.into_iter().collect(),
         ..PendingWrite::of_events()
     };
-    Ok(Transaction { draft, blobs: blobs, pending })
+    Ok(Transaction { draft, blobs, pending })
 }
 
 /// Plans with a validated configuration, records the plan, and starts a canary on one edge.
@@ -203,7 +203,7 @@ pub(crate) fn propose_canary(
     let mut pending = PendingWrite::of_events();
     (pending.canary, pending.rows) = (Some(Box::new(canary)), vec![row]);
     pending.decision = Some(decision);
-    Ok(Transaction { draft, blobs: blobs, pending })
+    Ok(Transaction { draft, blobs, pending })
 }
 
 /// Adds the changed head keys to the draft. Returns their blobs, the decision, and whether documents are included.

@@ -1,7 +1,7 @@
 //! SWIM membership for probers and servers over encrypted datagrams, and delivery of vantage reports.
 //!
 //! Wraps foca and adds encryption, key rotation and replay protection. No verdict is made here: `MemberDown` describes
-//! the path to a member, never a target. [`Node`] is the state machine; [`shell`] gives it a socket and a clock.
+//! the path to a member, never a target. [`Node`] is the state machine; [`task`] gives it a socket and a clock.
 
 mod counters;
 mod events;

@@ -12,7 +12,7 @@ pub(super) struct Needs {
     pub(super) pools: Vec<Need>,
     /// Indexed by placement.
     pub(super) workloads: Vec<WorkloadStatus>,
-    /// Indexed by cell: losing a provider or region would displace more load than fits here and in the other regions.
+    /// Per (placement, region): true if an outage elsewhere would displace more load than all surviving regions can take.
     pub(super) standby_short: Vec<bool>,
 }
 
@@ -58,7 +58,7 @@ impl Needs {
         let pools: Vec<PoolIx> = fleet.pools_of(placement).filter(|p| fleet.cluster_of(*p).region == region).collect();
         let supplies: Vec<&Supply> = pools.iter().map(|p| &cx.pods.supply[p.at()]).collect();
         let [mut serving, planned, with_standby] = totals.map(|total| spread(total, &supplies));
-        // Existing load requests its pods even if a scale-up has stalled.
+        // Request the pods that the current load needs, even from a pool whose scale-up has stalled.
         let mut missing = totals[0] - serving.iter().sum::<u32>();
         for (count, supply) in serving.iter_mut().zip(&supplies).filter(|(_, s)| s.fixed.is_none()) {
             let more = missing.min(supply.max().saturating_sub(*count));

@@ -162,7 +162,7 @@ fn check(input: &CycleInput, output: &CycleOutput) -> Result<(), TestCaseError> 
     let f = &input.fleet;
     let plan = output.state.plan.as_ref().ok_or_else(|| failure("no plan".to_owned()))?;
     let paused = !input.view.intents.automation.safety.is_on(input.view.wall);
-    // If nothing is Down, the weights stay only because nothing is known, which does not excuse exceeding a limit.
+    // An AllDown alarm excuses exceeding a limit only if some endpoint is Down, not if all are merely Unknown.
     let any_down = output.state.endpoints.iter().any(|e| e.health == Health::Down);
     let excuse =
         |a: &Alarm| matches!(a, Alarm::MassFailureHold { .. }) || (any_down && matches!(a, Alarm::AllDown { .. }));
@@ -274,7 +274,7 @@ fn planner_keeps_every_invariant() {
     run(cycle, 256).unwrap();
 }
 
-/// The share that the planner leaves shed to avoid flapping, in basis points of a shed split's demand.
+/// Tolerance on shed load, in basis points of demand. The planner skips small refills to avoid flapping.
 const REFILL_MIN: u64 = 150;
 
 /// The results that prices must not change: each split's excluded regions and reasons, whether it is served at all, the

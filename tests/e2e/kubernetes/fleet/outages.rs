@@ -68,7 +68,7 @@ pub(crate) async fn outage_sheds_by_priority(clusters: [&Cluster; 2]) -> Result<
     fleet.check_journal().await
 }
 
-/// The restart also breaks every watch, and the new API server has no history to resume from.
+/// Kills and restarts the API server. This breaks every watch, and the agent must relist because it cannot resume.
 pub(crate) async fn api_outage_changes_nothing(a: &mut Cluster, b: &Cluster, outage: Duration) -> Result<()> {
     let spec = Spec::named("headless");
     let fleet = Fleet::start([a, b], Options { workloads: &[spec], ..Options::default() }).await?;

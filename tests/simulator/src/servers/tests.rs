@@ -29,7 +29,7 @@ fn play(faults: &str, seed: u64) -> Outcome {
 }
 
 /// Runs a scenario, applying `change` to the world before the first fault. Returns the world and its violations.
-fn changed(faults: &str, seed: u64, change: fn(&mut World)) -> (World, String) {
+fn run_with_change(faults: &str, seed: u64, change: fn(&mut World)) -> (World, String) {
     let scenario = scenario(faults);
     let mut world = World::new(&scenario, run::fleet(&scenario).unwrap(), seed, false).unwrap();
     world.run_until(30 * SECOND).unwrap();
@@ -60,7 +60,7 @@ fn edges_leave_the_leaders_failed_provider_in_time() {
         let outcome =
             play(&format!("{{ at: 35s, lasts: 25s, what: down, of: driver-provider, how: {how} }}"), seed as u64);
         assert_eq!((outcome.broken, outcome.losses.len(), outcome.leader_changes.len()), (vec![], 1, 1), "{how}");
-        assert!(outcome.losses[0].found.is_some(), "{how}: it has its verdict");
+        assert!(outcome.losses[0].found.is_some(), "{how}: the outage must get a verdict");
     }
 }
 
@@ -87,7 +87,7 @@ fn distant_servers_fail_over_in_time_and_keep_their_edges() {
         let behind = world.servers.iter().position(|server| server.io.elsewhere.lag_persists);
         assert_eq!(behind, None, "after {} ms", tenth * 100);
     }
-    assert!(generation(&world) > before, "there was nothing to follow");
+    assert!(generation(&world) > before, "no new plan was published, so follower lag was not tested");
 }
 
 #[test]
@@ -98,19 +98,19 @@ fn a_store_that_stalls_for_two_seconds_moves_nothing() {
     assert_eq!((full.broken, full.moves), (vec![], 0), "the current plan stays in use");
 }
 
-/// These runs produce real late writes, which a store without comparisons accepts.
+/// A paused leader writes after it is replaced. The I2 checker must fail if the store ignores compare-and-set.
 #[test]
 fn i2_store_accepting_late_writes_trips() {
     let pause = "{ at: 35s, lasts: 8s, what: pause, of: driver }";
     for seed in 0..6 {
-        let (world, output) = changed(pause, seed, |_| {});
+        let (world, output) = run_with_change(pause, seed, |_| {});
         assert_eq!(output, "", "seed {seed}");
         // The seed picks the store call at which the leader pauses. If none came, it never paused.
         if world.monitor.terms.late == 0 {
             continue;
         }
         assert!(world.monitor.terms.newest >= 2, "seed {seed}: another took over");
-        let (_, output) = changed(pause, seed, |world| world.store.ignore_compares = true);
+        let (_, output) = run_with_change(pause, seed, |world| world.store.ignore_compares = true);
         return assert!(output.contains("I2: term 1 had a write accepted"), "seed {seed}: {output}");
     }
     panic!("no leader resumed with a pending write");
@@ -124,8 +124,12 @@ fn i2_edges_accepting_older_plans_trip() {
             "{{ at: 32s, lasts: 30s, what: store-away, of: server-1, how: refuse }}, {{ {second}, of: server-2 }},
     {{ at: 38s, lasts: 25s, what: down, of: gcp/us-east4, how: refuse }}, {{ at: 46s, lasts: 10s, what: crash, of: server-3 }}"
         );
-        assert_eq!(changed(&faults, 1, |_| {}).1, "", "a server that cannot confirm freshness offers them nothing");
-        let (_, output) = changed(&faults, 1, |world| world.monitor.terms.trusts_stale_state = true);
+        assert_eq!(
+            run_with_change(&faults, 1, |_| {}).1,
+            "",
+            "a server that cannot confirm that its plan is current must not serve it to edges"
+        );
+        let (_, output) = run_with_change(&faults, 1, |world| world.monitor.terms.trusts_stale_state = true);
         assert!(output.contains("I2: an edge goes from generation"), "{output}");
     }
 }
@@ -153,7 +157,7 @@ fn needless_moves_and_long_leaderless_time_are_reported() {
 fn leader_cut_off_from_store_is_replaced_and_rejoins_as_follower() {
     for what in ["store-away, how: refuse", "store-away, how: hang", "mute", "deaf"] {
         let fault = format!("{{ at: 35s, lasts: 12s, what: {what}, of: driver }}");
-        let (world, output) = changed(&fault, 3, |_| {});
+        let (world, output) = run_with_change(&fault, 3, |_| {});
         assert_eq!(output, "", "{what}");
         let leaders = world.servers.iter().filter(|s| s.controller.is_leader()).count();
         assert_eq!((leaders, world.monitor.terms.newest), (1, 2), "{what}");
@@ -212,9 +216,9 @@ fn unmoved_weight_is_late_only_if_a_server_could_act() {
     let down = "{ at: 40s, lasts: 12s, what: down, of: gcp/us-east4, how: refuse }";
     let crashes = (1..=3).map(|n| format!(", {{ at: 38s, lasts: 16s, what: crash, of: server-{n} }}"));
     let unmet = |world: &World| world.monitor.unmet(&world.fleet, 0).join("; ");
-    let (world, _) = changed(&(down.to_owned() + &crashes.collect::<String>()), 1, |_| {});
+    let (world, _) = run_with_change(&(down.to_owned() + &crashes.collect::<String>()), 1, |_| {});
     assert!(!unmet(&world).contains("after never"), "{}", unmet(&world));
-    let (mut world, _) = changed(down, 1, |_| {});
+    let (mut world, _) = run_with_change(down, 1, |_| {});
     world.monitor.losses.iter_mut().for_each(|loss| loss.moved = None);
     assert!(unmet(&world).contains("after never"), "{}", unmet(&world));
 }

@@ -166,7 +166,7 @@ impl World {
             tried: MemberSet::NONE,
             membership,
             sample: Some(sample(1)),
-            sync: SyncMode { quorum: bounds.quorum, standbys: standbys },
+            sync: SyncMode { quorum: bounds.quorum, standbys },
             fenced_by: if bounds.proxy { FencedBy::Routes } else { FencedBy::Lease },
             accepted_loss: None,
             switchover_target: None,
