@@ -118,7 +118,7 @@ impl Listener {
         identity: Option<&Arc<Identity>>,
         plain_too: bool,
     ) -> Result<Self, IdentityError> {
-        let failed = |error: io::Error| IdentityError(format!("cannot listen on {address}: {error}"));
+        let failed = |error: io::Error| IdentityError(format!("port {address} cannot be bound: {error}"));
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
         let (out, ready) = mpsc::channel(READY_MAX);
