@@ -1,5 +1,5 @@
-# Limits the agent's account to the replica numbers, and refuses its writes for an older plan.
-# Other users are not matched: `kubectl rollout undo`, for one, restores older annotations.
+# Lets the agent's account change only replica counts, and refuses a write that belongs to an older plan than the last.
+# The policy does not apply to other users, because commands such as `kubectl rollout undo` restore older annotations.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -21,7 +21,7 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532 # The Secret's files belong to root, and this group may read them.
-      # Leave a failed node sooner than the default five minutes.
+      # Move the agent off a failed node after 10 s instead of the default five minutes.
       tolerations:
         - { key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }
         - { key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }

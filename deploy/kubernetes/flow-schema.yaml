@@ -1,5 +1,5 @@
-# During a large move the API server is busy with pods. This keeps the agent's requests for single namespaces, which
-# include all its writes, out of the queue that ordinary service accounts share. Its cluster-wide lists stay there.
+# During a large move the API server is busy with pods. This gives the agent's namespaced requests, which include
+# all its writes, a higher priority than those of ordinary service accounts. Its cluster-wide lists are not affected.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: FlowSchema
 metadata:

@@ -15,11 +15,11 @@ kind: ClusterRole
 metadata:
   name: tidegate-cluster-agent
 rules:
-  # Free capacity, and stray pods in namespaces where the agent has no Role.
+  # To compute free capacity, and to find stray pods in namespaces where the agent has no Role.
   - apiGroups: [""]
     resources: [nodes, pods]
     verbs: [list, watch]
-  # Its UID identifies the cluster.
+  # The UID of kube-system identifies the cluster.
   - apiGroups: [""]
     resources: [namespaces]
     resourceNames: [kube-system]

@@ -1,6 +1,7 @@
 # Alert rules for Tidegate. `promtool check rules alerts.yml` and `promtool test rules alerts_test.yml` check them.
 #
-# severity: page needs an immediate response; ticket can wait until morning. `runbook` is a path in the Tidegate repository.
+# The severity `page` needs an immediate response, and `ticket` can wait until morning.
+# `runbook` is a path in the Tidegate repository.
 # Every metric here is exported by `xds-server` (/metrics of the operator API), `health-prober` (--metrics) or
 # `edge-proxy` (--admin).
 groups:
@@ -12,7 +13,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} has run no cycle for {{ $value | humanizeDuration }}"
-          description: This server is making no decisions. Edges keep their current configuration.
+          description: This server is making no decisions. Proxies keep their current configuration.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateNoServer
         expr: absent(tidegate_last_cycle_timestamp_seconds)
@@ -20,7 +21,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: No Tidegate server is being scraped
-          description: No decisions are being made. Edges keep their current configuration.
+          description: No decisions are being made. Proxies keep their current configuration.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateNoDriver
         expr: max(tidegate_drives) == 0
@@ -36,14 +37,14 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $value }} other servers"
-          description: It lacks the reports of their edges. Drains wait for the full grace period.
+          description: This server gets no load reports from their proxies, so drains wait for the full grace period.
           runbook: docs/runbooks/server-unheard.md
       - alert: TidegateGenerationsApart
         expr: tidegate_server_generations_apart_milliseconds > 5000
         labels: { severity: page }
         annotations:
           summary: "Another server serves a different generation from {{ $labels.instance }}"
-          description: Some edges are on an older plan. After an outage, that causes failed requests.
+          description: Some proxies have an older plan. After an outage, they may keep sending requests to the failed region.
           runbook: docs/runbooks/server-unheard.md
       - alert: TidegateClocksApart
         expr: tidegate_clocks_apart_milliseconds > 500
@@ -51,7 +52,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Clock skew between two servers or probers is {{ $value }} ms"
-          description: Measured by {{ $labels.instance }}; `tidegate check` names them. Freezes and override expiry use the leader's clock.
+          description: Measured by {{ $labels.instance }}; `tidegate check` names them. Freeze windows and the expiry of drains and pauses follow the leader's clock.
           runbook: docs/runbooks/clock-skew.md
       - alert: TidegateVersionsMixed
         expr: tidegate_versions > 1
@@ -91,7 +92,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: The store of {{ $labels.instance }} rejects writes
-          description: Safety moves are still recorded while the disk or etcd quota reserve lasts. After that, no decisions are made.
+          description: Moves away from outages are still recorded until the reserved space on disk or in etcd runs out. After that, no decisions are made.
           runbook: docs/runbooks/store-full.md
       - alert: TidegateStoreAway
         expr: tidegate_store_away == 1
@@ -99,7 +100,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: The store of {{ $labels.instance }} is unavailable
-          description: This server makes no decisions, including safety moves. Edges keep their configuration. Another server leads if it can reach the store.
+          description: This server makes no decisions, not even to leave a failed region. Proxies keep their configuration. Another server leads if it can reach the store.
           runbook: docs/runbooks/store-away.md
       - alert: TidegateStoreFilling
         # A directory has no quota, and an etcd's quota is not always known.
@@ -108,7 +109,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The etcd used by {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its quota"
-          description: From 85%, only safety moves are recorded. History only grows, so this will not clear by itself.
+          description: From 85% of the quota, only safety moves, such as leaving a failed region, are recorded. The journal only grows, so this will not clear by itself.
           runbook: docs/runbooks/store-full.md
       - alert: TidegateBackupOld
         # A restarted server forgets the last backup time, but Prometheus keeps it. Also fires for a new fleet with no backup.
@@ -117,7 +118,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: No backup of the store was taken in the last 7 days
-          description: A lost store can only be restored to the last backup. `tidegate store backup FILE` takes one online.
+          description: A lost store can only be restored to the last backup. `tidegate store backup FILE` takes one while the servers run.
           runbook: docs/runbooks/restore.md
       - alert: TidegateJournalDropped
         expr: increase(tidegate_journal_entries_dropped_total[10m]) > 0
@@ -131,14 +132,14 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} committed a plan that it could not publish"
-          description: Edges keep the previous plan. The log names the cause, often a host name that does not resolve.
+          description: Proxies keep the previous plan. The log names the cause and the resource.
           runbook: docs/runbooks/publish-failed.md
       - alert: TidegatePlanRefused
         expr: increase(tidegate_plans_refused_total[10m]) > 0 or increase(tidegate_plans_held_total[10m]) > 0 or tidegate_alarms{kind="plan_refused"} > 0
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} rejected a plan"
-          description: The linter found a violation, or the store did not persist the plan. The previous plan stays active.
+          description: The plan failed its independent check, or the store did not persist the plan. The previous plan stays active.
           runbook: docs/runbooks/plan-refused.md
       - alert: TidegateAutomationOff
         expr: tidegate_automation_on == 0
@@ -161,7 +162,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.kind }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: The moves that it holds will resume. The operator who set it may no longer be watching.
+          description: The moves that this override blocks will resume. The operator who set it may no longer be watching.
           runbook: docs/runbooks/override-ends.md
       - alert: TidegatePlacesUnresolved
         expr: tidegate_places_unresolved > 0
@@ -177,7 +178,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} omits {{ $value }} series: too many classes, groups and regions"
-          description: Shares of some splits are not exported. `tidegate splits` shows all.
+          description: Some traffic shares are missing from the metrics. `tidegate splits` shows all of them.
           runbook: docs/operations.md
 
       - alert: TidegateAlertmanagerSilent
@@ -196,7 +197,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.provider }} is down"
-          description: Its traffic has already moved, as far as permitted regions have headroom.
+          description: Its traffic has already moved, as far as the other permitted regions have capacity for it.
           runbook: docs/runbooks/provider-down.md
       - alert: TidegateRegionDown
         # The provider label lets a provider outage inhibit the alerts for its regions.
@@ -204,7 +205,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.region }} is down"
-          description: Its traffic has already moved, as far as permitted regions have headroom.
+          description: Its traffic has already moved, as far as the other permitted regions have capacity for it.
           runbook: docs/runbooks/region-down.md
       - alert: TidegatePlaceFailing
         expr: >-
@@ -215,7 +216,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.service }} is down in {{ $labels.region }}, although the region is up"
-          description: Its traffic has left the region. Edges or probers report every endpoint of the service there as failing.
+          description: Its traffic has left the region. Proxies or probers report every endpoint of the service there as failing.
           runbook: docs/runbooks/lying-health-path.md
       - alert: TidegatePlaceGray
         expr: tidegate_endpoints{health="degraded"} > 0
@@ -223,7 +224,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} endpoints of {{ $labels.service }} in {{ $labels.region }} are slow or returning errors"
-          description: Their traffic leaves in steps while a sibling is healthy. `tidegate verdicts` shows the evidence.
+          description: Their traffic leaves in steps as long as the service is healthy elsewhere. `tidegate verdicts` shows the evidence.
           runbook: docs/runbooks/gray.md
       - alert: TidegateAllDown
         expr: tidegate_alarms{kind="all_down"} > 0
@@ -284,7 +285,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} regions have been unknown for too long"
-          description: Their weights are held. An outage there would go undetected.
+          description: Too few probers report on them, so their weights do not change. An outage there would go undetected.
           runbook: docs/runbooks/long-unknown.md
 
   - name: tidegate-senses
@@ -295,7 +296,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "No fresh report from vantage {{ $labels.vantage }} on {{ $labels.instance }}"
-          description: It does not vote. `tidegate config check DIR` shows how many vantages can be silent.
+          description: This prober does not vote. `tidegate config check DIR` shows how many probers can be silent before an outage goes undetected.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateHalfOfVantagesSilent
         expr: >-
@@ -306,7 +307,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} vantages are silent at {{ $labels.instance }}: more than half"
-          description: Most verdicts become unknown. Weights are held, and an outage would go undetected.
+          description: The health of most regions becomes unknown. Weights do not change, and an outage would go undetected.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateProberDoubtsItself
         expr: tidegate_prober_self_doubt == 1
@@ -314,14 +315,14 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Prober {{ $labels.instance }} has poor local health"
-          description: It reaches too few references, or its host stalls intermittently. It does not vote.
+          description: It reaches too few of the reference hosts that test its network, or its host stalls intermittently. It does not vote.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateProberCutOff
         expr: tidegate_alarms{kind="cut_off"} > 0
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} probers are cut off, according to {{ $labels.instance }}"
-          description: They contradict all other probers, or reach no reference. Their votes are ignored.
+          description: They contradict all other probers, or reach no reference host. Their votes are ignored.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateGossipCut
         expr: tidegate_gossip_cut_members > 0
@@ -329,7 +330,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has lost contact with {{ $value }} probers in healthy regions"
-          description: Its gossip is partitioned, or the probers were stopped. They do not vote, and no traffic moves.
+          description: A network partition separates this server from the probers, or the probers were stopped. They do not vote, and no traffic moves.
           runbook: docs/runbooks/gossip-cut.md
       - alert: TidegatePathFailing
         expr: tidegate_path_failing == 1
@@ -402,7 +403,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} edges have not acknowledged the committed plan"
-          description: They are on an older plan. After an outage, that causes failed requests.
+          description: These proxies have an older plan. After an outage, they may keep sending requests to the failed region.
           runbook: docs/runbooks/nack.md
       - alert: TidegateNack
         expr: increase(tidegate_nacks_total[10m]) > 0
@@ -416,7 +417,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: A configuration was rolled back on its canary edge
-          description: Other edges were not affected. `tidegate config history` shows the reason.
+          description: Only that one proxy received it. `tidegate config history` shows the reason.
           runbook: docs/runbooks/bad-rollout.md
       - alert: TidegateNoEdges
         expr: sum(tidegate_edges_connected) == 0
@@ -424,7 +425,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: No edge is connected to any server
-          description: Decisions are not reaching any edge.
+          description: New plans are not reaching any proxy.
           runbook: docs/runbooks/control-plane-dead.md
       - alert: TidegateEdgeAlone
         expr: tidegate_edge_ads_connected == 0
@@ -473,7 +474,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: A price or carbon value of a pool is stale or missing
-          description: "Cost moves to and from that pool are suspended. Safety moves continue."
+          description: "Cost moves to and from that region are suspended. Moves away from outages continue."
           runbook: docs/runbooks/feeds.md
       - alert: TidegateReadingsNotBelieved
         expr: increase(tidegate_cost_readings_total{outcome!~"believed|late"}[70m]) > 0
@@ -497,7 +498,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Instances have been under eviction notices for 15 minutes
-          description: "They receive no traffic. Check that the remaining instances have headroom."
+          description: "They receive no traffic. Check that the remaining instances can carry the load."
           runbook: docs/runbooks/eviction.md
       - alert: TidegateBooksNotKept
         expr: tidegate_cost_unkept > 0

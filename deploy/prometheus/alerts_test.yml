@@ -215,7 +215,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: 's1 has run no cycle for 3m 0s'
-              description: 'This server is making no decisions. Edges keep their current configuration.'
+              description: 'This server is making no decisions. Proxies keep their current configuration.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateNoServer fires
     interval: 5s
@@ -228,7 +228,7 @@ tests:
           - exp_labels: { severity: "page" }
             exp_annotations:
               summary: 'No Tidegate server is being scraped'
-              description: 'No decisions are being made. Edges keep their current configuration.'
+              description: 'No decisions are being made. Proxies keep their current configuration.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateNoDriver fires
     interval: 5s
@@ -258,7 +258,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 's1 cannot reach 1 other servers'
-              description: 'It lacks the reports of their edges. Drains wait for the full grace period.'
+              description: 'This server gets no load reports from their proxies, so drains wait for the full grace period.'
               runbook: 'docs/runbooks/server-unheard.md'
   - name: TidegateGenerationsApart fires
     interval: 5s
@@ -271,7 +271,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: 'Another server serves a different generation from s1'
-              description: 'Some edges are on an older plan. After an outage, that causes failed requests.'
+              description: 'Some proxies have an older plan. After an outage, they may keep sending requests to the failed region.'
               runbook: 'docs/runbooks/server-unheard.md'
   - name: TidegateClocksApart fires
     interval: 5s
@@ -284,7 +284,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 'Clock skew between two servers or probers is 812 ms'
-              description: 'Measured by s1; `tidegate check` names them. Freezes and override expiry use the leader''s clock.'
+              description: 'Measured by s1; `tidegate check` names them. Freeze windows and the expiry of drains and pauses follow the leader''s clock.'
               runbook: 'docs/runbooks/clock-skew.md'
   - name: TidegateVersionsMixed fires
     interval: 5s
@@ -326,7 +326,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: 'The store of s1 rejects writes'
-              description: 'Safety moves are still recorded while the disk or etcd quota reserve lasts. After that, no decisions are made.'
+              description: 'Moves away from outages are still recorded until the reserved space on disk or in etcd runs out. After that, no decisions are made.'
               runbook: 'docs/runbooks/store-full.md'
       - eval_time: 3m
         alertname: TidegateStoreAway
@@ -334,7 +334,7 @@ tests:
           - exp_labels: { instance: "s2", severity: "page" }
             exp_annotations:
               summary: 'The store of s2 is unavailable'
-              description: 'This server makes no decisions, including safety moves. Edges keep their configuration. Another server leads if it can reach the store.'
+              description: 'This server makes no decisions, not even to leave a failed region. Proxies keep their configuration. Another server leads if it can reach the store.'
               runbook: 'docs/runbooks/store-away.md'
   - name: TidegateStoreFilling fires long before an etcd is full
     interval: 1m
@@ -351,7 +351,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 'The etcd used by s1 is at 75% of its quota'
-              description: 'From 85%, only safety moves are recorded. History only grows, so this will not clear by itself.'
+              description: 'From 85% of the quota, only safety moves, such as leaving a failed region, are recorded. The journal only grows, so this will not clear by itself.'
               runbook: 'docs/runbooks/store-full.md'
   # Test time starts at 0, so a week earlier is -604800.
   - name: TidegateBackupOld fires when no server was asked for one for a week
@@ -369,7 +369,7 @@ tests:
           - exp_labels: { severity: "ticket" }
             exp_annotations:
               summary: 'No backup of the store was taken in the last 7 days'
-              description: 'A lost store can only be restored to the last backup. `tidegate store backup FILE` takes one online.'
+              description: 'A lost store can only be restored to the last backup. `tidegate store backup FILE` takes one while the servers run.'
               runbook: 'docs/runbooks/restore.md'
   - name: TidegateBackupOld is quiet though the server that was asked has forgotten it with a restart
     interval: 1m
@@ -403,7 +403,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: 's1 committed a plan that it could not publish'
-              description: 'Edges keep the previous plan. The log names the cause, often a host name that does not resolve.'
+              description: 'Proxies keep the previous plan. The log names the cause and the resource.'
               runbook: 'docs/runbooks/publish-failed.md'
   - name: TidegatePlanRefused fires
     interval: 5s
@@ -416,7 +416,7 @@ tests:
           - exp_labels: { instance: "s1", kind: "plan_refused", severity: "page" }
             exp_annotations:
               summary: 's1 rejected a plan'
-              description: 'The linter found a violation, or the store did not persist the plan. The previous plan stays active.'
+              description: 'The plan failed its independent check, or the store did not persist the plan. The previous plan stays active.'
               runbook: 'docs/runbooks/plan-refused.md'
   - name: TidegateAutomationOff fires
     interval: 5s
@@ -459,7 +459,7 @@ tests:
           - exp_labels: { instance: "s1", kind: "drain", severity: "ticket" }
             exp_annotations:
               summary: 'drain on s1 expires in 14m 0s'
-              description: 'The moves that it holds will resume. The operator who set it may no longer be watching.'
+              description: 'The moves that this override blocks will resume. The operator who set it may no longer be watching.'
               runbook: 'docs/runbooks/override-ends.md'
       - eval_time: 61m
         alertname: TidegateOverrideEndsSoon
@@ -488,7 +488,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: 's1 rejected a plan'
-              description: 'The linter found a violation, or the store did not persist the plan. The previous plan stays active.'
+              description: 'The plan failed its independent check, or the store did not persist the plan. The previous plan stays active.'
               runbook: 'docs/runbooks/plan-refused.md'
   - name: TidegateSeriesDropped fires
     interval: 5s
@@ -501,7 +501,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 's1 omits 7 series: too many classes, groups and regions'
-              description: 'Shares of some splits are not exported. `tidegate splits` shows all.'
+              description: 'Some traffic shares are missing from the metrics. `tidegate splits` shows all of them.'
               runbook: 'docs/operations.md'
   - name: TidegateProviderDown fires
     interval: 5s
@@ -515,7 +515,7 @@ tests:
           - exp_labels: { instance: "s1", provider: "aws", severity: "page" }
             exp_annotations:
               summary: 'aws is down'
-              description: 'Its traffic has already moved, as far as permitted regions have headroom.'
+              description: 'Its traffic has already moved, as far as the other permitted regions have capacity for it.'
               runbook: 'docs/runbooks/provider-down.md'
   - name: TidegateRegionDown fires
     interval: 5s
@@ -529,7 +529,7 @@ tests:
           - exp_labels: { instance: "s1", provider: "gcp", region: "gcp/us-east4", severity: "page" }
             exp_annotations:
               summary: 'gcp/us-east4 is down'
-              description: 'Its traffic has already moved, as far as permitted regions have headroom.'
+              description: 'Its traffic has already moved, as far as the other permitted regions have capacity for it.'
               runbook: 'docs/runbooks/region-down.md'
   - name: TidegateAllDown fires
     interval: 5s
@@ -620,7 +620,7 @@ tests:
           - exp_labels: { instance: "s1", kind: "long_unknown", severity: "page" }
             exp_annotations:
               summary: '2 regions have been unknown for too long'
-              description: 'Their weights are held. An outage there would go undetected.'
+              description: 'Too few probers report on them, so their weights do not change. An outage there would go undetected.'
               runbook: 'docs/runbooks/long-unknown.md'
   - name: TidegateShedding fires
     interval: 5s
@@ -647,7 +647,7 @@ tests:
           - exp_labels: { instance: "s1", vantage: "aws-1", severity: "ticket" }
             exp_annotations:
               summary: 'No fresh report from vantage aws-1 on s1'
-              description: 'It does not vote. `tidegate config check DIR` shows how many vantages can be silent.'
+              description: 'This prober does not vote. `tidegate config check DIR` shows how many probers can be silent before an outage goes undetected.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateHalfOfVantagesSilent fires
     interval: 5s
@@ -662,7 +662,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: '2 vantages are silent at s1: more than half'
-              description: 'Most verdicts become unknown. Weights are held, and an outage would go undetected.'
+              description: 'The health of most regions becomes unknown. Weights do not change, and an outage would go undetected.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateProberDoubtsItself fires
     interval: 5s
@@ -675,7 +675,7 @@ tests:
           - exp_labels: { instance: "p1", severity: "ticket" }
             exp_annotations:
               summary: 'Prober p1 has poor local health'
-              description: 'It reaches too few references, or its host stalls intermittently. It does not vote.'
+              description: 'It reaches too few of the reference hosts that test its network, or its host stalls intermittently. It does not vote.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateGossipDeaf fires for each reason, and not for a few
     interval: 5s
@@ -777,7 +777,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "page" }
             exp_annotations:
               summary: '2 edges have not acknowledged the committed plan'
-              description: 'They are on an older plan. After an outage, that causes failed requests.'
+              description: 'These proxies have an older plan. After an outage, they may keep sending requests to the failed region.'
               runbook: 'docs/runbooks/nack.md'
   - name: TidegateNack fires
     interval: 5s
@@ -803,7 +803,7 @@ tests:
           - exp_labels: { instance: "s1", outcome: "rolled_back", severity: "ticket" }
             exp_annotations:
               summary: 'A configuration was rolled back on its canary edge'
-              description: 'Other edges were not affected. `tidegate config history` shows the reason.'
+              description: 'Only that one proxy received it. `tidegate config history` shows the reason.'
               runbook: 'docs/runbooks/bad-rollout.md'
   - name: TidegateNoEdges fires
     interval: 5s
@@ -816,7 +816,7 @@ tests:
           - exp_labels: { severity: "page" }
             exp_annotations:
               summary: 'No edge is connected to any server'
-              description: 'Decisions are not reaching any edge.'
+              description: 'New plans are not reaching any proxy.'
               runbook: 'docs/runbooks/control-plane-dead.md'
   - name: TidegateEdgeAlone fires
     interval: 5s
@@ -855,7 +855,7 @@ tests:
           - exp_labels: { instance: "s1", kind: "cut_off", severity: "ticket" }
             exp_annotations:
               summary: '2 probers are cut off, according to s1'
-              description: 'They contradict all other probers, or reach no reference. Their votes are ignored.'
+              description: 'They contradict all other probers, or reach no reference host. Their votes are ignored.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateGossipCut fires
     interval: 5s
@@ -868,7 +868,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 's1 has lost contact with 4 probers in healthy regions'
-              description: 'Its gossip is partitioned, or the probers were stopped. They do not vote, and no traffic moves.'
+              description: 'A network partition separates this server from the probers, or the probers were stopped. They do not vote, and no traffic moves.'
               runbook: 'docs/runbooks/gossip-cut.md'
   - name: TidegatePathFailing fires
     interval: 5s
@@ -900,7 +900,7 @@ tests:
           - exp_labels: { instance: "s1", service: "payroll", region: "aws/us-east-1", health: "down", severity: "ticket" }
             exp_annotations:
               summary: 'payroll is down in aws/us-east-1, although the region is up'
-              description: 'Its traffic has left the region. Edges or probers report every endpoint of the service there as failing.'
+              description: 'Its traffic has left the region. Proxies or probers report every endpoint of the service there as failing.'
               runbook: 'docs/runbooks/lying-health-path.md'
       - eval_time: 3m
         alertname: TidegatePlaceGray
@@ -908,7 +908,7 @@ tests:
           - exp_labels: { instance: "s1", service: "payroll", region: "azure/eastus", health: "degraded", severity: "ticket" }
             exp_annotations:
               summary: '2 endpoints of payroll in azure/eastus are slow or returning errors'
-              description: 'Their traffic leaves in steps while a sibling is healthy. `tidegate verdicts` shows the evidence.'
+              description: 'Their traffic leaves in steps as long as the service is healthy elsewhere. `tidegate verdicts` shows the evidence.'
               runbook: 'docs/runbooks/gray.md'
   - name: TidegateProblemFollowed fires
     interval: 5s

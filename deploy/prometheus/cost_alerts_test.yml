@@ -30,7 +30,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 'A price or carbon value of a pool is stale or missing'
-              description: 'Cost moves to and from that pool are suspended. Safety moves continue.'
+              description: 'Cost moves to and from that region are suspended. Moves away from outages continue.'
               runbook: 'docs/runbooks/feeds.md'
   - name: TidegateReadingsNotBelieved fires when it lasts
     interval: 1m
@@ -76,7 +76,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 'Instances have been under eviction notices for 15 minutes'
-              description: 'They receive no traffic. Check that the remaining instances have headroom.'
+              description: 'They receive no traffic. Check that the remaining instances can carry the load.'
               runbook: 'docs/runbooks/eviction.md'
   - name: TidegateBooksNotKept fires when it lasts
     interval: 1m
