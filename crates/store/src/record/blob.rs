@@ -1,6 +1,6 @@
 //! Content-addressed blobs, and chunking of values too large for one blob.
 
-use crate::record::codec::RecordError;
+use crate::record::codec::{RecordError, bad};
 use prost::Message;
 use std::fmt;
 use tidegate_proto::record as w;
@@ -118,7 +118,7 @@ fn split_parts(root: BlobHash, w::Manifest { length, parts }: &w::Manifest) -> R
         return Err(BlobError::TooLarge(*length));
     }
     if parts.len() % 32 != 0 || (parts.len() / 32) as u64 != length.div_ceil(LEAF_MAX as u64) {
-        let error = crate::record::codec::bad("manifest.parts", format_args!("{} bytes", parts.len()));
+        let error = bad("Manifest.parts", format_args!("{} bytes", parts.len()));
         return Err(BlobError::Unreadable { hash: root, error });
     }
     let hash = |part: &[u8]| {
@@ -148,7 +148,7 @@ pub fn assemble(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Re
     if value.len() as u64 == manifest.length {
         Ok(value)
     } else {
-        let error = crate::record::codec::bad("manifest.length", manifest.length);
+        let error = bad("Manifest.length", manifest.length);
         Err(BlobError::Unreadable { hash: root, error })
     }
 }

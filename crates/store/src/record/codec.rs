@@ -1,7 +1,10 @@
-//! The record envelope and strict decoding: the version must be known, the kind must match, and the bytes must be
-//! exactly what this version would write.
+//! Converts domain values to and from protobuf messages, and wraps them in the versioned record envelope.
+//!
+//! Decoding is strict: the version must be known, the kind must match, and the bytes must be exactly what this version
+//! would write.
 
 use prost::Message;
+use std::sync::Arc;
 use tidegate_proto::record as w;
 
 /// The version that this build writes, and the only one it reads.
@@ -27,51 +30,114 @@ pub enum RecordError {
     Value { field: &'static str, what: String },
 }
 
-pub(crate) fn missing(field: &'static str) -> RecordError {
+/// Names a field in a decoding error, such as `Verdict.subject`.
+pub(crate) type Field = &'static str;
+
+pub(crate) fn missing(field: Field) -> RecordError {
     RecordError::Value { field, what: "nothing".to_owned() }
 }
-pub(crate) fn bad(field: &'static str, what: impl std::fmt::Display) -> RecordError {
+pub(crate) fn bad(field: Field, what: impl std::fmt::Display) -> RecordError {
     RecordError::Value { field, what: what.to_string() }
 }
 
-/// Converts between a domain value and its message. Both directions destructure without `..`, so a new field on either
-/// side fails to compile until it is handled.
-pub(crate) trait Wire: Sized {
-    type Msg;
-    fn to_wire(&self) -> Self::Msg;
-    fn from_wire(msg: Self::Msg) -> Result<Self, RecordError>;
+/// Converts between a domain value and its protobuf form `M`. Both directions destructure without `..`, so a new field
+/// on either side fails to compile until it is handled.
+pub(crate) trait Wire<M>: Sized {
+    fn to_wire(&self) -> M;
+    /// Decodes `msg`, which was read from `field`.
+    fn from_wire(field: Field, msg: M) -> Result<Self, RecordError>;
 }
 
-/// A [`Wire`] value that is a top-level record, with its own variant in the envelope.
-pub(crate) trait Sealed: Wire {
-    const KIND: &'static str;
-    fn wrap(msg: Self::Msg) -> w::record::Body;
-    fn unwrap(body: w::record::Body) -> Option<Self::Msg>;
+/// Shorthand for [`Wire::from_wire`].
+pub(crate) fn parse<M, T: Wire<M>>(field: Field, msg: M) -> Result<T, RecordError> {
+    T::from_wire(field, msg)
+}
+/// Decodes a nested message or a `oneof` that must be present.
+pub(crate) fn required<M, T: Wire<M>>(field: Field, msg: Option<M>) -> Result<T, RecordError> {
+    parse(field, msg.ok_or_else(|| missing(field))?)
 }
 
-pub(crate) fn to_wire_all<T: Wire>(values: &[T]) -> Vec<T::Msg> {
-    values.iter().map(Wire::to_wire).collect()
+impl<M, T: Wire<M>> Wire<Vec<M>> for Vec<T> {
+    fn to_wire(&self) -> Vec<M> {
+        self.iter().map(T::to_wire).collect()
+    }
+    fn from_wire(field: Field, msgs: Vec<M>) -> Result<Self, RecordError> {
+        msgs.into_iter().map(|msg| T::from_wire(field, msg)).collect()
+    }
 }
-pub(crate) fn from_wire_all<T: Wire>(msgs: Vec<T::Msg>) -> Result<Vec<T>, RecordError> {
-    msgs.into_iter().map(T::from_wire).collect()
+impl<M, T: Wire<M>> Wire<Option<M>> for Option<T> {
+    fn to_wire(&self) -> Option<M> {
+        self.as_ref().map(T::to_wire)
+    }
+    fn from_wire(field: Field, msg: Option<M>) -> Result<Self, RecordError> {
+        msg.map(|msg| T::from_wire(field, msg)).transpose()
+    }
 }
-pub(crate) fn required<T: Wire>(field: &'static str, msg: Option<T::Msg>) -> Result<T, RecordError> {
-    T::from_wire(msg.ok_or_else(|| missing(field))?)
+impl<M, T: Wire<M>> Wire<M> for Arc<T> {
+    fn to_wire(&self) -> M {
+        T::to_wire(self)
+    }
+    fn from_wire(field: Field, msg: M) -> Result<Self, RecordError> {
+        T::from_wire(field, msg).map(Self::new)
+    }
 }
-pub(crate) fn narrow<T: TryFrom<u32>>(field: &'static str, value: u32) -> Result<T, RecordError> {
-    T::try_from(value).map_err(|_| bad(field, value))
+
+/// Implements [`Wire`] for structs whose message has one field for each of theirs.
+///
+/// `grace as grace_ms` gives the message's name for a field. The fields after `;` are decoded with [`required`].
+macro_rules! mirror {
+    ($($name:ident => $msg:path {
+        $($field:ident $(as $wire_name:ident)?),* $(; $($nested:ident),*)?
+    })*) => {$(
+        impl $crate::record::codec::Wire<$msg> for $name {
+            fn to_wire(&self) -> $msg {
+                use $crate::record::codec::Wire;
+                let Self { $($field,)* $($($nested,)*)? } = self;
+                $(let $field = Wire::to_wire($field);)*
+                $msg { $($($wire_name:)? $field,)* $($($nested: Some(Wire::to_wire($nested)),)*)? }
+            }
+            fn from_wire(_: &'static str, msg: $msg) -> Result<Self, $crate::record::codec::RecordError> {
+                use $crate::record::codec;
+                let $msg { $($($wire_name:)? $field,)* $($($nested,)*)? } = msg;
+                Ok(Self {
+                    $($field: codec::parse(concat!(stringify!($name), ".", stringify!($field)), $field)?,)*
+                    $($($nested: codec::required(concat!(stringify!($name), ".", stringify!($nested)), $nested)?,)*)?
+                })
+            }
+        }
+    )*};
 }
-pub(crate) fn hash(field: &'static str, bytes: &[u8]) -> Result<[u8; 32], RecordError> {
-    bytes.try_into().map_err(|_| bad(field, format_args!("{} bytes where 32 belong", bytes.len())))
+pub(crate) use mirror;
+
+/// Implements [`Wire`] from two expressions: `Type => Message, |value| encode, |field, message| decode;`.
+macro_rules! values {
+    ($($name:ty => $msg:ty, |$value:pat_param| $to:expr, |$field:pat_param, $input:pat_param| $from:expr;)*) => {$(
+        impl $crate::record::codec::Wire<$msg> for $name {
+            fn to_wire(&self) -> $msg {
+                let $value = self;
+                $to
+            }
+            fn from_wire($field: &'static str, $input: $msg) -> Result<Self, $crate::record::codec::RecordError> {
+                $from
+            }
+        }
+    )*};
+}
+pub(crate) use values;
+
+/// A value that is stored on its own, with its own variant in the envelope. [`record!`] implements it.
+pub(crate) trait TopLevel: Sized {
+    fn to_body(&self) -> w::record::Body;
+    fn from_body(body: Option<w::record::Body>) -> Result<Self, RecordError>;
 }
 
 /// Encodes `value` in its envelope.
-pub(crate) fn encode<T: Sealed>(value: &T) -> Vec<u8> {
-    w::Record { version: FORMAT, body: Some(T::wrap(value.to_wire())) }.encode_to_vec()
+pub(crate) fn encode<T: TopLevel>(value: &T) -> Vec<u8> {
+    w::Record { version: FORMAT, body: Some(value.to_body()) }.encode_to_vec()
 }
 
 /// Decodes what [`encode`] wrote, and nothing else.
-pub(crate) fn decode<T: Sealed>(bytes: &[u8]) -> Result<T, RecordError> {
+pub(crate) fn decode<T: TopLevel>(bytes: &[u8]) -> Result<T, RecordError> {
     let record = w::Record::decode(bytes).map_err(|e| RecordError::Malformed(e.to_string()))?;
     // Check the version first, because a newer record may have unknown fields.
     if record.version != FORMAT {
@@ -81,8 +147,7 @@ pub(crate) fn decode<T: Sealed>(bytes: &[u8]) -> Result<T, RecordError> {
     if record.encode_to_vec() != bytes {
         return Err(RecordError::NotCanonical);
     }
-    let kind = RecordError::Kind { expected: T::KIND };
-    let value = record.body.and_then(T::unwrap).ok_or(kind).and_then(T::from_wire)?;
+    let value = T::from_body(record.body)?;
     // A value may have several encodings (an unsorted set, for example). Only the canonical one is accepted.
     if encode(&value) == bytes { Ok(value) } else { Err(RecordError::NotCanonical) }
 }
@@ -90,15 +155,17 @@ pub(crate) fn decode<T: Sealed>(bytes: &[u8]) -> Result<T, RecordError> {
 /// Declares a record's public encode and decode functions and its envelope variant.
 macro_rules! record {
     ($($(#[$doc:meta])* $encode:ident, $decode:ident, $ty:ty, $variant:ident, $kind:literal;)*) => {$(
-        impl $crate::record::codec::Sealed for $ty {
-            const KIND: &'static str = $kind;
-            fn wrap(msg: Self::Msg) -> tidegate_proto::record::record::Body {
-                tidegate_proto::record::record::Body::$variant(msg)
+        impl $crate::record::codec::TopLevel for $ty {
+            fn to_body(&self) -> tidegate_proto::record::record::Body {
+                tidegate_proto::record::record::Body::$variant($crate::record::codec::Wire::to_wire(self))
             }
-            fn unwrap(body: tidegate_proto::record::record::Body) -> Option<Self::Msg> {
+            fn from_body(
+                body: Option<tidegate_proto::record::record::Body>,
+            ) -> Result<Self, $crate::record::codec::RecordError> {
+                use tidegate_proto::record::record::Body;
                 match body {
-                    tidegate_proto::record::record::Body::$variant(msg) => Some(msg),
-                    _ => None,
+                    Some(Body::$variant(msg)) => $crate::record::codec::parse($kind, msg),
+                    _ => Err($crate::record::codec::RecordError::Kind { expected: $kind }),
                 }
             }
         }

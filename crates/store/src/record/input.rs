@@ -3,7 +3,7 @@
 //! Inputs stored as one value by older versions are still read, so that their decisions keep replaying.
 
 use crate::record::blob::{BlobError, BlobHash, assemble, chunk};
-use crate::record::codec::{RecordError, Wire, hash, record, required};
+use crate::record::codec::{RecordError, mirror, record};
 use crate::record::fleet::{decode_fleet, encode_fleet};
 use crate::record::observed::{decode_mask, encode_mask};
 use crate::record::planned::decode_cycle_input;
@@ -28,27 +28,8 @@ record! {
     encode_input_parts, decode_input_parts, InputParts, InputParts, "decision's input";
 }
 
-impl Wire for InputParts {
-    type Msg = w::InputParts;
-    fn to_wire(&self) -> w::InputParts {
-        let Self { fleet, mask, state, view, now } = self;
-        w::InputParts {
-            fleet: fleet.0.to_vec(),
-            mask: mask.0.to_vec(),
-            state: Some(state.to_wire()),
-            view: Some(view.to_wire()),
-            now: now.0,
-        }
-    }
-    fn from_wire(w::InputParts { fleet, mask, state, view, now }: w::InputParts) -> Result<Self, RecordError> {
-        Ok(Self {
-            fleet: BlobHash(hash("input.fleet", &fleet)?),
-            mask: BlobHash(hash("input.mask", &mask)?),
-            state: required("input.state", state)?,
-            view: required("input.view", view)?,
-            now: Mono(now),
-        })
-    }
+mirror! {
+    InputParts => w::InputParts { fleet, mask, now; state, view }
 }
 
 /// An input as blobs.
@@ -68,9 +49,9 @@ pub fn chunk_input(input: &CycleInput) -> Result<ChunkedInput, BlobError> {
     let (fleet, mask) = (chunk(&encode_fleet(fleet))?, chunk(&encode_mask(mask))?);
     let (state, view) = (state.clone(), view.clone());
     let parts = InputParts { fleet: fleet.root, mask: mask.root, state, view, now: *now };
-    let own = chunk(&encode_input_parts(&parts))?;
-    let blobs = fleet.blobs.into_iter().chain(mask.blobs).chain(own.blobs).collect();
-    Ok(ChunkedInput { root: own.root, fleet: fleet.root, blobs })
+    let rest = chunk(&encode_input_parts(&parts))?;
+    let blobs = fleet.blobs.into_iter().chain(mask.blobs).chain(rest.blobs).collect();
+    Ok(ChunkedInput { root: rest.root, fleet: fleet.root, blobs })
 }
 
 /// Why an input could not be read. Nothing was changed.

@@ -1,9 +1,8 @@
 //! The journal: a hash chain of decisions and events.
 
 use crate::record::blob::{BlobHash, sha256};
-use crate::record::codec::{RecordError, Wire, from_wire_all, hash, missing, narrow, record, required, to_wire_all};
-use crate::record::named::{Location, parse_location};
-use crate::record::scalars::{bps, bps_out, health, health_out, kind, kind_out, name, revision, stage, stage_out};
+use crate::record::codec::{Field, RecordError, Wire, mirror, missing, parse, record, values};
+use crate::record::named::Location;
 use tidegate_domain::{
     Bps, ClassIx, DisplacedShare, GroupIx, Health, MoveKind, Name, Plan, Principal, RegionIx, Revision, RolloutStage,
     Wall,
@@ -23,7 +22,7 @@ pub struct Decision {
     pub term: u64,
     /// The generation that it was based on.
     pub parent_generation: u64,
-    /// The encoded cycle input.
+    /// Root blob of the encoded cycle input.
     pub input: BlobHash,
     /// First and last journal sequence of the events since the previous decision.
     pub input_range: (u64, u64),
@@ -33,7 +32,7 @@ pub struct Decision {
     pub policy: [u8; 32],
     /// Version of the planner that made it.
     pub planner_version: String,
-    /// Seed handed to the cycle; 0 where it takes none.
+    /// Random seed of the planning cycle, or 0 if it uses none.
     pub seed: u64,
     /// SHA-256 of the encoded cycle output.
     pub output_hash: [u8; 32],
@@ -46,7 +45,7 @@ pub struct Decision {
 /// One move of a decision, readable without the fleet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveSummary {
-    /// `payroll/eu`.
+    /// The class, such as `payroll/eu`.
     pub class: String,
     /// Client group.
     pub group: Name,
@@ -113,7 +112,8 @@ pub struct Event {
     /// The reason given, or empty.
     pub reason: String,
     pub kind: EventKind,
-    /// The related decision. For a verdict, the first one made with it known. For an ACK or NACK, the one answered.
+    /// The related decision. For a verdict, the first decision that took it into account. For an ACK or NACK, the
+    /// decision whose configuration the proxy answered.
     pub decision: Option<u64>,
 }
 
@@ -140,13 +140,11 @@ pub enum EventKind {
         service: Option<Name>,
     },
     AutomationPaused {
-        /// For this kind of move.
         kind: MoveKind,
         /// Expiry time.
         until: Option<Wall>,
     },
     AutomationResumed {
-        /// For this kind of move.
         kind: MoveKind,
     },
     /// A new configuration was applied.
@@ -157,9 +155,9 @@ pub enum EventKind {
         to: Revision,
         /// Whether `--yes-remove` allowed large removals.
         yes_remove: bool,
-        /// Whether `--accept-gap` allowed failures that have no plan.
+        /// Whether `--accept-gap` allowed failures that have no contingency plan.
         accept_gap: bool,
-        /// Those failures.
+        /// The failures that have no contingency plan.
         gaps: Vec<String>,
     },
     /// A canary rollout reached another stage.
@@ -184,7 +182,7 @@ pub enum EventKind {
     Acked {
         /// xDS node id.
         node: String,
-        /// `CDS`, `EDS`.
+        /// The xDS resource type, such as `CDS`.
         resource_type: String,
         version: String,
         /// The plan's generation that it carries.
@@ -194,7 +192,7 @@ pub enum EventKind {
     Nacked {
         /// xDS node id.
         node: String,
-        /// `CDS`, `EDS`.
+        /// The xDS resource type, such as `CDS`.
         resource_type: String,
         version: String,
         /// The subscriber's error message.
@@ -222,9 +220,9 @@ pub enum EventKind {
     RampsResumed,
     /// A finding other than a verdict began or ended, such as a prober being cut off.
     FindingChanged {
-        /// `prober aws-1`.
+        /// The subject, such as `prober aws-1`.
         about: String,
-        /// `cut off`.
+        /// The condition, such as `cut off`.
         finding: String,
         /// Whether the finding is now active.
         active: bool,
@@ -239,14 +237,12 @@ pub enum EventKind {
     },
     /// A join token was given to a new prober.
     ProberInvited {
-        /// For this vantage.
         vantage: Name,
         /// Expiry time.
         until: Wall,
     },
     /// A prober exchanged its token for the gossip keyring.
     ProberJoined {
-        /// As this vantage.
         vantage: Name,
     },
     /// Running ramps were aborted at their current weights.
@@ -280,6 +276,19 @@ record! {
     encode_entry, decode_entry, Entry, Entry, "journal entry";
 }
 
+mirror! {
+    MoveSummary => w::MoveSummary { class, group, kind, share as share_bps, why }
+    CommittedPlan => w::CommittedPlan { generation, term, fleet, decision, fleet_blob, returning, displaced, ramps;
+        plan }
+    CommittedRamp => w::CommittedRamp { class, group, kind }
+    Entry => w::Entry { sequence, at, previous_hash; body }
+    Event => w::Event { subject, reason, decision; kind }
+}
+
+values! {
+    EventKind => w::event::Kind, |kind| event_kind_to_wire(kind), |_, msg| event_kind_from_wire(msg);
+}
+
 /// The end of the chain, which the next entry must refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ChainLink {
@@ -311,20 +320,14 @@ pub struct BrokenChainError {
     pub kind: ChainBreak,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChainBreak {
     /// The sequence number is not the next one.
+    #[error("entry {expected} is missing")]
     Gap { expected: u64 },
     /// The entry's `previous_hash` does not match the previous entry.
+    #[error("the entry before it was changed")]
     Hash,
-}
-impl std::fmt::Display for ChainBreak {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Gap { expected } => write!(f, "entry {expected} is missing"),
-            Self::Hash => f.write_str("the entry before it was changed"),
-        }
-    }
 }
 
 /// Verifies a whole journal, from its first entry.
@@ -352,33 +355,7 @@ pub fn verify_chain_from<'a>(
     Ok(last)
 }
 
-impl Wire for MoveSummary {
-    type Msg = w::MoveSummary;
-    fn to_wire(&self) -> w::MoveSummary {
-        let Self { class, group, kind, share, why } = self;
-        w::MoveSummary {
-            class: class.clone(),
-            group: group.to_string(),
-            kind: kind_out(*kind),
-            share_bps: bps_out(*share),
-            why: why.clone(),
-        }
-    }
-    fn from_wire(
-        w::MoveSummary { class, group, kind: of, share_bps, why }: w::MoveSummary,
-    ) -> Result<Self, RecordError> {
-        Ok(Self {
-            class,
-            group: name("move.group", &group)?,
-            kind: kind("move.kind", of)?,
-            share: bps("move.share", share_bps)?,
-            why,
-        })
-    }
-}
-
-impl Wire for Decision {
-    type Msg = w::Decision;
+impl Wire<w::Decision> for Decision {
     fn to_wire(&self) -> w::Decision {
         let Self {
             id,
@@ -410,11 +387,11 @@ impl Wire for Decision {
             planner_version: planner_version.clone(),
             seed: *seed,
             output_hash: output_hash.to_vec(),
-            moves: to_wire_all(moves),
+            moves: moves.to_wire(),
             summary: summary.clone(),
         }
     }
-    fn from_wire(msg: w::Decision) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, msg: w::Decision) -> Result<Self, RecordError> {
         let w::Decision {
             id,
             at,
@@ -438,120 +415,60 @@ impl Wire for Decision {
             generation,
             term,
             parent_generation,
-            input: BlobHash(hash("decision.input", &input)?),
+            input: parse("Decision.input", input)?,
             input_range: (input_first, input_last),
-            fleet: revision("decision.fleet", &fleet)?,
-            policy: hash("decision.policy", &policy)?,
+            fleet: parse("Decision.fleet", fleet)?,
+            policy: parse("Decision.policy", policy)?,
             planner_version,
             seed,
-            output_hash: hash("decision.output_hash", &output_hash)?,
-            moves: from_wire_all(moves)?,
+            output_hash: parse("Decision.output_hash", output_hash)?,
+            moves: parse("Decision.moves", moves)?,
             summary,
         })
     }
 }
 
-impl Wire for CommittedPlan {
-    type Msg = w::CommittedPlan;
-    fn to_wire(&self) -> w::CommittedPlan {
-        let Self { generation, term, fleet, decision, plan, fleet_blob, returning, displaced, ramps } = self;
-        w::CommittedPlan {
-            generation: *generation,
-            term: *term,
-            fleet: fleet.0.to_vec(),
-            decision: *decision,
-            plan: Some(plan.to_wire()),
-            fleet_blob: fleet_blob.0.to_vec(),
-            returning: returning.iter().map(|r| u32::from(r.0)).collect(),
-            displaced: to_wire_all(displaced),
-            ramps: to_wire_all(ramps),
+impl Wire<w::entry::Body> for EntryBody {
+    fn to_wire(&self) -> w::entry::Body {
+        use w::entry::Body;
+        match self {
+            Self::Decision(decision) => Body::Decision(decision.to_wire()),
+            Self::Event(event) => Body::Event(event.to_wire()),
         }
     }
-    fn from_wire(msg: w::CommittedPlan) -> Result<Self, RecordError> {
-        let w::CommittedPlan { generation, term, fleet, decision, plan, fleet_blob, returning, displaced, ramps } = msg;
-        let region = |r| Ok::<_, RecordError>(RegionIx(narrow("committed.returning", r)?));
-        Ok(Self {
-            generation,
-            term,
-            fleet: revision("committed.fleet", &fleet)?,
-            decision,
-            plan: required("committed.plan", plan)?,
-            fleet_blob: BlobHash(hash("committed.fleet_blob", &fleet_blob)?),
-            returning: returning.into_iter().map(region).collect::<Result<_, _>>()?,
-            displaced: from_wire_all(displaced)?,
-            ramps: from_wire_all(ramps)?,
+    fn from_wire(field: Field, msg: w::entry::Body) -> Result<Self, RecordError> {
+        use w::entry::Body;
+        Ok(match msg {
+            Body::Decision(decision) => Self::Decision(parse(field, decision)?),
+            Body::Event(event) => Self::Event(parse(field, event)?),
         })
     }
 }
 
-impl Wire for CommittedRamp {
-    type Msg = w::CommittedRamp;
-    fn to_wire(&self) -> w::CommittedRamp {
-        let Self { class, group, kind } = self;
-        w::CommittedRamp { class: class.0, group: u32::from(group.0), kind: kind_out(*kind) }
-    }
-    fn from_wire(w::CommittedRamp { class, group, kind: of }: w::CommittedRamp) -> Result<Self, RecordError> {
-        let group = GroupIx(narrow("ramp.group", group)?);
-        Ok(Self { class: ClassIx(class), group, kind: kind("ramp.kind", of)? })
-    }
-}
-
-impl Wire for Entry {
-    type Msg = w::Entry;
-    fn to_wire(&self) -> w::Entry {
-        let Self { sequence, at, previous_hash, body } = self;
-        let body = match body {
-            EntryBody::Decision(d) => w::entry::Body::Decision(d.to_wire()),
-            EntryBody::Event(e) => w::entry::Body::Event(e.to_wire()),
-        };
-        w::Entry { sequence: *sequence, at: at.0, previous_hash: previous_hash.to_vec(), body: Some(body) }
-    }
-    fn from_wire(w::Entry { sequence, at, previous_hash, body }: w::Entry) -> Result<Self, RecordError> {
-        let body = match body.ok_or_else(|| missing("entry.body"))? {
-            w::entry::Body::Decision(d) => EntryBody::Decision(Decision::from_wire(d)?),
-            w::entry::Body::Event(e) => EntryBody::Event(Event::from_wire(e)?),
-        };
-        Ok(Self { sequence, at: Wall(at), previous_hash: hash("entry.previous_hash", &previous_hash)?, body })
-    }
-}
-
-fn location_out(location: &Location, service: Option<&Name>) -> w::Location {
+fn location_to_wire(location: &Location, service: Option<&Name>) -> w::Location {
     w::Location { location: location.to_string(), service: service.map(ToString::to_string) }
 }
-fn location_in(msg: Option<w::Location>) -> Result<(Location, Option<Name>), RecordError> {
-    let w::Location { location: text, service } = msg.ok_or_else(|| missing("event.place"))?;
-    Ok((parse_location("event.place", &text)?, service.map(|s| name("event.service", &s)).transpose()?))
+fn location_from_wire(msg: Option<w::Location>) -> Result<(Location, Option<Name>), RecordError> {
+    let w::Location { location, service } = msg.ok_or_else(|| missing("Event.location"))?;
+    Ok((parse("Event.location", location)?, parse("Event.service", service)?))
 }
 
-impl Wire for Event {
-    type Msg = w::Event;
-    fn to_wire(&self) -> w::Event {
-        let Self { subject, reason, kind, decision } = self;
-        let kind = Some(event_kind_out(kind));
-        w::Event { subject: subject.0.clone(), reason: reason.clone(), kind, decision: *decision }
-    }
-    fn from_wire(w::Event { subject, reason, kind, decision }: w::Event) -> Result<Self, RecordError> {
-        let kind = event_kind(kind.ok_or_else(|| missing("event.kind"))?)?;
-        Ok(Self { subject: Principal(subject), reason, kind, decision })
-    }
-}
-
-fn event_kind_out(kind: &EventKind) -> w::event::Kind {
+fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
     use w::event::Kind as K;
     match kind {
         EventKind::DrainRequested { id, location, service, until } => K::DrainRequested(w::DrainRequested {
             id: *id,
-            location: Some(location_out(location, service.as_ref())),
+            location: Some(location_to_wire(location, service.as_ref())),
             until: until.map(|t| t.0),
         }),
-        EventKind::Restored { location, service } => K::Restored(location_out(location, service.as_ref())),
+        EventKind::Restored { location, service } => K::Restored(location_to_wire(location, service.as_ref())),
         EventKind::DrainExpired { id, location, service } => {
-            K::DrainExpired(w::DrainEnded { id: *id, location: Some(location_out(location, service.as_ref())) })
+            K::DrainExpired(w::DrainEnded { id: *id, location: Some(location_to_wire(location, service.as_ref())) })
         }
         EventKind::AutomationPaused { kind, until } => {
-            K::AutomationPaused(w::AutomationPaused { kind: kind_out(*kind), until: until.map(|t| t.0) })
+            K::AutomationPaused(w::AutomationPaused { kind: kind.to_wire(), until: until.map(|t| t.0) })
         }
-        EventKind::AutomationResumed { kind } => K::AutomationResumed(kind_out(*kind)),
+        EventKind::AutomationResumed { kind } => K::AutomationResumed(kind.to_wire()),
         EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
             let (from, to) = (from.0.to_vec(), to.0.to_vec());
             let (yes_remove, accept_gap) = (*yes_remove, *accept_gap);
@@ -579,7 +496,7 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
             evidence: evidence.clone(),
         }),
         EventKind::VerdictChanged { subject, from, to, evidence } => {
-            let (from, to) = (health_out(*from), health_out(*to));
+            let (from, to) = (from.to_wire(), to.to_wire());
             K::VerdictChanged(w::VerdictChanged { subject: subject.clone(), from, to, evidence: evidence.clone() })
         }
         EventKind::ProberInvited { vantage, until } => {
@@ -598,34 +515,34 @@ fn event_kind_out(kind: &EventKind) -> w::event::Kind {
         EventKind::ApiOverrideEnded { provider } => K::ApiOverrideEnded(provider.to_string()),
         EventKind::RolloutMoved { id, to, edge, stage, message } => {
             let (to, edge, message) = (to.0.to_vec(), edge.clone(), message.clone());
-            K::RolloutMoved(w::RolloutMoved { id: *id, to, edge, stage: stage_out(*stage), message })
+            K::RolloutMoved(w::RolloutMoved { id: *id, to, edge, stage: stage.to_wire(), message })
         }
         EventKind::TermTaken { term } => K::TermTaken(*term),
         EventKind::Started { version } => K::Started(version.clone()),
     }
 }
 
-fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
+fn event_kind_from_wire(msg: w::event::Kind) -> Result<EventKind, RecordError> {
     use w::event::Kind as K;
     Ok(match msg {
         K::DrainRequested(w::DrainRequested { id, location, until }) => {
-            let (location, service) = location_in(location)?;
+            let (location, service) = location_from_wire(location)?;
             EventKind::DrainRequested { id, location, service, until: until.map(Wall) }
         }
         K::Restored(location) => {
-            let (location, service) = location_in(Some(location))?;
+            let (location, service) = location_from_wire(Some(location))?;
             EventKind::Restored { location, service }
         }
         K::DrainExpired(w::DrainEnded { id, location }) => {
-            let (location, service) = location_in(location)?;
+            let (location, service) = location_from_wire(location)?;
             EventKind::DrainExpired { id, location, service }
         }
-        K::AutomationPaused(w::AutomationPaused { kind: of, until }) => {
-            EventKind::AutomationPaused { kind: kind("event.kind", of)?, until: until.map(Wall) }
+        K::AutomationPaused(w::AutomationPaused { kind, until }) => {
+            EventKind::AutomationPaused { kind: parse("Event.kind", kind)?, until: until.map(Wall) }
         }
-        K::AutomationResumed(of) => EventKind::AutomationResumed { kind: kind("event.kind", of)? },
+        K::AutomationResumed(kind) => EventKind::AutomationResumed { kind: parse("Event.kind", kind)? },
         K::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }) => {
-            let (from, to) = (revision("event.from", &from)?, revision("event.to", &to)?);
+            let (from, to) = (parse("Event.from", from)?, parse("Event.to", to)?);
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }
         }
         K::Refused(w::Refused { request, why }) => EventKind::Refused { request, why },
@@ -642,14 +559,14 @@ fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
         }
         K::VerdictChanged(w::VerdictChanged { subject, from, to, evidence }) => EventKind::VerdictChanged {
             subject,
-            from: health("event.from", from)?,
-            to: health("event.to", to)?,
+            from: parse("Event.from", from)?,
+            to: parse("Event.to", to)?,
             evidence,
         },
         K::ProberInvited(w::ProberInvited { vantage, until }) => {
-            EventKind::ProberInvited { vantage: name("event.vantage", &vantage)?, until: Wall(until) }
+            EventKind::ProberInvited { vantage: parse("Event.vantage", vantage)?, until: Wall(until) }
         }
-        K::ProberJoined(vantage) => EventKind::ProberJoined { vantage: name("event.vantage", &vantage)? },
+        K::ProberJoined(vantage) => EventKind::ProberJoined { vantage: parse("Event.vantage", vantage)? },
         K::DatabaseCommand(w::DatabaseCommand { database, command }) => {
             EventKind::DatabaseCommand { database, command }
         }
@@ -657,11 +574,11 @@ fn event_kind(msg: w::event::Kind) -> Result<EventKind, RecordError> {
         K::RampsResumed(w::Nothing {}) => EventKind::RampsResumed,
         K::RampsAborted(w::Nothing {}) => EventKind::RampsAborted,
         K::ApiOverrideSet(w::ApiOverrideSet { provider, impaired, until }) => {
-            EventKind::ApiOverrideSet { provider: name("event.provider", &provider)?, impaired, until: Wall(until) }
+            EventKind::ApiOverrideSet { provider: parse("Event.provider", provider)?, impaired, until: Wall(until) }
         }
-        K::ApiOverrideEnded(provider) => EventKind::ApiOverrideEnded { provider: name("event.provider", &provider)? },
-        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage: number, message }) => {
-            let (to, stage) = (revision("event.to", &to)?, stage("event.stage", number)?);
+        K::ApiOverrideEnded(provider) => EventKind::ApiOverrideEnded { provider: parse("Event.provider", provider)? },
+        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage, message }) => {
+            let (to, stage) = (parse("Event.to", to)?, parse("Event.stage", stage)?);
             EventKind::RolloutMoved { id, to, edge, stage, message }
         }
         K::TermTaken(term) => EventKind::TermTaken { term },

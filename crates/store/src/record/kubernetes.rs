@@ -1,56 +1,55 @@
 //! Encodes clusters, placements and pod counts.
 
-use crate::record::codec::{RecordError, Wire, bad, missing, narrow, required};
-use crate::record::cost::{alike, values};
-use crate::record::scalars::name;
+use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, required, values};
 use tidegate_domain::{
-    ClassIx, Cluster, ClusterIx, ClusterObservation, DeploymentName, Kubernetes, Mono, Name, PicoDollars, Placement,
-    PlacementIx, PodPool, PodView, PoolIx, PoolObservation, PoolProblem, PoolReport, PoolState, PoolStatus,
-    ProblemKind, Reach, RegionIx, Replicas, Scaler, ServicePort, WorkloadRole,
+    ClassIx, Cluster, ClusterObservation, DeploymentName, Kubernetes, Mono, PicoDollars, Placement, PodPool, PodView,
+    PoolObservation, PoolProblem, PoolReport, PoolState, PoolStatus, ProblemKind, Reach, RegionIx, Replicas, Scaler,
+    ServicePort, WorkloadRole,
 };
 use tidegate_proto::record as w;
 
-alike! {
-    Kubernetes { clusters, placements, pools }
-    Cluster { name, region, pods_max, start_rate, node_autoscaling; reach }
-    ServicePort { namespace, name, port }
-    DeploymentName { namespace, name }
-    Placement { name, classes, scaled_by, min_replicas, move_within, start_time, ready_timeout, scale_down_after;
-        deployment, role }
-    PodPool { placement, cluster, endpoint }
-    PodView { clusters, pools, plan_acknowledged, measured_groups, silent_groups, receiving, in_flight, prices }
-    ClusterObservation { age, api_error }
-    PoolObservation { fresh, replicas, ready, running, has_address, node_headroom, replicas_max, disruptions_allowed,
-        autoscaler_min, has_volume_claims, problems }
-    PoolProblem { kind, message }
-    Replicas { pool, count }
-    PoolState { idle, changed, surplus_since, progress, stalled, established }
-    PoolReport { serving, incoming, standby, status }
+mirror! {
+    Kubernetes => w::Kubernetes { clusters, placements, pools }
+    Cluster => w::Cluster { name, region, pods_max, start_rate, node_autoscaling; reach }
+    ServicePort => w::ServicePort { namespace, name, port }
+    DeploymentName => w::DeploymentName { namespace, name }
+    Placement => w::Placement { name, classes, scaled_by, min_replicas, move_within, start_time, ready_timeout,
+        scale_down_after; deployment, role }
+    PodPool => w::PodPool { placement, cluster, endpoint }
+    PodView => w::PodView { clusters, pools, plan_acknowledged, measured_groups, silent_groups, receiving, in_flight,
+        prices }
+    ClusterObservation => w::ClusterObservation { age, api_error }
+    PoolObservation => w::PoolObservation { fresh, replicas, ready, running, has_address, node_headroom, replicas_max,
+        disruptions_allowed, autoscaler_min, has_volume_claims, problems }
+    PoolProblem => w::PoolProblem { kind, message }
+    Replicas => w::Replicas { pool, count }
+    PoolState => w::PoolState { idle, changed, surplus_since, progress, stalled, established }
+    PoolReport => w::PoolReport { serving, incoming, standby, status }
 }
 
 values! {
-    String => String, |v| v.clone(), Ok(v);
-    Name => String, |v| v.to_string(), name("name", &v);
-    Mono => u64, |v| v.0, Ok(Self(v));
-    ClusterIx => u32, |v| v.0.into(), narrow("cluster", v).map(Self);
-    PlacementIx => u32, |v| v.0, Ok(Self(v));
-    PoolIx => u32, |v| v.0, Ok(Self(v));
-    Scaler => u32, |v| *v as u32, numbered("scaled_by", &Self::ALL, v);
-    ProblemKind => u32, |v| *v as u32, numbered("problem.kind", &Self::ALL, v);
-    PoolStatus => u32, |v| *v as u32, numbered("pool.status", &Self::ALL, v);
-    (Mono, u32) => w::CountAt, |v| w::CountAt { at: v.0.0, count: v.1 }, Ok((Mono(v.at), v.count));
-    (ClassIx, RegionIx) => w::ClassInRegion, |v| w::ClassInRegion { class: v.0.0, region: v.1.to_wire() },
-        Ok((ClassIx(v.class), Wire::from_wire(v.region)?));
-    (RegionIx, PicoDollars) => w::RegionPrice, |v| w::RegionPrice { region: v.0.to_wire(), price: v.1.to_wire() },
-        Ok((Wire::from_wire(v.region)?, Wire::from_wire(v.price)?));
+    Scaler => u32, |v| *v as u32, |field, v| variant_at(field, &Self::ALL, v);
+    ProblemKind => u32, |v| *v as u32, |field, v| variant_at(field, &Self::ALL, v);
+    PoolStatus => u32, |v| *v as u32, |field, v| variant_at(field, &Self::ALL, v);
+    (Mono, u32) => w::CountAt, |&(at, count)| w::CountAt { at: at.0, count }, |_, v| Ok((Mono(v.at), v.count));
+    (ClassIx, RegionIx) => w::ClassInRegion,
+        |(class, region)| w::ClassInRegion { class: class.0, region: region.to_wire() },
+        |field, v| Ok((ClassIx(v.class), parse(field, v.region)?));
+    (RegionIx, PicoDollars) => w::RegionPrice,
+        |(region, price)| w::RegionPrice { region: region.to_wire(), price: price.to_wire() },
+        |field, v| Ok((parse(field, v.region)?, parse(field, v.price)?));
+    // These two are omitted while empty, so that the records of a fleet without clusters keep their bytes.
+    Kubernetes => Option<w::Kubernetes>, |v| (*v != Self::default()).then(|| v.to_wire()),
+        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
+    PodView => Option<w::PodView>, |v| (*v != Self::default()).then(|| v.to_wire()),
+        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
 }
 
-fn numbered<T: Copy>(field: &'static str, all: &[T], number: u32) -> Result<T, RecordError> {
+fn variant_at<T: Copy>(field: Field, all: &[T], number: u32) -> Result<T, RecordError> {
     all.get(number as usize).copied().ok_or_else(|| bad(field, number))
 }
 
-impl Wire for Reach {
-    type Msg = w::Reach;
+impl Wire<w::Reach> for Reach {
     fn to_wire(&self) -> w::Reach {
         use w::reach::Kind;
         let kind = match self {
@@ -60,18 +59,17 @@ impl Wire for Reach {
         };
         w::Reach { kind: Some(kind) }
     }
-    fn from_wire(w::Reach { kind }: w::Reach) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, w::Reach { kind }: w::Reach) -> Result<Self, RecordError> {
         use w::reach::Kind;
-        Ok(match kind.ok_or_else(|| missing("cluster.reach"))? {
+        Ok(match kind.ok_or_else(|| missing("Reach.kind"))? {
             Kind::OwnGateway(w::Nothing {}) => Self::Gateway(None),
-            Kind::SharedGateway(service) => Self::Gateway(Some(Wire::from_wire(service)?)),
+            Kind::SharedGateway(service) => Self::Gateway(Some(parse("Reach.service", service)?)),
             Kind::Pods(w::Nothing {}) => Self::Pods,
         })
     }
 }
 
-impl Wire for WorkloadRole {
-    type Msg = w::WorkloadRole;
+impl Wire<w::WorkloadRole> for WorkloadRole {
     fn to_wire(&self) -> w::WorkloadRole {
         use w::workload_role::{Kind, Server, Worker};
         let kind = match self {
@@ -84,20 +82,15 @@ impl Wire for WorkloadRole {
         };
         w::WorkloadRole { kind: Some(kind) }
     }
-    fn from_wire(w::WorkloadRole { kind }: w::WorkloadRole) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, w::WorkloadRole { kind }: w::WorkloadRole) -> Result<Self, RecordError> {
         use w::workload_role::{Kind, Server, Worker};
-        Ok(match kind.ok_or_else(|| missing("placement.role"))? {
+        Ok(match kind.ok_or_else(|| missing("WorkloadRole.kind"))? {
             Kind::Server(Server { service, per_pod, standby }) => Self::Server {
-                service: required("placement.service", service)?,
-                per_pod: Wire::from_wire(per_pod)?,
-                standby: Wire::from_wire(standby)?,
+                service: required("WorkloadRole.service", service)?,
+                per_pod: parse("WorkloadRole.per_pod", per_pod)?,
+                standby: parse("WorkloadRole.standby", standby)?,
             },
             Kind::Worker(Worker { replicas, safe_to_run_twice }) => Self::Worker { replicas, safe_to_run_twice },
         })
     }
-}
-
-/// Encodes a value that is left out while it is empty, so that fleets without clusters keep their bytes.
-pub(crate) fn unless_empty<T: Wire + Default + PartialEq>(value: &T) -> Option<T::Msg> {
-    (*value != T::default()).then(|| value.to_wire())
 }

@@ -1,7 +1,6 @@
 //! Stores active intents by name, so that they survive fleet changes that reassign indexes.
 
-use crate::record::codec::{RecordError, Wire, record, required};
-use crate::record::scalars::name;
+use crate::record::codec::{Field, RecordError, Wire, bad, mirror, parse, record, required, values};
 use tidegate_domain::{
     ApiOverride, Automation, Drain, Fleet, Intents, Millis, Name, Principal, RegionName, Restore, Scope, ServiceIx,
     Wall,
@@ -92,15 +91,15 @@ impl NamedIntents {
             Scope::Provider(p) => fleet.providers.get(p.at()).map(|p| Location::Provider(p.name.clone())),
             Scope::Region(r) => fleet.regions.get(r.at()).map(|r| Location::Region(r.name.clone())),
         };
-        let service = |ix: Option<ServiceIx>| match ix {
+        let service_name = |ix: Option<ServiceIx>| match ix {
             None => Some(None),
             Some(ix) => fleet.services.get(ix.at()).map(|s| Some(s.name.clone())),
         };
-        let drain = |Drain { id, scope, service: of, until, grace, reason, by, at }: &Drain| {
+        let drain = |Drain { id, scope, service, until, grace, reason, by, at }: &Drain| {
             Some(NamedDrain {
                 id: *id,
                 location: location(scope)?,
-                service: service(*of)?,
+                service: service_name(*service)?,
                 until: *until,
                 grace: *grace,
                 reason: reason.clone(),
@@ -108,8 +107,8 @@ impl NamedIntents {
                 at: *at,
             })
         };
-        let restore = |Restore { scope, service: of, at }: &Restore| {
-            Some(NamedRestore { location: location(scope)?, service: service(*of)?, at: *at })
+        let restore = |Restore { scope, service, at }: &Restore| {
+            Some(NamedRestore { location: location(scope)?, service: service_name(*service)?, at: *at })
         };
         Self {
             drains: drains.iter().filter_map(drain).collect(),
@@ -130,14 +129,14 @@ impl NamedIntents {
             Location::Provider(name) => fleet.provider(name).map(Scope::Provider),
             Location::Region(name) => fleet.region(name).map(Scope::Region),
         };
-        let service = |of: &Option<Name>| match of {
+        let service_index = |name: &Option<Name>| match name {
             None => Some(None),
             Some(name) => fleet.service(name).map(Some),
         };
-        let mut gone = Vec::new();
+        let mut orphaned = Vec::new();
         let mut resolved = Vec::new();
-        for NamedDrain { id, location, service: of, until, grace, reason, by, at } in drains {
-            match (scope(location), service(of)) {
+        for NamedDrain { id, location, service, until, grace, reason, by, at } in drains {
+            match (scope(location), service_index(service)) {
                 (Some(scope), Some(service)) => resolved.push(Drain {
                     id: *id,
                     scope,
@@ -148,18 +147,18 @@ impl NamedIntents {
                     by: by.clone(),
                     at: *at,
                 }),
-                _ => gone.push(*id),
+                _ => orphaned.push(*id),
             }
         }
-        let restore = |NamedRestore { location, service: of, at }: &NamedRestore| {
-            Some(Restore { scope: scope(location)?, service: service(of)?, at: *at })
+        let restore = |NamedRestore { location, service, at }: &NamedRestore| {
+            Some(Restore { scope: scope(location)?, service: service_index(service)?, at: *at })
         };
         let api_override = |NamedApiOverride { provider, impaired, reason, by, until }: &NamedApiOverride| {
             let (provider, reason, by) = (fleet.provider(provider)?, reason.clone(), by.clone());
             Some(ApiOverride { provider, impaired: *impaired, reason, by, until: *until })
         };
         let mut api_overrides: Vec<ApiOverride> = api_overrides.iter().filter_map(api_override).collect();
-        api_overrides.sort_by_key(|w| w.provider);
+        api_overrides.sort_by_key(|api_override| api_override.provider);
         let intents = Intents {
             drains: resolved,
             restores: restores.iter().filter_map(restore).collect(),
@@ -168,85 +167,47 @@ impl NamedIntents {
             ramps_aborted_until: *ramps_aborted_until,
             api_overrides,
         };
-        (intents, gone)
+        (intents, orphaned)
     }
 }
 
-impl Wire for NamedIntents {
-    type Msg = w::NamedIntents;
+mirror! {
+    NamedDrain => w::NamedDrain { id, location, service, until, grace as grace_ms, reason, by, at }
+    NamedRestore => w::NamedRestore { location, service, at }
+    NamedApiOverride => w::NamedApiOverride { provider, impaired, reason, by, until }
+}
+
+values! {
+    Location => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
+}
+
+impl Wire<w::NamedIntents> for NamedIntents {
     fn to_wire(&self) -> w::NamedIntents {
         let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
-        let api_override =
-            |NamedApiOverride { provider, impaired, reason, by, until }: &NamedApiOverride| w::NamedApiOverride {
-                provider: provider.to_string(),
-                impaired: *impaired,
-                reason: reason.clone(),
-                by: by.0.clone(),
-                until: until.0,
-            };
         let Automation { safety, economic } = automation;
-        let drain = |NamedDrain { id, location, service, until, grace, reason, by, at }: &NamedDrain| w::NamedDrain {
-            id: *id,
-            location: location.to_string(),
-            service: service.as_ref().map(ToString::to_string),
-            until: until.map(|t| t.0),
-            grace_ms: grace.0,
-            reason: reason.clone(),
-            by: by.0.clone(),
-            at: at.0,
-        };
-        let restore = |NamedRestore { location, service, at }: &NamedRestore| w::NamedRestore {
-            location: location.to_string(),
-            service: service.as_ref().map(ToString::to_string),
-            at: at.0,
-        };
         w::NamedIntents {
-            drains: drains.iter().map(drain).collect(),
-            restores: restores.iter().map(restore).collect(),
+            drains: drains.to_wire(),
+            restores: restores.to_wire(),
             safety: Some(safety.to_wire()),
             economic: Some(economic.to_wire()),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(|t| t.0),
-            api_overrides: api_overrides.iter().map(api_override).collect(),
+            api_overrides: api_overrides.to_wire(),
         }
     }
-    fn from_wire(msg: w::NamedIntents) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, msg: w::NamedIntents) -> Result<Self, RecordError> {
         let w::NamedIntents { drains, restores, safety, economic, ramps_paused, ramps_aborted_until, api_overrides } =
             msg;
-        let api_override = |w::NamedApiOverride { provider, impaired, reason, by, until }| {
-            let provider = name("intents.api_words", &provider)?;
-            Ok(NamedApiOverride { provider, impaired, reason, by: Principal(by), until: Wall(until) })
-        };
-        let service = |of: Option<String>| of.map(|s| name("intents.service", &s)).transpose();
-        let drain = |w::NamedDrain { id, location: p, service: of, until, grace_ms, reason, by, at }| {
-            Ok(NamedDrain {
-                id,
-                location: parse_location("intents.place", &p)?,
-                service: service(of)?,
-                until: until.map(Wall),
-                grace: Millis(grace_ms),
-                reason,
-                by: Principal(by),
-                at: Wall(at),
-            })
-        };
-        let restore = |w::NamedRestore { location: p, service: of, at }| {
-            Ok(NamedRestore { location: parse_location("intents.place", &p)?, service: service(of)?, at: Wall(at) })
-        };
         Ok(Self {
-            drains: drains.into_iter().map(drain).collect::<Result<_, RecordError>>()?,
-            restores: restores.into_iter().map(restore).collect::<Result<_, RecordError>>()?,
+            drains: parse("NamedIntents.drains", drains)?,
+            restores: parse("NamedIntents.restores", restores)?,
             automation: Automation {
-                safety: required("intents.safety", safety)?,
-                economic: required("intents.economic", economic)?,
+                safety: required("NamedIntents.safety", safety)?,
+                economic: required("NamedIntents.economic", economic)?,
             },
             ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(Wall),
-            api_overrides: api_overrides.into_iter().map(api_override).collect::<Result<_, RecordError>>()?,
+            api_overrides: parse("NamedIntents.api_overrides", api_overrides)?,
         })
     }
-}
-
-pub(crate) fn parse_location(field: &'static str, text: &str) -> Result<Location, RecordError> {
-    Location::new(text).map_err(|e| crate::record::codec::bad(field, e))
 }

@@ -1,16 +1,11 @@
 //! Encodes the planner's inputs: the policy mask, the view and active intents.
 
-use crate::record::codec::{
-    RecordError, Wire, bad, from_wire_all, hash, missing, narrow, record, required, to_wire_all,
-};
-use crate::record::kubernetes::unless_empty;
-use crate::record::scalars::{jurisdiction, kind, kind_out, revision};
+use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, required, values};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiOverride, Automation, AutomationSwitch, ClassIx, Drain, EndpointIx, EndpointTraffic, GroupIx, Intents,
-    LostMember, MilliRps, Millis, Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, ProviderIx,
-    RegionIx, Restore, RttClass, Scope, ServiceIx, TargetState, TrafficStats, VantageHealth, VantageIx, VantageReport,
-    Wall,
+    ApiOverride, Automation, AutomationSwitch, ClassIx, Drain, EndpointTraffic, GroupIx, Intents, LostMember, MilliRps,
+    Mono, Observations, PolicyAnswer, PolicyMask, Principal, ProbeFailure, Restore, RttClass, Scope, TargetState,
+    TrafficStats, VantageHealth, VantageReport, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -22,37 +17,48 @@ record! {
     encode_intents, decode_intents, Intents, Intents, "set of intents";
 }
 
-impl Wire for PolicyMask {
-    type Msg = w::Mask;
+mirror! {
+    TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors, slow,
+        slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
+    EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
+    ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
+    Drain => w::Drain { id, service, until, grace as grace_ms, reason, by, at; scope }
+    Restore => w::Restore { service, at; scope }
+}
+
+values! {
+    Option<VantageReport> => w::MaybeReport, |report| w::MaybeReport { report: report.to_wire() },
+        |field, w::MaybeReport { report }| parse(field, report);
+    (ClassIx, GroupIx, MilliRps) => w::MeasuredDemand,
+        |(class, group, load)| w::MeasuredDemand { class: class.0, group: group.to_wire(), load_mrps: load.0 },
+        |field, v| Ok((ClassIx(v.class), parse(field, v.group)?, MilliRps(v.load_mrps)));
+}
+
+impl Wire<w::Mask> for PolicyMask {
     fn to_wire(&self) -> w::Mask {
         let Self { bundle, answers } = self;
-        let answer = |((class, country, kind), PolicyAnswer { allow, reason }): (&(_, _, _), &PolicyAnswer)| {
-            let class: &ClassIx = class;
-            let country: &tidegate_domain::Jurisdiction = country;
-            w::PolicyAnswer {
-                class: class.0,
-                jurisdiction: country.to_string(),
-                kind: kind_out(*kind),
-                allow: *allow,
-                reason: reason.clone(),
-            }
-        };
-        w::Mask { bundle: bundle.to_vec(), answers: answers.iter().map(answer).collect() }
+        let answers = answers.iter().map(|((class, country, kind), PolicyAnswer { allow, reason })| w::PolicyAnswer {
+            class: class.0,
+            jurisdiction: country.to_string(),
+            kind: kind.to_wire(),
+            allow: *allow,
+            reason: reason.clone(),
+        });
+        w::Mask { bundle: bundle.to_vec(), answers: answers.collect() }
     }
-    fn from_wire(w::Mask { bundle, answers }: w::Mask) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, w::Mask { bundle, answers }: w::Mask) -> Result<Self, RecordError> {
         let mut map = BTreeMap::new();
-        for w::PolicyAnswer { class, jurisdiction: country, kind: of, allow, reason } in answers {
-            let key = (ClassIx(class), jurisdiction("mask.jurisdiction", &country)?, kind("mask.kind", of)?);
+        for w::PolicyAnswer { class, jurisdiction: country, kind, allow, reason } in answers {
+            let key = (ClassIx(class), parse("PolicyMask.jurisdiction", country)?, parse("PolicyMask.kind", kind)?);
             if map.insert(key, PolicyAnswer { allow, reason }).is_some() {
-                return Err(bad("mask.answers", "two answers to one question"));
+                return Err(bad("PolicyMask.answers", "two answers for the same class, country and kind of move"));
             }
         }
-        Ok(Self { bundle: hash("mask.bundle", &bundle)?, answers: map })
+        Ok(Self { bundle: parse("PolicyMask.bundle", bundle)?, answers: map })
     }
 }
 
-impl Wire for Observations {
-    type Msg = w::View;
+impl Wire<w::View> for Observations {
     fn to_wire(&self) -> w::View {
         let Self {
             reports,
@@ -66,31 +72,25 @@ impl Wire for Observations {
             intents,
             wall,
         } = self;
-        let report = |r: &Option<VantageReport>| w::MaybeReport { report: r.as_ref().map(Wire::to_wire) };
-        let demand = |(class, group, load): &(ClassIx, GroupIx, MilliRps)| w::MeasuredDemand {
-            class: class.0,
-            group: u32::from(group.0),
-            load_mrps: load.0,
-        };
         w::View {
-            reports: reports.iter().map(report).collect(),
-            measured_demand: measured_demand.iter().map(demand).collect(),
-            traffic: to_wire_all(traffic),
-            endpoints: to_wire_all(endpoints),
-            lost_members: lost_members.iter().map(|m| u32::from(m.vantage.0)).collect(),
+            reports: reports.to_wire(),
+            measured_demand: measured_demand.to_wire(),
+            traffic: traffic.to_wire(),
+            endpoints: endpoints.to_wire(),
+            lost_members: lost_members.iter().map(|m| m.vantage.to_wire()).collect(),
             // Older records have no times, and must re-encode to the same bytes.
             lost_since: match lost_members.iter().all(|m| m.since == Mono(0)) {
                 true => Vec::new(),
                 false => lost_members.iter().map(|m| m.since.0).collect(),
             },
-            held_receivers: held_receivers.iter().map(|r| u32::from(r.0)).collect(),
-            cost: unless_empty(cost),
-            pods: unless_empty(pods),
+            held_receivers: held_receivers.to_wire(),
+            cost: cost.to_wire(),
+            pods: pods.to_wire(),
             intents: Some(intents.to_wire()),
             wall: wall.0,
         }
     }
-    fn from_wire(msg: w::View) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, msg: w::View) -> Result<Self, RecordError> {
         let w::View {
             reports,
             measured_demand,
@@ -104,116 +104,29 @@ impl Wire for Observations {
             intents,
             wall,
         } = msg;
-        let report = |w::MaybeReport { report }| report.map(VantageReport::from_wire).transpose();
-        let demand = |w::MeasuredDemand { class, group, load_mrps }| {
-            Ok((ClassIx(class), GroupIx(narrow("view.measured_demand", group)?), MilliRps(load_mrps)))
-        };
         if lost_since.is_empty() {
             lost_since.resize(lost_members.len(), 0);
         }
         if lost_since.len() != lost_members.len() {
-            return Err(bad("view.lost_since", "not one for each of view.lost_members"));
+            return Err(bad("Observations.lost_since", "a different number of entries than `lost_members`"));
         }
-        let lost =
-            |(v, since)| Ok(LostMember { vantage: VantageIx(narrow("view.lost_members", v)?), since: Mono(since) });
-        let held = |r| Ok(RegionIx(narrow("view.held_receivers", r)?));
+        let lost = |(v, since)| Ok(LostMember { vantage: parse("Observations.vantage", v)?, since: Mono(since) });
         Ok(Self {
-            reports: reports.into_iter().map(report).collect::<Result<_, _>>()?,
-            measured_demand: measured_demand.into_iter().map(demand).collect::<Result<_, RecordError>>()?,
-            traffic: from_wire_all(traffic)?,
-            endpoints: from_wire_all(endpoints)?,
+            reports: parse("Observations.reports", reports)?,
+            measured_demand: parse("Observations.measured_demand", measured_demand)?,
+            traffic: parse("Observations.traffic", traffic)?,
+            endpoints: parse("Observations.endpoints", endpoints)?,
             lost_members: lost_members.into_iter().zip(lost_since).map(lost).collect::<Result<_, RecordError>>()?,
-            held_receivers: held_receivers.into_iter().map(held).collect::<Result<_, RecordError>>()?,
-            cost: Option::from_wire(cost)?.unwrap_or_default(),
-            pods: Option::from_wire(pods)?.unwrap_or_default(),
-            intents: required("view.intents", intents)?,
+            held_receivers: parse("Observations.held_receivers", held_receivers)?,
+            cost: parse("Observations.cost", cost)?,
+            pods: parse("Observations.pods", pods)?,
+            intents: required("Observations.intents", intents)?,
             wall: Wall(wall),
         })
     }
 }
 
-impl Wire for TrafficStats {
-    type Msg = w::Traffic;
-    fn to_wire(&self) -> w::Traffic {
-        let Self {
-            service,
-            region,
-            group,
-            edges,
-            degraded,
-            failing,
-            succeeding,
-            issued,
-            errors,
-            slow,
-            slow_requests,
-            slow_duration: Millis(slow_ms),
-            slow_baseline: Millis(baseline_ms),
-        } = *self;
-        let (service, region, group) = (service.0, u32::from(region.0), u32::from(group.0));
-        w::Traffic {
-            service,
-            region,
-            group,
-            edges,
-            degraded,
-            failing,
-            succeeding,
-            issued,
-            errors,
-            slow,
-            slow_requests,
-            slow_ms,
-            baseline_ms,
-        }
-    }
-    fn from_wire(msg: w::Traffic) -> Result<Self, RecordError> {
-        let w::Traffic {
-            service,
-            region,
-            group,
-            edges,
-            degraded,
-            failing,
-            succeeding,
-            issued,
-            errors,
-            slow,
-            slow_requests,
-            slow_ms,
-            baseline_ms,
-        } = msg;
-        Ok(Self {
-            service: ServiceIx(service),
-            region: RegionIx(narrow("traffic.region", region)?),
-            group: GroupIx(narrow("traffic.group", group)?),
-            edges,
-            degraded,
-            failing,
-            succeeding,
-            issued,
-            errors,
-            slow,
-            slow_requests,
-            slow_duration: Millis(slow_ms),
-            slow_baseline: Millis(baseline_ms),
-        })
-    }
-}
-
-impl Wire for EndpointTraffic {
-    type Msg = w::EndpointTraffic;
-    fn to_wire(&self) -> w::EndpointTraffic {
-        let Self { endpoint, traffic } = self;
-        w::EndpointTraffic { endpoint: endpoint.0, traffic: Some(traffic.to_wire()) }
-    }
-    fn from_wire(w::EndpointTraffic { endpoint, traffic }: w::EndpointTraffic) -> Result<Self, RecordError> {
-        Ok(Self { endpoint: EndpointIx(endpoint), traffic: required("endpoint_traffic.traffic", traffic)? })
-    }
-}
-
-impl Wire for VantageReport {
-    type Msg = w::VantageReport;
+impl Wire<w::VantageReport> for VantageReport {
     fn to_wire(&self) -> w::VantageReport {
         let Self { vantage, incarnation, sequence, revision, arrived, local_health, targets, rtt, causes } = self;
         let VantageHealth { references_reached, reference_networks, unreliable } = local_health;
@@ -225,13 +138,13 @@ impl Wire for VantageReport {
             TargetState::UserPath => 4,
         };
         w::VantageReport {
-            vantage: u32::from(vantage.0),
+            vantage: vantage.to_wire(),
             incarnation: *incarnation,
             sequence: *sequence,
             revision: revision.0.to_vec(),
             arrived: arrived.0,
-            references_reached: u32::from(*references_reached),
-            reference_networks: u32::from(*reference_networks),
+            references_reached: references_reached.to_wire(),
+            reference_networks: reference_networks.to_wire(),
             unreliable: *unreliable,
             targets: targets.iter().map(state).collect(),
             rtt: rtt.iter().map(|r| r.0).collect(),
@@ -239,12 +152,12 @@ impl Wire for VantageReport {
             causes: causes.iter().map(|c| c.1.code()).collect(),
         }
     }
-    fn from_wire(msg: w::VantageReport) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, msg: w::VantageReport) -> Result<Self, RecordError> {
         let w::VantageReport {
             vantage,
             incarnation,
             sequence,
-            revision: of,
+            revision,
             arrived,
             references_reached,
             reference_networks,
@@ -255,26 +168,30 @@ impl Wire for VantageReport {
             causes,
         } = msg;
         if cause_targets.len() != causes.len() || !cause_targets.is_sorted_by(|a, b| a < b) {
-            return Err(bad("report.cause_targets", "not one rising index for each of report.causes"));
+            return Err(bad(
+                "VantageReport.cause_targets",
+                "indexes that do not ascend or do not match `causes` in number",
+            ));
         }
-        let cause = |(at, code)| Ok((at, ProbeFailure::from_code(code).ok_or_else(|| bad("report.causes", code))?));
+        let cause =
+            |(at, code)| Ok((at, ProbeFailure::from_code(code).ok_or_else(|| bad("VantageReport.causes", code))?));
         let state = |byte: u8| match byte {
             0 => Ok(TargetState::Unseen),
             1 => Ok(TargetState::Ok),
             2 => Ok(TargetState::Slow),
             3 => Ok(TargetState::Failing),
             4 => Ok(TargetState::UserPath),
-            other => Err(bad("report.targets", other)),
+            other => Err(bad("VantageReport.targets", other)),
         };
         Ok(Self {
-            vantage: VantageIx(narrow("report.vantage", vantage)?),
+            vantage: parse("VantageReport.vantage", vantage)?,
             incarnation,
             sequence,
-            revision: revision("report.revision", &of)?,
+            revision: parse("VantageReport.revision", revision)?,
             arrived: Mono(arrived),
             local_health: VantageHealth {
-                references_reached: narrow("report.references_reached", references_reached)?,
-                reference_networks: narrow("report.reference_networks", reference_networks)?,
+                references_reached: parse("VantageReport.references_reached", references_reached)?,
+                reference_networks: parse("VantageReport.reference_networks", reference_networks)?,
                 unreliable,
             },
             targets: targets.into_iter().map(state).collect::<Result<_, _>>()?,
@@ -284,112 +201,53 @@ impl Wire for VantageReport {
     }
 }
 
-impl Wire for Intents {
-    type Msg = w::Intents;
+impl Wire<w::Intents> for Intents {
     fn to_wire(&self) -> w::Intents {
         let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
         let Automation { safety, economic } = automation;
         w::Intents {
-            drains: to_wire_all(drains),
-            restores: to_wire_all(restores),
+            drains: drains.to_wire(),
+            restores: restores.to_wire(),
             safety: Some(safety.to_wire()),
             economic: Some(economic.to_wire()),
             ramps_paused: *ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(|t| t.0),
-            api_overrides: to_wire_all(api_overrides),
+            api_overrides: api_overrides.to_wire(),
         }
     }
-    fn from_wire(msg: w::Intents) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, msg: w::Intents) -> Result<Self, RecordError> {
         let w::Intents { drains, restores, safety, economic, ramps_paused, ramps_aborted_until, api_overrides } = msg;
         Ok(Self {
-            drains: from_wire_all(drains)?,
-            restores: from_wire_all(restores)?,
+            drains: parse("Intents.drains", drains)?,
+            restores: parse("Intents.restores", restores)?,
             automation: Automation {
-                safety: required("intents.safety", safety)?,
-                economic: required("intents.economic", economic)?,
+                safety: required("Intents.safety", safety)?,
+                economic: required("Intents.economic", economic)?,
             },
             ramps_paused,
             ramps_aborted_until: ramps_aborted_until.map(Wall),
-            api_overrides: from_wire_all(api_overrides)?,
+            api_overrides: parse("Intents.api_overrides", api_overrides)?,
         })
     }
 }
 
-impl Wire for ApiOverride {
-    type Msg = w::ApiOverride;
-    fn to_wire(&self) -> w::ApiOverride {
-        let Self { provider, impaired, reason, by, until } = self;
-        let (reason, by) = (reason.clone(), by.0.clone());
-        w::ApiOverride { provider: u32::from(provider.0), impaired: *impaired, reason, by, until: until.0 }
-    }
-    fn from_wire(
-        w::ApiOverride { provider, impaired, reason, by, until }: w::ApiOverride,
-    ) -> Result<Self, RecordError> {
-        let provider = ProviderIx(narrow("api_word.provider", provider)?);
-        Ok(Self { provider, impaired, reason, by: Principal(by), until: Wall(until) })
-    }
-}
-
-impl Wire for Scope {
-    type Msg = w::Scope;
+impl Wire<w::Scope> for Scope {
     fn to_wire(&self) -> w::Scope {
         let kind = match self {
-            Self::Provider(p) => w::scope::Kind::Provider(u32::from(p.0)),
-            Self::Region(r) => w::scope::Kind::Region(u32::from(r.0)),
+            Self::Provider(p) => w::scope::Kind::Provider(p.to_wire()),
+            Self::Region(r) => w::scope::Kind::Region(r.to_wire()),
         };
         w::Scope { kind: Some(kind) }
     }
-    fn from_wire(w::Scope { kind }: w::Scope) -> Result<Self, RecordError> {
-        Ok(match kind.ok_or_else(|| missing("scope"))? {
-            w::scope::Kind::Provider(p) => Self::Provider(ProviderIx(narrow("scope.provider", p)?)),
-            w::scope::Kind::Region(r) => Self::Region(RegionIx(narrow("scope.region", r)?)),
+    fn from_wire(_: Field, w::Scope { kind }: w::Scope) -> Result<Self, RecordError> {
+        Ok(match kind.ok_or_else(|| missing("Scope.kind"))? {
+            w::scope::Kind::Provider(p) => Self::Provider(parse("Scope.provider", p)?),
+            w::scope::Kind::Region(r) => Self::Region(parse("Scope.region", r)?),
         })
     }
 }
 
-impl Wire for Drain {
-    type Msg = w::Drain;
-    fn to_wire(&self) -> w::Drain {
-        let Self { id, scope, service, until, grace, reason, by, at } = self;
-        w::Drain {
-            id: *id,
-            scope: Some(scope.to_wire()),
-            service: service.map(|s| s.0),
-            until: until.map(|t| t.0),
-            grace_ms: grace.0,
-            reason: reason.clone(),
-            by: by.0.clone(),
-            at: at.0,
-        }
-    }
-    fn from_wire(msg: w::Drain) -> Result<Self, RecordError> {
-        let w::Drain { id, scope, service, until, grace_ms, reason, by, at } = msg;
-        Ok(Self {
-            id,
-            scope: required("drain.scope", scope)?,
-            service: service.map(ServiceIx),
-            until: until.map(Wall),
-            grace: Millis(grace_ms),
-            reason,
-            by: Principal(by),
-            at: Wall(at),
-        })
-    }
-}
-
-impl Wire for Restore {
-    type Msg = w::Restore;
-    fn to_wire(&self) -> w::Restore {
-        let Self { scope, service, at } = self;
-        w::Restore { scope: Some(scope.to_wire()), service: service.map(|s| s.0), at: at.0 }
-    }
-    fn from_wire(w::Restore { scope, service, at }: w::Restore) -> Result<Self, RecordError> {
-        Ok(Self { scope: required("restore.scope", scope)?, service: service.map(ServiceIx), at: Wall(at) })
-    }
-}
-
-impl Wire for AutomationSwitch {
-    type Msg = w::Switch;
+impl Wire<w::Switch> for AutomationSwitch {
     fn to_wire(&self) -> w::Switch {
         let kind = match self {
             Self::On => w::switch::Kind::On(w::Nothing {}),
@@ -401,8 +259,8 @@ impl Wire for AutomationSwitch {
         };
         w::Switch { kind: Some(kind) }
     }
-    fn from_wire(w::Switch { kind }: w::Switch) -> Result<Self, RecordError> {
-        Ok(match kind.ok_or_else(|| missing("switch"))? {
+    fn from_wire(_: Field, w::Switch { kind }: w::Switch) -> Result<Self, RecordError> {
+        Ok(match kind.ok_or_else(|| missing("AutomationSwitch.kind"))? {
             w::switch::Kind::On(w::Nothing {}) => Self::On,
             w::switch::Kind::Paused(w::Paused { reason, by, until }) => {
                 Self::Paused { reason, by: Principal(by), until: until.map(Wall) }

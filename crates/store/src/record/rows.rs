@@ -1,6 +1,6 @@
 //! Encodes the store's own records: rows, change batches, leases and the leader row.
 
-use crate::record::codec::{RecordError, Wire, record};
+use crate::record::codec::{Field, RecordError, Wire, mirror, parse, record, values};
 use tidegate_domain::Millis;
 use tidegate_proto::record as w;
 
@@ -26,7 +26,7 @@ pub struct Batch {
     pub changes: Vec<(String, Option<Row>)>,
 }
 
-/// A stored lease. Only the TTL is stored, not a deadline, so it restarts in full.
+/// A stored lease. Only the TTL is stored, not a deadline, so the lease gets its full TTL again after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseRow {
     /// Lease id, never reused.
@@ -52,65 +52,29 @@ pub struct LeaderRow {
 }
 
 record! {
-    encode_leader_row, decode_leader_row, LeaderRow, LeaderRow, "driver";
+    encode_leader_row, decode_leader_row, LeaderRow, LeaderRow, "leader row";
     encode_row, decode_row, Row, Row, "store row";
     encode_batch, decode_batch, Batch, Batch, "batch of changes";
     encode_lease, decode_lease, LeaseRow, Lease, "lease";
 }
 
-impl Wire for Row {
-    type Msg = w::Row;
+mirror! {
+    Batch => w::Batch { revision, changes }
+    LeaseRow => w::Lease { id, ttl as ttl_ms }
+    LeaderRow => w::LeaderRow { term, heartbeat, name, api, stepping_down }
+}
+
+values! {
+    (String, Option<Row>) => w::RowChange, |(key, row)| w::RowChange { key: key.clone(), row: row.to_wire() },
+        |field, w::RowChange { key, row }| Ok((key, parse(field, row)?));
+}
+
+impl Wire<w::Row> for Row {
     fn to_wire(&self) -> w::Row {
         let Self { value, created, modified, version, lease } = self;
         w::Row { value: value.clone(), created: *created, modified: *modified, version: *version, lease: *lease }
     }
-    fn from_wire(w::Row { value, created, modified, version, lease }: w::Row) -> Result<Self, RecordError> {
+    fn from_wire(_: Field, w::Row { value, created, modified, version, lease }: w::Row) -> Result<Self, RecordError> {
         Ok(Self { value, created, modified, version, lease })
-    }
-}
-
-impl Wire for Batch {
-    type Msg = w::Batch;
-    fn to_wire(&self) -> w::Batch {
-        let Self { revision, changes } = self;
-        let change = |(key, row): &(String, Option<Row>)| w::RowChange {
-            key: key.clone(),
-            row: row.as_ref().map(Wire::to_wire),
-        };
-        w::Batch { revision: *revision, changes: changes.iter().map(change).collect() }
-    }
-    fn from_wire(w::Batch { revision, changes }: w::Batch) -> Result<Self, RecordError> {
-        let change = |w::RowChange { key, row }| Ok((key, row.map(Row::from_wire).transpose()?));
-        Ok(Self { revision, changes: changes.into_iter().map(change).collect::<Result<_, RecordError>>()? })
-    }
-}
-
-impl Wire for LeaseRow {
-    type Msg = w::Lease;
-    fn to_wire(&self) -> w::Lease {
-        let Self { id, ttl } = self;
-        w::Lease { id: *id, ttl_ms: ttl.0 }
-    }
-    fn from_wire(w::Lease { id, ttl_ms }: w::Lease) -> Result<Self, RecordError> {
-        Ok(Self { id, ttl: Millis(ttl_ms) })
-    }
-}
-
-impl Wire for LeaderRow {
-    type Msg = w::LeaderRow;
-    fn to_wire(&self) -> w::LeaderRow {
-        let Self { term, heartbeat, name, api, stepping_down } = self;
-        w::LeaderRow {
-            term: *term,
-            heartbeat: *heartbeat,
-            name: name.clone(),
-            api: api.clone(),
-            stepping_down: *stepping_down,
-        }
-    }
-    fn from_wire(
-        w::LeaderRow { term, heartbeat, name, api, stepping_down }: w::LeaderRow,
-    ) -> Result<Self, RecordError> {
-        Ok(Self { term, heartbeat, name, api, stepping_down })
     }
 }

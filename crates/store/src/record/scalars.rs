@@ -1,81 +1,82 @@
-//! Wire conversions for the domain's names, units, times and small enums.
+//! Wire conversions for the domain's names, indexes, units, times and small enums.
 
-use crate::record::codec::{RecordError, Wire, bad, hash, missing};
+use crate::record::blob::BlobHash;
+use crate::record::codec::{Field, RecordError, Wire, bad, parse, values};
 use tidegate_domain::{
-    Bps, CarbonMethod, EndpointIx, Health, Jurisdiction, MoveBasis, MoveKind, Name, PicoDollars, ProviderIx, RampPhase,
-    RegionIx, RegionName, Revision, RolloutStage, Subject, VoteKind,
+    AreaIx, Bps, CarbonMethod, ClassIx, ClusterIx, EndpointIx, Epoch, GroupIx, Health, Incarnation, Jurisdiction,
+    MilliRps, Millis, Mono, MoveBasis, MoveKind, Name, PicoDollars, PlacementIx, PoolIx, Principal, ProviderIx,
+    RampPhase, RegionIx, RegionName, Revision, RolloutStage, ServiceIx, VantageIx, VoteKind, Wall,
 };
 use tidegate_proto::record as w;
 
-pub(crate) fn name(field: &'static str, text: &str) -> Result<Name, RecordError> {
-    Name::new(text).map_err(|e| bad(field, e))
-}
-pub(crate) fn region_name(field: &'static str, text: &str) -> Result<RegionName, RecordError> {
-    RegionName::new(text).map_err(|e| bad(field, e))
-}
-pub(crate) fn jurisdiction(field: &'static str, text: &str) -> Result<Jurisdiction, RecordError> {
-    Jurisdiction::new(text).map_err(|e| bad(field, e))
-}
-pub(crate) fn revision(field: &'static str, bytes: &[u8]) -> Result<Revision, RecordError> {
-    hash(field, bytes).map(Revision)
-}
-pub(crate) fn bps(field: &'static str, value: u32) -> Result<Bps, RecordError> {
-    u16::try_from(value).ok().and_then(|v| Bps::new(v).ok()).ok_or_else(|| bad(field, value))
-}
-pub(crate) fn bps_out(value: Bps) -> u32 {
-    u32::from(value.get())
-}
-pub(crate) fn money(field: &'static str, bytes: &[u8]) -> Result<PicoDollars, RecordError> {
-    let bytes = bytes.try_into().map_err(|_| bad(field, format_args!("{} bytes where 16 belong", bytes.len())))?;
-    Ok(PicoDollars(i128::from_be_bytes(bytes)))
-}
-pub(crate) fn money_out(value: PicoDollars) -> Vec<u8> {
-    value.0.to_be_bytes().to_vec()
+values! {
+    bool => bool, |v| *v, |_, v| Ok(v);
+    u32 => u32, |v| *v, |_, v| Ok(v);
+    u64 => u64, |v| *v, |_, v| Ok(v);
+    i64 => i64, |v| *v, |_, v| Ok(v);
+    String => String, |v| v.clone(), |_, v| Ok(v);
+    u8 => u32, |v| u32::from(*v), |field, v| Self::try_from(v).map_err(|_| bad(field, v));
+    u16 => u32, |v| u32::from(*v), |field, v| Self::try_from(v).map_err(|_| bad(field, v));
+    usize => u64, |v| *v as u64, |field, v| Self::try_from(v).map_err(|_| bad(field, v));
+    [u8; 32] => Vec<u8>, |v| v.to_vec(), |field, v| exact_bytes(field, &v);
+    PicoDollars => Vec<u8>, |v| v.0.to_be_bytes().to_vec(),
+        |field, v| exact_bytes(field, &v).map(i128::from_be_bytes).map(Self);
+    Bps => u32, |v| u32::from(v.get()), |field, v| Self::new(parse(field, v)?).map_err(|_| bad(field, v));
+    Name => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
+    RegionName => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
+    Jurisdiction => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
 }
 
-/// Maps a domain enum to its wire numbers. 0 and unknown numbers are rejected.
-macro_rules! numbers {
-    ($($to:ident, $from:ident, $domain:ident, $wire:ident { $($variant:ident),* };)*) => {$(
-        pub(crate) fn $to(value: $domain) -> i32 {
-            match value { $($domain::$variant => w::$wire::$variant as i32,)* }
-        }
-        pub(crate) fn $from(field: &'static str, value: i32) -> Result<$domain, RecordError> {
-            match w::$wire::try_from(value) {
-                $(Ok(w::$wire::$variant) => Ok($domain::$variant),)*
-                Ok(w::$wire::Unspecified) | Err(_) => Err(bad(field, value)),
+fn exact_bytes<const N: usize>(field: Field, bytes: &[u8]) -> Result<[u8; N], RecordError> {
+    bytes.try_into().map_err(|_| bad(field, format_args!("{} bytes instead of {N}", bytes.len())))
+}
+
+/// Implements `Wire` for newtypes that are encoded as their inner value.
+macro_rules! newtypes {
+    ($($($name:ty),* => $msg:ty;)*) => {
+        values! { $($($name => $msg, |v| v.0.to_wire(), |field, v| parse(field, v).map(Self);)*)* }
+    };
+}
+newtypes! {
+    AreaIx, ClassIx, ClusterIx, EndpointIx, GroupIx, PlacementIx, PoolIx => u32;
+    ProviderIx, RegionIx, ServiceIx, VantageIx => u32;
+    Epoch, Incarnation, MilliRps, Millis, Mono => u64;
+    Wall => i64;
+    Principal => String;
+    BlobHash, Revision => Vec<u8>;
+}
+
+/// Maps a domain enum to the protobuf enum of the same name. 0 and unknown numbers are rejected.
+macro_rules! enums {
+    ($($name:ident { $($variant:ident),* })*) => {$(
+        impl Wire<i32> for $name {
+            fn to_wire(&self) -> i32 {
+                match self { $(Self::$variant => w::$name::$variant as i32,)* }
+            }
+            fn from_wire(field: Field, number: i32) -> Result<Self, RecordError> {
+                match w::$name::try_from(number) {
+                    $(Ok(w::$name::$variant) => Ok(Self::$variant),)*
+                    Ok(w::$name::Unspecified) | Err(_) => Err(bad(field, number)),
+                }
             }
         }
     )*};
 }
-numbers! {
-    health_out, health, Health, Health { Healthy, Degraded, Down, Unknown };
-    kind_out, kind, MoveKind, MoveKind { Safety, Voluntary, Economic };
-    vote_out, vote, VoteKind, VoteKind {
-        Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath
-    };
-    basis_out, basis, MoveBasis, MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits };
-    method_out, method, CarbonMethod, CarbonMethod { AverageLifecycle, AverageDirect, Marginal };
-    phase_out, phase, RampPhase, RampPhase { Settling, Held };
-    stage_out, stage, RolloutStage, RolloutStage { CanarySent, CanaryRunning, Complete, RolledBack };
+enums! {
+    Health { Healthy, Degraded, Down, Unknown }
+    MoveKind { Safety, Voluntary, Economic }
+    VoteKind { Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath }
+    MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits }
+    CarbonMethod { AverageLifecycle, AverageDirect, Marginal }
+    RampPhase { Settling, Held }
+    RolloutStage { CanarySent, CanaryRunning, Complete, RolledBack }
 }
 
-impl Wire for Subject {
-    type Msg = w::Subject;
-    fn to_wire(&self) -> w::Subject {
-        use w::subject::Kind;
-        let kind = match self {
-            Self::Endpoint(e) => Kind::Endpoint(e.0),
-            Self::Region(r) => Kind::Region(u32::from(r.0)),
-            Self::Provider(p) => Kind::Provider(u32::from(p.0)),
-        };
-        w::Subject { kind: Some(kind) }
+impl<T: Wire<u32>> Wire<w::Ring> for Vec<T> {
+    fn to_wire(&self) -> w::Ring {
+        w::Ring { members: self.iter().map(T::to_wire).collect() }
     }
-    fn from_wire(w::Subject { kind }: w::Subject) -> Result<Self, RecordError> {
-        use w::subject::Kind;
-        Ok(match kind.ok_or_else(|| missing("accused"))? {
-            Kind::Endpoint(e) => Self::Endpoint(EndpointIx(e)),
-            Kind::Region(r) => Self::Region(RegionIx(crate::record::codec::narrow("accused.region", r)?)),
-            Kind::Provider(p) => Self::Provider(ProviderIx(crate::record::codec::narrow("accused.provider", p)?)),
-        })
+    fn from_wire(field: Field, w::Ring { members }: w::Ring) -> Result<Self, RecordError> {
+        parse(field, members)
     }
 }
