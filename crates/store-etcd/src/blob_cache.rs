@@ -33,7 +33,7 @@ impl BlobCache {
     pub(crate) fn remove(&mut self, hash: BlobHash) {
         if let Some(bytes) = self.blobs.remove(&hash) {
             self.bytes -= bytes.len();
-            self.order.retain(|cache| *cache != hash);
+            self.order.retain(|cached| *cached != hash);
         }
     }
 }

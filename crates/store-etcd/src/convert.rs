@@ -29,9 +29,9 @@ impl Keys {
         format!("{}/fence", self.prefix)
     }
     /// Strips the prefix from an etcd key.
-    pub(crate) fn own(&self, key: &[u8]) -> Result<String, StoreError> {
-        let own = key.strip_prefix(self.key("").as_bytes()).and_then(|rest| std::str::from_utf8(rest).ok());
-        own.map(str::to_owned).ok_or_else(|| StoreError::Corrupt {
+    pub(crate) fn strip_prefix(&self, key: &[u8]) -> Result<String, StoreError> {
+        let stripped = key.strip_prefix(self.key("").as_bytes()).and_then(|rest| std::str::from_utf8(rest).ok());
+        stripped.map(str::to_owned).ok_or_else(|| StoreError::Corrupt {
             file: format!("etcd under {}", self.prefix),
             what: format!("the key {}", String::from_utf8_lossy(key)),
             hint: "Tidegate did not write it: delete it",
@@ -42,7 +42,7 @@ impl Keys {
         match condition {
             Condition::Absent => Compare::version(key, CompareOp::Equal, 0),
             Condition::Present => Compare::version(key, CompareOp::Greater, 0),
-            // To etcd an absent key was modified by revision 0.
+            // etcd treats an absent key as modified at revision 0, but this condition must fail for an absent key.
             Condition::Modified(0) => Compare::mod_revision(key, CompareOp::Equal, i64::MAX),
             Condition::Modified(revision) => Compare::mod_revision(key, CompareOp::Equal, signed(*revision)),
             Condition::Value(value) => Compare::value(key, CompareOp::Equal, value.clone()),

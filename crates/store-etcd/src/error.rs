@@ -30,19 +30,19 @@ impl EtcdCallError {
     pub(crate) fn into_store_error(self) -> StoreError {
         match self {
             Self::Compacted | Self::Future => {
-                let why = "its history moved on while it was read";
+                let why = "the revision being read is no longer available";
                 StoreError::unavailable(UnavailableReason::TimedOut, why, WriteEffect::No)
             }
             Self::NoLease => StoreError::NoLease { lease: 0 },
             Self::Full => StoreError::Full {
-                works: "at its quota etcd takes no write; make room or raise the quota, then disarm its alarm NOSPACE \
-                        (`tidegate explain runbook store-full`)",
+                works: "etcd has reached its quota and rejects writes; free space or raise the quota, then \
+                        disarm the NOSPACE alarm (`tidegate explain runbook store-full`)",
             },
             Self::Refused(what) => StoreError::Invalid { what: format!("this request, according to etcd: {what}") },
             Self::Unavailable { reason, why, changed } => StoreError::Unavailable { reason, why, changed },
         }
     }
-    pub(crate) fn of_lease(self, lease: u64) -> StoreError {
+    pub(crate) fn into_lease_error(self, lease: u64) -> StoreError {
         match self {
             Self::NoLease => StoreError::NoLease { lease },
             other => other.into_store_error(),
@@ -53,7 +53,7 @@ impl EtcdCallError {
 impl From<Error> for EtcdCallError {
     fn from(error: Error) -> Self {
         match &error {
-            Error::GRpcStatus(status) => of_status(status),
+            Error::GRpcStatus(status) => classify_status(status),
             Error::LeaseKeepAliveError(why) if why.contains("not found") => Self::NoLease,
             Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::InvalidMetadataValue(_) => {
                 Self::Refused(error.to_string())
@@ -64,41 +64,30 @@ impl From<Error> for EtcdCallError {
 }
 
 /// Matches etcd's errors by their text (see its `rpctypes/error.go`), because several share one status code.
-fn of_status(status: &Status) -> EtcdCallError {
+fn classify_status(status: &Status) -> EtcdCallError {
+    use UnavailableReason::{Denied, NoLeader, TimedOut, Unreachable};
     let message = status.message();
     if never_sent(status) || message.starts_with("Service was not ready") {
-        return EtcdCallError::unavailable(UnavailableReason::Unreachable, root_cause(status), WriteEffect::No);
+        return EtcdCallError::unavailable(Unreachable, root_cause(status), WriteEffect::No);
     }
-    let of_access = ["auth", "user name", "permission denied"].iter().any(|w| message.contains(w));
+    let is_auth_error = ["auth", "user name", "permission denied"].iter().any(|text| message.contains(text));
+    let not_applied = |reason| EtcdCallError::unavailable(reason, message, WriteEffect::No);
+    let outcome_unknown = |reason| EtcdCallError::unavailable(reason, message, WriteEffect::Perhaps);
     match status.code() {
         Code::OutOfRange if message.contains("compacted") => EtcdCallError::Compacted,
         Code::OutOfRange if message.contains("future") => EtcdCallError::Future,
         Code::NotFound if message.contains("lease not found") => EtcdCallError::NoLease,
         Code::ResourceExhausted if message.contains("space exceeded") => EtcdCallError::Full,
-        Code::Unauthenticated | Code::PermissionDenied => {
-            EtcdCallError::unavailable(UnavailableReason::Denied, message, WriteEffect::No)
-        }
-        Code::InvalidArgument | Code::FailedPrecondition if of_access => {
-            EtcdCallError::unavailable(UnavailableReason::Denied, message, WriteEffect::No)
-        }
+        Code::Unauthenticated | Code::PermissionDenied => not_applied(Denied),
+        Code::InvalidArgument | Code::FailedPrecondition if is_auth_error => not_applied(Denied),
         Code::InvalidArgument => EtcdCallError::Refused(message.to_owned()),
         // A member without a leader, or with too many proposals in flight, returns these before proposing anything.
-        Code::Unavailable if message.ends_with("no leader") => {
-            EtcdCallError::unavailable(UnavailableReason::NoLeader, message, WriteEffect::No)
-        }
-        Code::ResourceExhausted if message.contains("too many requests") => {
-            EtcdCallError::unavailable(UnavailableReason::TimedOut, message, WriteEffect::No)
-        }
-        _ if message.contains("raft proposal dropped") => {
-            EtcdCallError::unavailable(UnavailableReason::NoLeader, message, WriteEffect::No)
-        }
-        _ if message.contains("timed out") || message.contains("deadline") => {
-            EtcdCallError::unavailable(UnavailableReason::TimedOut, message, WriteEffect::Perhaps)
-        }
-        _ if message.contains("leader") => {
-            EtcdCallError::unavailable(UnavailableReason::NoLeader, message, WriteEffect::Perhaps)
-        }
-        _ => EtcdCallError::unavailable(UnavailableReason::Unreachable, root_cause(status), WriteEffect::Perhaps),
+        Code::Unavailable if message.ends_with("no leader") => not_applied(NoLeader),
+        Code::ResourceExhausted if message.contains("too many requests") => not_applied(TimedOut),
+        _ if message.contains("raft proposal dropped") => not_applied(NoLeader),
+        _ if message.contains("timed out") || message.contains("deadline") => outcome_unknown(TimedOut),
+        _ if message.contains("leader") => outcome_unknown(NoLeader),
+        _ => EtcdCallError::unavailable(Unreachable, root_cause(status), WriteEffect::Perhaps),
     }
 }
 
@@ -129,49 +118,46 @@ mod tests {
 
     #[test]
     fn etcd_errors_are_classified() {
-        let of = |code, message: &str| EtcdCallError::from(Error::GRpcStatus(Status::new(code, message)));
+        let classify = |code, message: &str| EtcdCallError::from(Error::GRpcStatus(Status::new(code, message)));
         let unavailable = |error: EtcdCallError| match error {
             EtcdCallError::Unavailable { reason, changed, .. } => (reason, changed),
             other => panic!("{other:?}"),
         };
         assert_eq!(
-            of(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+            classify(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
             EtcdCallError::Compacted
         );
         assert_eq!(
-            of(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
+            classify(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
             EtcdCallError::Future
         );
-        assert_eq!(of(Code::NotFound, "etcdserver: requested lease not found"), EtcdCallError::NoLease);
-        assert_eq!(of(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"), EtcdCallError::Full);
-        assert!(matches!(of(Code::InvalidArgument, "etcdserver: request is too large"), EtcdCallError::Refused(_)));
+        assert_eq!(classify(Code::NotFound, "etcdserver: requested lease not found"), EtcdCallError::NoLease);
+        assert_eq!(classify(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"), EtcdCallError::Full);
+        assert!(matches!(
+            classify(Code::InvalidArgument, "etcdserver: request is too large"),
+            EtcdCallError::Refused(_)
+        ));
+        use UnavailableReason::{Denied, NoLeader, TimedOut, Unreachable};
+        use WriteEffect::{No, Perhaps};
         for (code, message, expected) in [
-            (Code::Unavailable, "etcdserver: no leader", (UnavailableReason::NoLeader, WriteEffect::No)),
-            (Code::Unavailable, "etcdserver: leader changed", (UnavailableReason::NoLeader, WriteEffect::Perhaps)),
-            (Code::Unavailable, "etcdserver: request timed out", (UnavailableReason::TimedOut, WriteEffect::Perhaps)),
+            (Code::Unavailable, "etcdserver: no leader", (NoLeader, No)),
+            (Code::Unavailable, "etcdserver: leader changed", (NoLeader, Perhaps)),
+            (Code::Unavailable, "etcdserver: request timed out", (TimedOut, Perhaps)),
             (
                 Code::Unavailable,
                 "etcdserver: request timed out, possibly due to previous leader failure",
-                (UnavailableReason::TimedOut, WriteEffect::Perhaps),
+                (TimedOut, Perhaps),
             ),
-            (Code::Unavailable, "etcdserver: server stopped", (UnavailableReason::Unreachable, WriteEffect::Perhaps)),
-            (Code::ResourceExhausted, "etcdserver: too many requests", (UnavailableReason::TimedOut, WriteEffect::No)),
-            (Code::Unknown, "raft proposal dropped", (UnavailableReason::NoLeader, WriteEffect::No)),
-            (Code::PermissionDenied, "etcdserver: permission denied", (UnavailableReason::Denied, WriteEffect::No)),
-            (Code::Unauthenticated, "etcdserver: invalid auth token", (UnavailableReason::Denied, WriteEffect::No)),
-            (
-                Code::InvalidArgument,
-                "etcdserver: authentication failed, invalid user ID or password",
-                (UnavailableReason::Denied, WriteEffect::No),
-            ),
-            (Code::InvalidArgument, "etcdserver: user name is empty", (UnavailableReason::Denied, WriteEffect::No)),
-            (
-                Code::FailedPrecondition,
-                "etcdserver: authentication is not enabled",
-                (UnavailableReason::Denied, WriteEffect::No),
-            ),
+            (Code::Unavailable, "etcdserver: server stopped", (Unreachable, Perhaps)),
+            (Code::ResourceExhausted, "etcdserver: too many requests", (TimedOut, No)),
+            (Code::Unknown, "raft proposal dropped", (NoLeader, No)),
+            (Code::PermissionDenied, "etcdserver: permission denied", (Denied, No)),
+            (Code::Unauthenticated, "etcdserver: invalid auth token", (Denied, No)),
+            (Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password", (Denied, No)),
+            (Code::InvalidArgument, "etcdserver: user name is empty", (Denied, No)),
+            (Code::FailedPrecondition, "etcdserver: authentication is not enabled", (Denied, No)),
         ] {
-            assert_eq!(unavailable(of(code, message)), expected, "{message}");
+            assert_eq!(unavailable(classify(code, message)), expected, "{message}");
         }
     }
 }

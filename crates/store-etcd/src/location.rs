@@ -12,17 +12,12 @@ const SCHEME: &str = "etcd://";
 /// The default key prefix.
 const PREFIX: &str = "/tidegate";
 /// How long a member may take to accept a connection.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An unusable address or credential file. The message names it and gives a hint.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct EtcdLocationError(String);
-impl fmt::Display for EtcdLocationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-impl std::error::Error for EtcdLocationError {}
 
 /// etcd TLS and authentication flags, shared by all programs that use an etcd store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -48,7 +43,7 @@ pub struct EtcdAccess {
     pub insecure_plaintext: bool,
 }
 
-/// Members, prefix and access.
+/// The address of an etcd store, and the credentials for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdLocation {
     /// `HOST:PORT` of members, the preferred ones first.
@@ -65,21 +60,21 @@ impl FromStr for EtcdLocation {
     fn from_str(text: &str) -> Result<Self, EtcdLocationError> {
         // Never echo a password.
         let shown = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"));
-        let wrong = |what: &str| {
+        let invalid = |what: &str| {
             EtcdLocationError(format!(
                 "`{shown}` is not an etcd URL ({what}): write `etcd://HOST:2379,HOST:2379,HOST:2379/PREFIX`"
             ))
         };
-        let rest = text.strip_prefix(SCHEME).ok_or_else(|| wrong("it does not begin with `etcd://`"))?;
+        let rest = text.strip_prefix(SCHEME).ok_or_else(|| invalid("it does not begin with `etcd://`"))?;
         if rest.contains('@') {
-            return Err(wrong("user and password belong in a file of their own"));
+            return Err(invalid("user and password belong in a file of their own"));
         }
         let (hosts, prefix) = rest.find('/').map_or((rest, PREFIX), |at| rest.split_at(at));
         let members: Vec<String> = hosts.split(',').map(str::to_owned).collect();
         for member in &members {
             let port = member.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-                return Err(wrong(&format!("`{member}` is not HOST:PORT")));
+                return Err(invalid(&format!("`{member}` is not HOST:PORT")));
             }
         }
         let prefix = prefix.trim_end_matches('/');
@@ -114,10 +109,10 @@ impl EtcdLocation {
         let exposed = self.exposed();
         if !exposed.is_empty() && !insecure_plaintext {
             let hint = "name the CA of its certificates with --store-ca, or pass --insecure-plaintext if the network is trusted";
-            return Err(EtcdLocationError(format!("plain text would be spoken to {}: {hint}", exposed.join(", "))));
+            return Err(EtcdLocationError(format!("refusing plaintext connections to {}: {hint}", exposed.join(", "))));
         }
         let mut options = ConnectOptions::new()
-            .with_connect_timeout(CONNECT)
+            .with_connect_timeout(CONNECT_TIMEOUT)
             .with_tcp_keepalive(Duration::from_secs(10))
             // Make a member without a leader fail immediately instead of waiting for one.
             .with_require_leader(true)

@@ -81,19 +81,23 @@ impl Members {
         let mut outcome = WriteEffect::No;
         loop {
             for _ in 0..self.all.len() {
-                let at = self.current();
-                let (reason, why, changed) = match self.attempt(at, retry.timeout(), &call).await {
+                let index = self.current();
+                let (reason, why, changed) = match self.attempt(index, retry.timeout(), &call).await {
                     Err(EtcdCallError::Unavailable { reason, why, changed }) => (reason, why, changed),
                     answer => return answer,
                 };
-                self.switch_from(at);
+                self.switch_from(index);
                 if changed == WriteEffect::Perhaps && retry == RetryMode::Never {
-                    return Err(EtcdCallError::unavailable(reason, format!("{}: {why}", self.all[at].name), changed));
+                    return Err(EtcdCallError::unavailable(
+                        reason,
+                        format!("{}: {why}", self.all[index].name),
+                        changed,
+                    ));
                 }
                 if changed == WriteEffect::Perhaps && retry == RetryMode::Idempotent {
                     outcome = changed;
                 }
-                errors[at] = Some((reason, why));
+                errors[index] = Some((reason, why));
                 if Instant::now() >= end {
                     return Err(self.combined_error(&errors, outcome));
                 }
@@ -105,14 +109,14 @@ impl Members {
         }
     }
 
-    /// Calls one member. Drops the connection on failure, because one to a vanished host looks healthy for many
-    /// minutes.
-    async fn attempt<T, F, Fut>(&self, at: usize, time_limit: Duration, call: &F) -> Result<T, EtcdCallError>
+    /// Calls one member. Drops the connection on failure, because a connection to a vanished host looks healthy for
+    /// many minutes.
+    async fn attempt<T, F, Fut>(&self, index: usize, time_limit: Duration, call: &F) -> Result<T, EtcdCallError>
     where
         F: Fn(Client) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let client = self.client(at).await?;
+        let client = self.client(index).await?;
         let answer = match timeout(time_limit, call(client)).await {
             Ok(answer) => answer.map_err(EtcdCallError::from),
             Err(_) => Err(EtcdCallError::unavailable(
@@ -122,44 +126,27 @@ impl Members {
             )),
         };
         if matches!(answer, Err(EtcdCallError::Unavailable { .. })) {
-            self.all[at].set(None);
+            self.all[index].set(None);
         }
         answer
     }
 
-    /// Returns one member's client. With a user this fetches a token. Otherwise it connects lazily.
-    pub(crate) async fn client(&self, at: usize) -> Result<Client, EtcdCallError> {
-        let member = &self.all[at];
+    /// Returns one member's client. If a user is configured, it logs in now. Otherwise it connects lazily.
+    pub(crate) async fn client(&self, index: usize) -> Result<Client, EtcdCallError> {
+        let member = &self.all[index];
         if let Some(client) = member.client() {
             return Ok(client);
         }
-        let options = self
-            .location
-            .options()
-            .map_err(|e| EtcdCallError::unavailable(UnavailableReason::Denied, e.to_string(), WriteEffect::No))?;
-        let client =
-            match timeout(READ_TIMEOUT, Client::connect([self.location.url(&member.name)], Some(options))).await {
-                Ok(Ok(client)) => client,
-                Ok(Err(e)) => {
-                    return Err(match EtcdCallError::from(e) {
-                        EtcdCallError::Unavailable { reason, why, .. } => {
-                            EtcdCallError::unavailable(reason, why, WriteEffect::No)
-                        }
-                        other => EtcdCallError::unavailable(
-                            UnavailableReason::Denied,
-                            other.into_store_error().to_string(),
-                            WriteEffect::No,
-                        ),
-                    });
-                }
-                Err(_) => {
-                    return Err(EtcdCallError::unavailable(
-                        UnavailableReason::TimedOut,
-                        format!("no answer in {READ_TIMEOUT:?}"),
-                        WriteEffect::No,
-                    ));
-                }
-            };
+        // Connecting writes nothing, so no failure here leaves an outcome unknown.
+        let failed = |reason, why: String| EtcdCallError::unavailable(reason, why, WriteEffect::No);
+        let options = self.location.options().map_err(|e| failed(UnavailableReason::Denied, e.to_string()))?;
+        let connected = timeout(READ_TIMEOUT, Client::connect([self.location.url(&member.name)], Some(options))).await;
+        let connected =
+            connected.map_err(|_| failed(UnavailableReason::TimedOut, format!("no answer in {READ_TIMEOUT:?}")))?;
+        let client = connected.map_err(|error| match EtcdCallError::from(error) {
+            EtcdCallError::Unavailable { reason, why, .. } => failed(reason, why),
+            other => failed(UnavailableReason::Denied, other.into_store_error().to_string()),
+        })?;
         member.set(Some(client.clone()));
         Ok(client)
     }
@@ -167,9 +154,9 @@ impl Members {
         self.current.load(Ordering::Relaxed)
     }
     /// Switches to the next member, unless another call already has.
-    pub(crate) fn switch_from(&self, at: usize) {
-        let next = (at + 1) % self.all.len();
-        let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+    pub(crate) fn switch_from(&self, index: usize) {
+        let next = (index + 1) % self.all.len();
+        let _ = self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     fn combined_error(&self, errors: &[Option<(UnavailableReason, String)>], changed: WriteEffect) -> EtcdCallError {

@@ -3,7 +3,7 @@
 use tidegate_store::{Op, Txn, Urgency};
 
 /// Percentage of the quota reserved for safety moves.
-const RESERVE: u64 = 15;
+const RESERVE_PERCENT: u64 = 15;
 
 /// Database usage as last reported by a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,22 +14,20 @@ pub(crate) struct QuotaUsage {
     pub(crate) quota: u64,
 }
 impl QuotaUsage {
-    /// The full size of the reserve.
-    pub(crate) fn wanted(self) -> u64 {
-        self.quota / 100 * RESERVE
+    pub(crate) fn full_reserve(self) -> u64 {
+        self.quota / 100 * RESERVE_PERCENT
     }
     /// The remaining reserve.
     pub(crate) fn reserve(self) -> u64 {
-        self.quota.saturating_sub(self.used).min(self.wanted())
+        self.quota.saturating_sub(self.used).min(self.full_reserve())
     }
-    /// Whether only the reserve is left.
-    pub(crate) fn is_short(self) -> bool {
-        self.reserve() < self.wanted()
+    pub(crate) fn only_reserve_left(self) -> bool {
+        self.reserve() < self.full_reserve()
     }
     /// Whether the transaction must be rejected for lack of space. Deletes and compares need none.
     pub(crate) fn refuses(self, txn: &Txn) -> bool {
         let writes = txn.ops.iter().any(|op| matches!(op, Op::Put { .. }));
-        writes && txn.urgency == Urgency::Ordinary && self.is_short()
+        writes && txn.urgency == Urgency::Ordinary && self.only_reserve_left()
     }
 }
 

@@ -36,13 +36,13 @@ impl Snapshot for EtcdSnapshot {
     }
     fn rows(&self, after: &str, limit: usize) -> Result<Vec<(String, Row)>, StoreError> {
         let page = self.page(successor(self.inner.keys.key(after)), &self.inner.keys.key(""), limit)?;
-        page.kvs().iter().map(|found| Ok((self.inner.keys.own(found.key())?, row(found)))).collect()
+        page.kvs().iter().map(|found| Ok((self.inner.keys.strip_prefix(found.key())?, row(found)))).collect()
     }
     fn blobs(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<(BlobHash, Vec<u8>)>, StoreError> {
-        let all = self.inner.keys.blob("");
+        let prefix = self.inner.keys.blob("");
         let page = self.page(
-            after.map_or(all.clone().into_bytes(), |hash| successor(self.inner.keys.blob(hash))),
-            &all,
+            after.map_or(prefix.clone().into_bytes(), |hash| successor(self.inner.keys.blob(hash))),
+            &prefix,
             limit,
         )?;
         let verified = |found: &etcd_client::KeyValue| {

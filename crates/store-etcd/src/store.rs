@@ -32,21 +32,29 @@ use tokio::task::JoinSet;
 /// Format version of the data under the prefix.
 const FORMAT: u64 = 1;
 /// Keys per range request: one block of the journal.
-const PAGE: i64 = 256;
+const PAGE_KEYS: i64 = 256;
 /// Maximum response size, enough for a page of the largest values. tonic's default is 4 MiB.
 pub(crate) const RESPONSE_MAX: usize = 64 * 1024 * 1024;
 /// Retry interval for opening an unavailable store.
 const OPEN_RETRY: Duration = Duration::from_secs(1);
 /// Maximum concurrent blob requests.
 const BLOB_CONCURRENCY: usize = 16;
-/// Larger blobs are uploaded only after checking that they are missing. Usually it is the fleet, which is already
-/// stored.
-const SMALL: usize = 64 * 1024;
+/// Larger blobs are uploaded only after checking that they are missing. A large blob is usually the fleet, which is
+/// already stored.
+const SMALL_BLOB_BYTES: usize = 64 * 1024;
 /// Message for when only the reserve is left.
-const RESERVED: &str = "the last part of etcd's quota is for records of safety moves, and reads go on; make room or raise the quota \
-                        (`tidegate explain runbook store-full`)";
+const ONLY_RESERVE_LEFT: &str = "reads still work, but the rest of etcd's quota is reserved for safety moves; \
+                                 free space or raise the quota (`tidegate explain runbook store-full`)";
 /// Interval between status polls.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The store's health as of the last call or status poll.
+#[derive(Clone)]
+struct LastHealth {
+    mode: HealthMode,
+    file_bytes: u64,
+    last_error: Option<String>,
+}
 
 /// State shared by calls, watches and the status poll.
 pub(crate) struct Inner {
@@ -58,7 +66,7 @@ pub(crate) struct Inner {
     required_fence: AtomicI64,
     leases: AtomicU64,
     pub(crate) watches: AtomicU64,
-    health: Mutex<(HealthMode, u64, Option<String>)>,
+    health: Mutex<LastHealth>,
     usage: Mutex<QuotaUsage>,
     cache: Mutex<BlobCache>,
 }
@@ -96,7 +104,7 @@ impl Etcd {
             required_fence: AtomicI64::new(0),
             leases: AtomicU64::new(0),
             watches: AtomicU64::new(0),
-            health: Mutex::new((HealthMode::Down, 0, None)),
+            health: Mutex::new(LastHealth { mode: HealthMode::Down, file_bytes: 0, last_error: None }),
             usage: Mutex::default(),
             cache: Mutex::default(),
         });
@@ -153,10 +161,10 @@ where
     let (mut waiting, mut tasks, mut done) = (all.into_iter().enumerate(), JoinSet::new(), BTreeMap::new());
     loop {
         while tasks.len() < BLOB_CONCURRENCY
-            && let Some((at, one)) = waiting.next()
+            && let Some((at, item)) = waiting.next()
         {
-            let one = work(one);
-            tasks.spawn(async move { (at, one.await) });
+            let task = work(item);
+            tasks.spawn(async move { (at, task.await) });
         }
         let Some(next) = tasks.join_next().await else { return Ok(done.into_values().collect()) };
         let (at, answer) = next.map_err(|_| closed())?;
@@ -182,7 +190,8 @@ impl Inner {
         let call = |mut client: etcd_client::Client| {
             let key = key.clone();
             async move {
-                // At its quota etcd refuses a transaction with a put in either branch, and a server must still start and serve.
+                // At its quota etcd refuses a transaction with a put in either branch, and a server must still start
+                // and serve.
                 let read = client.txn(etcd_client::Txn::new().and_then([TxnOp::get(key.as_str(), None)])).await?;
                 if read_of(&read).is_some_and(|read| !read.kvs().is_empty()) {
                     return Ok(read);
@@ -204,19 +213,19 @@ impl Inner {
             _ => Err(StoreError::Corrupt {
                 file,
                 what: format!("its format is `{}`", String::from_utf8_lossy(&found)),
-                hint: "choose another prefix, or bring back a snapshot",
+                hint: "choose another prefix, or restore a snapshot",
             }),
         }
     }
 
-    /// Settles a write with an unknown outcome by raising the fence that it carried, so that it has either happened or
-    /// never will. It may still sit in the socket of a stalled member.
+    /// Settles a write with an unknown outcome by raising the fence that the write compares. The write may still sit in
+    /// the socket of a stalled member, but after this it has either happened or never will.
     async fn settle(&self) -> Result<(), EtcdCallError> {
         while self.fence.load(Ordering::SeqCst) < self.required_fence.load(Ordering::SeqCst) {
             let at = self.fence.load(Ordering::SeqCst);
             match self.fenced(RetryMode::Idempotent, at, &[], &[TxnOp::put(self.keys.fence(), "", None)]).await {
                 Ok(answer) if answer.succeeded() => self.fence.store(at + 1, Ordering::SeqCst),
-                Ok(answer) => self.fence.store(version_of(&answer), Ordering::SeqCst),
+                Ok(answer) => self.fence.store(fence_version(&answer), Ordering::SeqCst),
                 // Nothing can be written now, including the late write.
                 Err(EtcdCallError::Full) => return Ok(()),
                 Err(error) => return Err(error),
@@ -254,11 +263,11 @@ impl Inner {
                 self.required_fence.fetch_max(fence + 1, Ordering::SeqCst);
             }
             let answer = answer?;
-            if answer.succeeded() || version_of(&answer) == fence {
+            if answer.succeeded() || fence_version(&answer) == fence {
                 return Ok(answer);
             }
-            // The fence was raised, and the caller's compares were not at fault. Nothing was written, so retry.
-            self.fence.store(version_of(&answer), Ordering::SeqCst);
+            // The transaction failed because the fence was raised meanwhile. Nothing was written, so retry.
+            self.fence.store(fence_version(&answer), Ordering::SeqCst);
         }
     }
 
@@ -298,7 +307,7 @@ impl Inner {
 
     async fn range(&self, prefix: &str) -> Result<(u64, Vec<(String, Row)>), StoreError> {
         let from = self.keys.key(prefix);
-        let mut options = GetOptions::new().with_range(end_of(&from)).with_limit(PAGE);
+        let mut options = GetOptions::new().with_range(end_of(&from)).with_limit(PAGE_KEYS);
         let (mut from, mut at, mut rows) = (from.into_bytes(), None, Vec::new());
         loop {
             let page = self.read(from, options.clone()).await.map_err(EtcdCallError::into_store_error)?;
@@ -306,7 +315,7 @@ impl Inner {
             let revision = *at.get_or_insert(revision_of(page.header()));
             options = options.with_revision(signed(revision));
             for found in page.kvs() {
-                rows.push((self.keys.own(found.key())?, row(found)));
+                rows.push((self.keys.strip_prefix(found.key())?, row(found)));
             }
             match page.kvs().last().filter(|_| page.more()) {
                 Some(last) => from = [last.key(), &[0]].concat(),
@@ -321,7 +330,7 @@ impl Inner {
 
     async fn write(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         if self.usage().refuses(&txn) {
-            return Err(StoreError::Full { works: RESERVED });
+            return Err(StoreError::Full { works: ONLY_RESERVE_LEFT });
         }
         let when: Vec<Compare> = txn.compares.iter().map(|c| self.keys.compare(&c.key, &c.condition)).collect();
         let lease_of = |op: &tidegate_store::Op| match op {
@@ -357,8 +366,8 @@ impl Inner {
         Ok(LeaseId(unsigned(granted.id())))
     }
 
-    /// A stalled and replaced etcd leader may confirm a lease that its successor expires. So a key is then written
-    /// under the lease, which needs a majority, the same term and a live lease.
+    /// Renews the lease, and then writes a key under it. A stalled etcd leader that was replaced may confirm a lease
+    /// that its successor expires, whereas the write needs a majority, the same term and a live lease.
     async fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
         let (id, key) = (signed(lease.0), self.keys.lease(lease));
         let call = |mut client: etcd_client::Client| {
@@ -367,8 +376,8 @@ impl Inner {
                 let (mut keeper, mut answers) = client.lease_client().keep_alive(id).await?;
                 // `etcd-client` consumes the first response itself.
                 keeper.keep_alive().await?;
-                let gone = || Error::LeaseKeepAliveError("no answer".to_owned());
-                let answer = answers.message().await?.ok_or_else(gone)?;
+                let no_answer = || Error::LeaseKeepAliveError("no answer".to_owned());
+                let answer = answers.message().await?.ok_or_else(no_answer)?;
                 let written = client.put(key, "", Some(PutOptions::new().with_lease(id))).await?;
                 let term = |header: Option<&ResponseHeader>| header.map(ResponseHeader::raft_term);
                 if term(answer.header()) != term(written.header()) {
@@ -377,7 +386,7 @@ impl Inner {
                 Ok(answer.ttl())
             }
         };
-        let ttl = self.members.call(RetryMode::Read, call).await.map_err(|error| error.of_lease(lease.0))?;
+        let ttl = self.members.call(RetryMode::Read, call).await.map_err(|error| error.into_lease_error(lease.0))?;
         if ttl <= 0 {
             return Err(StoreError::NoLease { lease: lease.0 });
         }
@@ -387,14 +396,15 @@ impl Inner {
     async fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
         let id = signed(lease.0);
         let call = |client: etcd_client::Client| async move { client.lease_client().revoke(id).await };
-        let answer = self.members.call(RetryMode::Never, call).await.map_err(|error| error.of_lease(lease.0))?;
+        let answer =
+            self.members.call(RetryMode::Never, call).await.map_err(|error| error.into_lease_error(lease.0))?;
         let _ = self.leases.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
         Ok(revision_of(answer.header()))
     }
 
     async fn put_blob(self: Arc<Self>, hash: BlobHash, bytes: Vec<u8>) -> Result<(), StoreError> {
         let key = self.keys.blob(hash);
-        if bytes.len() > SMALL {
+        if bytes.len() > SMALL_BLOB_BYTES {
             let existing = self
                 .read(key.as_str(), GetOptions::new().with_count_only())
                 .await
@@ -434,20 +444,20 @@ impl Inner {
     pub(crate) fn damaged(&self, blob: &str) -> StoreError {
         StoreError::Corrupt {
             file: self.members.location().to_string(),
-            what: format!("blob {blob} has another hash"),
-            hint: "stop the servers and restore a backup; Tidegate will not guess what was in it",
+            what: format!("blob {blob} does not match its hash"),
+            hint: "stop the servers and restore a backup",
         }
     }
     async fn remove_blobs(&self, hashes: Vec<BlobHash>) -> Result<u64, StoreError> {
-        let mut gone = 0;
+        let mut removed = 0;
         hashes.iter().for_each(|hash| self.cache().remove(*hash));
         let all: std::collections::BTreeSet<BlobHash> = hashes.into_iter().collect();
         let all: Vec<TxnOp> = all.into_iter().map(|hash| TxnOp::delete(self.keys.blob(hash), None)).collect();
-        for some in all.chunks(tidegate_store::OPS_MAX) {
-            let answer = self.commit(&[], some).await.map_err(EtcdCallError::into_store_error)?;
-            gone += answer.op_responses().iter().map(deleted).sum::<u64>();
+        for chunk in all.chunks(tidegate_store::OPS_MAX) {
+            let answer = self.commit(&[], chunk).await.map_err(EtcdCallError::into_store_error)?;
+            removed += answer.op_responses().iter().map(deleted).sum::<u64>();
         }
-        Ok(gone)
+        Ok(removed)
     }
 
     /// Polls member status periodically, so that health is known without a call.
@@ -457,11 +467,11 @@ impl Inner {
             match self.members.call(RetryMode::Read, call).await {
                 Ok(status) => {
                     let usage = self.measure(&status);
-                    let full = usage.is_short() || status.errors().iter().any(|e| e.contains("NOSPACE"));
+                    let full = usage.only_reserve_left() || status.errors().iter().any(|e| e.contains("NOSPACE"));
                     let leader = status.leader() != 0;
                     let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
-                    health.1 = unsigned(status.db_size());
-                    health.0 = match (leader, full) {
+                    health.file_bytes = unsigned(status.db_size());
+                    health.mode = match (leader, full) {
                         (false, _) => HealthMode::Down,
                         (true, true) => HealthMode::Full,
                         (true, false) => HealthMode::Good,
@@ -484,14 +494,14 @@ impl Inner {
     fn update_health(&self, error: Option<&StoreError>) {
         let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
         match error {
-            Some(StoreError::Unavailable { .. }) => health.0 = HealthMode::Down,
-            Some(StoreError::Full { .. }) => health.0 = HealthMode::Full,
+            Some(StoreError::Unavailable { .. }) => health.mode = HealthMode::Down,
+            Some(StoreError::Full { .. }) => health.mode = HealthMode::Full,
             // A full database still answers reads.
-            _ if health.0 == HealthMode::Down => health.0 = HealthMode::Good,
+            _ if health.mode == HealthMode::Down => health.mode = HealthMode::Good,
             _ => {}
         }
         if let Some(error @ (StoreError::Unavailable { .. } | StoreError::Full { .. })) = error {
-            health.2 = Some(error.to_string());
+            health.last_error = Some(error.to_string());
         }
     }
 }
@@ -512,7 +522,7 @@ fn deleted(done: &TxnOpResponse) -> u64 {
         TxnOpResponse::Put(_) | TxnOpResponse::Get(_) | TxnOpResponse::Txn(_) => 0,
     }
 }
-fn version_of(answer: &TxnResponse) -> i64 {
+fn fence_version(answer: &TxnResponse) -> i64 {
     read_of(answer).and_then(|read| read.kvs().first().map(|fence| fence.version())).unwrap_or(0)
 }
 
@@ -545,7 +555,7 @@ impl Store for Etcd {
     }
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
         let from = from.max(1);
-        self.run(|inner| async move { watch::reaches_back(&inner, from).await })?;
+        self.run(|inner| async move { watch::check_history(&inner, from).await })?;
         let (feed, watch) = WatchSender::new(0);
         let (inner, prefix) = (Arc::clone(&self.inner), prefix.to_owned());
         if let Some(runtime) = &self.runtime {
@@ -570,8 +580,8 @@ impl Store for Etcd {
         blobs.iter().try_for_each(|(_, bytes)| check_blob(bytes))?;
         let blobs = blobs.to_vec();
         self.run(|inner| async move {
-            if urgency == Urgency::Ordinary && inner.usage().is_short() {
-                return Err(StoreError::Full { works: RESERVED });
+            if urgency == Urgency::Ordinary && inner.usage().only_reserve_left() {
+                return Err(StoreError::Full { works: ONLY_RESERVE_LEFT });
             }
             run_concurrently(blobs, |(hash, bytes)| Arc::clone(&inner).put_blob(hash, bytes)).await.map(|_| ())
         })
@@ -596,14 +606,15 @@ impl Store for Etcd {
         true
     }
     fn health(&self) -> StoreHealth {
-        let (mode, file_bytes, last_error) = self.inner.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let LastHealth { mode, file_bytes, last_error } =
+            self.inner.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let usage = self.inner.usage();
         StoreHealth {
             mode,
             file_bytes,
             quota_bytes: usage.quota,
             reserve_bytes: usage.reserve(),
-            reserve_wanted: usage.wanted(),
+            reserve_wanted: usage.full_reserve(),
             leases: self.inner.leases.load(Ordering::Relaxed),
             watches: self.inner.watches.load(Ordering::Relaxed),
             last_error,

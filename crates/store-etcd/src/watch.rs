@@ -21,14 +21,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Returns the start revision for watching from `from`, which is one earlier. At exactly the compaction revision etcd
 /// may silently omit deletes. One revision earlier, it reports the compaction.
-fn begin(from: u64) -> i64 {
+fn start_revision(from: u64) -> i64 {
     signed(from.saturating_sub(1).max(1))
 }
 
-/// Whether history holds every change from `from` on.
-pub(crate) async fn reaches_back(inner: &Inner, from: u64) -> Result<(), StoreError> {
-    let then = GetOptions::new().with_count_only().with_revision(begin(from));
-    match inner.read(inner.keys.fence(), then).await {
+/// Fails unless the history still holds every change from revision `from` on.
+pub(crate) async fn check_history(inner: &Inner, from: u64) -> Result<(), StoreError> {
+    let options = GetOptions::new().with_count_only().with_revision(start_revision(from));
+    match inner.read(inner.keys.fence(), options).await {
         Ok(_) | Err(EtcdCallError::Future) => Ok(()),
         Err(EtcdCallError::Compacted) => Err(StoreError::Compacted { oldest: oldest(inner).await? }),
         Err(error) => Err(error.into_store_error()),
@@ -57,7 +57,7 @@ async fn oldest(inner: &Inner) -> Result<u64, StoreError> {
 enum StreamEnd {
     /// The reader has gone, or was too slow.
     Reader,
-    /// The oldest revision that is left.
+    /// The history was compacted. Holds the oldest revision that can still be watched.
     Compacted(u64),
     /// The member stopped responding.
     Unavailable(String),
@@ -94,7 +94,7 @@ async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &W
         Ok(client) => client,
         Err(error) => return StreamEnd::Unavailable(error.into_store_error().to_string()),
     };
-    let options = WatchOptions::new().with_prefix().with_start_revision(begin(*next));
+    let options = WatchOptions::new().with_prefix().with_start_revision(start_revision(*next));
     let mut watches = client.watch_client().max_decoding_message_size(RESPONSE_MAX);
     let (mut requests, mut answers) =
         match timeout(SILENCE_TIMEOUT, watches.watch(inner.keys.key(prefix), Some(options))).await {
@@ -145,7 +145,7 @@ fn forward(inner: &Inner, response: &WatchResponse, next: &mut u64, feed: &Watch
         }
         let change = |event: &Event| {
             let kv = event.kv()?;
-            let key = inner.keys.own(kv.key()).ok()?;
+            let key = inner.keys.strip_prefix(kv.key()).ok()?;
             Some((key, (event.event_type() == EventType::Put).then(|| row(kv))))
         };
         let changes = events.iter().filter_map(change).collect();

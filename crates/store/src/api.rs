@@ -26,7 +26,7 @@ pub struct LeaseId(pub u64);
 pub enum Urgency {
     /// Refused while the disk is full.
     Ordinary,
-    /// Records a safety move: may use the reserve.
+    /// Records a safety move, so it may use the reserve: disk space that the store sets aside for such writes.
     Safety,
 }
 
@@ -42,9 +42,9 @@ pub enum Condition {
     Absent,
     /// The key exists.
     Present,
-    /// It was last written by this revision.
+    /// The key was last written by this revision.
     Modified(u64),
-    /// It holds exactly this.
+    /// The key has exactly this value.
     Value(Vec<u8>),
 }
 impl Condition {
@@ -97,7 +97,6 @@ impl Op {
 /// A transaction: if every compare holds, all operations happen under one revision; else none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Txn {
-    /// All must hold.
     pub compares: Vec<Compare>,
     /// At most [`OPS_MAX`], no key twice.
     pub ops: Vec<Op>,
@@ -129,7 +128,7 @@ impl Txn {
         }
         let bytes: usize = self.ops.iter().map(Op::bytes).sum();
         if bytes > TXN_MAX {
-            return Err(StoreError::invalid(format!("a transaction of {bytes} bytes: {TXN_MAX} at most")));
+            return Err(StoreError::invalid(format!("a transaction of {bytes} bytes (limit {TXN_MAX})")));
         }
         let mut seen = BTreeSet::new();
         for op in &self.ops {
@@ -140,7 +139,7 @@ impl Txn {
             if let Op::Put { value, key, .. } = op
                 && value.len() > VALUE_MAX
             {
-                let what = format!("{} bytes under `{key}`: {VALUE_MAX} at most, larger bodies are blobs", value.len());
+                let what = format!("a value of {} bytes under `{key}` (limit {VALUE_MAX}); use a blob", value.len());
                 return Err(StoreError::invalid(what));
             }
         }
@@ -149,21 +148,21 @@ impl Txn {
 }
 fn check_key(key: &str) -> Result<(), StoreError> {
     if key.is_empty() || key.len() > KEY_MAX {
-        return Err(StoreError::invalid(format!("a key of {} bytes: 1 to {KEY_MAX}", key.len())));
+        return Err(StoreError::invalid(format!("a key of {} bytes (allowed: 1 to {KEY_MAX})", key.len())));
     }
     Ok(())
 }
 /// Checks that a read has at most [`OPS_MAX`] keys. Every backend calls this first.
 pub fn check_keys(keys: &[&str]) -> Result<(), StoreError> {
     if keys.len() > OPS_MAX {
-        return Err(StoreError::invalid(format!("a read of {} keys: {OPS_MAX} at most", keys.len())));
+        return Err(StoreError::invalid(format!("a read of {} keys (limit {OPS_MAX})", keys.len())));
     }
     Ok(())
 }
 /// Checks that a blob is at most [`BLOB_MAX`] bytes. Every backend calls this before storing one.
 pub fn check_blob(bytes: &[u8]) -> Result<(), StoreError> {
     if bytes.len() > BLOB_MAX {
-        return Err(StoreError::invalid(format!("a blob of {} bytes: {BLOB_MAX} at most, chunk it", bytes.len())));
+        return Err(StoreError::invalid(format!("a blob of {} bytes (limit {BLOB_MAX}); chunk it", bytes.len())));
     }
     Ok(())
 }
@@ -217,13 +216,12 @@ impl fmt::Display for HealthMode {
 /// A key-value store. Every call blocks for a bounded time (see [`off_runtime`]), and acknowledged writes survive a
 /// crash.
 ///
-/// After a write fails with [`WriteEffect::Perhaps`], the next read on this handle settles it: if that read does not show
-/// the write, it never takes effect.
+/// After a write fails with [`WriteEffect::Perhaps`], the next read on this handle settles it: if that read does not
+/// show the write, it never takes effect.
 pub trait Store: fmt::Debug + Send + Sync {
-    /// The global revision. It rises with every change of a key, by more than one where others share the store, and
-    /// never falls.
+    /// The global revision. It increases with every change of a key and never decreases. It may skip numbers if other
+    /// programs use the same etcd.
     fn revision(&self) -> Result<u64, StoreError>;
-    /// Reads `key`.
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError>;
     /// Reads up to [`OPS_MAX`] keys at one revision, in the given order.
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError>;
@@ -244,7 +242,7 @@ pub trait Store: fmt::Debug + Send + Sync {
     fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError>;
     /// Stores up to [`BLOB_MAX`] bytes under their hash. Idempotent.
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError>;
-    /// Stores several blobs, which a remote store does at once. After an error some may be stored.
+    /// Stores several blobs, concurrently if the store is remote. After an error, some may be stored.
     fn put_blobs(&self, blobs: &[(BlobHash, Vec<u8>)], urgency: Urgency) -> Result<(), StoreError> {
         blobs.iter().try_for_each(|(_, bytes)| self.put_blob(bytes, urgency).map(|_| ()))
     }

@@ -50,7 +50,7 @@ pub type Check = fn(&dyn Store, &dyn ConformanceEnv);
 /// through [`ConformanceEnv::compact`].
 pub const CHECKS: &[(&str, Check)] = &[
     ("revisions rise only with changes", revisions),
-    ("compares decide over the whole transaction", compares),
+    ("a failed compare cancels the whole transaction", compares),
     ("exactly one racing writer wins", races),
     ("ranges are ordered prefixes", ranges),
     ("several keys are read at one revision", multi_key_reads),
@@ -60,7 +60,7 @@ pub const CHECKS: &[(&str, Check)] = &[
     ("compacted history is reported", compaction),
     ("a slow reader is notified", lagging),
     ("keys vanish with their lease", leases),
-    ("a lease lives by keep-alives and its id is never reused", lease_renewal),
+    ("keep-alives extend a lease and its id is never reused", lease_renewal),
     ("blobs are found by content", blobs),
     ("a snapshot ignores later writes", snapshots),
 ];
@@ -144,20 +144,20 @@ fn compares(store: &dyn Store, _: &dyn ConformanceEnv) {
     ];
     for (condition, key, expected) in cases {
         let before = must(store.revision());
-        let result = format!("{condition:?} of `{key}`");
+        let label = format!("{condition:?} of `{key}`");
         let outcome = must(store.txn(Txn::of(vec![]).when(key, condition)));
-        assert_eq!((outcome.succeeded, outcome.revision), (expected, before), "{result}");
+        assert_eq!((outcome.succeeded, outcome.revision), (expected, before), "{label}");
     }
-    let lost = Txn::of(vec![Op::put("x", "1"), Op::delete("head")])
+    let failing = Txn::of(vec![Op::put("x", "1"), Op::delete("head")])
         .when("head", Condition::Present)
         .when("head", Condition::Modified(written + 9));
-    assert!(!must(store.txn(lost)).succeeded);
+    assert!(!must(store.txn(failing)).succeeded);
     assert_eq!(must(store.get("x")), None, "a failed transaction has no effect");
     assert!(must(store.get("head")).is_some());
 }
 
 fn races(store: &dyn Store, _: &dyn ConformanceEnv) {
-    const EACH: u64 = 8;
+    const WRITES_PER_THREAD: u64 = 8;
     let count = |row: Option<&crate::Row>| row.map_or(0, |r| r.value.len() as u64);
     let add_one = || loop {
         let row = must(store.get("count"));
@@ -169,11 +169,11 @@ fn races(store: &dyn Store, _: &dyn ConformanceEnv) {
     };
     std::thread::scope(|scope| {
         for _ in 0..4 {
-            scope.spawn(|| (0..EACH).for_each(|_| add_one()));
+            scope.spawn(|| (0..WRITES_PER_THREAD).for_each(|_| add_one()));
         }
     });
     let row = must(store.get("count"));
-    assert_eq!((count(row.as_ref()), row.map(|r| r.version)), (4 * EACH, Some(4 * EACH)));
+    assert_eq!((count(row.as_ref()), row.map(|r| r.version)), (4 * WRITES_PER_THREAD, Some(4 * WRITES_PER_THREAD)));
 }
 
 fn ranges(store: &dyn Store, _: &dyn ConformanceEnv) {
@@ -221,21 +221,24 @@ fn multi_key_reads(store: &dyn Store, _: &dyn ConformanceEnv) {
 fn limits(store: &dyn Store, _: &dyn ConformanceEnv) {
     put(store, "a", "1");
     let many = (0..=OPS_MAX).map(|i| Op::put(format!("k{i}"), "")).collect();
-    let heavy = |values: usize| (0..values).map(|i| Op::put(format!("k{i:02}"), vec![0; VALUE_MAX - 3])).collect();
-    let most = TXN_MAX / VALUE_MAX;
+    let large_values =
+        |values: usize| (0..values).map(|i| Op::put(format!("k{i:02}"), vec![0; VALUE_MAX - 3])).collect();
+    let values_per_txn = TXN_MAX / VALUE_MAX;
     let cases = vec![
         Txn::of(many),
         Txn::of(vec![Op::put("k", ""), Op::delete("k")]),
         Txn::of(vec![Op::put("", "x")]),
         Txn::of(vec![Op::put("k".repeat(600), "x")]),
         Txn::of(vec![Op::put("k", vec![0; VALUE_MAX + 1])]),
-        Txn::of(heavy(most + 1)),
+        Txn::of(large_values(values_per_txn + 1)),
     ];
     for txn in cases {
-        let Err(e) = store.txn(txn.clone()) else { fail(&format!("took {} operations", txn.ops.len())) };
+        let Err(e) = store.txn(txn.clone()) else {
+            fail(&format!("accepted an invalid transaction of {} operations", txn.ops.len()))
+        };
         assert!(matches!(e, StoreError::Invalid { .. }) && !e.retry(), "{e}");
     }
-    assert!(must(store.txn(Txn::of(heavy(most)))).succeeded);
+    assert!(must(store.txn(Txn::of(large_values(values_per_txn)))).succeeded);
     let full: Vec<Op> = (0..OPS_MAX).map(|i| Op::put(format!("k{i}"), "")).collect();
     let conditions = (0..OPS_MAX).fold(Txn::of(full), |t, i| t.when(format!("none{i}"), Condition::Absent));
     let last = must(store.txn(conditions));
@@ -262,7 +265,7 @@ fn watches(store: &dyn Store, env: &dyn ConformanceEnv) {
     let mut later = must(store.watch("", fifth + 2));
     put(store, "a", "6");
     let seventh = put(store, "a", "7");
-    assert_eq!(next_keys(&mut later, env).0, seventh, "revision 6 precedes the requested one");
+    assert_eq!(next_keys(&mut later, env).0, seventh, "the watch skips revisions before the requested one");
 }
 
 fn resumed(store: &dyn Store, env: &dyn ConformanceEnv) {
@@ -273,13 +276,13 @@ fn resumed(store: &dyn Store, env: &dyn ConformanceEnv) {
     let missed: Vec<u64> = (0..5).map(|i| put(store, "a", &i.to_string())).collect();
     let (at, rows) = must(store.range(""));
     assert_eq!((Some(&at), rows.len()), (missed.last(), 1));
-    let mut on = must(store.watch("", first + 1));
+    let mut resumed_watch = must(store.watch("", first + 1));
     let mut after = must(store.watch("", at + 1));
     let next = put(store, "b", "");
     for revision in missed.into_iter().chain([next]) {
-        assert_eq!(next_keys(&mut on, env).0, revision);
+        assert_eq!(next_keys(&mut resumed_watch, env).0, revision);
     }
-    assert_eq!(next_keys(&mut after, env).0, next, "a range and a watch from its revision on miss nothing");
+    assert_eq!(next_keys(&mut after, env).0, next, "a watch that starts after a range read misses nothing");
 }
 
 fn compaction(store: &dyn Store, env: &dyn ConformanceEnv) {
@@ -376,7 +379,7 @@ fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {
     must(store.put_blobs(&more, Urgency::Ordinary));
     let names = [more[2].0, hash, more[0].0, more[2].0];
     let found = [Some(more[2].1.clone()), None, Some(more[0].1.clone()), Some(more[2].1.clone())];
-    assert!(must(store.get_blobs(&names)) == found, "each under its own name");
+    assert!(must(store.get_blobs(&names)) == found, "blobs are returned in the requested order");
     must(store.remove_blobs(&[more[2].0]));
     assert_eq!(must(store.get_blobs(&[more[2].0])), [None], "a removed blob is gone even after it was read");
     assert_eq!(must(store.range("")).1, vec![], "blobs are not keys");

@@ -3,16 +3,16 @@
 /// Whether an operation that failed may have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteEffect {
-    /// It has not.
+    /// The operation had no effect.
     No,
-    /// It may have: read before trying again.
+    /// The outcome is unknown, so read before retrying.
     Perhaps,
 }
 
 /// Why a store cannot be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum UnavailableReason {
-    /// The disk under it fails.
+    /// The disk returns errors.
     Disk,
     /// It was closed, or its thread has ended.
     Closed,
@@ -58,12 +58,12 @@ pub enum StoreError {
         by: String,
     },
     /// Written by a newer Tidegate. Nothing was changed; trying again does not help.
-    #[error("{file} has store format {found}, this build knows {known}: use the newer build")]
+    #[error("{file} has store format {found}, but this build reads format {known}: use the newer build")]
     Newer { file: String, found: u64, known: u64 },
     /// The store was replaced by an older copy. Nothing was changed; trying again does not help.
     #[error(
-        "{file} is an old copy: it ends at revision {found}, and revision {known} stood here before. Put it elsewhere and \
-         restore it into a new store with `xds-server --restore`, so that edges take what comes of it"
+        "{file} is an old copy: it ends at revision {found}, but this store had reached revision {known}. Move it \
+         elsewhere and restore it into a new store with `xds-server --restore`, so that edges accept its plans"
     )]
     Older {
         file: String,
@@ -82,7 +82,7 @@ pub enum StoreError {
     #[error("lease {lease} does not exist or has ended")]
     NoLease { lease: u64 },
     /// The request itself breaks a limit. Nothing was changed; trying again does not help.
-    #[error("the store does not take {what}")]
+    #[error("the store rejects {what}")]
     Invalid { what: String },
 }
 

@@ -85,10 +85,10 @@ impl Shared {
     }
 }
 
-/// A lease kept alive by a dedicated thread. A busy holder keeps it, and a stopped process loses it.
+/// A lease kept alive by a dedicated thread. It survives while the holder is busy, and expires if the process stops.
 ///
-/// Dropping it stops the keep-alives and lets the lease expire. [`HeldLease::release`] ends it immediately. Both wait for a
-/// keep-alive in flight.
+/// Dropping it stops the keep-alives and lets the lease expire. [`HeldLease::release`] ends it immediately. Both wait
+/// for a keep-alive in flight.
 ///
 /// A lease alone does not guarantee exclusion: attach a key to it, and compare that key in every write.
 pub struct HeldLease {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_holder_keeps_its_lease_and_a_released_one_is_gone() {
+    fn lease_is_renewed_in_the_background_until_released() {
         let clock = ManualClock::default();
         let store: Arc<dyn Store> = Arc::new(Memory::new(clock.clock(), 8));
         let held = HeldLease::take(Arc::clone(&store), TTL, clock.clock()).unwrap();
@@ -231,7 +231,7 @@ mod tests {
         assert!(store.get("me").unwrap().is_none());
     }
     #[test]
-    fn a_lease_that_the_store_ended_is_lost_at_once() {
+    fn lease_revoked_by_the_store_is_lost_at_the_next_keep_alive() {
         let clock = ManualClock::default();
         let store: Arc<dyn Store> = Arc::new(Memory::new(clock.clock(), 8));
         let held = HeldLease::take(Arc::clone(&store), TTL, clock.clock()).unwrap();

@@ -1,6 +1,6 @@
 //! The storage under the embedded database: files in a directory, or a test's simulated disk.
 
-use crate::error::{StoreError, UnavailableReason};
+use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 use std::fmt;
@@ -91,17 +91,15 @@ impl Files {
     /// Locks `dir`, creating it if needed.
     pub(crate) fn lock(dir: &Path) -> Result<Self, StoreError> {
         let path = dir.join("lock");
-        let at = |e: &io::Error| StoreError::Unavailable {
-            reason: UnavailableReason::Disk,
-            why: format!("{}: {e}", path.display()),
-            changed: crate::error::WriteEffect::No,
+        let disk_error = |e: io::Error| {
+            StoreError::unavailable(UnavailableReason::Disk, format!("{}: {e}", path.display()), WriteEffect::No)
         };
-        std::fs::create_dir_all(dir).map_err(|e| at(&e))?;
+        std::fs::create_dir_all(dir).map_err(disk_error)?;
         let mut options = OpenOptions::new();
-        let mut lock = options.read(true).write(true).create(true).truncate(false).open(&path).map_err(|e| at(&e))?;
+        let mut lock = options.read(true).write(true).create(true).truncate(false).open(&path).map_err(disk_error)?;
         match lock.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::Error(e)) => return Err(at(&e)),
+            Err(TryLockError::Error(e)) => return Err(disk_error(e)),
             Err(TryLockError::WouldBlock) => {
                 let mut by = String::new();
                 let read = lock.read_to_string(&mut by);
@@ -145,8 +143,8 @@ impl Medium for Files {
             (false, false) => Ok(false),
             (false, true) => Err(StoreError::Corrupt {
                 file: self.name(),
-                what: "the file is gone, its reserve is still there".to_owned(),
-                hint: "bring the file back from a copy, or remove `reserve` beside it to begin with an empty store",
+                what: "the file is missing, but its reserve file exists".to_owned(),
+                hint: "restore the file from a copy, or remove the `reserve` file to start with an empty store",
             }),
         }
     }
@@ -190,7 +188,7 @@ impl Medium for Files {
         std::fs::metadata(self.reserve()).map_or(0, |m| m.len())
     }
     fn record_revision(&mut self, revision: u64) {
-        // A failure is not fatal. It only means that an old copy is detected by the edges alone.
+        // A failure is not fatal. If an old copy is put back, only the edges will then detect it.
         let _ = replace(&self.newest(), format!("{revision}\n").as_bytes());
     }
     fn recorded_revision(&self) -> Result<u64, StoreError> {
@@ -198,10 +196,12 @@ impl Medium for Files {
         let unreadable = |what: String| StoreError::Corrupt {
             file: path.display().to_string(),
             what,
-            hint: "it is used to detect an old copy of the store: if none was put back, remove it and start again; otherwise restore that copy into a new store with `xds-server --restore`",
+            hint: "this file detects an old copy of the store. If the store was not replaced by a copy, remove \
+                   this file and start again; otherwise restore the copy into a new store with \
+                   `xds-server --restore`",
         };
         match std::fs::read_to_string(&path) {
-            Ok(text) => text.trim().parse().map_err(|_| unreadable("it names no revision".to_owned())),
+            Ok(text) => text.trim().parse().map_err(|_| unreadable("it contains no revision number".to_owned())),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(0),
             Err(e) => Err(unreadable(e.to_string())),
         }
@@ -241,7 +241,8 @@ mod tests {
         std::fs::write(dir.path().join("store.newest"), "").unwrap();
         let message = files.recorded_revision().unwrap_err().to_string();
         assert!(
-            message.contains("store.newest is damaged (it names no revision)") && message.contains("remove it"),
+            message.contains("store.newest is damaged (it contains no revision number)")
+                && message.contains("remove this"),
             "{message}"
         );
     }

@@ -14,7 +14,6 @@ use crate::record::{BlobHash, Row};
 use crate::watch::Watch;
 use medium::Files;
 use owner::DatabaseOwner;
-use std::fmt;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -60,15 +59,11 @@ impl Options {
 type Request = Box<dyn FnOnce(&mut DatabaseOwner) + Send>;
 
 /// A store in one directory. Dropping it waits for the thread to close the file.
+#[derive(Debug)]
 pub struct Embedded {
     requests: Option<SyncSender<Request>>,
     health: Arc<Mutex<StoreHealth>>,
     thread: Option<JoinHandle<()>>,
-}
-impl fmt::Debug for Embedded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Embedded").field("health", &self.health).finish_non_exhaustive()
-    }
 }
 
 impl Embedded {
@@ -111,7 +106,7 @@ impl Embedded {
                 let _ = thread.join();
                 Err(e)
             }
-            Err(_) => Err(gone(WriteEffect::No)),
+            Err(_) => Err(thread_ended(WriteEffect::No)),
         }
     }
 
@@ -127,13 +122,13 @@ impl Embedded {
             owner.update_health();
             let _ = send.send(answer);
         });
-        let requests = self.requests.as_ref().ok_or_else(|| gone(WriteEffect::No))?;
-        requests.send(work).map_err(|_| gone(WriteEffect::No))?;
-        answer.recv().unwrap_or_else(|_| Err(gone(WriteEffect::Perhaps)))
+        let requests = self.requests.as_ref().ok_or_else(|| thread_ended(WriteEffect::No))?;
+        requests.send(work).map_err(|_| thread_ended(WriteEffect::No))?;
+        answer.recv().unwrap_or_else(|_| Err(thread_ended(WriteEffect::Perhaps)))
     }
 }
 
-fn gone(changed: WriteEffect) -> StoreError {
+fn thread_ended(changed: WriteEffect) -> StoreError {
     StoreError::unavailable(UnavailableReason::Closed, "the store's thread has ended", changed)
 }
 

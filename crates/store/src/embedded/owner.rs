@@ -26,8 +26,7 @@ const RESERVE_STEP: u64 = 256 * 1024;
 const RECORD_INTERVAL: Millis = Millis(1_000);
 /// Free space needed beyond a full reserve to leave full mode. An intact reserve alone proves nothing.
 const RECOVERY_HEADROOM: u64 = 1024 * 1024;
-const CORRUPT_HINT: &str =
-    "stop the server, keep the file aside, and restore a backup; Tidegate will not guess what was in it";
+const CORRUPT_HINT: &str = "stop the server, move the file aside, and restore a backup";
 
 pub(crate) fn damaged(file: &str, what: String) -> StoreError {
     StoreError::Corrupt { file: file.to_owned(), what, hint: CORRUPT_HINT }
@@ -39,15 +38,17 @@ pub(crate) struct DatabaseOwner {
     mode: HealthMode,
     clock: Clock,
     options: Options,
+    /// The TTL and expiry time of each lease.
     leases: BTreeMap<LeaseId, (Millis, Mono)>,
     hub: WatchHub,
-    try_again: Mono,
+    disk_retry_at: Mono,
     last_error: Option<String>,
     health: Arc<Mutex<StoreHealth>>,
     /// Number of times the file was reopened.
     opened: Arc<AtomicU64>,
-    /// The latest revision, and the one last recorded on the medium.
-    newest: (u64, u64),
+    latest_revision: u64,
+    /// The revision last passed to [`Medium::record_revision`].
+    recorded_revision: u64,
     /// Earliest time of the next recording.
     record_at: Mono,
 }
@@ -55,10 +56,9 @@ pub(crate) struct DatabaseOwner {
 /// How thoroughly to check a database on opening.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Check {
-    /// Every page is checked.
-    Whole,
+    AllPages,
     /// Only redb's own repair and checks on opening.
-    AsRepaired,
+    RepairOnly,
 }
 
 impl DatabaseOwner {
@@ -68,7 +68,7 @@ impl DatabaseOwner {
         clock: Clock,
         health: Arc<Mutex<StoreHealth>>,
     ) -> Result<Self, StoreError> {
-        let try_again = clock();
+        let disk_retry_at = clock();
         let mut owner = Self {
             medium,
             db: None,
@@ -77,18 +77,19 @@ impl DatabaseOwner {
             options,
             leases: BTreeMap::new(),
             hub: WatchHub::default(),
-            try_again,
+            disk_retry_at,
             last_error: None,
             health,
             opened: Arc::default(),
-            newest: (0, 0),
-            record_at: try_again,
+            latest_revision: 0,
+            recorded_revision: 0,
+            record_at: disk_retry_at,
         };
         if !owner.medium.exists()? {
             owner.create()?;
             owner.medium.record_revision(0);
         }
-        owner.load_with_reserve(Check::Whole)?;
+        owner.load_with_reserve(Check::AllPages)?;
         owner.check_not_rolled_back()?;
         if owner.mode == HealthMode::Good {
             owner.refill();
@@ -100,7 +101,7 @@ impl DatabaseOwner {
     /// Rejects a restored old copy, which would serve edges older state than they already have.
     fn check_not_rolled_back(&mut self) -> Result<(), StoreError> {
         let (found, known) = (self.revision()?, self.medium.recorded_revision()?);
-        self.newest = (found, known);
+        (self.latest_revision, self.recorded_revision) = (found, known);
         if found < known {
             return Err(StoreError::Older { file: self.medium.name(), found, known });
         }
@@ -108,10 +109,9 @@ impl DatabaseOwner {
     }
     /// Records the latest revision on the medium.
     pub(crate) fn record_revision(&mut self) {
-        let (newest, recorded) = self.newest;
-        if newest > recorded {
-            self.medium.record_revision(newest);
-            self.newest.1 = newest;
+        if self.latest_revision > self.recorded_revision {
+            self.medium.record_revision(self.latest_revision);
+            self.recorded_revision = self.latest_revision;
         }
     }
     pub(crate) fn snapshot(&mut self) -> Result<EmbeddedSnapshot, StoreError> {
@@ -120,7 +120,7 @@ impl DatabaseOwner {
             let revision = tables::meta(&txn, "revision")?.unwrap_or(0);
             Ok((txn, revision))
         });
-        let (txn, revision) = begun.map_err(|f| self.store_error(f, WriteEffect::No))?;
+        let (txn, revision) = begun.map_err(|e| self.store_error(e, WriteEffect::No))?;
         let opened = (Arc::clone(&self.opened), self.opened.load(Ordering::SeqCst));
         Ok(EmbeddedSnapshot { txn, revision, file: self.medium.name(), opened })
     }
@@ -131,38 +131,38 @@ impl DatabaseOwner {
 
     fn create(&mut self) -> Result<(), StoreError> {
         let step = |owner: &mut Self| -> Result<(), TableError> {
-            let backend = owner.medium.scratch().map_err(io_fail)?;
+            let backend = owner.medium.scratch().map_err(io_error)?;
             let db = owner.options.builder().create_with_backend(backend)?;
             let txn = db.begin_write()?;
             tables::create(&txn)?;
             txn.commit()?;
             drop(db);
-            owner.medium.publish().map_err(io_fail)
+            owner.medium.publish().map_err(io_error)
         };
-        step(self).map_err(|f| self.store_error(f, WriteEffect::No))
+        step(self).map_err(|e| self.store_error(e, WriteEffect::No))
     }
 
     /// Opens and checks the database, and loads the leases with their full TTL.
     fn load(&mut self, check: Check) -> Result<(), StoreError> {
         let name = self.medium.name();
         let corrupt = |what: String| damaged(&name, what);
-        let len = self.medium.size().map_err(|e| self.store_error(io_fail(e), WriteEffect::No))?;
+        let len = self.medium.size().map_err(|e| self.store_error(io_error(e), WriteEffect::No))?;
         // redb would initialise an empty file as a new database.
         if len == 0 {
             return Err(corrupt("the file is empty".to_owned()));
         }
-        let backend = self.medium.open().map_err(|e| self.store_error(io_fail(e), WriteEffect::No))?;
+        let backend = self.medium.open().map_err(|e| self.store_error(io_error(e), WriteEffect::No))?;
         let builder = self.options.builder();
         // redb panics on an inconsistent file.
         let opened = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let mut db = builder.create_with_backend(backend)?;
-            if check == Check::Whole {
+            if check == Check::AllPages {
                 db.check_integrity()?;
             }
             Ok::<_, redb::DatabaseError>(db)
         }));
         let db = match opened {
-            Err(_) => return Err(corrupt("the file contradicts itself".to_owned())),
+            Err(_) => return Err(corrupt("the file is internally inconsistent".to_owned())),
             Ok(Err(e)) => return Err(self.store_error(e.into(), WriteEffect::No)),
             Ok(Ok(db)) => db,
         };
@@ -175,7 +175,7 @@ impl DatabaseOwner {
             Err(TableError::Disk(redb::Error::TableDoesNotExist(what))) => {
                 return Err(corrupt(format!("it has no table `{what}`")));
             }
-            Err(f) => return Err(self.store_error(f, WriteEffect::No)),
+            Err(e) => return Err(self.store_error(e, WriteEffect::No)),
         };
         match format {
             Some(tables::FORMAT) => {}
@@ -194,20 +194,19 @@ impl DatabaseOwner {
 
     /// Opening after a crash or failed commit needs to write, so release reserve if the disk is full.
     fn load_with_reserve(&mut self, check: Check) -> Result<(), StoreError> {
-        let mut slice = RESERVE_STEP;
+        let mut release_bytes = RESERVE_STEP;
         loop {
             match self.load(check) {
-                Err(StoreError::Full { .. }) if self.release(slice) => self.disk_full("no space to open"),
+                Err(StoreError::Full { .. }) if self.release(release_bytes) => self.disk_full("no space to open"),
                 done => return done,
             }
-            slice *= 2;
+            release_bytes *= 2;
         }
     }
 
-    /// Converts a failure into the caller's error.
-    fn store_error(&self, fail: TableError, changed: WriteEffect) -> StoreError {
+    fn store_error(&self, failure: TableError, changed: WriteEffect) -> StoreError {
         let corrupt = |what: String| damaged(&self.medium.name(), what);
-        match fail {
+        match failure {
             TableError::Refused(e) => e,
             TableError::Record(e) => corrupt(e.to_string()),
             TableError::Disk(e) if no_space(&e) => self.full(),
@@ -229,9 +228,9 @@ impl DatabaseOwner {
 
     fn full(&self) -> StoreError {
         let works = if self.medium.reserve_len() == 0 {
-            "reads go on, and nothing is left of the reserve for records of safety moves; make space"
+            "reads still work, but the reserve for recording safety moves is used up; free some disk space"
         } else {
-            "reads go on, and records of safety moves from the reserve; other writes are refused until there is space"
+            "reads still work, and safety moves are recorded in the reserve; other writes fail until there is space"
         };
         StoreError::Full { works }
     }
@@ -239,16 +238,16 @@ impl DatabaseOwner {
     fn disk_full(&mut self, why: &str) {
         self.last_error = Some(why.to_owned());
         self.mode = HealthMode::Full;
-        self.try_again = (self.clock)() + DISK_RETRY;
+        self.disk_retry_at = (self.clock)() + DISK_RETRY;
     }
 
-    /// Frees up to `slice` bytes of the reserve. Returns whether any were freed.
-    fn release(&mut self, slice: u64) -> bool {
+    /// Frees up to `release_bytes` bytes of the reserve. Returns whether any were freed.
+    fn release(&mut self, release_bytes: u64) -> bool {
         let left = self.medium.reserve_len();
         if left == 0 {
             return false;
         }
-        let cut = self.medium.cut_reserve(left.saturating_sub(slice));
+        let cut = self.medium.cut_reserve(left.saturating_sub(release_bytes));
         if let Err(e) = &cut {
             self.last_error = Some(format!("the reserve could not be released: {e}"));
         }
@@ -257,12 +256,12 @@ impl DatabaseOwner {
 
     /// Refills the reserve and, if that succeeds, returns to normal mode.
     fn refill(&mut self) {
-        self.try_again = (self.clock)() + DISK_RETRY;
+        self.disk_retry_at = (self.clock)() + DISK_RETRY;
         let wanted = self.options.reserve_bytes;
         let headroom = if self.mode == HealthMode::Good { 0 } else { RECOVERY_HEADROOM };
         let filled = self.medium.fill_reserve(wanted + headroom);
-        let given_back = if self.medium.reserve_len() > wanted { self.medium.cut_reserve(wanted) } else { Ok(()) };
-        match filled.and(given_back) {
+        let trimmed = if self.medium.reserve_len() > wanted { self.medium.cut_reserve(wanted) } else { Ok(()) };
+        match filled.and(trimmed) {
             Ok(()) => self.mode = HealthMode::Good,
             Err(e) => self.disk_full(&e.to_string()),
         }
@@ -274,10 +273,10 @@ impl DatabaseOwner {
         self.opened.fetch_add(1, Ordering::SeqCst);
         self.db = None;
         // Checking every page is only for process start. Here it would block all callers.
-        let opened = self.load_with_reserve(Check::AsRepaired);
+        let opened = self.load_with_reserve(Check::RepairOnly);
         if opened.is_err() {
             self.mode = HealthMode::Down;
-            self.try_again = (self.clock)() + DISK_RETRY;
+            self.disk_retry_at = (self.clock)() + DISK_RETRY;
         }
         opened
     }
@@ -288,7 +287,7 @@ impl DatabaseOwner {
     ) -> Result<T, StoreError> {
         let Some(db) = &self.db else { return Err(self.down()) };
         let result = db.begin_read().map_err(TableError::from).and_then(|txn| step(&txn));
-        result.map_err(|f| self.store_error(f, WriteEffect::No))
+        result.map_err(|e| self.store_error(e, WriteEffect::No))
     }
 
     fn down(&self) -> StoreError {
@@ -305,10 +304,12 @@ impl DatabaseOwner {
         if self.mode == HealthMode::Full && urgency == Urgency::Ordinary {
             return Err(self.full());
         }
-        let mut slice = RESERVE_STEP;
+        let mut release_bytes = RESERVE_STEP;
         loop {
             match self.attempt(&step) {
-                Err(StoreError::Full { .. }) if urgency == Urgency::Safety && self.release(slice) => slice *= 2,
+                Err(StoreError::Full { .. }) if urgency == Urgency::Safety && self.release(release_bytes) => {
+                    release_bytes *= 2
+                }
                 done => return done,
             }
         }
@@ -322,21 +323,21 @@ impl DatabaseOwner {
         let mut written = None;
         let mut run = || -> Result<(), TableError> {
             let mut txn = db.begin_write()?;
-            // Heads must be on disk before anyone acts on them.
+            // A write must be on disk before the caller acts on it.
             let _ = txn.set_durability(Durability::Immediate);
             let serial = tables::next_serial(&txn)?;
             let (value, batch) = step(&txn)?;
             written = Some((serial, value, batch));
             Ok(txn.commit()?)
         };
-        let fail = match run() {
+        let failure = match run() {
             Ok(()) => None,
             // The transaction was dropped before its commit, so nothing changed and the database is healthy.
             Err(TableError::Refused(e)) => return Err(e),
             Err(TableError::Record(e)) => return Err(self.store_error(TableError::Record(e), WriteEffect::No)),
             Err(TableError::Disk(e)) => Some(e),
         };
-        if let Some(error) = fail {
+        if let Some(error) = failure {
             let why = error.to_string();
             let full = no_space(&error);
             if full {
@@ -358,7 +359,7 @@ impl DatabaseOwner {
         match written {
             Some((_, value, batch)) => {
                 if let Some(batch) = batch {
-                    self.newest.0 = batch.revision;
+                    self.latest_revision = batch.revision;
                     self.hub.publish(&batch);
                 }
                 Ok(value)
@@ -421,7 +422,7 @@ impl DatabaseOwner {
     pub(crate) fn get_blob(&mut self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
         let bytes = self.read(|txn| tables::get_blob(txn, hash))?;
         if bytes.as_ref().is_some_and(|b| BlobHash::of(b) != hash) {
-            return Err(damaged(&self.medium.name(), format!("blob {hash} has another hash")));
+            return Err(damaged(&self.medium.name(), format!("blob {hash} does not match its hash")));
         }
         Ok(bytes)
     }
@@ -438,7 +439,7 @@ impl DatabaseOwner {
             self.record_at = now + RECORD_INTERVAL;
             self.record_revision();
         }
-        if self.mode != HealthMode::Good && now >= self.try_again {
+        if self.mode != HealthMode::Good && now >= self.disk_retry_at {
             if self.db.is_none() {
                 let why = self.last_error.clone().unwrap_or_default();
                 let _ = self.reopen(why);
@@ -457,7 +458,7 @@ impl DatabaseOwner {
     }
 
     pub(crate) fn update_health(&self) {
-        let now = StoreHealth {
+        let health = StoreHealth {
             mode: self.mode,
             file_bytes: self.medium.size().unwrap_or(0),
             quota_bytes: 0,
@@ -467,11 +468,11 @@ impl DatabaseOwner {
             watches: self.hub.len(),
             last_error: self.last_error.clone(),
         };
-        *self.health.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *self.health.lock().unwrap_or_else(PoisonError::into_inner) = health;
     }
 }
 
-fn io_fail(e: std::io::Error) -> TableError {
+fn io_error(e: std::io::Error) -> TableError {
     TableError::Disk(redb::Error::Io(e))
 }
 fn no_space(e: &redb::Error) -> bool {

@@ -43,7 +43,7 @@ impl Snapshot for EmbeddedSnapshot {
     fn blobs(&self, after: Option<BlobHash>, limit: usize) -> Result<Vec<(BlobHash, Vec<u8>)>, StoreError> {
         let found = self.read(|txn| tables::blobs(txn, after, limit))?;
         match found.iter().find(|(hash, bytes)| BlobHash::of(bytes) != *hash) {
-            Some((hash, _)) => Err(super::owner::damaged(&self.file, format!("blob {hash} has another hash"))),
+            Some((hash, _)) => Err(super::owner::damaged(&self.file, format!("blob {hash} does not match its hash"))),
             None => Ok(found),
         }
     }

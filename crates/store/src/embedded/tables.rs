@@ -28,21 +28,14 @@ pub(crate) struct HistoryLimits {
 }
 
 /// A failed table operation.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum TableError {
+    #[error(transparent)]
     Disk(redb::Error),
-    Record(RecordError),
-    Refused(StoreError),
-}
-impl From<RecordError> for TableError {
-    fn from(e: RecordError) -> Self {
-        Self::Record(e)
-    }
-}
-impl From<StoreError> for TableError {
-    fn from(e: StoreError) -> Self {
-        Self::Refused(e)
-    }
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Refused(#[from] StoreError),
 }
 macro_rules! disk {
     ($($error:ty),*) => {$(
@@ -54,10 +47,10 @@ macro_rules! disk {
     )*};
 }
 disk!(redb::StorageError, redb::TableError, redb::TransactionError, redb::CommitError, redb::DatabaseError);
-type Step<T> = Result<T, TableError>;
+type TableResult<T> = Result<T, TableError>;
 
 /// Creates every table, so that readers find them, and sets the format.
-pub(crate) fn create(txn: &WriteTransaction) -> Step<()> {
+pub(crate) fn create(txn: &WriteTransaction) -> TableResult<()> {
     txn.open_table(KEYS)?;
     txn.open_table(HISTORY)?;
     txn.open_table(LEASES)?;
@@ -70,29 +63,28 @@ pub(crate) fn create(txn: &WriteTransaction) -> Step<()> {
     Ok(())
 }
 
-pub(crate) fn meta(txn: &ReadTransaction, key: &str) -> Step<Option<u64>> {
+pub(crate) fn meta(txn: &ReadTransaction, key: &str) -> TableResult<Option<u64>> {
     Ok(txn.open_table(META)?.get(key)?.map(|v| v.value()))
 }
-fn meta_of(txn: &WriteTransaction, key: &str) -> Step<u64> {
+fn meta_or_zero(txn: &WriteTransaction, key: &str) -> TableResult<u64> {
     Ok(txn.open_table(META)?.get(key)?.map_or(0, |v| v.value()))
 }
-fn set_meta(txn: &WriteTransaction, key: &str, value: u64) -> Step<()> {
+fn set_meta(txn: &WriteTransaction, key: &str, value: u64) -> TableResult<()> {
     txn.open_table(META)?.insert(key, value)?;
     Ok(())
 }
 /// Counts every write transaction. After a failed commit, the counter shows whether it took effect.
-pub(crate) fn next_serial(txn: &WriteTransaction) -> Step<u64> {
-    let serial = meta_of(txn, "serial")? + 1;
+pub(crate) fn next_serial(txn: &WriteTransaction) -> TableResult<u64> {
+    let serial = meta_or_zero(txn, "serial")? + 1;
     set_meta(txn, "serial", serial)?;
     Ok(serial)
 }
 
-pub(crate) fn get(txn: &ReadTransaction, key: &str) -> Step<Option<Row>> {
-    let bytes = txn.open_table(KEYS)?.get(key)?.map(|v| v.value().to_vec());
-    Ok(bytes.map(|b| decode_row(&b)).transpose()?)
+pub(crate) fn get(txn: &ReadTransaction, key: &str) -> TableResult<Option<Row>> {
+    Ok(txn.open_table(KEYS)?.get(key)?.map(|v| decode_row(v.value())).transpose()?)
 }
 
-pub(crate) fn range(txn: &ReadTransaction, prefix: &str) -> Step<Vec<(String, Row)>> {
+pub(crate) fn range(txn: &ReadTransaction, prefix: &str) -> TableResult<Vec<(String, Row)>> {
     let keys = txn.open_table(KEYS)?;
     let mut hits = Vec::new();
     for entry in keys.range(prefix..)? {
@@ -105,32 +97,36 @@ pub(crate) fn range(txn: &ReadTransaction, prefix: &str) -> Step<Vec<(String, Ro
     Ok(hits)
 }
 
-/// The keys after `after`, `limit` at most.
-pub(crate) fn rows(txn: &ReadTransaction, after: &str, limit: usize) -> Step<Vec<(String, Row)>> {
+/// Up to `limit` rows whose keys follow `after`.
+pub(crate) fn rows(txn: &ReadTransaction, after: &str, limit: usize) -> TableResult<Vec<(String, Row)>> {
     let keys = txn.open_table(KEYS)?;
     let rest = keys.range::<&str>((Bound::Excluded(after), Bound::Unbounded))?;
-    let row = |entry: Result<_, redb::StorageError>| -> Step<(String, Row)> {
+    let row = |entry: Result<_, redb::StorageError>| -> TableResult<(String, Row)> {
         let (key, value): (redb::AccessGuard<'_, &str>, redb::AccessGuard<'_, &[u8]>) = entry?;
         Ok((key.value().to_owned(), decode_row(value.value())?))
     };
     rest.take(limit).map(row).collect()
 }
 
-/// The blobs after the one named `after`, `limit` at most.
-pub(crate) fn blobs(txn: &ReadTransaction, after: Option<BlobHash>, limit: usize) -> Step<Vec<(BlobHash, Vec<u8>)>> {
+/// Up to `limit` blobs whose hashes follow `after`.
+pub(crate) fn blobs(
+    txn: &ReadTransaction,
+    after: Option<BlobHash>,
+    limit: usize,
+) -> TableResult<Vec<(BlobHash, Vec<u8>)>> {
     let blobs = txn.open_table(BLOBS)?;
     let start = after.as_ref().map_or(Bound::Unbounded, |hash| Bound::Excluded(hash.0.as_slice()));
     let mut found = Vec::new();
     for entry in blobs.range::<&[u8]>((start, Bound::Unbounded))?.take(limit) {
         let (hash, bytes) = entry?;
-        let whole = hash.value().try_into().map(BlobHash);
-        let whole = whole.map_err(|_| RecordError::Malformed("a blob's key is not a hash".to_owned()))?;
-        found.push((whole, bytes.value().to_vec()));
+        let hash = hash.value().try_into().map(BlobHash);
+        let hash = hash.map_err(|_| RecordError::Malformed("a blob's key is not a hash".to_owned()))?;
+        found.push((hash, bytes.value().to_vec()));
     }
     Ok(found)
 }
 
-pub(crate) fn history(txn: &ReadTransaction, from: u64) -> Step<Vec<Batch>> {
+pub(crate) fn history(txn: &ReadTransaction, from: u64) -> TableResult<Vec<Batch>> {
     let mut batches = Vec::new();
     for entry in txn.open_table(HISTORY)?.range(from..)? {
         batches.push(decode_batch(entry?.1.value())?);
@@ -138,7 +134,7 @@ pub(crate) fn history(txn: &ReadTransaction, from: u64) -> Step<Vec<Batch>> {
     Ok(batches)
 }
 
-pub(crate) fn leases(txn: &ReadTransaction) -> Step<Vec<LeaseRow>> {
+pub(crate) fn leases(txn: &ReadTransaction) -> TableResult<Vec<LeaseRow>> {
     let mut leases = Vec::new();
     for entry in txn.open_table(LEASES)?.range(0..)? {
         leases.push(decode_lease(entry?.1.value())?);
@@ -146,55 +142,61 @@ pub(crate) fn leases(txn: &ReadTransaction) -> Step<Vec<LeaseRow>> {
     Ok(leases)
 }
 
-pub(crate) fn get_blob(txn: &ReadTransaction, hash: BlobHash) -> Step<Option<Vec<u8>>> {
+pub(crate) fn get_blob(txn: &ReadTransaction, hash: BlobHash) -> TableResult<Option<Vec<u8>>> {
     Ok(txn.open_table(BLOBS)?.get(hash.0.as_slice())?.map(|v| v.value().to_vec()))
 }
-pub(crate) fn put_blob(txn: &WriteTransaction, hash: BlobHash, bytes: &[u8]) -> Step<()> {
+pub(crate) fn put_blob(txn: &WriteTransaction, hash: BlobHash, bytes: &[u8]) -> TableResult<()> {
     txn.open_table(BLOBS)?.insert(hash.0.as_slice(), bytes)?;
     Ok(())
 }
-pub(crate) fn remove_blobs(txn: &WriteTransaction, hashes: &[BlobHash]) -> Step<u64> {
+pub(crate) fn remove_blobs(txn: &WriteTransaction, hashes: &[BlobHash]) -> TableResult<u64> {
     let mut blobs = txn.open_table(BLOBS)?;
-    let mut gone = 0;
+    let mut deleted = 0;
     for hash in hashes {
-        gone += u64::from(blobs.remove(hash.0.as_slice())?.is_some());
+        deleted += u64::from(blobs.remove(hash.0.as_slice())?.is_some());
     }
-    Ok(gone)
+    Ok(deleted)
 }
 
-pub(crate) fn grant(txn: &WriteTransaction, ttl: Millis) -> Step<LeaseId> {
-    let id = meta_of(txn, "lease")? + 1;
+pub(crate) fn grant(txn: &WriteTransaction, ttl: Millis) -> TableResult<LeaseId> {
+    let id = meta_or_zero(txn, "lease")? + 1;
     set_meta(txn, "lease", id)?;
     txn.open_table(LEASES)?.insert(id, encode_lease(&LeaseRow { id, ttl }).as_slice())?;
     Ok(LeaseId(id))
 }
 
 /// Ends a lease and deletes its keys in one revision.
-pub(crate) fn end_lease(txn: &WriteTransaction, lease: LeaseId, limits: HistoryLimits) -> Step<(u64, Option<Batch>)> {
-    let mut gone = Vec::new();
+pub(crate) fn end_lease(
+    txn: &WriteTransaction,
+    lease: LeaseId,
+    limits: HistoryLimits,
+) -> TableResult<(u64, Option<Batch>)> {
+    let mut deleted = Vec::new();
     for entry in txn.open_table(LEASE_KEYS)?.range((lease.0, "")..)? {
         let (key, _) = entry?;
-        let (of, key) = key.value();
-        if of != lease.0 {
+        let (owner, key) = key.value();
+        if owner != lease.0 {
             break;
         }
-        gone.push((key.to_owned(), None));
+        deleted.push((key.to_owned(), None));
     }
     if txn.open_table(LEASES)?.remove(lease.0)?.is_none() {
         return Err(StoreError::NoLease { lease: lease.0 }.into());
     }
-    write_batch(txn, gone, limits)
+    write_batch(txn, deleted, limits)
 }
 
-pub(crate) fn apply(txn: &WriteTransaction, request: &Txn, limits: HistoryLimits) -> Step<(TxnOutcome, Option<Batch>)> {
-    let revision = meta_of(txn, "revision")?;
+pub(crate) fn apply(
+    txn: &WriteTransaction,
+    request: &Txn,
+    limits: HistoryLimits,
+) -> TableResult<(TxnOutcome, Option<Batch>)> {
+    let revision = meta_or_zero(txn, "revision")?;
     let mut changes = Vec::new();
     {
         let keys = txn.open_table(KEYS)?;
-        let row = |key: &str| -> Step<Option<Row>> {
-            let bytes = keys.get(key)?.map(|v| v.value().to_vec());
-            Ok(bytes.map(|b| decode_row(&b)).transpose()?)
-        };
+        let row =
+            |key: &str| -> TableResult<Option<Row>> { Ok(keys.get(key)?.map(|v| decode_row(v.value())).transpose()?) };
         for compare in &request.compares {
             if !compare.condition.holds(row(&compare.key)?.as_ref()) {
                 return Ok((TxnOutcome { revision, succeeded: false }, None));
@@ -228,8 +230,8 @@ fn write_batch(
     txn: &WriteTransaction,
     changes: Vec<(String, Option<Row>)>,
     limits: HistoryLimits,
-) -> Step<(u64, Option<Batch>)> {
-    let revision = meta_of(txn, "revision")?;
+) -> TableResult<(u64, Option<Batch>)> {
+    let revision = meta_or_zero(txn, "revision")?;
     if changes.is_empty() {
         return Ok((revision, None));
     }
@@ -254,20 +256,20 @@ fn write_batch(
 }
 
 /// Appends to the history and compacts it to the limits. The newest batch always stays.
-fn append_history(txn: &WriteTransaction, batch: &Batch, limits: HistoryLimits) -> Step<()> {
+fn append_history(txn: &WriteTransaction, batch: &Batch, limits: HistoryLimits) -> TableResult<()> {
     let bytes = encode_batch(batch);
-    let mut held = meta_of(txn, "history_bytes")? + bytes.len() as u64;
-    let mut compacted = meta_of(txn, "compacted")?;
+    let mut history_bytes = meta_or_zero(txn, "history_bytes")? + bytes.len() as u64;
+    let mut compacted = meta_or_zero(txn, "compacted")?;
     let mut history = txn.open_table(HISTORY)?;
     history.insert(batch.revision, bytes.as_slice())?;
     while compacted + 1 < batch.revision
-        && (batch.revision - compacted > limits.revisions.max(1) || held > limits.bytes)
+        && (batch.revision - compacted > limits.revisions.max(1) || history_bytes > limits.bytes)
     {
         compacted += 1;
         if let Some(old) = history.remove(compacted)? {
-            held -= (old.value().len() as u64).min(held);
+            history_bytes -= (old.value().len() as u64).min(history_bytes);
         }
     }
-    set_meta(txn, "history_bytes", held)?;
+    set_meta(txn, "history_bytes", history_bytes)?;
     set_meta(txn, "compacted", compacted)
 }

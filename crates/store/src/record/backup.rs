@@ -19,11 +19,11 @@ const FRAME_MAX: usize = 4 * 1024 * 1024;
 pub enum BackupError {
     #[error("it is not a Tidegate store backup")]
     Foreign,
-    #[error("it was written by a newer Tidegate: use that one")]
+    #[error("it was written by a newer Tidegate: use that version")]
     Newer,
-    #[error("it is cut short: make it again, or take an older one")]
+    #[error("it is truncated: make a new backup, or use an older one")]
     Truncated,
-    #[error("it is damaged ({0}): take another copy")]
+    #[error("it is damaged ({0}): use another copy")]
     Damaged(&'static str),
     /// A disk or network error.
     #[error(transparent)]

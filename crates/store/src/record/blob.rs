@@ -55,13 +55,13 @@ pub enum BlobError {
     #[error("blob {0} is missing")]
     Missing(BlobHash),
     /// A blob's bytes do not hash to its name: the store is damaged. Nothing was changed; do not retry.
-    #[error("blob {0} is damaged: its bytes have another hash")]
+    #[error("blob {0} is damaged: its contents do not match its hash")]
     Damaged(BlobHash),
     /// The bytes are not a valid blob. Nothing was changed; do not retry.
     #[error("blob {hash} cannot be read: {error}")]
     Unreadable { hash: BlobHash, error: RecordError },
     /// The value is larger than [`VALUE_MAX`]. Nothing was changed; do not retry.
-    #[error("a value of {0} bytes is larger than blobs may hold")]
+    #[error("a value of {0} bytes is too large to store as blobs")]
     TooLarge(u64),
 }
 

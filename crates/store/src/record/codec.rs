@@ -34,7 +34,7 @@ pub enum RecordError {
 pub(crate) type Field = &'static str;
 
 pub(crate) fn missing(field: Field) -> RecordError {
-    RecordError::Value { field, what: "nothing".to_owned() }
+    RecordError::Value { field, what: "no value".to_owned() }
 }
 pub(crate) fn bad(field: Field, what: impl std::fmt::Display) -> RecordError {
     RecordError::Value { field, what: what.to_string() }

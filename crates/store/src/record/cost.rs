@@ -1,6 +1,6 @@
 //! Encodes economics, cost decisions and cost state.
 
-use crate::record::codec::{Field, RecordError, Wire, mirror, missing, parse, record, required, values};
+use crate::record::codec::{Field, RecordError, Wire, mirror, missing, parse, record, values};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tidegate_domain::{

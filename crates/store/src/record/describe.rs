@@ -1,36 +1,36 @@
 //! Renders each journal entry as one sentence, for the log, the CLI and the console.
 
-use crate::record::journal::{Decision, Entry, EntryBody, Event, EventKind};
+use crate::record::journal::{Decision, Entry, EntryBody, Event, EventKind, MoveSummary};
 use crate::record::named::Location;
 use tidegate_domain::{Health, Name, Revision, RolloutStage, Wall};
 
-/// `2026-03-01 08:00:00 UTC`, by the civil calendar.
-fn moment(at: Wall) -> String {
-    let (days, of_day) = (at.0.div_euclid(86_400_000), at.0.rem_euclid(86_400_000) / 1000);
+/// Formats a time as `2026-03-01 08:00:00 UTC`.
+fn format_utc(at: Wall) -> String {
+    let (days, second_of_day) = (at.0.div_euclid(86_400_000), at.0.rem_euclid(86_400_000) / 1000);
     // Days since 0000-03-01, so that the leap day ends the year.
     let shifted = days + 719_468;
-    let (era, of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month_from_march + 2) / 5 + 1;
+    let (era, day_of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
     let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
     let year = era * 400 + year_of_era + i64::from(month <= 2);
-    let (h, m, s) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
-    format!("{year:04}-{month:02}-{day:02} {h:02}:{m:02}:{s:02} UTC")
+    let (hour, minute, second) = (second_of_day / 3600, second_of_day / 60 % 60, second_of_day % 60);
+    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
 fn until(at: Option<Wall>) -> String {
-    at.map_or_else(String::new, |at| format!(" until {}", moment(at)))
+    at.map_or_else(String::new, |at| format!(" until {}", format_utc(at)))
 }
-fn of(location: &Location, service: Option<&Name>) -> String {
-    service.map_or_else(|| location.to_string(), |s| format!("{location} for {s}"))
+fn scope(location: &Location, service: Option<&Name>) -> String {
+    service.map_or_else(|| location.to_string(), |service| format!("{location} for {service}"))
 }
 fn rollout(who: &str, id: u64, to: &Revision, edge: &str, stage: RolloutStage, message: &str) -> String {
     match stage {
-        RolloutStage::CanarySent => format!("{who} lets edge {edge} try configuration {to} first (rollout {id})"),
-        RolloutStage::CanaryRunning => format!("Edge {edge} has taken configuration {to} of rollout {id}: {message}"),
-        RolloutStage::Complete => format!("Configuration {to} of rollout {id} is taken by all: {message}"),
+        RolloutStage::CanarySent => format!("{who} sent configuration {to} to canary edge {edge} (rollout {id})"),
+        RolloutStage::CanaryRunning => format!("Edge {edge} accepted configuration {to} of rollout {id}: {message}"),
+        RolloutStage::Complete => format!("Configuration {to} of rollout {id} was promoted to all edges: {message}"),
         RolloutStage::RolledBack => {
             format!("Configuration {to} of rollout {id} was rolled back at edge {edge}: {message}")
         }
@@ -63,13 +63,13 @@ impl Decision {
         let Self { id, generation, moves, .. } = self;
         match moves.as_slice() {
             [] => format!("Decision {id} committed generation {generation} without moving anything."),
-            [m, rest @ ..] => {
+            [first, rest @ ..] => {
                 let more = match rest.len() {
                     0 => String::new(),
                     1 => " and 1 more move".to_owned(),
                     n => format!(" and {n} more moves"),
                 };
-                let (class, group, kind, share, why) = (&m.class, &m.group, m.kind.as_str(), m.share, &m.why);
+                let (MoveSummary { class, group, share, why, .. }, kind) = (first, first.kind.as_str());
                 format!(
                     "Decision {id} committed generation {generation}: {share} of {class} at {group} moved ({kind}: \
                      {why}){more}."
@@ -87,11 +87,13 @@ impl Event {
         let because = if self.reason.is_empty() { String::new() } else { format!(": {}", self.reason) };
         let what = match &self.kind {
             EventKind::DrainRequested { id, location, service, until: end } => {
-                format!("{who} asked to drain {}{} (drain {id})", of(location, service.as_ref()), until(*end))
+                format!("{who} asked to drain {}{} (drain {id})", scope(location, service.as_ref()), until(*end))
             }
-            EventKind::Restored { location, service } => format!("{who} restored {}", of(location, service.as_ref())),
+            EventKind::Restored { location, service } => {
+                format!("{who} restored {}", scope(location, service.as_ref()))
+            }
             EventKind::DrainExpired { id, location, service } => {
-                format!("Drain {id} of {} reached its end", of(location, service.as_ref()))
+                format!("Drain {id} of {} expired", scope(location, service.as_ref()))
             }
             EventKind::AutomationPaused { kind, until: end } => {
                 format!("{who} paused {} moves{}", kind.as_str(), until(*end))
@@ -100,19 +102,19 @@ impl Event {
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
                 let remove = if *yes_remove { ", with --yes-remove" } else { "" };
                 let gap = if *accept_gap { ", with --accept-gap" } else { "" };
-                let open =
+                let unprotected =
                     if gaps.is_empty() { String::new() } else { format!(" (not protected: {})", gaps.join("; ")) };
-                format!("{who} replaced configuration {from} by {to}{remove}{gap}{open}")
+                format!("{who} replaced configuration {from} by {to}{remove}{gap}{unprotected}")
             }
             EventKind::RolloutMoved { id, to, edge, stage, message } => rollout(who, *id, to, edge, *stage, message),
             EventKind::Refused { request, why } if self.reason.is_empty() => {
                 return format!("{who} was refused {request}: {why}.");
             }
             EventKind::Refused { request, why } => {
-                return format!("{who} was refused {request} (asked for because: {}): {why}.", self.reason);
+                return format!("{who} was refused {request} (reason given: {}): {why}.", self.reason);
             }
             EventKind::Acked { node, resource_type, version, generation } => {
-                format!("{node} took {resource_type} version {version} of generation {generation}")
+                format!("{node} accepted {resource_type} version {version} of generation {generation}")
             }
             EventKind::Nacked { node, resource_type, version, message } => {
                 format!("{node} refused {resource_type} version {version}, saying \"{message}\"")
@@ -135,7 +137,7 @@ impl Event {
                 format!("{who} made a join token for vantage {vantage}{}", until(Some(*end)))
             }
             EventKind::ProberJoined { vantage } => format!("vantage {vantage} joined with its join token"),
-            EventKind::DatabaseCommand { database: _, command } => format!("{who} ordered {command}"),
+            EventKind::DatabaseCommand { database: _, command } => format!("{who} requested {command}"),
             EventKind::RampsPaused => format!("{who} paused the ramps"),
             EventKind::RampsResumed => format!("{who} resumed the ramps"),
             EventKind::RampsAborted => format!("{who} aborted the running ramps"),

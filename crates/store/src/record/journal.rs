@@ -454,42 +454,42 @@ fn location_from_wire(msg: Option<w::Location>) -> Result<(Location, Option<Name
 }
 
 fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
-    use w::event::Kind as K;
+    use w::event::Kind;
     match kind {
-        EventKind::DrainRequested { id, location, service, until } => K::DrainRequested(w::DrainRequested {
+        EventKind::DrainRequested { id, location, service, until } => Kind::DrainRequested(w::DrainRequested {
             id: *id,
             location: Some(location_to_wire(location, service.as_ref())),
             until: until.map(|t| t.0),
         }),
-        EventKind::Restored { location, service } => K::Restored(location_to_wire(location, service.as_ref())),
+        EventKind::Restored { location, service } => Kind::Restored(location_to_wire(location, service.as_ref())),
         EventKind::DrainExpired { id, location, service } => {
-            K::DrainExpired(w::DrainEnded { id: *id, location: Some(location_to_wire(location, service.as_ref())) })
+            Kind::DrainExpired(w::DrainEnded { id: *id, location: Some(location_to_wire(location, service.as_ref())) })
         }
         EventKind::AutomationPaused { kind, until } => {
-            K::AutomationPaused(w::AutomationPaused { kind: kind.to_wire(), until: until.map(|t| t.0) })
+            Kind::AutomationPaused(w::AutomationPaused { kind: kind.to_wire(), until: until.map(|t| t.0) })
         }
-        EventKind::AutomationResumed { kind } => K::AutomationResumed(kind.to_wire()),
+        EventKind::AutomationResumed { kind } => Kind::AutomationResumed(kind.to_wire()),
         EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
             let (from, to) = (from.0.to_vec(), to.0.to_vec());
             let (yes_remove, accept_gap) = (*yes_remove, *accept_gap);
-            K::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps: gaps.clone() })
+            Kind::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps: gaps.clone() })
         }
-        EventKind::Refused { request, why } => K::Refused(w::Refused { request: request.clone(), why: why.clone() }),
-        EventKind::Acked { node, resource_type, version, generation } => K::Acked(w::Acked {
+        EventKind::Refused { request, why } => Kind::Refused(w::Refused { request: request.clone(), why: why.clone() }),
+        EventKind::Acked { node, resource_type, version, generation } => Kind::Acked(w::Acked {
             node: node.clone(),
             resource_type: resource_type.clone(),
             version: version.clone(),
             generation: *generation,
         }),
-        EventKind::Nacked { node, resource_type, version, message } => K::Nacked(w::Nacked {
+        EventKind::Nacked { node, resource_type, version, message } => Kind::Nacked(w::Nacked {
             node: node.clone(),
             resource_type: resource_type.clone(),
             version: version.clone(),
             message: message.clone(),
         }),
-        EventKind::AlarmRaised { alarm } => K::AlarmRaised(alarm.clone()),
-        EventKind::AlarmCleared { alarm } => K::AlarmCleared(alarm.clone()),
-        EventKind::FindingChanged { about, finding, active, evidence } => K::FindingChanged(w::FindingChanged {
+        EventKind::AlarmRaised { alarm } => Kind::AlarmRaised(alarm.clone()),
+        EventKind::AlarmCleared { alarm } => Kind::AlarmCleared(alarm.clone()),
+        EventKind::FindingChanged { about, finding, active, evidence } => Kind::FindingChanged(w::FindingChanged {
             about: about.clone(),
             finding: finding.clone(),
             active: *active,
@@ -497,91 +497,95 @@ fn event_kind_to_wire(kind: &EventKind) -> w::event::Kind {
         }),
         EventKind::VerdictChanged { subject, from, to, evidence } => {
             let (from, to) = (from.to_wire(), to.to_wire());
-            K::VerdictChanged(w::VerdictChanged { subject: subject.clone(), from, to, evidence: evidence.clone() })
+            Kind::VerdictChanged(w::VerdictChanged { subject: subject.clone(), from, to, evidence: evidence.clone() })
         }
         EventKind::ProberInvited { vantage, until } => {
-            K::ProberInvited(w::ProberInvited { vantage: vantage.to_string(), until: until.0 })
+            Kind::ProberInvited(w::ProberInvited { vantage: vantage.to_string(), until: until.0 })
         }
-        EventKind::ProberJoined { vantage } => K::ProberJoined(vantage.to_string()),
+        EventKind::ProberJoined { vantage } => Kind::ProberJoined(vantage.to_string()),
         EventKind::DatabaseCommand { database, command } => {
-            K::DatabaseCommand(w::DatabaseCommand { database: database.clone(), command: command.clone() })
+            Kind::DatabaseCommand(w::DatabaseCommand { database: database.clone(), command: command.clone() })
         }
-        EventKind::RampsPaused => K::RampsPaused(w::Nothing {}),
-        EventKind::RampsResumed => K::RampsResumed(w::Nothing {}),
-        EventKind::RampsAborted => K::RampsAborted(w::Nothing {}),
-        EventKind::ApiOverrideSet { provider, impaired, until } => {
-            K::ApiOverrideSet(w::ApiOverrideSet { provider: provider.to_string(), impaired: *impaired, until: until.0 })
-        }
-        EventKind::ApiOverrideEnded { provider } => K::ApiOverrideEnded(provider.to_string()),
+        EventKind::RampsPaused => Kind::RampsPaused(w::Nothing {}),
+        EventKind::RampsResumed => Kind::RampsResumed(w::Nothing {}),
+        EventKind::RampsAborted => Kind::RampsAborted(w::Nothing {}),
+        EventKind::ApiOverrideSet { provider, impaired, until } => Kind::ApiOverrideSet(w::ApiOverrideSet {
+            provider: provider.to_string(),
+            impaired: *impaired,
+            until: until.0,
+        }),
+        EventKind::ApiOverrideEnded { provider } => Kind::ApiOverrideEnded(provider.to_string()),
         EventKind::RolloutMoved { id, to, edge, stage, message } => {
             let (to, edge, message) = (to.0.to_vec(), edge.clone(), message.clone());
-            K::RolloutMoved(w::RolloutMoved { id: *id, to, edge, stage: stage.to_wire(), message })
+            Kind::RolloutMoved(w::RolloutMoved { id: *id, to, edge, stage: stage.to_wire(), message })
         }
-        EventKind::TermTaken { term } => K::TermTaken(*term),
-        EventKind::Started { version } => K::Started(version.clone()),
+        EventKind::TermTaken { term } => Kind::TermTaken(*term),
+        EventKind::Started { version } => Kind::Started(version.clone()),
     }
 }
 
 fn event_kind_from_wire(msg: w::event::Kind) -> Result<EventKind, RecordError> {
-    use w::event::Kind as K;
+    use w::event::Kind;
     Ok(match msg {
-        K::DrainRequested(w::DrainRequested { id, location, until }) => {
+        Kind::DrainRequested(w::DrainRequested { id, location, until }) => {
             let (location, service) = location_from_wire(location)?;
             EventKind::DrainRequested { id, location, service, until: until.map(Wall) }
         }
-        K::Restored(location) => {
+        Kind::Restored(location) => {
             let (location, service) = location_from_wire(Some(location))?;
             EventKind::Restored { location, service }
         }
-        K::DrainExpired(w::DrainEnded { id, location }) => {
+        Kind::DrainExpired(w::DrainEnded { id, location }) => {
             let (location, service) = location_from_wire(location)?;
             EventKind::DrainExpired { id, location, service }
         }
-        K::AutomationPaused(w::AutomationPaused { kind, until }) => {
+        Kind::AutomationPaused(w::AutomationPaused { kind, until }) => {
             EventKind::AutomationPaused { kind: parse("Event.kind", kind)?, until: until.map(Wall) }
         }
-        K::AutomationResumed(kind) => EventKind::AutomationResumed { kind: parse("Event.kind", kind)? },
-        K::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }) => {
+        Kind::AutomationResumed(kind) => EventKind::AutomationResumed { kind: parse("Event.kind", kind)? },
+        Kind::ConfigReloaded(w::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }) => {
             let (from, to) = (parse("Event.from", from)?, parse("Event.to", to)?);
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps }
         }
-        K::Refused(w::Refused { request, why }) => EventKind::Refused { request, why },
-        K::Acked(w::Acked { node, resource_type, version, generation }) => {
+        Kind::Refused(w::Refused { request, why }) => EventKind::Refused { request, why },
+        Kind::Acked(w::Acked { node, resource_type, version, generation }) => {
             EventKind::Acked { node, resource_type, version, generation }
         }
-        K::Nacked(w::Nacked { node, resource_type, version, message }) => {
+        Kind::Nacked(w::Nacked { node, resource_type, version, message }) => {
             EventKind::Nacked { node, resource_type, version, message }
         }
-        K::AlarmRaised(alarm) => EventKind::AlarmRaised { alarm },
-        K::AlarmCleared(alarm) => EventKind::AlarmCleared { alarm },
-        K::FindingChanged(w::FindingChanged { about, finding, active, evidence }) => {
+        Kind::AlarmRaised(alarm) => EventKind::AlarmRaised { alarm },
+        Kind::AlarmCleared(alarm) => EventKind::AlarmCleared { alarm },
+        Kind::FindingChanged(w::FindingChanged { about, finding, active, evidence }) => {
             EventKind::FindingChanged { about, finding, active, evidence }
         }
-        K::VerdictChanged(w::VerdictChanged { subject, from, to, evidence }) => EventKind::VerdictChanged {
+        Kind::VerdictChanged(w::VerdictChanged { subject, from, to, evidence }) => EventKind::VerdictChanged {
             subject,
             from: parse("Event.from", from)?,
             to: parse("Event.to", to)?,
             evidence,
         },
-        K::ProberInvited(w::ProberInvited { vantage, until }) => {
+        Kind::ProberInvited(w::ProberInvited { vantage, until }) => {
             EventKind::ProberInvited { vantage: parse("Event.vantage", vantage)?, until: Wall(until) }
         }
-        K::ProberJoined(vantage) => EventKind::ProberJoined { vantage: parse("Event.vantage", vantage)? },
-        K::DatabaseCommand(w::DatabaseCommand { database, command }) => {
+        Kind::ProberJoined(vantage) => EventKind::ProberJoined { vantage: parse("Event.vantage", vantage)? },
+        Kind::DatabaseCommand(w::DatabaseCommand { database, command }) => {
             EventKind::DatabaseCommand { database, command }
         }
-        K::RampsPaused(w::Nothing {}) => EventKind::RampsPaused,
-        K::RampsResumed(w::Nothing {}) => EventKind::RampsResumed,
-        K::RampsAborted(w::Nothing {}) => EventKind::RampsAborted,
-        K::ApiOverrideSet(w::ApiOverrideSet { provider, impaired, until }) => {
+        Kind::RampsPaused(w::Nothing {}) => EventKind::RampsPaused,
+        Kind::RampsResumed(w::Nothing {}) => EventKind::RampsResumed,
+        Kind::RampsAborted(w::Nothing {}) => EventKind::RampsAborted,
+        Kind::ApiOverrideSet(w::ApiOverrideSet { provider, impaired, until }) => {
             EventKind::ApiOverrideSet { provider: parse("Event.provider", provider)?, impaired, until: Wall(until) }
         }
-        K::ApiOverrideEnded(provider) => EventKind::ApiOverrideEnded { provider: parse("Event.provider", provider)? },
-        K::RolloutMoved(w::RolloutMoved { id, to, edge, stage, message }) => {
+        Kind::ApiOverrideEnded(provider) => {
+            EventKind::ApiOverrideEnded { provider: parse("Event.provider", provider)? }
+        }
+        Kind::RolloutMoved(w::RolloutMoved { id, to, edge, stage, message }) => {
             let (to, stage) = (parse("Event.to", to)?, parse("Event.stage", stage)?);
             EventKind::RolloutMoved { id, to, edge, stage, message }
         }
-        K::TermTaken(term) => EventKind::TermTaken { term },
-        K::Started(version) => EventKind::Started { version },
+        Kind::TermTaken(term) => EventKind::TermTaken { term },
+        Kind::Started(version) => EventKind::Started { version },
     })
 }

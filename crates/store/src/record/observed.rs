@@ -110,7 +110,9 @@ impl Wire<w::View> for Observations {
         if lost_since.len() != lost_members.len() {
             return Err(bad("Observations.lost_since", "a different number of entries than `lost_members`"));
         }
-        let lost = |(v, since)| Ok(LostMember { vantage: parse("Observations.vantage", v)?, since: Mono(since) });
+        let lost = |(vantage, since)| {
+            Ok(LostMember { vantage: parse("Observations.lost_members", vantage)?, since: Mono(since) })
+        };
         Ok(Self {
             reports: parse("Observations.reports", reports)?,
             measured_demand: parse("Observations.measured_demand", measured_demand)?,
@@ -130,7 +132,7 @@ impl Wire<w::VantageReport> for VantageReport {
     fn to_wire(&self) -> w::VantageReport {
         let Self { vantage, incarnation, sequence, revision, arrived, local_health, targets, rtt, causes } = self;
         let VantageHealth { references_reached, reference_networks, unreliable } = local_health;
-        let state = |t: &TargetState| match t {
+        let state = |state: &TargetState| match state {
             TargetState::Unseen => 0,
             TargetState::Ok => 1,
             TargetState::Slow => 2,
@@ -234,15 +236,15 @@ impl Wire<w::Intents> for Intents {
 impl Wire<w::Scope> for Scope {
     fn to_wire(&self) -> w::Scope {
         let kind = match self {
-            Self::Provider(p) => w::scope::Kind::Provider(p.to_wire()),
-            Self::Region(r) => w::scope::Kind::Region(r.to_wire()),
+            Self::Provider(provider) => w::scope::Kind::Provider(provider.to_wire()),
+            Self::Region(region) => w::scope::Kind::Region(region.to_wire()),
         };
         w::Scope { kind: Some(kind) }
     }
     fn from_wire(_: Field, w::Scope { kind }: w::Scope) -> Result<Self, RecordError> {
         Ok(match kind.ok_or_else(|| missing("Scope.kind"))? {
-            w::scope::Kind::Provider(p) => Self::Provider(parse("Scope.provider", p)?),
-            w::scope::Kind::Region(r) => Self::Region(parse("Scope.region", r)?),
+            w::scope::Kind::Provider(provider) => Self::Provider(parse("Scope.provider", provider)?),
+            w::scope::Kind::Region(region) => Self::Region(parse("Scope.region", region)?),
         })
     }
 }

@@ -190,18 +190,18 @@ impl Wire<w::Subject> for Subject {
     fn to_wire(&self) -> w::Subject {
         use w::subject::Kind;
         let kind = match self {
-            Self::Endpoint(e) => Kind::Endpoint(e.0),
-            Self::Region(r) => Kind::Region(r.to_wire()),
-            Self::Provider(p) => Kind::Provider(p.to_wire()),
+            Self::Endpoint(endpoint) => Kind::Endpoint(endpoint.0),
+            Self::Region(region) => Kind::Region(region.to_wire()),
+            Self::Provider(provider) => Kind::Provider(provider.to_wire()),
         };
         w::Subject { kind: Some(kind) }
     }
     fn from_wire(_: Field, w::Subject { kind }: w::Subject) -> Result<Self, RecordError> {
         use w::subject::Kind;
         Ok(match kind.ok_or_else(|| missing("Subject.kind"))? {
-            Kind::Endpoint(e) => Self::Endpoint(EndpointIx(e)),
-            Kind::Region(r) => Self::Region(parse("Subject.region", r)?),
-            Kind::Provider(p) => Self::Provider(parse("Subject.provider", p)?),
+            Kind::Endpoint(endpoint) => Self::Endpoint(EndpointIx(endpoint)),
+            Kind::Region(region) => Self::Region(parse("Subject.region", region)?),
+            Kind::Provider(provider) => Self::Provider(parse("Subject.provider", provider)?),
         })
     }
 }

@@ -9,7 +9,7 @@ use tidegate_domain::{CycleInput, CycleOutput};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayOutcome {
-    /// Whether the bytes are the same.
+    /// Whether the replayed output has the same bytes as the recorded one.
     pub same: bool,
     /// SHA-256 of the recorded output.
     pub expected_hash: [u8; 32],
@@ -30,7 +30,7 @@ pub enum ReplayError {
     #[error("the input of decision {id} cannot be decoded: {error}")]
     Decode { id: u64, error: RecordError },
     /// The input's fleet revision or policy differs from the decision's.
-    #[error("decision {id} names another {what} than its input holds")]
+    #[error("decision {id} and its stored input disagree about the {what}")]
     Mismatch {
         id: u64,
         /// `fleet revision` or `policy`.

@@ -10,6 +10,10 @@ fn options() -> Options {
     Options { reserve_bytes: 4096, history_revisions: 32, ..Options::default() }
 }
 
+fn open(dir: &tempfile::TempDir, clock: &ManualClock) -> Embedded {
+    Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap()
+}
+
 #[test]
 fn memory_conforms() {
     for (name, check) in CHECKS {
@@ -24,16 +28,15 @@ fn embedded_conforms() {
     for (name, check) in CHECKS {
         println!("{name}");
         let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
-        check(&Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap(), &clock);
+        check(&open(&dir, &clock), &clock);
     }
 }
 
 #[test]
 fn unshared_store_numbers_revisions_from_one() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
-    let own: [&dyn Store; 2] =
-        [&Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap(), &Memory::new(clock.clock(), 8)];
-    for store in own {
+    let stores: [&dyn Store; 2] = [&open(&dir, &clock), &Memory::new(clock.clock(), 8)];
+    for store in stores {
         assert_eq!(store.revision().unwrap(), 0);
         store.put_blob(b"body", Urgency::Ordinary).unwrap();
         assert_eq!(store.txn(Txn::of(vec![Op::put("a", "1")])).unwrap().revision, 1);
@@ -47,14 +50,14 @@ fn unshared_store_numbers_revisions_from_one() {
 #[test]
 fn writes_survive_a_restart() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
-    let store = Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap();
+    let store = open(&dir, &clock);
     let lease = store.grant(Millis(1000)).unwrap();
     let op = Op::Put { key: "l".into(), value: b"x".to_vec(), lease: Some(lease) };
     store.txn(Txn::of(vec![op, Op::put("a", "1")])).unwrap();
     let blob = store.put_blob(b"body", Urgency::Ordinary).unwrap();
     clock.advance(Millis(900));
     drop(store);
-    let store = Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap();
+    let store = open(&dir, &clock);
     assert_eq!(store.revision().unwrap(), 1);
     assert_eq!(store.get_blob(blob).unwrap(), Some(b"body".to_vec()));
     assert_eq!(store.watch("", 1).unwrap().try_next().unwrap().unwrap().changes.len(), 2, "history outlives a restart");
@@ -68,7 +71,7 @@ fn writes_survive_a_restart() {
 #[test]
 fn leases_expire_without_requests() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
-    let store = Embedded::open(&dir.path().join("store"), options(), clock.clock()).unwrap();
+    let store = open(&dir, &clock);
     let lease = store.grant(Millis(1000)).unwrap();
     store.txn(Txn::of(vec![Op::Put { key: "l".into(), value: vec![], lease: Some(lease) }])).unwrap();
     let mut watch = store.watch("", 2).unwrap();
@@ -90,7 +93,7 @@ enum Step {
     Grant(u64),
     KeepAlive(u64),
     Revoke(u64),
-    Pass(u64),
+    AdvanceClock(u64),
     Range(String),
 }
 
@@ -117,7 +120,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (100_u64..2000).prop_map(Step::Grant),
         1 => (1_u64..4).prop_map(Step::KeepAlive),
         1 => (1_u64..4).prop_map(Step::Revoke),
-        1 => (1_u64..900).prop_map(Step::Pass),
+        1 => (1_u64..900).prop_map(Step::AdvanceClock),
         1 => key.prop_map(|k| Step::Range(k.into())),
     ]
 }
@@ -129,7 +132,7 @@ fn run_step(store: &dyn Store, step: &Step) -> String {
         Step::Grant(ttl) => format!("{:?}", store.grant(Millis(*ttl))),
         Step::KeepAlive(lease) => format!("{:?}", store.keep_alive(LeaseId(*lease))),
         Step::Revoke(lease) => format!("{:?}", store.revoke(LeaseId(*lease))),
-        Step::Pass(_) => format!("{:?}", store.revision()),
+        Step::AdvanceClock(_) => format!("{:?}", store.revision()),
         Step::Range(prefix) => format!("{:?}", store.range(prefix)),
     }
 }
@@ -143,7 +146,7 @@ proptest! {
         let options = Options { history_revisions: 8, ..options() };
         let store = Embedded::open(&dir.path().join("store"), options, clock.clock()).unwrap();
         for step in &steps {
-            if let Step::Pass(time) = step {
+            if let Step::AdvanceClock(time) = step {
                 clock.advance(Millis(*time));
             }
             prop_assert_eq!(run_step(&store, step), run_step(&model, step));

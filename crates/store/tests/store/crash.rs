@@ -54,7 +54,7 @@ fn assert_consistent(store: &Embedded) -> u64 {
     step
 }
 /// Runs steps on `disk` until they end or the power is cut. Returns the last acknowledged step.
-fn work(disk: &Disk, from: u64) -> u64 {
+fn run_steps(disk: &Disk, from: u64) -> u64 {
     let Ok(store) = open(disk, &ManualClock::default()) else { return from };
     (from + 1..=STEPS).take_while(|step| run_step(&store, *step).is_ok()).last().unwrap_or(from)
 }
@@ -62,7 +62,7 @@ fn work(disk: &Disk, from: u64) -> u64 {
 /// Returns the number of cuts, and how many disks that lied about a sync were rejected.
 fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
     let clean = base.after_power_cut();
-    assert_eq!(work(&clean, from), STEPS);
+    assert_eq!(run_steps(&clean, from), STEPS);
     let tears = [
         Tear::Lost,
         Tear::Kept,
@@ -70,35 +70,38 @@ fn cut_everywhere(base: &Disk, from: u64) -> (usize, usize) {
         Tear::Sectors(1),
         Tear::Sectors(2),
         Tear::Sectors(3),
-        Tear::Forgot,
-        Tear::Lied(4),
+        Tear::SyncSkipped,
+        Tear::SyncReordered(4),
     ];
     let (mut cuts, mut refused) = (0, 0);
     for at in 1..=clean.ops() {
         for tear in tears {
             let disk = base.after_power_cut();
             disk.stop_at(at, tear);
-            let acknowledged = work(&disk, from);
-            let later = disk.after_power_cut();
+            let acknowledged = run_steps(&disk, from);
+            let rebooted = disk.after_power_cut();
             cuts += 1;
-            let store = match open(&later, &ManualClock::default()) {
+            let store = match open(&rebooted, &ManualClock::default()) {
                 Ok(store) => store,
                 // If writes are reordered across a sync, integrity cannot be guaranteed, so the store must report
                 // damage.
-                Err(StoreError::Corrupt { .. }) if matches!(tear, Tear::Lied(_)) => {
+                Err(StoreError::Corrupt { .. }) if matches!(tear, Tear::SyncReordered(_)) => {
                     refused += 1;
                     continue;
                 }
                 Err(e) => panic!("cut {at}, {tear:?}: {e}"),
             };
             let found = assert_consistent(&store);
-            // A disk that lies about one sync may lose that one acknowledged step, but never leaves a half one.
-            let least = if matches!(tear, Tear::Lied(_) | Tear::Forgot) {
+            // A disk that lies about one sync may lose that one acknowledged step, but never leaves a partial step.
+            let least = if matches!(tear, Tear::SyncReordered(_) | Tear::SyncSkipped) {
                 acknowledged.saturating_sub(1)
             } else {
                 acknowledged
             };
-            assert!((least..=acknowledged + 1).contains(&found), "cut {at}, {tear:?}: {found}, had {acknowledged}");
+            assert!(
+                (least..=acknowledged + 1).contains(&found),
+                "cut {at}, {tear:?}: found step {found}, acknowledged {acknowledged}"
+            );
             for step in found + 1..=STEPS {
                 run_step(&store, step).unwrap();
             }
@@ -118,13 +121,13 @@ fn power_cut_at_every_boundary_leaves_old_or_new() {
     }
     let (cuts, refused) = cut_everywhere(&base.after_power_cut(), 2);
     println!("{cuts} cuts of a running store; {refused} disks that lied about a sync were refused as damaged");
-    assert!(cuts > 100, "only {cuts} boundaries were met");
+    assert!(cuts > 100, "only {cuts} power cuts were tested");
 }
 
 #[test]
-fn power_cut_while_the_store_is_made() {
+fn power_cut_during_creation_leaves_a_usable_store() {
     let (cuts, refused) = cut_everywhere(&Disk::default(), 0);
-    println!("{cuts} cuts from the first byte on; {refused} disks that lied about a sync were refused as damaged");
+    println!("{cuts} cuts during and after creation; {refused} disks that lied about a sync were refused as damaged");
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn consistency_check_can_fail() {
 }
 
 #[test]
-fn a_full_disk_takes_safety_moves_only_and_recovers() {
+fn full_disk_accepts_only_safety_writes_and_recovers() {
     let (disk, clock) = (Disk::default(), ManualClock::default());
     let store = open(&disk, &clock).unwrap();
     disk.set_capacity(disk.used() + 200 * 1024);
@@ -147,7 +150,7 @@ fn a_full_disk_takes_safety_moves_only_and_recovers() {
             Ok(_) => written += 1,
             Err(e) => break e,
         }
-        assert!(written < 10_000, "the disk never ran full");
+        assert!(written < 10_000, "the disk never filled up");
     };
     assert!(matches!(refusal, StoreError::Full { .. }) && refusal.retry(), "{refusal}");
     println!("{written} ordinary writes, then: {refusal}");
@@ -156,14 +159,11 @@ fn a_full_disk_takes_safety_moves_only_and_recovers() {
     clock.advance(Millis(5000));
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
     assert_eq!(store.health().mode, HealthMode::Full, "an intact reserve does not prove that there is free space");
-    // An hour of moves, one in ten seconds.
-    let mut safe = 0;
+    // One move every ten seconds for an hour.
     for i in 0..360 {
         let txn = Txn::of(vec![Op::put("plan", vec![i as u8; 400])]).urgent();
         assert!(store.txn(txn).unwrap_or_else(|e| panic!("safety move {i}: {e}")).succeeded);
-        safe += 1;
     }
-    println!("{safe} safety writes from the reserve");
     assert!(matches!(store.txn(Txn::of(vec![Op::put("x", "")])), Err(StoreError::Full { .. })));
     assert!(matches!(store.put_blob(&[1], Urgency::Ordinary), Err(StoreError::Full { .. })));
     assert!(store.put_blob(&[2], Urgency::Safety).is_ok());
@@ -179,7 +179,7 @@ fn a_full_disk_takes_safety_moves_only_and_recovers() {
 }
 
 #[test]
-fn a_spent_reserve_refuses_and_loses_nothing() {
+fn exhausted_reserve_refuses_writes_and_loses_nothing() {
     let (disk, clock) = (Disk::default(), ManualClock::default());
     let store = open(&disk, &clock).unwrap();
     disk.set_capacity(disk.used() + 64 * 1024);
@@ -189,7 +189,7 @@ fn a_spent_reserve_refuses_and_loses_nothing() {
             Ok(_) => written += 1,
             Err(e) => break e,
         }
-        assert!(written < 10_000, "the disk never ran full");
+        assert!(written < 10_000, "the disk never filled up");
     };
     println!("{written} writes, then: {refusal}");
     assert_eq!(store.range("k/").map(|r| r.1.len() as u64), Ok(written));
@@ -201,7 +201,7 @@ fn a_spent_reserve_refuses_and_loses_nothing() {
     assert_eq!(store.range("k/").unwrap().1.len() as u64, written);
 }
 
-/// Ordinary writes until the disk is full.
+/// Writes until the disk is full, and returns the number of successful writes.
 fn fill(store: &Embedded) -> u64 {
     for written in 0..10_000 {
         match store.txn(Txn::of(vec![Op::put(format!("k/{written:05}"), vec![1; 2000])])) {
@@ -210,7 +210,7 @@ fn fill(store: &Embedded) -> u64 {
             Err(e) => panic!("{e}"),
         }
     }
-    panic!("the disk never ran full")
+    panic!("the disk never filled up")
 }
 
 #[test]
@@ -255,9 +255,9 @@ fn a_failed_commit_does_not_check_every_page_again() {
     fill(&store);
     let again = disk.bytes_read() - before;
     drop(store);
-    let later = disk.after_power_cut();
-    drop(open(&later, &clock).unwrap());
-    let start = later.bytes_read();
+    let rebooted = disk.after_power_cut();
+    drop(open(&rebooted, &clock).unwrap());
+    let start = rebooted.bytes_read();
     println!("{again} bytes read after a failed commit, {start} at the start");
     assert!(again * 3 < start * 2, "{again} of {start}");
 }
@@ -265,7 +265,7 @@ fn a_failed_commit_does_not_check_every_page_again() {
 #[test]
 fn truncated_or_changed_file_is_rejected_or_consistent() {
     let base = Disk::default();
-    assert_eq!(work(&base, 0), STEPS);
+    assert_eq!(run_steps(&base, 0), STEPS);
     let size = base.durable_len();
     let mut refused = 0;
     let cuts: Vec<usize> = (0..40).map(|i| size * i / 40).chain([1, 100, 4096, size - 4096, size - 1]).collect();
@@ -278,7 +278,7 @@ fn truncated_or_changed_file_is_rejected_or_consistent() {
                 refused += 1;
             }
             Err(e) => panic!("cut to {cut}: {e}"),
-            Ok(_) => panic!("cut to {cut} of {size}: it was opened as if nothing had happened"),
+            Ok(_) => panic!("cut to {cut} of {size}: the truncated file was accepted"),
         }
     }
     println!("{refused} truncations refused");
@@ -296,5 +296,5 @@ fn truncated_or_changed_file_is_rejected_or_consistent() {
             }
         }
     }
-    println!("one byte changed: {refused} refused, {intact} whole");
+    println!("one byte changed: {refused} refused, {intact} intact");
 }

@@ -115,7 +115,7 @@ fn two_servers_cannot_share_a_store() {
 }
 
 #[test]
-fn a_file_cut_short_empty_or_gone_is_refused() {
+fn truncated_empty_or_missing_file_is_refused() {
     let _forks = without_forks();
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();

@@ -22,9 +22,9 @@ pub(crate) enum Tear {
     /// Each sector is persisted or lost at random.
     Sectors(u64),
     /// A sync is acknowledged but skipped. Power is cut at the next operation, and all unsynced writes are lost.
-    Forgot,
-    /// As `Forgot`, but each unsynced sector is persisted or lost at random, so writes are reordered.
-    Lied(u64),
+    SyncSkipped,
+    /// As `SyncSkipped`, but each unsynced sector is persisted or lost at random, so writes are reordered.
+    SyncReordered(u64),
 }
 
 #[derive(Debug, Clone)]
@@ -46,9 +46,9 @@ struct Inner {
     capacity: Option<u64>,
     reserve: u64,
     /// Whether another process takes all free space, and how much it has taken.
-    greedy: bool,
-    taken: u64,
-    cuts: u64,
+    has_competitor: bool,
+    competitor_bytes: u64,
+    reserve_cuts: u64,
     /// Bytes that were read.
     read: u64,
 }
@@ -57,7 +57,7 @@ struct Inner {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Disk(Arc<Mutex<Inner>>);
 
-fn dead() -> io::Error {
+fn power_off_error() -> io::Error {
     io::Error::other("the power is off")
 }
 fn apply(bytes: &mut Vec<u8>, change: &Change) {
@@ -82,35 +82,35 @@ fn chance(seed: &mut u64) -> bool {
 
 impl Inner {
     fn used(&self) -> u64 {
-        self.blocks.len() as u64 * BLOCK + self.reserve + self.taken
+        self.blocks.len() as u64 * BLOCK + self.reserve + self.competitor_bytes
     }
     fn free(&self) -> u64 {
         self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
     }
-    fn grab(&mut self) {
-        self.taken += self.free();
+    fn competitor_takes_free_space(&mut self) {
+        self.competitor_bytes += self.free();
     }
     /// Counts an operation. It fails from the power cut on.
     fn step(&mut self, change: Option<&Change>) -> io::Result<()> {
         if self.stopped {
-            return Err(dead());
+            return Err(power_off_error());
         }
         self.ops += 1;
         let Some((at, tear)) = self.stop else { return Ok(()) };
         if self.ops < at {
             return Ok(());
         }
-        if let (Tear::Lied(_) | Tear::Forgot, None, true) = (tear, change, self.ops == at) {
+        if let (Tear::SyncReordered(_) | Tear::SyncSkipped, None, true) = (tear, change, self.ops == at) {
             return Ok(());
         }
         self.stopped = true;
         self.power_off(tear, change);
-        Err(dead())
+        Err(power_off_error())
     }
     fn power_off(&mut self, tear: Tear, now: Option<&Change>) {
         let pending = std::mem::take(&mut self.pending);
         match tear {
-            Tear::Lost | Tear::Forgot => {}
+            Tear::Lost | Tear::SyncSkipped => {}
             Tear::Kept => pending.iter().for_each(|c| apply(&mut self.durable, c)),
             Tear::Half => {
                 pending.iter().for_each(|c| apply(&mut self.durable, c));
@@ -118,7 +118,7 @@ impl Inner {
                     apply(&mut self.durable, &Change::Write(*at, data[..data.len() / 2].to_vec()));
                 }
             }
-            Tear::Sectors(seed) | Tear::Lied(seed) => {
+            Tear::Sectors(seed) | Tear::SyncReordered(seed) => {
                 let mut seed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.ops.wrapping_mul(0x1234_5677) | 1;
                 for change in pending.iter().chain(now) {
                     match change {
@@ -158,12 +158,12 @@ impl Disk {
     pub(crate) fn used(&self) -> u64 {
         self.inner().used()
     }
-    /// Simulates another process that takes all free space after every sync, and after every other release of reserve
+    /// Simulates another process that takes all free space after every sync, and after every second release of reserve
     /// before the store can write. Call `set_capacity` first.
     pub(crate) fn compete(&self) {
         let mut inner = self.inner();
-        inner.greedy = true;
-        inner.grab();
+        inner.has_competitor = true;
+        inner.competitor_takes_free_space();
     }
     /// Bytes that were read so far.
     pub(crate) fn bytes_read(&self) -> u64 {
@@ -199,7 +199,7 @@ impl StorageBackend for Disk {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let mut inner = self.inner();
         if inner.stopped {
-            return Err(dead());
+            return Err(power_off_error());
         }
         inner.read += out.len() as u64;
         let from = inner.view.get(offset as usize..offset as usize + out.len());
@@ -217,13 +217,13 @@ impl StorageBackend for Disk {
     fn sync_data(&self) -> io::Result<()> {
         let mut inner = self.inner();
         inner.step(None)?;
-        if matches!(inner.stop, Some((at, Tear::Lied(_) | Tear::Forgot)) if inner.ops >= at) {
+        if matches!(inner.stop, Some((at, Tear::SyncReordered(_) | Tear::SyncSkipped)) if inner.ops >= at) {
             return Ok(());
         }
         let pending = std::mem::take(&mut inner.pending);
         pending.iter().for_each(|c| apply(&mut inner.durable, c));
-        if inner.greedy {
-            inner.grab();
+        if inner.has_competitor {
+            inner.competitor_takes_free_space();
         }
         Ok(())
     }
@@ -280,9 +280,9 @@ impl Medium for Disk {
     fn cut_reserve(&mut self, to: u64) -> io::Result<()> {
         let mut inner = self.inner();
         inner.reserve = inner.reserve.min(to);
-        inner.cuts += 1;
-        if inner.greedy && inner.cuts % 2 == 1 {
-            inner.grab();
+        inner.reserve_cuts += 1;
+        if inner.has_competitor && inner.reserve_cuts % 2 == 1 {
+            inner.competitor_takes_free_space();
         }
         Ok(())
     }

@@ -65,8 +65,8 @@ round_trips! {
     leader_row: leader_row, encode_leader_row, decode_leader_row;
     rollout: rollout, encode_rollout, decode_rollout;
     database: database, encode_database, decode_database;
-    weighed_view: weighed_view, encode_view, decode_view;
-    weighed_output: weighed_output, encode_cycle_output, decode_cycle_output;
+    cost_view: cost_view, encode_view, decode_view;
+    cost_output: cost_output, encode_cycle_output, decode_cycle_output;
     kubernetes_fleet: kubernetes_fleet, encode_fleet, decode_fleet;
     kubernetes_view: kubernetes_view, encode_view, decode_view;
     kubernetes_output: kubernetes_output, encode_cycle_output, decode_cycle_output;
@@ -147,8 +147,8 @@ fn golden_bytes() {
         ("database", encode_database(&draw().database())),
         ("rollout-moved", encode_entry(&rolled_back())),
         ("named", encode_named_intents(&draw().named())),
-        ("weighed-view", encode_view(&draw().weighed_view())),
-        ("weighed-output", encode_cycle_output(&draw().weighed_output())),
+        ("weighed-view", encode_view(&draw().cost_view())),
+        ("weighed-output", encode_cycle_output(&draw().cost_output())),
         ("kubernetes-fleet", encode_fleet(&draw().kubernetes_fleet())),
         ("kubernetes-view", encode_view(&draw().kubernetes_view())),
         ("kubernetes-output", encode_cycle_output(&draw().kubernetes_output())),
@@ -270,7 +270,11 @@ fn large_values_are_chunked_and_reassembled() {
 
 type Blobs = BTreeMap<BlobHash, Vec<u8>>;
 
-fn decided(input: &CycleInput, output: &CycleOutput) -> (Decision, Blobs) {
+fn replay_seed() -> Vec<u8> {
+    (0..900).map(|i: u32| (i * 91 % 253) as u8).collect()
+}
+
+fn recorded_decision(input: &CycleInput, output: &CycleOutput) -> (Decision, Blobs) {
     let chunked = chunk_input(input).unwrap();
     let mut decision = draw(&[]).decision();
     decision.input = chunked.root;
@@ -282,9 +286,9 @@ fn decided(input: &CycleInput, output: &CycleOutput) -> (Decision, Blobs) {
 
 #[test]
 fn replay_detects_a_different_output() {
-    let seed: Vec<u8> = (0..900).map(|i: u32| (i * 91 % 253) as u8).collect();
+    let seed = replay_seed();
     let (input, output) = (draw(&seed).input(), draw(&seed[300..]).output());
-    let (decision, blobs) = decided(&input, &output);
+    let (decision, blobs) = recorded_decision(&input, &output);
     let get = |h| blobs.get(&h).cloned();
     let run = |got: &CycleInput| {
         assert_eq!(got, &input);
@@ -304,9 +308,9 @@ fn replay_detects_a_different_output() {
 
 #[test]
 fn input_stored_as_one_value_is_still_read() {
-    let seed: Vec<u8> = (0..900).map(|i: u32| (i * 91 % 253) as u8).collect();
+    let seed = replay_seed();
     let (input, output) = (draw(&seed).input(), draw(&seed[300..]).output());
-    let (mut decision, _) = decided(&input, &output);
+    let (mut decision, _) = recorded_decision(&input, &output);
     let whole = chunk(&encode_cycle_input(&input)).unwrap();
     let blobs: Blobs = whole.blobs.into_iter().collect();
     decision.input = whole.root;
@@ -317,7 +321,7 @@ fn input_stored_as_one_value_is_still_read() {
 
 #[test]
 fn inputs_share_fleet_and_mask_blobs_and_report_missing_ones() {
-    let seed: Vec<u8> = (0..900).map(|i: u32| (i * 91 % 253) as u8).collect();
+    let seed = replay_seed();
     let first = draw(&seed).input();
     let second = CycleInput { now: Mono(first.now.0 ^ 1), ..first.clone() };
     let (one, two) = (chunk_input(&first).unwrap(), chunk_input(&second).unwrap());
@@ -328,9 +332,9 @@ fn inputs_share_fleet_and_mask_blobs_and_report_missing_ones() {
     let blobs: Blobs = one.blobs.into_iter().chain(two.blobs).collect();
     assert_eq!(read_input(one.root, |h| blobs.get(&h).cloned()), Ok(first));
     assert_eq!(read_input(two.root, |h| blobs.get(&h).cloned()), Ok(second));
-    for gone in a {
-        let get = |h| blobs.get(&h).filter(|_| h != gone).cloned();
-        assert_eq!(read_input(one.root, get), Err(InputError::Blob(BlobError::Missing(gone))));
+    for missing in a {
+        let get = |h| blobs.get(&h).filter(|_| h != missing).cloned();
+        assert_eq!(read_input(one.root, get), Err(InputError::Blob(BlobError::Missing(missing))));
     }
 }
 
@@ -361,8 +365,8 @@ fn intents_survive_a_fleet_change() {
     };
     let intents = Intents { api_overrides: vec![api_override(0), api_override(1)], ..intents };
     let named = NamedIntents::of(&intents, &fleet(&["aws", "gcp"]));
-    let (moved, gone) = named.resolve(&fleet(&["azure", "aws"]));
-    assert_eq!((moved.drains, moved.api_overrides, gone), (vec![drain(1, 1)], vec![api_override(1)], vec![2]));
+    let (moved, missing) = named.resolve(&fleet(&["azure", "aws"]));
+    assert_eq!((moved.drains, moved.api_overrides, missing), (vec![drain(1, 1)], vec![api_override(1)], vec![2]));
 }
 
 #[test]
@@ -390,7 +394,7 @@ fn events_are_described_in_one_sentence() {
     assert_eq!(refused(""), "anna was refused the drain of aws: shop/eu has no other place.");
     assert_eq!(
         refused("upgrade"),
-        "anna was refused the drain of aws (asked for because: upgrade): shop/eu has no other place."
+        "anna was refused the drain of aws (reason given: upgrade): shop/eu has no other place."
     );
     assert_eq!(describe("kernel", "", changed), "aws went from healthy to down (6 of 6 votes).");
 }

@@ -98,7 +98,7 @@ impl Draw {
         };
         [None].into_iter().chain(stays.map(Some)).map(decision).collect()
     }
-    pub(crate) fn weighed_view(&mut self) -> Observations {
+    pub(crate) fn cost_view(&mut self) -> Observations {
         let cost = CostEvaluation {
             cheapest: vec![self.region()],
             evicted: vec![EndpointIx(self.u32())],
@@ -106,7 +106,7 @@ impl Draw {
         };
         Observations { cost, ..Observations::default() }
     }
-    pub(crate) fn weighed_output(&mut self) -> CycleOutput {
+    pub(crate) fn cost_output(&mut self) -> CycleOutput {
         let (class, group, started) = (self.class(), self.group(), self.mono());
         let pid = PidState { error: self.u32(), integral: self.u32() };
         let waits = vec![

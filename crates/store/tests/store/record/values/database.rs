@@ -14,7 +14,7 @@ impl Draw {
     fn members(&mut self) -> MemberSet {
         MemberSet::from_bits(self.u64())
     }
-    fn refusal(&mut self) -> CandidateRejection {
+    fn rejection(&mut self) -> CandidateRejection {
         match self.below(15) {
             0 => CandidateRejection::Forbidden(self.country()),
             1 => CandidateRejection::Unhealthy(self.health()),
@@ -38,10 +38,10 @@ impl Draw {
             0 => FailoverBlocker::MembersUnreachable(self.members()),
             1 => FailoverBlocker::ProxiesUnconfirmed(self.u32()),
             2 => FailoverBlocker::TooFewPositions { read: self.u32(), needed: self.u32(), silent: self.members() },
-            _ => FailoverBlocker::NoCandidate(self.list(|d| (d.member(), d.list(Draw::refusal)))),
+            _ => FailoverBlocker::NoCandidate(self.list(|d| (d.member(), d.list(Draw::rejection)))),
         }
     }
-    fn choice(&mut self) -> PromotionDecision {
+    fn promotion(&mut self) -> PromotionDecision {
         PromotionDecision {
             epoch: Epoch(self.u64()),
             from: self.some(Draw::member),
@@ -54,7 +54,7 @@ impl Draw {
                 1 => DataLoss::Unknown,
                 _ => DataLoss::Bounded { safe_until: self.wall(), span: self.millis(), bytes: self.u64() },
             },
-            passed_over: self.list(|d| (d.member(), d.list(Draw::refusal))),
+            passed_over: self.list(|d| (d.member(), d.list(Draw::rejection))),
         }
     }
     pub(crate) fn database(&mut self) -> DatabaseRecord {
@@ -84,7 +84,7 @@ impl Draw {
             fenced_by: if self.bit() { FencedBy::Routes } else { FencedBy::Lease },
             accepted_loss: self.some(|d| if d.bit() { LossBound::UpTo(d.millis()) } else { LossBound::Unbounded }),
             switchover_target: self.some(Draw::member),
-            last_promotion: self.some(Draw::choice),
+            last_promotion: self.some(Draw::promotion),
             peak_rate: self.u64(),
         }
     }

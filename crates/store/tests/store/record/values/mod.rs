@@ -13,8 +13,8 @@ pub(crate) struct Draw(std::vec::IntoIter<u8>);
 
 /// A source that draws from `bytes`.
 pub(crate) fn draw(bytes: &[u8]) -> Draw {
-    let own: Vec<u8> = bytes.into();
-    Draw(own.into_iter())
+    let owned: Vec<u8> = bytes.into();
+    Draw(owned.into_iter())
 }
 
 type Maker<T> = fn(&mut Draw) -> T;
@@ -36,7 +36,7 @@ impl Draw {
     fn u32(&mut self) -> u32 {
         u32::from_be_bytes([self.byte(), self.byte(), self.byte(), self.byte()])
     }
-    /// Often small, sometimes as large as can be.
+    /// Usually a small number, and sometimes a large one or `u64::MAX`.
     pub(crate) fn u64(&mut self) -> u64 {
         match self.below(8) {
             0 => u64::MAX,
