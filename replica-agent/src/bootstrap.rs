@@ -46,20 +46,23 @@ fn initial_record(
 }
 
 pub(crate) async fn bootstrap(args: BootstrapArgs) -> anyhow::Result<()> {
-    let me = load_identity(&args.which)?;
-    let timeline = timeline(&args.owned)?;
+    let me = load_identity(&args.member_args)?;
+    let timeline = timeline(&args.paths)?;
     ensure!(
-        args.owned.data.join("postgresql.conf").is_file(),
+        args.paths.data.join("postgresql.conf").is_file(),
         "{} contains no postgresql.conf. Debian keeps it in /etc/postgresql: move it here with pg_hba.conf and \
          pg_ident.conf, and remove the lines that set file and directory paths",
-        args.owned.data.display()
+        args.paths.data.display()
     );
     let members: MemberSet = me.database.members.iter().map(|m| m.id).collect();
     let record = initial_record(me.id, members, me.database.quorum, timeline);
-    let records = DatabaseRecordStore::new(store(&args.which).await?, me.database.name.as_str());
+    let records = DatabaseRecordStore::new(store(&args.member_args).await?, me.database.name.as_str());
     match records.with(move |records| records.create(record)).await {
         Ok(_) => {
-            eprintln!("{} starts in epoch {timeline} with {} as its primary", me.database.name, args.which.member);
+            eprintln!(
+                "{} starts in epoch {timeline} with {} as its primary",
+                me.database.name, args.member_args.member
+            );
             Ok(())
         }
         Err(DatabaseRecordError::Conflict) => anyhow::bail!("the store already has a record for {}", me.database.name),

@@ -18,7 +18,7 @@ use tokio::net::UnixListener;
 #[command(version)]
 struct Cli {
     #[command(subcommand)]
-    verb: Subcommands,
+    command: Subcommands,
     /// Log format.
     #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
@@ -28,7 +28,7 @@ struct Cli {
 enum Subcommands {
     /// Run the watchdog, which starts PostgreSQL on the agent's command and stops it if the agent goes silent.
     #[command(name = "watchdog", alias = "guard")]
-    Guard(PostgresPaths),
+    Watchdog(PostgresPaths),
     /// Run the agent: the client gate, lease renewal, and the RPC service.
     Run(Box<RunArgs>),
     /// Create a database's initial record, with this member as primary. Run it on that member's host.
@@ -39,7 +39,7 @@ enum Subcommands {
     /// Execute a program that exits when the process with this pid does.
     #[command(hide = true)]
     Exec {
-        guard: u32,
+        watchdog_pid: u32,
         program: PathBuf,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
@@ -89,9 +89,9 @@ pub(crate) struct MemberArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
-    pub(crate) which: MemberArgs,
+    pub(crate) member_args: MemberArgs,
     #[command(flatten)]
-    pub(crate) owned: PostgresPaths,
+    pub(crate) paths: PostgresPaths,
     /// Directory for the agent's persistent state.
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: PathBuf,
@@ -109,7 +109,7 @@ pub(crate) struct RunArgs {
     pub(crate) reader: Option<SocketAddr>,
     /// PEM file (mode 0600) with the TLS certificate and key that the gate presents to clients.
     #[arg(long = "gate-cert", alias = "door-cert", value_name = "FILE")]
-    pub(crate) door_cert: Option<PathBuf>,
+    pub(crate) gate_cert: Option<PathBuf>,
     /// Admit remote clients even if PostgreSQL asks for no password (`trust` in pg_hba.conf).
     #[arg(long)]
     pub(crate) insecure_trust: bool,
@@ -144,26 +144,26 @@ pub(crate) struct RunArgs {
 #[derive(Debug, Args)]
 pub(crate) struct BootstrapArgs {
     #[command(flatten)]
-    pub(crate) which: MemberArgs,
+    pub(crate) member_args: MemberArgs,
     #[command(flatten)]
-    pub(crate) owned: PostgresPaths,
+    pub(crate) paths: PostgresPaths,
 }
 
 /// Runs the program. Exits with 0 after SIGTERM or SIGINT, and 1 after an error.
 #[must_use]
 pub fn main() -> ExitCode {
-    let Cli { verb, log_format } = Cli::parse();
+    let Cli { command, log_format } = Cli::parse();
     tidegate_process::log::init(log_format, "info");
     // Run on the main thread, because PostgreSQL exits when the thread that started it does. The gate has its own
     // threads.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match verb {
-        Subcommands::Guard(paths) => runtime.block_on(run_watchdog(paths)),
+    let done = runtime.map_err(anyhow::Error::from).and_then(|runtime| match command {
+        Subcommands::Watchdog(paths) => runtime.block_on(run_watchdog(paths)),
         Subcommands::Run(run) => runtime.block_on(async { serve::serve(*run, shutdown_signal()?).await }),
         Subcommands::Found(found) => runtime.block_on(bootstrap::bootstrap(found)),
         Subcommands::EpochTrigger(flags) => runtime.block_on(epoch_trigger::install(flags)),
-        Subcommands::Exec { guard, program, args } => {
-            Err(exec(guard, &program, &args)).with_context(|| format!("cannot start {}", program.display()))
+        Subcommands::Exec { watchdog_pid, program, args } => {
+            Err(exec(watchdog_pid, &program, &args)).with_context(|| format!("cannot start {}", program.display()))
         }
     });
     match done {
@@ -204,6 +204,7 @@ mod tests {
         Cli::command().debug_assert();
         let exec =
             Cli::try_parse_from(["replica-agent", "exec", "7", "/bin/postgres", "-D", "data", "-c", "x="]).unwrap();
-        assert!(matches!(exec.verb, Subcommands::Exec { guard: 7, args, .. } if args == ["-D", "data", "-c", "x="]));
+        let expected = ["-D", "data", "-c", "x="];
+        assert!(matches!(exec.command, Subcommands::Exec { watchdog_pid: 7, args, .. } if args == expected));
     }
 }

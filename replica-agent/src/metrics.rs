@@ -19,32 +19,32 @@ type MetricsSources = (Arc<GateState>, Arc<Gate>, Option<Arc<Identity>>);
 fn text((gate_state, gate, identity): &MetricsSources) -> prometheus::Result<String> {
     let registry = Registry::new_custom(Some("tidegate_database".to_owned()), None)?;
     let gauge = |name: &str, help: &str, value: u64| {
-        let made = IntGauge::new(name, help)?;
-        made.set(i64::try_from(value).unwrap_or(i64::MAX));
-        registry.register(Box::new(made))
+        let metric = IntGauge::new(name, help)?;
+        metric.set(i64::try_from(value).unwrap_or(i64::MAX));
+        registry.register(Box::new(metric))
     };
     let counter = |name: &str, help: &str, value: &AtomicU64| {
-        let made = IntCounter::new(name, help)?;
-        made.inc_by(value.load(Ordering::Relaxed));
-        registry.register(Box::new(made))
+        let metric = IntCounter::new(name, help)?;
+        metric.inc_by(value.load(Ordering::Relaxed));
+        registry.register(Box::new(metric))
     };
     let agent = gate_state.agent();
     let role = IntGaugeVec::new(Opts::new("role", "1 for PostgreSQL's current role on this member."), &["role"])?;
-    let runs = match agent.postgres {
+    let current = match agent.postgres {
         PostgresRole::Stopped => "stopped",
         PostgresRole::Standby => "standby",
         PostgresRole::Primary(_) => "primary",
     };
     for known in ["stopped", "standby", "primary"] {
-        role.with_label_values(&[known]).set(i64::from(known == runs));
+        role.with_label_values(&[known]).set(i64::from(known == current));
     }
     registry.register(Box::new(role))?;
-    let left = agent.lease.map_or(0, |lease| lease.until.since(clock::now()).0);
+    let lease_left_ms = agent.lease.map_or(0, |lease| lease.until.since(clock::now()).0);
     gauge("epoch", "Newest epoch that this member has seen.", agent.seen.epoch.0)?;
     gauge(
         "lease_left_milliseconds",
         "Time until the lease expires unless renewed; 0 if writers are not being served.",
-        left,
+        lease_left_ms,
     )?;
     gauge(
         "members_counted",

@@ -59,7 +59,7 @@ fn bind_ports(run: &RunArgs) -> anyhow::Result<BTreeMap<GateAccess, StdListener>
 /// Refuses plaintext beyond loopback unless it is explicitly allowed.
 fn check_plain_text(run: &RunArgs) -> anyhow::Result<()> {
     let (mut exposed, is_remote) = (Vec::new(), |at: &SocketAddr| !at.ip().is_loopback());
-    if run.door_cert.is_none() {
+    if run.gate_cert.is_none() {
         let ports = [Some(run.writer), Some(run.replication), run.reader];
         exposed.extend(
             ports.into_iter().flatten().filter(is_remote).map(|at| format!("the gate port at {at} (--gate-cert)")),
@@ -68,16 +68,16 @@ fn check_plain_text(run: &RunArgs) -> anyhow::Result<()> {
     if !run.tls.is_given() && is_remote(&run.listen) {
         exposed.push(format!("--listen {}", run.listen));
     }
-    Ok(refuse_plain_text(&exposed, run.which.insecure_plaintext)?)
+    Ok(refuse_plain_text(&exposed, run.member_args.insecure_plaintext)?)
 }
 
-/// Serves until `until` completes. PostgreSQL then keeps running under its watchdog until the lease expires.
-pub(crate) async fn serve(run: RunArgs, until: impl Future<Output = ()>) -> anyhow::Result<()> {
+/// Serves until `shutdown` completes. PostgreSQL then keeps running under its watchdog until the lease expires.
+pub(crate) async fn serve(run: RunArgs, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
     check_plain_text(&run)?;
-    let me = load_identity(&run.which)?;
+    let me = load_identity(&run.member_args)?;
     std::fs::create_dir_all(&run.state_dir).with_context(|| format!("--state-dir {}", run.state_dir.display()))?;
-    let identity = Identity::open(&run.tls, ComponentRole::Agent, Some(&me.certificate(&run.which.member)))?;
-    let tls = run.door_cert.as_deref().map(certificate).transpose()?;
+    let identity = Identity::open(&run.tls, ComponentRole::Agent, Some(&me.certificate(&run.member_args.member)))?;
+    let tls = run.gate_cert.as_deref().map(certificate).transpose()?;
     // Bind first: an agent that cannot get its ports must not acquire a lease.
     let ports = bind_ports(&run)?;
     let listener = Listener::bind(run.listen, PortProtocol::Grpc, identity.as_ref(), false).await?;
@@ -85,15 +85,15 @@ pub(crate) async fn serve(run: RunArgs, until: impl Future<Output = ()>) -> anyh
         Some(address) => Some(TcpListener::bind(address).await.with_context(|| format!("--metrics {address}"))?),
         None => None,
     };
-    tokio::pin!(until);
-    let begun = tokio::select! {
-        begun = start_agent(&run, me, identity.clone()) => begun?,
-        () = &mut until => return Ok(()),
+    tokio::pin!(shutdown);
+    let agent = tokio::select! {
+        agent = start_agent(&run, me, identity.clone()) => agent?,
+        () = &mut shutdown => return Ok(()),
     };
-    let RunningAgent { gate_state, service, mut tasks } = begun;
+    let RunningAgent { gate_state, service, mut tasks } = agent;
     let os_user = nix::unistd::User::from_uid(nix::unistd::geteuid())?.map(|user| user.name);
     let settings = GateSettings {
-        socket: run.owned.run.join(".s.PGSQL.5432"),
+        socket: run.paths.run.join(".s.PGSQL.5432"),
         sessions_max: run.sessions_max,
         threads: run.gate_threads,
         own_roles: os_user.into_iter().chain([run.role]).collect(),
@@ -106,12 +106,15 @@ pub(crate) async fn serve(run: RunArgs, until: impl Future<Output = ()>) -> anyh
     services.spawn(async move {
         Ok(Server::builder().add_service(service).serve_with_incoming(listener.incoming(|peer| peer)).await?)
     });
-    if let Some(file) = run.door_cert {
+    if let Some(file) = run.gate_cert {
         identity.iter().for_each(|identity| identity.track_expiry("door", &file));
         tasks.spawn(Arc::clone(&gate).watch_certificate(file));
     }
     #[cfg(feature = "etcd")]
-    identity.iter().zip(&run.which.store_access.certificate).for_each(|(own, file)| own.track_expiry("store", file));
+    identity
+        .iter()
+        .zip(&run.member_args.store_access.certificate)
+        .for_each(|(identity, file)| identity.track_expiry("store", file));
     if let Some(listener) = metrics {
         services.spawn(metrics::serve(listener, (gate_state, gate, identity.clone())));
     }
@@ -120,7 +123,7 @@ pub(crate) async fn serve(run: RunArgs, until: impl Future<Output = ()>) -> anyh
         Ok(())
     });
     tokio::select! {
-        () = until => Ok(()),
+        () = shutdown => Ok(()),
         _ = tasks.join_next() => bail!("an agent task exited unexpectedly"),
         Some(ended) = services.join_next() => {
             ended?.context("a service failed")?;
@@ -137,8 +140,8 @@ async fn start_agent(
     let name = me.database.name.as_str();
     let members: Vec<AgentAddress> =
         me.database.members.iter().map(|m| AgentAddress { id: m.id, agent: m.agent.clone() }).collect();
-    let agents = Arc::new(Agents::new(name, &members, identity, run.which.insecure_plaintext)?);
-    let records = DatabaseRecordStore::new(store(&run.which).await?, name);
+    let agents = Arc::new(Agents::new(name, &members, identity, run.member_args.insecure_plaintext)?);
+    let records = DatabaseRecordStore::new(store(&run.member_args).await?, name);
     // PostgreSQL resolves relative paths from its data directory.
     let absolute_path = |file: Option<&std::path::PathBuf>| file.map(std::path::absolute).transpose();
     // With a CA file, libpq verifies the certificate even under `require`.
@@ -149,19 +152,19 @@ async fn start_agent(
         sslrootcert: absolute_path(run.standby_ca.as_ref().or(default_ca))?,
         sslmode: run.standby_sslmode.clone(),
     };
-    let (data, bin) = (run.owned.data.clone(), run.owned.bin.clone());
+    let (data, bin) = (run.paths.data.clone(), run.paths.bin.clone());
     let names = me.database.members.iter().map(|m| (m.name.to_string(), m.id)).collect();
     let deps = AgentDeps {
-        data_dir: DataDir { data, bin, state: run.state_dir.clone(), name: run.which.member.clone(), login },
+        data_dir: DataDir { data, bin, state: run.state_dir.clone(), name: run.member_args.member.clone(), login },
         sql: Sql {
-            run: run.owned.run.clone(),
+            run: run.paths.run.clone(),
             role: run.role.clone(),
             names,
             quorum: me.database.quorum,
             cached: CachedConnection::default(),
         },
         stamp_file: StampFile::new(&run.state_dir),
-        watchdog: run.owned.watchdog_socket(),
+        watchdog: run.paths.watchdog_socket(),
         me: Arc::new(me),
         records,
         agents,

@@ -134,7 +134,7 @@ impl CoordinatorTask {
         }
     }
 
-    /// Handles a request. Its effects run in the next iteration, as those of another coordinator's step would.
+    /// Handles a request. Its effects run in the next iteration of the loop, which derives them from the record.
     async fn serve(&self, coordinator: &mut Coordinator, request: FailoverRequest) {
         let mut outcome = Err(FailoverRequestError::Store(DatabaseRecordError::Conflict));
         for _ in 0..MAX_ATTEMPTS {
@@ -177,14 +177,14 @@ impl CoordinatorTask {
         next: DatabaseRecord,
         transition: Option<&FailoverTransition>,
     ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
-        let now = self.records.with(move |records| records.update(&from, next)).await?;
+        let stored = self.records.with(move |records| records.update(&from, next)).await?;
         let message = transition.map_or("", |transition| transition.message);
-        tracing::info!(epoch = %now.record.stamp.epoch, phase = ?now.record.phase, "{message}");
-        let _ = self.transitions.try_send(TransitionEvent { record: now.record.clone(), message });
-        coordinator.read(&now.record, now.store, (self.clock)());
+        tracing::info!(epoch = %stored.record.stamp.epoch, phase = ?stored.record.phase, "{message}");
+        let _ = self.transitions.try_send(TransitionEvent { record: stored.record.clone(), message });
+        coordinator.read(&stored.record, stored.store, (self.clock)());
         // Update the snapshot before replying, so that the caller does not see the old record.
-        self.snapshot.send_modify(|snapshot| snapshot.record = Some(now.record.clone()));
-        Ok(now)
+        self.snapshot.send_modify(|snapshot| snapshot.record = Some(stored.record.clone()));
+        Ok(stored)
     }
 
     fn on_agent_reply(
@@ -227,9 +227,9 @@ impl CoordinatorTask {
                 return wake;
             };
             match self.persist(coordinator, stored, next, transition).await {
-                Ok(now) => {
-                    self.run_effects(&now.record, effects, &input, polls);
-                    stored = now;
+                Ok(persisted) => {
+                    stored = persisted;
+                    self.run_effects(&stored.record, effects, &input, polls);
                 }
                 // Another coordinator wrote, or the primary renewed its lease.
                 Err(DatabaseRecordError::Conflict) => return Some((self.clock)()),

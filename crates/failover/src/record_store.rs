@@ -95,11 +95,7 @@ impl DatabaseRecordStore {
         let key = database_key(&self.database);
         let txn = Txn::of(vec![Op::put(key.clone(), encode_database(&next))]);
         let txn = txn.when(key, Condition::Modified(before.modified)).urgent();
-        let outcome = self.store.txn(self.in_incarnation(txn, before.store))?;
-        if !outcome.succeeded {
-            return Err(DatabaseRecordError::Conflict);
-        }
-        Ok(StoredDatabaseRecord { record: next, store: before.store, modified: outcome.revision })
+        self.commit(txn, next, before.store)
     }
 
     /// Writes the first record of a database, or fails with [`DatabaseRecordError::Conflict`] if it has one.
@@ -110,11 +106,7 @@ impl DatabaseRecordStore {
         let (key, store) = (database_key(&self.database), self.incarnation()?);
         let record = first(store);
         let txn = Txn::of(vec![Op::put(key.clone(), encode_database(&record))]).when(key, Condition::Absent);
-        let outcome = self.store.txn(self.in_incarnation(txn, store))?;
-        if !outcome.succeeded {
-            return Err(DatabaseRecordError::Conflict);
-        }
-        Ok(StoredDatabaseRecord { record, store, modified: outcome.revision })
+        self.commit(txn, record, store)
     }
 
     /// Renews a primary's lease. `known` is the last record read or written; if still current, one request is enough.
@@ -136,11 +128,21 @@ impl DatabaseRecordStore {
         self.update(&current, next)
     }
 
-    fn in_incarnation(&self, txn: Txn, store: Incarnation) -> Txn {
+    /// Runs `txn`, which writes `record`, unless the store has left the incarnation `store`.
+    fn commit(
+        &self,
+        txn: Txn,
+        record: DatabaseRecord,
+        store: Incarnation,
+    ) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
         let condition = match store {
             Incarnation(0) => Condition::Absent,
             Incarnation(incarnation) => Condition::Value(incarnation.to_be_bytes().to_vec()),
         };
-        txn.when(INCARNATION, condition)
+        let outcome = self.store.txn(txn.when(INCARNATION, condition))?;
+        if !outcome.succeeded {
+            return Err(DatabaseRecordError::Conflict);
+        }
+        Ok(StoredDatabaseRecord { record, store, modified: outcome.revision })
     }
 }

@@ -1,8 +1,8 @@
 //! A built-in CA for operators without a PKI: a directory with its certificate, its key, and the certificates that it
 //! issued.
 //!
-//! Only [`CertificateAuthority::renew`] and the steps of [`CaRotationStep`] replace files, and they do so atomically. The caller supplies
-//! the time.
+//! Only [`CertificateAuthority::renew`] and the steps of [`CaRotationStep`] replace files, and they do so
+//! atomically. The caller supplies the time.
 
 use crate::certificate::day;
 use crate::role::{Roles, domain_of};
@@ -78,7 +78,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), IdentityError> {
     written().map_err(|e| IdentityError(format!("{} cannot be written: {e}", path.display())))
 }
 
-fn at(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
+fn timestamp(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
     OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| IdentityError::new("the number of days is out of range"))
 }
 
@@ -88,26 +88,28 @@ fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), Identi
     let key = KeyPair::generate().map_err(&failed)?;
     let mut params = CertificateParams::default();
     // Two CAs of one domain need different names, because verifiers look up the issuer by name.
-    let mark: String = key.public_key_raw().iter().rev().take(3).map(|b| format!("{b:02x}")).collect();
+    let key_suffix: String = key.public_key_raw().iter().rev().take(3).map(|b| format!("{b:02x}")).collect();
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, format!("Tidegate authority {domain} {} {mark}", day(now)));
-    params.subject_alt_names = vec![SanType::URI(text(&format!("spiffe://{domain}"))?)];
+    params
+        .distinguished_name
+        .push(DnType::CommonName, format!("Tidegate authority {domain} {} {key_suffix}", day(now)));
+    params.subject_alt_names = vec![SanType::URI(ia5_string(&format!("spiffe://{domain}"))?)];
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    (params.not_before, params.not_after) = (at(now - SKEW)?, at(now + i64::from(days) * DAY)?);
+    (params.not_before, params.not_after) = (timestamp(now - SKEW)?, timestamp(now + i64::from(days) * DAY)?);
     let certificate = params.self_signed(&key).map_err(&failed)?;
     Ok((key, certificate.pem()))
 }
 
-fn text(text: &str) -> Result<Ia5String, IdentityError> {
+fn ia5_string(text: &str) -> Result<Ia5String, IdentityError> {
     Ia5String::try_from(text)
         .map_err(|_| IdentityError(format!("`{text}` has a character that is not allowed in a certificate")))
 }
 
 /// Splits a PEM text into certificates, each with its own text.
 fn split_pem(text: &str) -> Result<Vec<(String, CertificateDer<'static>)>, rustls::pki_types::pem::Error> {
-    let whole = text.split_inclusive("-----END CERTIFICATE-----").filter(|part| !part.trim().is_empty());
-    whole.map(|part| Ok((format!("{}\n", part.trim()), CertificateDer::from_pem_slice(part.as_bytes())?))).collect()
+    let blocks = text.split_inclusive("-----END CERTIFICATE-----").filter(|part| !part.trim().is_empty());
+    blocks.map(|part| Ok((format!("{}\n", part.trim()), CertificateDer::from_pem_slice(part.as_bytes())?))).collect()
 }
 
 impl CertificateAuthority {
@@ -147,9 +149,10 @@ impl CertificateAuthority {
         let broken = |why: &str| IdentityError(format!("{} {why}: restore both files from a copy", ca.display()));
         let text = fs::read_to_string(&ca).map_err(|e| broken(&format!("cannot be read ({e})")))?;
         let mut trusted = split_pem(&text).map_err(|e| broken(&format!("cannot be read ({e})")))?;
-        let own = trusted.iter().position(|(_, der)| matches_key(der, &key));
-        let own = own.ok_or_else(|| broken(&format!("has no certificate for the key in {}", key_file.display())))?;
-        trusted.swap(0, own);
+        let signing = trusted.iter().position(|(_, der)| matches_key(der, &key));
+        let signing =
+            signing.ok_or_else(|| broken(&format!("has no certificate for the key in {}", key_file.display())))?;
+        trusted.swap(0, signing);
         let issuer = Issuer::from_ca_cert_der(&trusted[0].1, key).map_err(rcgen_error("the CA cannot be used"))?;
         let trusted: Option<Vec<_>> =
             trusted.into_iter().map(|(lines, der)| Some((lines, Certificate::read(&der)?))).collect();
@@ -225,21 +228,21 @@ impl CertificateAuthority {
         validity: i64,
         out: &Path,
     ) -> Result<Certificate, IdentityError> {
-        let last = self.signing_certificate().not_after;
-        if last <= now {
+        let ca_expiry = self.signing_certificate().not_after;
+        if ca_expiry <= now {
             let hint = "`tidegate pki rotate --ca add` begins a new one";
-            return Err(IdentityError(format!("the CA expired on {}: {hint}", day(last))));
+            return Err(IdentityError(format!("the CA expired on {}: {hint}", day(ca_expiry))));
         }
         let failed = rcgen_error("cannot create the certificate");
         let key = KeyPair::generate().map_err(&failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, id.rsplit('/').next().unwrap_or(id));
-        params.subject_alt_names = vec![SanType::URI(text(id)?)];
+        params.subject_alt_names = vec![SanType::URI(ia5_string(id)?)];
         for host in hosts {
             params.subject_alt_names.push(match host.parse::<IpAddr>() {
                 Ok(ip) => SanType::IpAddress(ip),
-                Err(_) => SanType::DnsName(text(host)?),
+                Err(_) => SanType::DnsName(ia5_string(host)?),
             });
         }
         params.is_ca = IsCa::ExplicitNoCa;
@@ -251,8 +254,8 @@ impl CertificateAuthority {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         // A certificate never outlives its CA.
-        let ends = (now + validity).min(last);
-        (params.not_before, params.not_after) = (at(now - SKEW)?, at(ends)?);
+        let ends = (now + validity).min(ca_expiry);
+        (params.not_before, params.not_after) = (timestamp(now - SKEW)?, timestamp(ends)?);
         let certificate = params.signed_by(&key, &self.issuer).map_err(&failed)?;
         write(out, &format!("{}{}", certificate.pem(), key.serialize_pem()), 0o600)?;
         Certificate::read(certificate.der()).ok_or_else(|| IdentityError::new("the new certificate cannot be read"))
@@ -283,13 +286,13 @@ impl CertificateAuthority {
         };
         if step != due {
             return Err(IdentityError::new(match due {
-                CaRotationStep::Add => "there is one authority alone: next is `tidegate pki rotate --ca add`",
-                CaRotationStep::Use => "the new authority does not sign yet: next is `tidegate pki rotate --ca use`",
-                CaRotationStep::Drop => "the old authority is trusted still: next is `tidegate pki rotate --ca drop`",
+                CaRotationStep::Add => "no CA rotation is in progress: start one with `tidegate pki rotate --ca add`",
+                CaRotationStep::Use => "the new CA does not sign yet: run `tidegate pki rotate --ca use`",
+                CaRotationStep::Drop => "the old CA is still trusted: run `tidegate pki rotate --ca drop`",
             }));
         }
-        let signed_by_old_ca = |(_, seen): &(PathBuf, Certificate)| {
-            seen.issuer != self.signing_certificate().subject && seen.not_after > now
+        let signed_by_old_ca = |(_, certificate): &(PathBuf, Certificate)| {
+            certificate.issuer != self.signing_certificate().subject && certificate.not_after > now
         };
         if step == CaRotationStep::Drop
             && let Some((file, _)) = self.issued().into_iter().find(signed_by_old_ca)

@@ -1,6 +1,6 @@
 //! Parses the certificate fields used for roles and messages. Verification happens elsewhere.
 
-use rustls::CertificateError as E;
+use rustls::CertificateError;
 use std::net::IpAddr;
 use time::OffsetDateTime;
 use x509_parser::extensions::GeneralName;
@@ -66,18 +66,20 @@ impl Certificate {
     pub(crate) fn rejection_message(&self, error: &rustls::Error, ca: &str) -> String {
         let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
         let why = match error {
-            E::Expired | E::ExpiredContext { .. } => {
+            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
                 format!(
                     "it expired on {}: renew it with `tidegate pki rotate` where it was issued",
                     day(self.not_after)
                 )
             }
-            E::NotValidYet | E::NotValidYetContext { .. } => {
+            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
                 format!("it is not valid until {}: check the clocks of both hosts", day(self.not_before))
             }
-            E::UnknownIssuer => format!("it was signed by `{}`, which is not a CA in {ca}", self.issuer),
-            E::BadSignature => format!("`{}` in {ca} did not sign it: another CA has the same name", self.issuer),
-            E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
+            CertificateError::UnknownIssuer => format!("it was signed by `{}`, which is not a CA in {ca}", self.issuer),
+            CertificateError::BadSignature => {
+                format!("`{}` in {ca} did not sign it: another CA has the same name", self.issuer)
+            }
+            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
                 "its key usage does not allow this end of a connection".to_owned()
             }
             other => other.to_string(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
 /// The reply to plaintext on a TLS port. Clients see it in their error.
-pub(crate) const TLS_HERE: &str =
+pub(crate) const TLS_REQUIRED: &str =
     "this port speaks TLS: use https:// and name certificates with --tls-cert and --tls-ca";
 
 /// Fragments of TLS library errors, and what they mean between Tidegate components. Alert names are from RFC 8446,
@@ -86,11 +86,11 @@ pub async fn connect_to(
 
 /// Parses and checks a server address. TLS needs certificates, and plaintext is permitted only to this host or if
 /// `allowed`. `shown` names the address in errors, as in `--server http://10.0.0.1:8401`.
-pub fn check_url(shown: &str, url: &str, certified: bool, allowed: bool) -> Result<Uri, IdentityError> {
+pub fn check_url(shown: &str, url: &str, has_certificates: bool, allowed: bool) -> Result<Uri, IdentityError> {
     let form = "write https://HOST:PORT, or http://HOST:PORT for plain text";
     let uri: Uri = url.parse().map_err(|e| IdentityError(format!("{shown}: {e}: {form}")))?;
     match uri.scheme_str() {
-        Some("https") if certified => {}
+        Some("https") if has_certificates => {}
         Some("https") => {
             return Err(IdentityError(format!("{shown} needs certificates: name them with --tls-cert and --tls-ca")));
         }
@@ -108,12 +108,12 @@ pub fn is_local_address(address: &str) -> bool {
     let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
     let authority = authority.split('/').next().unwrap_or_default();
     // Connecting to the unspecified address reaches this host.
-    let near = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+    let local = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
     if let Ok(at) = authority.parse::<SocketAddr>() {
-        return near(at.ip());
+        return local(at.ip());
     }
     let host = authority.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(authority, |(h, _)| h);
-    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(near)
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(local)
 }
 
 /// Rejects plaintext on these non-local addresses, unless `allowed`.
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn only_literal_local_addresses_are_local() {
-        for near in [
+        for local in [
             "127.0.0.1:1",
             "http://127.9.9.9:1/x",
             "https://[::1]:1",
@@ -147,19 +147,19 @@ mod tests {
             "http://localhost",
             "0.0.0.0:1",
         ] {
-            assert!(is_local_address(near), "{near}");
+            assert!(is_local_address(local), "{local}");
         }
-        for far in
+        for remote in
             ["10.0.0.1:1", "http://server.example:1", "127.0.0.1.example:1", "http://127.0.0.1:1@far.example", ""]
         {
-            assert!(!is_local_address(far), "{far}");
+            assert!(!is_local_address(remote), "{remote}");
         }
     }
 
     #[test]
     fn url_needs_tls_unless_local_or_allowed() {
-        let check = |url: &str, certified, allowed| {
-            check_url(&format!("--server {url}"), url, certified, allowed)
+        let check = |url: &str, has_certificates, allowed| {
+            check_url(&format!("--server {url}"), url, has_certificates, allowed)
                 .map(|_| ())
                 .map_err(|error| error.to_string())
         };
@@ -181,11 +181,11 @@ mod tests {
     #[test]
     fn remote_plain_text_is_refused_with_both_remedies() {
         assert_eq!(refuse_plain_text(&[], false), Ok(()));
-        let far = ["10.0.0.1:8401".to_owned(), "10.0.0.1:8400".to_owned()];
-        let message = refuse_plain_text(&far, false).unwrap_err().to_string();
+        let remote = ["10.0.0.1:8401".to_owned(), "10.0.0.1:8400".to_owned()];
+        let message = refuse_plain_text(&remote, false).unwrap_err().to_string();
         for fragment in ["10.0.0.1:8401 and 10.0.0.1:8400", "--tls-cert", "--tls-ca", "--insecure-plaintext"] {
             assert!(message.contains(fragment), "{message}");
         }
-        assert_eq!(refuse_plain_text(&far, true), Ok(()));
+        assert_eq!(refuse_plain_text(&remote, true), Ok(()));
     }
 }

@@ -13,8 +13,8 @@ use tokio::time::MissedTickBehavior;
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs `poll` periodically on a blocking thread, forever. `at` names the files in the log.
-pub(crate) async fn poll_forever(at: &str, poll: impl Fn() + Send + Sync + 'static) {
+/// Runs `poll` periodically on a blocking thread, forever. `label` names the files in the log.
+pub(crate) async fn poll_forever(label: &str, poll: impl Fn() + Send + Sync + 'static) {
     let poll = Arc::new(poll);
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -22,7 +22,7 @@ pub(crate) async fn poll_forever(at: &str, poll: impl Fn() + Send + Sync + 'stat
         ticks.tick().await;
         let this = Arc::clone(&poll);
         if tokio::task::spawn_blocking(move || this()).await.is_err() {
-            tracing::error!("checking {at} failed; retrying");
+            tracing::error!("checking {label} failed; retrying");
         }
     }
 }
@@ -42,9 +42,9 @@ impl ReloadStatus {
             *self = Self::default();
             return None;
         };
-        let again = self.error.as_ref() == Some(&error);
-        let should_log = again && !self.logged;
-        *self = Self { error: Some(error.clone()), logged: again };
+        let is_repeated = self.error.as_ref() == Some(&error);
+        let should_log = is_repeated && !self.logged;
+        *self = Self { error: Some(error.clone()), logged: is_repeated };
         should_log.then_some(error)
     }
 }
@@ -58,11 +58,11 @@ struct WatchedFile {
 }
 
 impl WatchedFile {
-    /// Polls once and passes changed contents to `take`. Returns an error if it should be logged now.
-    fn poll<E: Display>(&mut self, path: &Path, take: &impl Fn(&str) -> Result<(), E>) -> Option<IdentityError> {
+    /// Polls once and passes changed contents to `apply`. Returns an error if it should be logged now.
+    fn poll<E: Display>(&mut self, path: &Path, apply: &impl Fn(&str) -> Result<(), E>) -> Option<IdentityError> {
         let found = secret::read(path).map_err(IdentityError::from).and_then(|text| {
             if self.accepted.as_ref() != Some(&text) {
-                take(&text).map_err(|why| IdentityError(format!("{}, {why}", path.display())))?;
+                apply(&text).map_err(|why| IdentityError(format!("{}, {why}", path.display())))?;
                 self.accepted = Some(text);
             }
             Ok(())
@@ -71,17 +71,17 @@ impl WatchedFile {
     }
 }
 
-/// Passes the contents of the secret file `path` to `take`, immediately and on every change, forever. If `take` rejects
-/// them (with the line and a hint) or the file is unreadable, the previous contents stay and the error is logged.
-pub async fn follow<E: Display>(path: PathBuf, take: impl Fn(&str) -> Result<(), E> + Send + Sync + 'static) {
-    let (at, file) = (path.display().to_string(), Mutex::new(WatchedFile::default()));
+/// Passes the contents of the secret file `path` to `apply`, immediately and on every change, forever. If `apply`
+/// rejects them or the file is unreadable, the previous contents stay and the error is logged.
+pub async fn follow<E: Display>(path: PathBuf, apply: impl Fn(&str) -> Result<(), E> + Send + Sync + 'static) {
+    let (label, file) = (path.display().to_string(), Mutex::new(WatchedFile::default()));
     let poll = move || {
-        let error = file.lock().unwrap_or_else(PoisonError::into_inner).poll(&path, &take);
+        let error = file.lock().unwrap_or_else(PoisonError::into_inner).poll(&path, &apply);
         if let Some(error) = error {
             tracing::error!("a changed file is refused; its previous contents stay in effect: {error}");
         }
     };
-    poll_forever(&at, poll).await;
+    poll_forever(&label, poll).await;
 }
 
 #[cfg(test)]
@@ -99,29 +99,33 @@ mod tests {
             fs::write(&path, text).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
         };
-        let taken = RefCell::new(Vec::new());
-        let take = |text: &str| {
+        let applied = RefCell::new(Vec::new());
+        let apply = |text: &str| {
             if text == "bad" {
                 return Err("line 1: fix it".to_owned());
             }
-            taken.borrow_mut().push(text.to_owned());
+            applied.borrow_mut().push(text.to_owned());
             Ok(())
         };
         let mut file = WatchedFile::default();
-        let mut poll = || file.poll(&path, &take).map(|error| error.to_string());
+        let mut poll = || file.poll(&path, &apply).map(|error| error.to_string());
         write("anna bert", 0o600);
         assert_eq!([poll(), poll()], [None, None]);
         write("anna", 0o600);
         assert_eq!(poll(), None);
-        assert_eq!(*taken.borrow(), ["anna bert", "anna"], "each once");
+        assert_eq!(*applied.borrow(), ["anna bert", "anna"], "each version is applied once");
         write("bad", 0o600);
         let expected = format!("{}, line 1: fix it", path.display());
-        assert_eq!([poll(), poll(), poll()], [None, Some(expected), None], "it might have been half written at first");
+        assert_eq!(
+            [poll(), poll(), poll()],
+            [None, Some(expected), None],
+            "an error is logged only when it is seen twice"
+        );
         write("bert", 0o644);
         assert_eq!(poll(), None);
-        assert!(poll().is_some_and(|fault| fault.contains("chmod 600")), "a different error is reported too");
+        assert!(poll().is_some_and(|error| error.contains("chmod 600")), "a different error is reported too");
         write("bert", 0o600);
         assert_eq!(poll(), None);
-        assert_eq!(*taken.borrow(), ["anna bert", "anna", "bert"]);
+        assert_eq!(*applied.borrow(), ["anna bert", "anna", "bert"]);
     }
 }

@@ -38,7 +38,7 @@ impl Identity {
     /// Loads the certificates that the flags name, or returns `None` if there are none. They must be for `role`, and
     /// for `name` if given.
     pub fn open(args: &TlsArgs, role: ComponentRole, name: Option<&str>) -> Result<Option<Arc<Self>>, IdentityError> {
-        let Some(identity) = Self::of(args, Some((role, name.map(str::to_owned))))? else { return Ok(None) };
+        let Some(identity) = Self::unloaded(args, Some((role, name.map(str::to_owned))))? else { return Ok(None) };
         identity.install(args.read()?)?;
         Ok(Some(Arc::new(identity)))
     }
@@ -50,7 +50,7 @@ impl Identity {
         role: ComponentRole,
         name: Option<&str>,
     ) -> Result<Option<Arc<Self>>, IdentityError> {
-        let Some(identity) = Self::of(args, Some((role, name.map(str::to_owned))))? else { return Ok(None) };
+        let Some(identity) = Self::unloaded(args, Some((role, name.map(str::to_owned))))? else { return Ok(None) };
         if let Err(error) = args.read().and_then(|files| identity.install(files)) {
             tracing::error!("no server can be reached until this is fixed: {error}");
             *identity.reload_status() = ReloadStatus { error: Some(error), logged: true };
@@ -60,12 +60,16 @@ impl Identity {
 
     /// Loads a certificate of any role, or only the trusted CAs, for a program that anybody may run.
     pub fn open_any_role(args: &TlsArgs) -> Result<Option<Self>, IdentityError> {
-        let Some(identity) = Self::of(args, None)? else { return Ok(None) };
+        let Some(identity) = Self::unloaded(args, None)? else { return Ok(None) };
         identity.install(args.read()?)?;
         Ok(Some(identity))
     }
 
-    fn of(args: &TlsArgs, wanted: Option<(ComponentRole, Option<String>)>) -> Result<Option<Self>, IdentityError> {
+    /// Checks the flags and returns an identity whose files are not read yet, or `None` if TLS is not configured.
+    fn unloaded(
+        args: &TlsArgs,
+        wanted: Option<(ComponentRole, Option<String>)>,
+    ) -> Result<Option<Self>, IdentityError> {
         if !args.is_given() {
             return Ok(None);
         }
@@ -84,10 +88,10 @@ impl Identity {
         let file = self.args.cert_path();
         if let Some((role, name)) = &self.wanted {
             let component = own.component.as_ref().ok_or_else(|| {
-                let (called, hint) = (own.certificate.display_name(), role.issued_by());
+                let (subject, hint) = (own.certificate.display_name(), role.issued_by());
                 IdentityError(format!(
-                    "{file}: the certificate of `{called}` names no Tidegate component: {hint} issues one that does, and \
-                     --tls-role maps the ids of another PKI to roles"
+                    "{file}: the certificate of `{subject}` names no Tidegate component: {hint} issues one that does, \
+                     and --tls-role maps the ids of another PKI to roles"
                 ))
             })?;
             expect(Some(&component.to_string()), *role, name.as_deref())
@@ -160,15 +164,15 @@ impl Identity {
             .map(|expiry| (expiry - now()).div_euclid(86_400))
     }
 
-    /// Includes the certificate in `file` in [`Self::days_left`] and the metrics, labelled `of`: the store or a
-    /// listener.
-    pub fn track_expiry(&self, of: &'static str, file: &Path) {
-        self.others.lock().unwrap_or_else(PoisonError::into_inner).insert(of, file.to_owned());
+    /// Includes the certificate in `file` in [`Self::days_left`] and the metrics, with `label` as the value of
+    /// the metric's `of` label.
+    pub fn track_expiry(&self, label: &'static str, file: &Path) {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner).insert(label, file.to_owned());
     }
 
     fn other_expiries(&self) -> BTreeMap<&'static str, i64> {
         let others = self.others.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        others.into_iter().filter_map(|(of, file)| Some((of, crate::ca::issued(&file).ok()?.not_after))).collect()
+        others.into_iter().filter_map(|(label, file)| Some((label, crate::ca::issued(&file).ok()?.not_after))).collect()
     }
 
     /// The certificate's role and name.
@@ -216,9 +220,9 @@ impl Identity {
         if let Some(loaded) = self.loaded.load().as_ref() {
             let own = loaded.own.as_ref().map(|own| ("own", own.certificate.not_after));
             let ca = loaded.issuer.as_ref().map(|certificate| ("authority", certificate.not_after));
-            own.into_iter().chain(ca).for_each(|(of, at)| expiry.with_label_values(&[of]).set(at));
+            own.into_iter().chain(ca).for_each(|(label, at)| expiry.with_label_values(&[label]).set(at));
         }
-        self.other_expiries().into_iter().for_each(|(of, at)| expiry.with_label_values(&[of]).set(at));
+        self.other_expiries().into_iter().for_each(|(label, at)| expiry.with_label_values(&[label]).set(at));
         let help = "1 while the certificate files cannot be used and the previous certificates stay in use.";
         let unusable = IntGauge::new("tidegate_certificate_files_refused", help)?;
         unusable.set(i64::from(self.reload_status().logged));

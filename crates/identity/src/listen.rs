@@ -3,7 +3,7 @@
 //! Bounds concurrent handshakes and rate-limits the logging of rejections. Plaintext on a TLS port gets an explanation
 //! in the client's own protocol.
 
-use crate::connect::{TLS_HERE, explain_tls_error};
+use crate::connect::{TLS_REQUIRED, explain_tls_error};
 use crate::verify::with_rejection_reason;
 use crate::{ComponentId, ComponentRole, Identity, IdentityError, PortProtocol};
 use rustls::server::ServerConnection;
@@ -128,7 +128,7 @@ impl Listener {
         Ok(Self { ready, local, _accepting: accepting })
     }
 
-    /// Returns the connection stream for `tonic`. Every request carries `info` of its peer.
+    /// Returns the connection stream for `tonic`. Every request carries the result of calling `info` on its peer.
     pub fn incoming<C: 'static>(
         self,
         info: impl Fn(Peer) -> C + Send + 'static,
@@ -224,8 +224,8 @@ impl PortAcceptor {
         }
         let config = match identity.server_config(self.protocol) {
             Ok(config) => config,
-            Err(fault) => {
-                self.refuse(identity, address, "no_identity", &fault.to_string());
+            Err(error) => {
+                self.refuse(identity, address, "no_identity", &error.to_string());
                 return None;
             }
         };
@@ -268,9 +268,9 @@ impl PortAcceptor {
         let now = Instant::now();
         logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
         // Rejected clients retry, so rate-limit the log.
-        let complaint = (address.ip(), why.to_owned());
-        if logged.len() < LOGGED_MAX && !logged.contains_key(&complaint) {
-            logged.insert(complaint, now);
+        let log_key = (address.ip(), why.to_owned());
+        if logged.len() < LOGGED_MAX && !logged.contains_key(&log_key) {
+            logged.insert(log_key, now);
             tracing::warn!(%address, reason, "connection refused: {why}");
         }
     }
@@ -293,10 +293,10 @@ fn reason(error: &io::Error) -> (&'static str, String) {
     ("broken", explain_tls_error(&text))
 }
 
-/// Sends [`TLS_HERE`] to an HTTP/1 client, or to an HTTP/2 client as an empty SETTINGS and a GOAWAY with
+/// Sends [`TLS_REQUIRED`] to an HTTP/1 client, or to an HTTP/2 client as an empty SETTINGS and a GOAWAY with
 /// INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).
 async fn answer_in_plain(mut tcp: TcpStream, http2: bool) {
-    let message = TLS_HERE.as_bytes();
+    let message = TLS_REQUIRED.as_bytes();
     let answer = if http2 {
         let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
         let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];

@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// The first path segment of our ids, so that a trust domain can hold other workloads too.
-const OURS: &str = "tidegate";
+const PRODUCT_SEGMENT: &str = "tidegate";
 /// The id prefix (SPIFFE-ID standard, section 2).
 const SCHEME: &str = "spiffe://";
 
@@ -111,7 +111,7 @@ impl ComponentId {
     /// `spiffe://DOMAIN/tidegate/edge/edge-de`.
     #[must_use]
     pub fn id(&self, domain: &str) -> String {
-        format!("{SCHEME}{domain}/{OURS}/{self}")
+        format!("{SCHEME}{domain}/{PRODUCT_SEGMENT}/{self}")
     }
 }
 
@@ -146,10 +146,10 @@ impl FromStr for RoleMapping {
     type Err = RoleError;
     fn from_str(text: &str) -> Result<Self, RoleError> {
         let form = "write ROLE[/NAME]=ID, as in prober=spiffe://corp.example/ns/probers/sa/*";
-        let (who, id) = text.split_once('=').ok_or_else(|| RoleError(format!("`{text}` has no `=`: {form}")))?;
-        let (role, name) = who.split_once('/').map_or((who, None), |(role, name)| (role, Some(name)));
+        let (component, id) = text.split_once('=').ok_or_else(|| RoleError(format!("`{text}` has no `=`: {form}")))?;
+        let (role, name) = component.split_once('/').map_or((component, None), |(role, name)| (role, Some(name)));
         let role = role.parse()?;
-        let name = name.map(|name| ComponentId::new(role, name)).transpose()?.map(|who| who.name);
+        let name = name.map(|name| ComponentId::new(role, name)).transpose()?.map(|component| component.name);
         let (id, is_prefix) = id.strip_suffix('*').map_or((id, false), |id| (id, true));
         // Without a complete trust domain, a pattern would match everybody.
         if domain_of(id).is_none() || !id[SCHEME.len()..].contains('/') {
@@ -189,11 +189,12 @@ pub(crate) struct Roles {
 impl Roles {
     /// Returns the role and name for this id.
     pub(crate) fn of(&self, id: &str) -> Option<ComponentId> {
-        if let Some(who) = self.mapped.iter().find_map(|mapped| mapped.of(id)) {
-            return Some(who);
+        if let Some(component) = self.mapped.iter().find_map(|mapped| mapped.of(id)) {
+            return Some(component);
         }
         let domain = domain_of(id).filter(|found| self.domain.as_deref().is_none_or(|ours| ours == *found))?;
-        let path = id[SCHEME.len() + domain.len()..].strip_prefix('/')?.strip_prefix(OURS)?.strip_prefix('/')?;
+        let path =
+            id[SCHEME.len() + domain.len()..].strip_prefix('/')?.strip_prefix(PRODUCT_SEGMENT)?.strip_prefix('/')?;
         let (role, name) = path.split_once('/')?;
         ComponentId::new(role.parse().ok()?, name).ok()
     }
@@ -202,8 +203,10 @@ impl Roles {
     pub(crate) fn servers(&self) -> Vec<(String, bool)> {
         let mapped =
             self.mapped.iter().filter(|m| m.role == ComponentRole::Server).map(|m| (m.id.clone(), m.is_prefix));
-        let ours =
-            self.domain.iter().map(|domain| (format!("{SCHEME}{domain}/{OURS}/{}/", ComponentRole::Server), true));
+        let ours = self
+            .domain
+            .iter()
+            .map(|domain| (format!("{SCHEME}{domain}/{PRODUCT_SEGMENT}/{}/", ComponentRole::Server), true));
         ours.chain(mapped).collect()
     }
 }
@@ -212,9 +215,9 @@ impl Roles {
 /// [`ComponentId`]. `None` means an allowed plaintext peer, whose own claim is trusted. An error is a message for the
 /// peer.
 pub fn expect(proven: Option<&str>, role: ComponentRole, name: Option<&str>) -> Result<(), RoleError> {
-    let Some(who) = proven else { return Ok(()) };
-    let (is, called) = who.split_once('/').unwrap_or((who, ""));
-    if is == role.as_str() && name.is_none_or(|name| name == called) {
+    let Some(component) = proven else { return Ok(()) };
+    let (peer_role, peer_name) = component.split_once('/').unwrap_or((component, ""));
+    if peer_role == role.as_str() && name.is_none_or(|name| name == peer_name) {
         return Ok(());
     }
     let article =
@@ -222,7 +225,7 @@ pub fn expect(proven: Option<&str>, role: ComponentRole, name: Option<&str>) -> 
     let wanted = name.map_or_else(|| format!("{article} {role}"), |name| format!("`{role}/{name}`"));
     let hint = role.issued_by();
     Err(RoleError(format!(
-        "the certificate is of `{who}`, but only {wanted} is allowed here: {hint} issues such a certificate"
+        "the certificate is of `{component}`, but only {wanted} is allowed here: {hint} issues such a certificate"
     )))
 }
 
@@ -238,10 +241,10 @@ mod tests {
     #[test]
     fn our_ids_map_to_a_role() {
         for role in ComponentRole::ALL {
-            let who = ComponentId::new(role, "a-1").unwrap();
-            assert_eq!(roles(&[]).of(&who.id("tidegate.internal")), Some(who.clone()));
-            assert_eq!(roles(&[]).of(&who.id("elsewhere.example")), None, "another trust domain");
-            assert_eq!(Roles::default().of(&who.id("elsewhere.example")), Some(who));
+            let component = ComponentId::new(role, "a-1").unwrap();
+            assert_eq!(roles(&[]).of(&component.id("tidegate.internal")), Some(component.clone()));
+            assert_eq!(roles(&[]).of(&component.id("elsewhere.example")), None, "another trust domain");
+            assert_eq!(Roles::default().of(&component.id("elsewhere.example")), Some(component));
         }
         for foreign_id in [
             "spiffe://tidegate.internal/tidegate/edge",
@@ -266,7 +269,7 @@ mod tests {
             "prober=spiffe://corp.example/ns/probers/sa/*",
             "edge/edge-de=spiffe://corp.example/ns/berlin/*",
         ]);
-        for (id, who) in [
+        for (id, component) in [
             ("spiffe://corp.example/ns/tidegate/sa/control", Some("server/control")),
             ("spiffe://corp.example/ns/tidegate/sa/control-2", None),
             ("spiffe://corp.example/ns/probers/sa/aws-1", Some("prober/aws-1")),
@@ -275,7 +278,7 @@ mod tests {
             ("spiffe://corp.example/ns/paris/sa/envoy", None),
             ("spiffe://tidegate.internal/tidegate/edge/edge-fr", Some("edge/edge-fr")),
         ] {
-            assert_eq!(roles.of(id).map(|w| w.to_string()).as_deref(), who, "{id}");
+            assert_eq!(roles.of(id).map(|w| w.to_string()).as_deref(), component, "{id}");
         }
         assert_eq!(roles.servers().len(), 2);
     }

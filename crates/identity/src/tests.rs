@@ -9,7 +9,7 @@ use crate::{
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tempfile::TempDir;
@@ -30,14 +30,14 @@ fn now() -> i64 {
 /// A CA and its issued certificates.
 struct Pki {
     dir: TempDir,
-    authority: CertificateAuthority,
+    issuer: CertificateAuthority,
 }
 
 impl Pki {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let authority = CertificateAuthority::init(&dir.path().join("pki"), "tidegate.internal", now(), 30).unwrap();
-        Self { dir, authority }
+        let issuer = CertificateAuthority::init(&dir.path().join("pki"), "tidegate.internal", now(), 30).unwrap();
+        Self { dir, issuer }
     }
 
     fn ca(&self) -> PathBuf {
@@ -51,7 +51,7 @@ impl Pki {
         let who = ComponentId::new(role, name).unwrap();
         // Remove any previous file, because `issue` never overwrites.
         let _ = fs::remove_file(&out);
-        self.authority.issue(&who, &hosts, now() - days_ago * DAY, 10, &out).unwrap();
+        self.issuer.issue(&who, &hosts, now() - days_ago * DAY, 10, &out).unwrap();
         TlsArgs { tls_cert: Some(out), tls_ca: Some(self.ca()), ..TlsArgs::default() }
     }
 
@@ -91,7 +91,7 @@ async fn serve(identity: Option<Arc<Identity>>, plain_too: bool) -> SocketAddr {
     at
 }
 
-async fn serve_by(args: &TlsArgs) -> (Arc<Identity>, SocketAddr) {
+async fn serve_with(args: &TlsArgs) -> (Arc<Identity>, SocketAddr) {
     let identity = Identity::open(args, ComponentRole::Server, None).unwrap().unwrap();
     let at = serve(Some(Arc::clone(&identity)), false).await;
     (identity, at)
@@ -113,14 +113,14 @@ async fn refusal(url: &str, args: &TlsArgs) -> String {
     call(url, args).await.expect_err("the peer was accepted")
 }
 
-fn shows(identity: &Identity, line: &str) -> bool {
+fn has_metric(identity: &Identity, line: &str) -> bool {
     identity.page().lines().any(|l| l == line)
 }
 
 #[tokio::test]
 async fn expected_peer_is_accepted_and_other_identities_are_rejected() {
     let pki = Pki::new();
-    let (_, at) = serve_by(&pki.server()).await;
+    let (_, at) = serve_with(&pki.server()).await;
     let url = format!("https://{at}");
     assert_eq!(call(&url, &pki.edge()).await, Ok(()));
     for (role, name) in
@@ -134,26 +134,26 @@ async fn expected_peer_is_accepted_and_other_identities_are_rejected() {
 #[tokio::test]
 async fn untrusted_peer_is_rejected_at_both_ends() {
     let (pki, other) = (Pki::new(), Pki::new());
-    let (identity, at) = serve_by(&pki.server()).await;
+    let (identity, at) = serve_with(&pki.server()).await;
     let url = format!("https://{at}");
     let message = refusal(&url, &other.edge()).await;
     assert!(message.contains("s-1` is refused") && message.contains("not a CA in"), "{message}");
     // A client that trusts the server is not thereby trusted by it.
     let message = refusal(&url, &TlsArgs { tls_ca: Some(pki.ca()), ..other.edge() }).await;
     assert!(message.contains("does not trust the CA"), "{message}");
-    assert!(shows(&identity, "tidegate_tls_refused_total{reason=\"certificate\"} 1"), "{}", identity.page());
+    assert!(has_metric(&identity, "tidegate_tls_refused_total{reason=\"certificate\"} 1"), "{}", identity.page());
     let message = refusal(&url, &TlsArgs { tls_ca: Some(pki.ca()), ..TlsArgs::default() }).await;
     assert!(message.contains("--tls-cert"), "{message}");
-    assert!(shows(&identity, "tidegate_tls_refused_total{reason=\"no_certificate\"} 1"), "{}", identity.page());
+    assert!(has_metric(&identity, "tidegate_tls_refused_total{reason=\"no_certificate\"} 1"), "{}", identity.page());
 }
 
 #[tokio::test]
 async fn expired_certificate_is_rejected_with_its_date() {
     let pki = Pki::new();
-    let (_, at) = serve_by(&pki.server()).await;
+    let (_, at) = serve_with(&pki.server()).await;
     let message = refusal(&format!("https://{at}"), &pki.issue(ComponentRole::Edge, "edge-de", &[], 11)).await;
     assert!(message.contains("this program's certificate has expired"), "{message}");
-    let (_, at) = serve_by(&pki.issue(ComponentRole::Server, "s-old", &["127.0.0.1"], 11)).await;
+    let (_, at) = serve_with(&pki.issue(ComponentRole::Server, "s-old", &["127.0.0.1"], 11)).await;
     let message = refusal(&format!("https://{at}"), &pki.edge()).await;
     let day = crate::day(now() - DAY);
     assert!(message.contains("server/s-old") && message.contains(&format!("expired on {day}")), "{message}");
@@ -163,12 +163,12 @@ async fn expired_certificate_is_rejected_with_its_date() {
 async fn server_is_verified_by_role_and_host_names() {
     let pki = Pki::new();
     let named = pki.issue(ComponentRole::Server, "s-2", &["server.example", "10.0.0.1"], 0);
-    let (_, at) = serve_by(&named).await;
+    let (_, at) = serve_with(&named).await;
     let message = refusal(&format!("https://{at}"), &pki.edge()).await;
     assert!(message.contains("is valid for server.example, 10.0.0.1 and not for 127.0.0.1"), "{message}");
     assert!(message.contains("--san 127.0.0.1"), "{message}");
     // No host names, as is common for certificates from SPIFFE tools.
-    let (_, at) = serve_by(&pki.issue(ComponentRole::Server, "s-3", &[], 0)).await;
+    let (_, at) = serve_with(&pki.issue(ComponentRole::Server, "s-3", &[], 0)).await;
     assert!(refusal(&format!("https://{at}"), &named).await.contains("of `server/s-2`"), "a server is not an edge");
     let edge = TlsArgs { tls_cert: Some(pki.dir.path().join("edge-edge-de.pem")), ..named };
     assert_eq!(call(&format!("https://{at}"), &edge).await, Ok(()));
@@ -180,7 +180,7 @@ async fn server_is_verified_by_role_and_host_names() {
 #[tokio::test]
 async fn plaintext_and_tls_mismatch_is_explained() {
     let pki = Pki::new();
-    let (identity, at) = serve_by(&pki.server()).await;
+    let (identity, at) = serve_with(&pki.server()).await;
     let message = refusal(&format!("http://{at}"), &pki.edge()).await;
     assert!(message.contains("this port speaks TLS: use https://"), "{message}");
     let mut browser = TcpStream::connect(at).await.unwrap();
@@ -188,7 +188,7 @@ async fn plaintext_and_tls_mismatch_is_explained() {
     let mut answer = String::new();
     browser.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("this port speaks TLS"), "{answer}");
-    assert!(shows(&identity, "tidegate_tls_refused_total{reason=\"plain_text\"} 2"), "{}", identity.page());
+    assert!(has_metric(&identity, "tidegate_tls_refused_total{reason=\"plain_text\"} 2"), "{}", identity.page());
 
     let (tls_cert, tls_ca) = (Some(pki.dir.path().join("edge-edge-de.pem")), Some(pki.ca()));
     let edge = TlsArgs { tls_cert, tls_ca, ..TlsArgs::default() };
@@ -205,19 +205,19 @@ async fn plaintext_and_tls_mismatch_is_explained() {
 async fn reload_keeps_connections_and_rejects_bad_files() {
     let pki = Pki::new();
     let args = pki.server();
-    let (identity, at) = serve_by(&args).await;
+    let (identity, at) = serve_with(&args).await;
     let (url, edge) = (format!("https://{at}"), pki.edge());
     let own = Identity::open_any_role(&edge).unwrap();
     let existing = connect(Endpoint::from_shared(url.clone()).unwrap(), own.as_ref()).await.unwrap();
     assert_eq!(check(existing.clone()).await, Ok(()));
     let (file, before) = (args.tls_cert.clone().unwrap(), identity.expiry().unwrap());
 
-    pki.authority.renew(&file, now(), Some(20)).unwrap();
+    pki.issuer.renew(&file, now(), Some(20)).unwrap();
     identity.reload();
     let after = identity.expiry().unwrap();
     assert!(after > before);
     let line = format!("tidegate_certificate_ends_timestamp_seconds{{of=\"own\"}} {after}");
-    assert!(shows(&identity, &line), "{}", identity.page());
+    assert!(has_metric(&identity, &line), "{}", identity.page());
 
     let good = fs::read_to_string(&file).unwrap();
     let foreign = fs::read_to_string(edge.tls_cert.as_ref().unwrap()).unwrap();
@@ -231,22 +231,21 @@ async fn reload_keeps_connections_and_rejects_bad_files() {
         ("another role's certificate", foreign.clone()),
         ("an expired certificate", fs::read_to_string(expired).unwrap()),
     ] {
-        replace(&file, &bad);
+        fs::write(&file, &bad).unwrap();
         identity.reload();
-        assert!(shows(&identity, "tidegate_certificate_files_refused 0"), "{what}: the file may be in mid-replacement");
+        assert!(
+            has_metric(&identity, "tidegate_certificate_files_refused 0"),
+            "{what}: the file may be in mid-replacement"
+        );
         identity.reload();
-        assert!(shows(&identity, "tidegate_certificate_files_refused 1"), "{what}");
+        assert!(has_metric(&identity, "tidegate_certificate_files_refused 1"), "{what}");
         assert_eq!(identity.expiry(), Some(after), "{what}");
         assert_eq!(call(&url, &edge).await, Ok(()), "{what}");
-        replace(&file, &good);
+        fs::write(&file, &good).unwrap();
         identity.reload();
-        assert!(shows(&identity, "tidegate_certificate_files_refused 0"), "{what}");
+        assert!(has_metric(&identity, "tidegate_certificate_files_refused 0"), "{what}");
     }
     assert_eq!(check(existing).await, Ok(()), "the existing connection survives");
-}
-
-fn replace(file: &Path, text: &str) {
-    fs::write(file, text).unwrap();
 }
 
 #[test]
@@ -254,27 +253,27 @@ fn errors_name_the_file_and_give_a_hint() {
     let pki = Pki::new();
     let args = pki.server();
     let cert = args.tls_cert.clone().unwrap();
-    let wrong = |args: TlsArgs| Identity::open(&args, ComponentRole::Server, None).unwrap_err().to_string();
-    let missing = wrong(TlsArgs { tls_ca: None, ..args.clone() });
+    let open_error = |args: TlsArgs| Identity::open(&args, ComponentRole::Server, None).unwrap_err().to_string();
+    let missing = open_error(TlsArgs { tls_ca: None, ..args.clone() });
     assert!(missing.contains("--tls-ca is missing"), "{missing}");
-    let missing = wrong(TlsArgs { tls_cert: None, ..args.clone() });
+    let missing = open_error(TlsArgs { tls_cert: None, ..args.clone() });
     assert!(missing.contains("--tls-cert is missing"), "{missing}");
-    let nowhere = wrong(TlsArgs { tls_ca: Some("/nowhere/ca.pem".into()), ..args.clone() });
+    let nowhere = open_error(TlsArgs { tls_ca: Some("/nowhere/ca.pem".into()), ..args.clone() });
     assert!(nowhere.contains("/nowhere/ca.pem cannot be read"), "{nowhere}");
     fs::set_permissions(&cert, fs::Permissions::from_mode(0o644)).unwrap();
-    let open = wrong(args.clone());
+    let open = open_error(args.clone());
     assert!(open.contains(&format!("chmod 600 {}", cert.display())), "{open}");
     // With `open_or_wait` the component starts anyway, and loads the files once they are fixed.
     let waiting = Identity::open_or_wait(&args, ComponentRole::Server, None).unwrap().unwrap();
     assert!(
-        waiting.expiry().is_none() && shows(&waiting, "tidegate_certificate_files_refused 1"),
+        waiting.expiry().is_none() && has_metric(&waiting, "tidegate_certificate_files_refused 1"),
         "{}",
         waiting.page()
     );
     fs::set_permissions(&cert, fs::Permissions::from_mode(0o600)).unwrap();
     waiting.reload();
     assert!(
-        waiting.expiry().is_some() && shows(&waiting, "tidegate_certificate_files_refused 0"),
+        waiting.expiry().is_some() && has_metric(&waiting, "tidegate_certificate_files_refused 0"),
         "{}",
         waiting.page()
     );
@@ -289,25 +288,25 @@ fn files_are_never_overwritten_and_keys_are_private() {
     assert!(again.contains("already exists") && again.contains("rotate"), "{again}");
     let file = home.join("s-1.pem");
     let (who, start) = (ComponentId::new(ComponentRole::Server, "s-1").unwrap(), now());
-    let first = pki.authority.issue(&who, &["a.example".to_owned()], start, 10, &file).unwrap();
-    let again = pki.authority.issue(&who, &[], start, 10, &file).unwrap_err().to_string();
+    let first = pki.issuer.issue(&who, &["a.example".to_owned()], start, 10, &file).unwrap();
+    let again = pki.issuer.issue(&who, &[], start, 10, &file).unwrap_err().to_string();
     assert!(again.contains("s-1.pem already exists") && again.contains("pki rotate"), "{again}");
     for secret in [&file, &home.join("ca.key")] {
         assert_eq!(fs::metadata(secret).unwrap().permissions().mode() & 0o777, 0o600, "{}", secret.display());
     }
-    let renewed = pki.authority.renew(&file, start + 5 * DAY, None).unwrap();
+    let renewed = pki.issuer.renew(&file, start + 5 * DAY, None).unwrap();
     assert_eq!((&renewed.ids, &renewed.hosts), (&first.ids, &first.hosts));
     assert_eq!(renewed.not_after - first.not_after, 5 * DAY, "the validity period is unchanged");
-    assert_eq!(pki.authority.issued().len(), 1);
-    let late = pki.authority.renew(&file, start + 29 * DAY, None).unwrap();
+    assert_eq!(pki.issuer.issued().len(), 1);
+    let late = pki.issuer.renew(&file, start + 29 * DAY, None).unwrap();
     assert!(
-        late.not_after == pki.authority.signing_certificate().not_after && pki.authority.is_capped_by_ca(&late),
+        late.not_after == pki.issuer.signing_certificate().not_after && pki.issuer.is_capped_by_ca(&late),
         "no certificate outlives its CA"
     );
-    let next = pki.authority.rotate(CaRotationStep::Add, start).unwrap().rotate(CaRotationStep::Use, start).unwrap();
+    let next = pki.issuer.rotate(CaRotationStep::Add, start).unwrap().rotate(CaRotationStep::Use, start).unwrap();
     let whole = next.renew(&file, start, None).unwrap();
     assert_eq!(whole.not_after, start + 365 * DAY, "the new CA restores the full validity");
-    let message = pki.authority.renew(&file, start + 31 * DAY, None).unwrap_err().to_string();
+    let message = pki.issuer.renew(&file, start + 31 * DAY, None).unwrap_err().to_string();
     assert!(message.contains("the CA expired on") && message.contains("--ca add"), "{message}");
 }
 
@@ -323,24 +322,24 @@ async fn ca_rotation_disconnects_nobody() {
         TlsArgs { tls_ca: Some(ca), ..args.clone() }
     };
     let (server, edge) = (copy(&server, "server"), copy(&edge, "edge"));
-    let (identity, at) = serve_by(&server).await;
+    let (identity, at) = serve_with(&server).await;
     let url = format!("https://{at}");
-    let early = pki.authority.rotate(CaRotationStep::Use, now()).unwrap_err().to_string();
+    let early = pki.issuer.rotate(CaRotationStep::Use, now()).unwrap_err().to_string();
     assert!(early.contains("--ca add"), "{early}");
     for step in [CaRotationStep::Add, CaRotationStep::Use, CaRotationStep::Drop] {
-        pki.authority = pki.authority.rotate(step, now()).unwrap();
+        pki.issuer = pki.issuer.rotate(step, now()).unwrap();
         for args in [&server, &edge] {
             fs::copy(pki.ca(), args.tls_ca.as_ref().unwrap()).unwrap();
             identity.reload();
             assert_eq!(call(&url, &edge).await, Ok(()), "{step:?}");
             if step == CaRotationStep::Use {
-                pki.authority.renew(args.tls_cert.as_ref().unwrap(), now(), None).unwrap();
+                pki.issuer.renew(args.tls_cert.as_ref().unwrap(), now(), None).unwrap();
                 identity.reload();
                 assert_eq!(call(&url, &edge).await, Ok(()), "{step:?}");
             }
         }
     }
-    assert!(shows(&identity, "tidegate_certificate_files_refused 0"), "{}", identity.page());
+    assert!(has_metric(&identity, "tidegate_certificate_files_refused 0"), "{}", identity.page());
     assert_eq!(fs::read_to_string(pki.ca()).unwrap().matches("BEGIN CERTIFICATE").count(), 1);
 }
 
@@ -349,9 +348,9 @@ fn ca_in_use_is_not_dropped_and_store_certificate_expiry_is_reported() {
     let pki = Pki::new();
     let identity = Identity::open(&pki.server(), ComponentRole::Server, None).unwrap().unwrap();
     let file = pki.ca().with_file_name("store.pem");
-    pki.authority.issue(&identity.component().unwrap(), &["127.0.0.1".to_owned()], now(), 2, &file).unwrap();
+    pki.issuer.issue(&identity.component().unwrap(), &["127.0.0.1".to_owned()], now(), 2, &file).unwrap();
     identity.track_expiry("store", &file);
     assert!(identity.days_left() <= Some(2) && identity.page().contains("{of=\"store\"}"));
-    let signs = pki.authority.rotate(CaRotationStep::Add, now()).unwrap().rotate(CaRotationStep::Use, now()).unwrap();
+    let signs = pki.issuer.rotate(CaRotationStep::Add, now()).unwrap().rotate(CaRotationStep::Use, now()).unwrap();
     assert!(signs.rotate(CaRotationStep::Drop, now()).unwrap_err().to_string().contains("still signed by the old CA"));
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 tokio::task_local! {
     /// Carries the reason for a certificate rejection to the task awaiting the handshake, because the TLS library
     /// passes on only a code.
-    static WHY: RefCell<Option<String>>;
+    static REJECTION_REASON: RefCell<Option<String>>;
 }
 
 /// Runs a handshake and returns its result with the reason for any certificate rejection. For clients that make their
@@ -26,14 +26,14 @@ tokio::task_local! {
 pub async fn with_rejection_reason<F: Future>(handshake: F) -> (F::Output, Option<String>) {
     let whole = async {
         let done = handshake.await;
-        (done, WHY.with(RefCell::take))
+        (done, REJECTION_REASON.with(RefCell::take))
     };
-    WHY.scope(RefCell::new(None), whole).await
+    REJECTION_REASON.scope(RefCell::new(None), whole).await
 }
 
 fn set_rejection_reason(why: String) {
     // There may be no receiver, because an HTTP client can open connections on other tasks.
-    let _ = WHY.try_with(|slot| slot.replace(Some(why)));
+    let _ = REJECTION_REASON.try_with(|slot| slot.replace(Some(why)));
 }
 
 fn read(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
@@ -53,7 +53,8 @@ pub(crate) struct ServerRoleVerifier {
 }
 
 impl ServerRoleVerifier {
-    /// Checks the role, since servers are interchangeable. A certificate without host names is accepted, as is common
+    /// Checks the role but not the name, since servers are interchangeable.
+    /// A certificate without host names is accepted, as is common
     /// in SPIFFE. One with host names must include the address.
     fn verify(
         &self,
@@ -68,12 +69,12 @@ impl ServerRoleVerifier {
         let parsed = ParsedCertificate::try_from(der).map_err(refused)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)
             .map_err(refused)?;
-        let called = certificate.display_name();
+        let subject = certificate.display_name();
         let component = certificate.id().and_then(|id| self.roles.of(id));
         if component.is_none_or(|component| component.role != self.role) {
             let program = if self.role == ComponentRole::Agent { "a replica-agent" } else { "an xds-server" };
             let why = format!(
-                "the certificate of `{called}` does not have the role {}: is this the address of {program}?",
+                "the certificate of `{subject}` does not have the role {}: is this the address of {program}?",
                 self.role
             );
             return Err((CertificateError::ApplicationVerificationFailure.into(), why));
@@ -84,7 +85,7 @@ impl ServerRoleVerifier {
         verify_server_name(&parsed, name).map_err(|error| {
             let (host, hosts) = (name.to_str(), certificate.hosts.join(", "));
             let hint = format!("use one of these names, or issue the certificate again with `--san {host}`");
-            (error, format!("the certificate of `{called}` is valid for {hosts} and not for {host}: {hint}"))
+            (error, format!("the certificate of `{subject}` is valid for {hosts} and not for {host}: {hint}"))
         })
     }
 }
@@ -160,12 +161,12 @@ impl ClientCertVerifier for ClientRoleVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let certificate = read(end_entity)?;
-        let good = self.inner.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
+        let verified = self.inner.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
             set_rejection_reason(certificate.rejection_message(error, &self.ca));
         })?;
         let known = |roles: &Arc<Roles>| certificate.id().is_some_and(|id| roles.of(id).is_some());
         if self.roles.as_ref().is_none_or(known) {
-            return Ok(good);
+            return Ok(verified);
         }
         let hint = "--tls-role maps the ids of another PKI to roles";
         set_rejection_reason(format!(

@@ -8,7 +8,7 @@ use tidegate_domain::{Millis, Mono};
 /// A claim unanswered for this long no longer blocks the next. Shorter than the normal heartbeat interval.
 const CLAIM_TIMEOUT: Millis = Millis(400);
 
-/// Claims are identified by the start time of their lease.
+/// The claim in flight and the newest one waiting. Claims are identified by the start time of their lease.
 #[derive(Debug)]
 pub(super) struct ClaimThrottle<C> {
     in_flight: Option<Mono>,
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_store_gets_the_newest_claim_and_no_flood() {
+    fn claims_are_throttled_while_the_store_is_slow() {
         let (mut claims, at) = (ClaimThrottle::NONE, |ms| Mono(0) + Millis(ms));
         let sent: Vec<u64> = (0..=1_000).step_by(25).filter_map(|ms| Some(claims.submit(ms, at(ms))?.0)).collect();
         assert_eq!(sent, [0, 400, 800]);

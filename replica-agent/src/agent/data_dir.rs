@@ -19,7 +19,7 @@ const WAL_KEEP_SIZE: &str = "1GB";
 const PLACEHOLDER_STANDBY: &str = "-";
 
 /// Contents of the history file of a skipped timeline.
-const RESERVED: &str = "# never served\n";
+const PLACEHOLDER_HISTORY: &str = "# never served\n";
 
 /// Credentials that standbys use to connect to the primary.
 #[derive(Debug, Clone)]
@@ -146,15 +146,15 @@ impl DataDir {
             quoted(standbys),
             quoted(&conninfo)
         );
-        let (own, main) = (self.data.join(MANAGED_CONFIG), self.data.join("postgresql.conf"));
+        let (managed, main) = (self.data.join(MANAGED_CONFIG), self.data.join("postgresql.conf"));
         let before = fs::read_to_string(&main)?;
         if !before.lines().any(|line| line.trim() == INCLUDE) {
             write_atomic(&main, &format!("{}\n{INCLUDE}\n", before.trim_end()))?;
         }
-        if fs::read_to_string(&own).is_ok_and(|there| there == text) {
+        if fs::read_to_string(&managed).is_ok_and(|current| current == text) {
             return Ok(false);
         }
-        write_atomic(&own, &text).map(|()| true)
+        write_atomic(&managed, &text).map(|()| true)
     }
 
     /// Removes placeholder history files beyond the newest real one, left by an interrupted promotion. A standby would
@@ -169,7 +169,7 @@ impl DataDir {
         }
         all.sort();
         while let Some((_, path)) = all.pop() {
-            if fs::read(&path)? != RESERVED.as_bytes() {
+            if fs::read(&path)? != PLACEHOLDER_HISTORY.as_bytes() {
                 break;
             }
             remove(&path)?;
@@ -180,17 +180,17 @@ impl DataDir {
     /// Makes the next promotion use its epoch as the timeline number, which no other member can take. PostgreSQL picks
     /// the number after the last history file, so placeholders are written for the gap. Fails if the timeline has
     /// already reached the epoch.
-    pub fn reserve_timelines(&self, now: u32, epoch: Epoch) -> io::Result<()> {
+    pub fn reserve_timelines(&self, current: u32, epoch: Epoch) -> io::Result<()> {
         let next = u32::try_from(epoch.0).map_err(Error::other)?;
-        if next <= now {
+        if next <= current {
             return Err(Error::other(format!(
-                "timeline {now} is not below epoch {epoch}: was `replica-agent found` run again for this database?"
+                "timeline {current} is not below epoch {epoch}: was `replica-agent found` run again for this database?"
             )));
         }
-        for timeline in now + 1..next {
+        for timeline in current + 1..next {
             let file = self.data.join("pg_wal").join(format!("{timeline:08X}.history"));
             if !file.exists() {
-                write_atomic(&file, RESERVED)?;
+                write_atomic(&file, PLACEHOLDER_HISTORY)?;
             }
         }
         Ok(())
@@ -208,7 +208,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn folder(data: &Path) -> DataDir {
+    fn data_dir(data: &Path) -> DataDir {
         let login = ReplicationLogin {
             user: "o'brien".to_owned(),
             passfile: None,
@@ -228,33 +228,33 @@ mod tests {
     #[test]
     fn config_write_is_idempotent_and_preserves_postgresql_conf() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = folder(dir.path());
+        let data_dir = data_dir(dir.path());
         let upstream = Upstream { replication: "[::1]:5433".to_owned(), writer: "[::1]:5432".to_owned() };
-        assert!(!folder.write_config(None, "").unwrap(), "there is no database yet");
+        assert!(!data_dir.write_config(None, "").unwrap(), "there is no database yet");
         fs::write(dir.path().join("PG_VERSION"), "15").unwrap();
         fs::write(dir.path().join("postgresql.conf"), "shared_buffers = 1GB\n").unwrap();
         assert!(
-            folder.write_config(Some(&upstream), "").unwrap() && !folder.write_config(Some(&upstream), "").unwrap()
+            data_dir.write_config(Some(&upstream), "").unwrap() && !data_dir.write_config(Some(&upstream), "").unwrap()
         );
         let main = fs::read_to_string(dir.path().join("postgresql.conf")).unwrap();
         assert_eq!(main, "shared_buffers = 1GB\ninclude_if_exists = 'tidegate.conf'\n");
-        let own = fs::read_to_string(dir.path().join(MANAGED_CONFIG)).unwrap();
-        assert!(own.contains(r"primary_conninfo = 'host=\'::1\' port=5433 user=\'o\\\'brien\'"), "{own}");
+        let managed = fs::read_to_string(dir.path().join(MANAGED_CONFIG)).unwrap();
+        assert!(managed.contains(r"primary_conninfo = 'host=\'::1\' port=5433 user=\'o\\\'brien\'"), "{managed}");
     }
 
     #[test]
     fn a_promotion_takes_the_timeline_of_its_epoch() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("pg_wal")).unwrap();
-        let folder = folder(dir.path());
-        folder.reserve_timelines(3, Epoch(6)).unwrap();
+        let data_dir = data_dir(dir.path());
+        data_dir.reserve_timelines(3, Epoch(6)).unwrap();
         let mut files: Vec<_> =
             fs::read_dir(dir.path().join("pg_wal")).unwrap().map(|f| f.unwrap().file_name()).collect();
         files.sort();
         assert_eq!(files, ["00000004.history", "00000005.history"]);
-        assert!(folder.reserve_timelines(6, Epoch(6)).is_err());
+        assert!(data_dir.reserve_timelines(6, Epoch(6)).is_err());
         fs::write(dir.path().join("pg_wal/00000003.history"), "1\t0/3000000\n").unwrap();
-        folder.release_timelines().unwrap();
+        data_dir.release_timelines().unwrap();
         assert_eq!(fs::read_dir(dir.path().join("pg_wal")).unwrap().count(), 1, "unused reservations are removed");
     }
 }

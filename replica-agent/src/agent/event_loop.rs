@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{EpochStamp, FailoverPhase, MemberSet, Mono, SyncMode};
+use tidegate_domain::{EpochStamp, FailoverPhase, MemberId, MemberSet, Mono, SyncMode};
 use tidegate_failover::core::agent::{Agent, AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, PostgresRole};
 use tidegate_failover::core::{LeaseClaim, LeaseDeniedError};
 use tidegate_failover::wire::AgentCommand;
@@ -44,7 +44,7 @@ pub(super) struct EventLoop {
     watchdog: WatchdogLink,
     inputs: mpsc::Sender<AgentInput>,
     /// Signals the heartbeat task that no write can be acknowledged until the next heartbeat.
-    awaited: watch::Sender<bool>,
+    heartbeat_urgent: watch::Sender<bool>,
     /// Effects not yet executed.
     pending: VecDeque<AgentEffect>,
     /// Coordinators waiting for all pending effects to finish.
@@ -56,7 +56,7 @@ pub(super) struct EventLoop {
     read_at: Instant,
     /// While a read is in flight, the newest stamp seen before it started.
     reading: Option<EpochStamp>,
-    /// The last record read was older than that stamp, and this has been logged.
+    /// The last record read was older than the stamp in `reading`, and this has been logged.
     record_is_stale: bool,
     /// A stop was requested, and PostgreSQL has not exited yet.
     is_stopping: bool,
@@ -65,7 +65,7 @@ pub(super) struct EventLoop {
     /// Time of the next comparison with the primary. `None` while one is running.
     compare_at: Option<Instant>,
     /// The watchdog's deadline for running as primary.
-    until: Mono,
+    watchdog_deadline: Mono,
     /// The synchronous standbys that PostgreSQL was configured to wait for.
     sync: SyncMode,
     /// Writing that setting or the upstream failed. It is retried, because commits may depend on it.
@@ -80,7 +80,7 @@ impl EventLoop {
         gate_state: Arc<GateState>,
         deps: AgentDeps,
         watchdog: WatchdogLink,
-        (inputs, awaited): (mpsc::Sender<AgentInput>, watch::Sender<bool>),
+        (inputs, heartbeat_urgent): (mpsc::Sender<AgentInput>, watch::Sender<bool>),
     ) -> Self {
         Self {
             sync: SyncMode { quorum: machine.settings.sync.quorum, standbys: MemberSet::NONE },
@@ -89,7 +89,7 @@ impl EventLoop {
             deps,
             watchdog,
             inputs,
-            awaited,
+            heartbeat_urgent,
             pending: VecDeque::new(),
             waiters: Vec::new(),
             hold_requests: Vec::new(),
@@ -101,7 +101,7 @@ impl EventLoop {
             is_stopping: false,
             is_preparing: false,
             compare_at: Some(Instant::now()),
-            until: Mono(0),
+            watchdog_deadline: Mono(0),
             config_write_failed: false,
             promotion: None,
             jobs: JoinSet::new(),
@@ -117,7 +117,7 @@ impl EventLoop {
     ) {
         self.pending.extend(effects);
         self.run_effects().await;
-        let mut ticked = Instant::now();
+        let mut last_tick = Instant::now();
         loop {
             let now = clock::now();
             let left = self
@@ -125,16 +125,16 @@ impl EventLoop {
                 .deadline(now)
                 .map_or(CLOCK_CHECK_INTERVAL, |at| Duration::from_nanos(at.0.saturating_sub(now.0)));
             // Measured from the last tick, so that frequent requests cannot postpone it.
-            let due = (Instant::now() + left).min(ticked + CLOCK_CHECK_INTERVAL.min(self.read_interval()));
+            let due = (Instant::now() + left).min(last_tick + CLOCK_CHECK_INTERVAL.min(self.read_interval()));
             tokio::select! {
-                news = link_events.recv() => match news {
-                    Some(news) => self.on_link_event(news).await,
+                event = link_events.recv() => match event {
+                    Some(event) => self.on_link_event(event).await,
                     None => return,
                 },
                 Some(input) = input_rx.recv() => self.on_input(input).await,
                 Some(_) = self.jobs.join_next() => {}
                 () = sleep_until(due) => {
-                    ticked = Instant::now();
+                    last_tick = Instant::now();
                     self.tick().await;
                 }
             }
@@ -155,11 +155,11 @@ impl EventLoop {
         if is_starting && !self.is_stopping {
             // There is no heartbeat until it accepts writes. Replay may take long, which is safe while the gate is
             // closed and the agent is alive.
-            self.allow(clock::now() + self.deps.me.times.lease);
+            self.extend_watchdog(clock::now() + self.deps.me.times.lease);
         }
-        let alone = self.machine.lease.is_some() && self.sync.standbys.len() < u32::from(self.sync.quorum);
-        let awaited = is_starting || alone;
-        self.awaited.send_if_modified(|before| std::mem::replace(before, awaited) != awaited);
+        let lacks_standbys = self.machine.lease.is_some() && self.sync.standbys.len() < u32::from(self.sync.quorum);
+        let urgent = is_starting || lacks_standbys;
+        self.heartbeat_urgent.send_if_modified(|before| std::mem::replace(before, urgent) != urgent);
         if self.config_write_failed && !self.is_preparing {
             self.write_config();
         }
@@ -193,7 +193,9 @@ impl EventLoop {
             LinkEvent::Connected(WatchdogStatus::Running) if self.machine.postgres == PostgresRole::Stopped => {
                 self.stop()
             }
-            LinkEvent::Connected(WatchdogStatus::Running) => self.watchdog.send(WatchdogCommand::Allow(self.until)),
+            LinkEvent::Connected(WatchdogStatus::Running) => {
+                self.watchdog.send(WatchdogCommand::Allow(self.watchdog_deadline))
+            }
             LinkEvent::Changed(WatchdogStatus::Running) => {}
             LinkEvent::Connected(WatchdogStatus::Stopped) | LinkEvent::Changed(WatchdogStatus::Stopped) => {
                 self.is_stopping = false;
@@ -208,12 +210,12 @@ impl EventLoop {
 
     async fn on_input(&mut self, input: AgentInput) {
         match input {
-            AgentInput::Event(AgentEvent::Heartbeat(mut observations)) => {
+            AgentInput::Event(AgentEvent::Heartbeat(mut status)) => {
                 if self.sync.quorum == 0 {
                     // In asynchronous mode it waits for no standby, whatever it was configured with.
-                    observations.waits_for = self.sync.standbys;
+                    status.waits_for = self.sync.standbys;
                 }
-                self.handle(AgentEvent::Heartbeat(observations)).await;
+                self.handle(AgentEvent::Heartbeat(status)).await;
             }
             AgentInput::Event(event) => self.handle(event).await,
             AgentInput::Command(command, reply) => {
@@ -225,9 +227,9 @@ impl EventLoop {
                     AgentCommand::Promote(stamp) => self.handle(AgentEvent::Promote(stamp)).await,
                 }
             }
-            AgentInput::HoldRequest(call, reply) => {
-                self.hold_requests.push((call, reply));
-                self.handle(AgentEvent::ConfirmationRequested(call)).await;
+            AgentInput::HoldRequest(request, reply) => {
+                self.hold_requests.push((request, reply));
+                self.handle(AgentEvent::ConfirmationRequested(request)).await;
             }
             AgentInput::Read(read) => self.on_record_read(read).await,
             AgentInput::Claimed(sent, result) => {
@@ -272,7 +274,8 @@ impl EventLoop {
                 why @ (LeaseDeniedError::OtherSystem | LeaseDeniedError::WalRegressed),
             )) => {
                 tracing::error!("lease denied: {why}");
-                // Its heartbeats would soon advance it past the recorded position, on divergent WAL.
+                // Stop an old copy, because its heartbeats would soon take its divergent WAL past the recorded
+                // position.
                 let is_starting =
                     matches!(self.machine.postgres, PostgresRole::Primary(_)) && self.machine.lease.is_none();
                 if why == LeaseDeniedError::WalRegressed && is_starting {
@@ -282,7 +285,7 @@ impl EventLoop {
                     self.stop();
                 }
             }
-            // Its members would keep confirming it alongside the primary that the old record names.
+            // Otherwise the other members would keep confirming this primary while the old record names another one.
             Err(DatabaseRecordError::Denied(why @ LeaseDeniedError::StoreRolledBack(_))) => {
                 tracing::error!("stopping this primary: {why}");
                 self.stop();
@@ -366,10 +369,10 @@ impl EventLoop {
     fn write_config(&mut self) {
         let (upstream, names) = (self.upstream(), self.deps.me.standby_setting(self.sync));
         let written = self.deps.data_dir.write_config(upstream.as_ref(), &names);
-        let again = std::mem::replace(&mut self.config_write_failed, written.is_err());
+        let failed_before = std::mem::replace(&mut self.config_write_failed, written.is_err());
         match written {
-            Ok(changed) if changed || again => reload(&self.deps.data_dir.data),
-            Err(error) if !again => tracing::error!("cannot write PostgreSQL's replication settings: {error}"),
+            Ok(changed) if changed || failed_before => reload(&self.deps.data_dir.data),
+            Err(error) if !failed_before => tracing::error!("cannot write PostgreSQL's replication settings: {error}"),
             Ok(_) | Err(_) => {}
         }
     }
@@ -397,8 +400,8 @@ impl EventLoop {
         self.watchdog.send(WatchdogCommand::ShutDown);
     }
 
-    fn allow(&mut self, until: Mono) {
-        self.until = self.until.max(until);
+    fn extend_watchdog(&mut self, until: Mono) {
+        self.watchdog_deadline = self.watchdog_deadline.max(until);
         self.watchdog.send(WatchdogCommand::Allow(until));
     }
 
@@ -427,8 +430,8 @@ impl EventLoop {
     async fn run_one(&mut self, effect: AgentEffect) -> io::Result<()> {
         match effect {
             AgentEffect::Persist(stamp) => {
-                let seals = self.deps.stamp_file.clone();
-                let stored = tokio::task::spawn_blocking(move || seals.persist(stamp)).await;
+                let stamp_file = self.deps.stamp_file.clone();
+                let stored = tokio::task::spawn_blocking(move || stamp_file.persist(stamp)).await;
                 return stored.unwrap_or_else(|error| Err(io::Error::other(error)));
             }
             // Already done by publishing the state to the gate.
@@ -438,47 +441,49 @@ impl EventLoop {
             AgentEffect::Read => self.read(),
             AgentEffect::StartStandby => self.start_standby(),
             AgentEffect::StartPrimary => match self.deps.data_dir.to_primary() {
-                Ok(()) => self.watchdog.send(WatchdogCommand::Start(Some(self.until))),
+                Ok(()) => self.watchdog.send(WatchdogCommand::Start(Some(self.watchdog_deadline))),
                 Err(error) => {
                     tracing::error!("cannot start PostgreSQL as primary: {error}");
                     self.send_delayed(AgentInput::Event(AgentEvent::Stopped));
                 }
             },
             AgentEffect::Promote => {
-                let (sql, data_dir, epoch) = (self.deps.sql.clone(), self.deps.data_dir.clone(), self.machine.seen.epoch);
+                let (sql, data_dir, epoch) =
+                    (self.deps.sql.clone(), self.deps.data_dir.clone(), self.machine.seen.epoch);
                 self.promotion = Some(self.jobs.spawn(promote(sql, data_dir, epoch)));
             }
             AgentEffect::WaitFor(sync) => {
                 self.sync = sync;
                 self.write_config();
             }
-            AgentEffect::ExtendWatchdog(until) => self.allow(until),
+            AgentEffect::ExtendWatchdog(until) => self.extend_watchdog(until),
             AgentEffect::Claim { claim, sent } => {
                 let due = self.claims.submit(claim, sent);
                 self.claim(due);
             }
-            AgentEffect::RequestConfirmation(call, members) => members.iter().for_each(|member| {
-                let (agents, inputs) = (Arc::clone(&self.deps.agents), self.inputs.clone());
-                self.jobs.spawn(async move {
-                    match agents.request_confirmation(member, call).await {
-                        Ok(()) => {
-                            let (stamp, sent) = (call.stamp, call.sent);
-                            let _ = inputs.send(AgentInput::Event(AgentEvent::Confirmed { from: member, stamp, sent })).await;
-                        }
-                        Err(error) => {
-let why = error.to_string();
-                    tracing::warn!(%member, why, "a member did not confirm this primary while the store is unavailable");
-}
-                    }
-                });
-            }),
-            AgentEffect::Confirm(call) => {
-                if let Some(at) = self.hold_requests.iter().position(|(pending_call, _)| *pending_call == call) {
+            AgentEffect::RequestConfirmation(request, members) => {
+                members.iter().for_each(|member| self.request_confirmation(member, request));
+            }
+            AgentEffect::Confirm(request) => {
+                if let Some(at) = self.hold_requests.iter().position(|(pending_call, _)| *pending_call == request) {
                     let _ = self.hold_requests.swap_remove(at).1.send(());
                 }
             }
         }
         Ok(())
+    }
+
+    fn request_confirmation(&mut self, member: MemberId, request: ConfirmationRequest) {
+        let (agents, inputs) = (Arc::clone(&self.deps.agents), self.inputs.clone());
+        self.jobs.spawn(async move {
+            if let Err(error) = agents.request_confirmation(member, request).await {
+                let why = error.to_string();
+                tracing::warn!(%member, why, "a member did not confirm this primary while the store is unavailable");
+                return;
+            }
+            let confirmed = AgentEvent::Confirmed { from: member, stamp: request.stamp, sent: request.sent };
+            let _ = inputs.send(AgentInput::Event(confirmed)).await;
+        });
     }
 
     fn start_standby(&mut self) {

@@ -13,28 +13,26 @@ use tokio::time::{Instant, sleep_until};
 /// Interval between heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter interval, used while no write can be acknowledged until the next heartbeat.
-const AWAITED_INTERVAL: Duration = Duration::from_millis(25);
+const URGENT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Connection and state from the previous heartbeat.
 #[derive(Default)]
 struct HeartbeatState {
     connection: Option<SqlConnection>,
     /// The previous reading. Present only while PostgreSQL accepts writes.
-    before: Option<PrimaryReading>,
+    previous: Option<PrimaryReading>,
     clock: HeartbeatClock,
 }
 
-/// Sends heartbeats until the event loop stops, faster while one is `awaited`.
-pub(super) async fn run_heartbeat(sql: Sql, mut awaited: watch::Receiver<bool>, inputs: mpsc::Sender<AgentInput>) {
+/// Sends heartbeats until the event loop stops, faster while `urgent` is set.
+pub(super) async fn run_heartbeat(sql: Sql, mut urgent: watch::Receiver<bool>, inputs: mpsc::Sender<AgentInput>) {
     let (mut state, mut last_error) = (HeartbeatState::default(), None);
     loop {
         let begun = Instant::now();
         let result = state.tick(&sql).await;
-        let pause = if *awaited.borrow_and_update() { AWAITED_INTERVAL } else { HEARTBEAT_INTERVAL };
+        let pause = if *urgent.borrow_and_update() { URGENT_INTERVAL } else { HEARTBEAT_INTERVAL };
         match result {
-            Ok(Some(observations))
-                if inputs.send(AgentInput::Event(AgentEvent::Heartbeat(observations))).await.is_err() =>
-            {
+            Ok(Some(status)) if inputs.send(AgentInput::Event(AgentEvent::Heartbeat(status))).await.is_err() => {
                 return;
             }
             Ok(_) => last_error = None,
@@ -48,7 +46,7 @@ pub(super) async fn run_heartbeat(sql: Sql, mut awaited: watch::Receiver<bool>, 
         }
         tokio::select! {
             () = sleep_until(begun + pause) => {}
-            changed = awaited.changed() => if changed.is_err() { return },
+            changed = urgent.changed() => if changed.is_err() { return },
         }
     }
 }
@@ -60,15 +58,15 @@ impl HeartbeatState {
             Some(connection) => connection,
             None => self.connection.insert(sql.connect().await?),
         };
-        if self.before.is_none() && !connection.prepare().await? {
+        if self.previous.is_none() && !connection.prepare().await? {
             self.clock = HeartbeatClock::default();
             return Ok(None);
         }
-        let Some(now) = sql.heartbeat(connection, self.clock.read(clock::wall(), clock::now())).await? else {
+        let Some(reading) = sql.heartbeat(connection, self.clock.read(clock::wall(), clock::now())).await? else {
             return Ok(None);
         };
-        let observations = self.before.as_ref().map_or_else(|| now.first(), |before| now.since(before));
-        self.before = Some(now);
-        Ok(Some(observations))
+        let status = self.previous.as_ref().map_or_else(|| reading.first(), |previous| reading.since(previous));
+        self.previous = Some(reading);
+        Ok(Some(status))
     }
 }

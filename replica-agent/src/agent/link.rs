@@ -34,7 +34,7 @@ impl WatchdogLink {
     /// Maintains a connection to the watchdog at `socket` until the sender or receiver is dropped.
     pub(super) fn open(socket: PathBuf) -> (Self, mpsc::Receiver<LinkEvent>, impl Future<Output = ()> + Send) {
         let (commands, mut command_rx) = mpsc::channel(COMMANDS_MAX);
-        let (event_tx, event) = mpsc::channel(COMMANDS_MAX);
+        let (event_tx, event_rx) = mpsc::channel(COMMANDS_MAX);
         let task = async move {
             loop {
                 let Ok(stream) = UnixStream::connect(&socket).await else {
@@ -47,7 +47,7 @@ impl WatchdogLink {
                 }
             }
         };
-        (Self { commands }, event, task)
+        (Self { commands }, event_rx, task)
     }
 
     pub(super) fn send(&self, command: WatchdogCommand) {
@@ -69,18 +69,19 @@ async fn relay(
         tokio::select! {
             line = lines.next_line() => {
                 let Ok(Some(line)) = line else { return true };
-                let Ok(news) = line.parse() else {
+                let Ok(status) = line.parse() else {
                     tracing::error!(line, "cannot parse the watchdog's message: it is probably another version");
                     return true;
                 };
-                let heard = if std::mem::take(&mut is_new) { LinkEvent::Connected(news) } else { LinkEvent::Changed(news) };
-                if event_tx.send(heard).await.is_err() {
+                let is_first = std::mem::take(&mut is_new);
+                let event = if is_first { LinkEvent::Connected(status) } else { LinkEvent::Changed(status) };
+                if event_tx.send(event).await.is_err() {
                     return false;
                 }
             }
-            order = command_rx.recv() => {
-                let Some(order) = order else { return false };
-                if writer.write_all(format!("{order}\n").as_bytes()).await.is_err() {
+            command = command_rx.recv() => {
+                let Some(command) = command else { return false };
+                if writer.write_all(format!("{command}\n").as_bytes()).await.is_err() {
                     return true;
                 }
             }

@@ -105,7 +105,7 @@ pub(super) enum AgentInput {
     Event(AgentEvent),
     /// A coordinator's command. The reply is sent once all its effects are done.
     Command(AgentCommand, oneshot::Sender<AgentReport>),
-    /// A hold request from a primary. Dropping the sender refuses it.
+    /// A primary's request for a promise (the `Hold` RPC). Dropping the sender refuses it.
     HoldRequest(ConfirmationRequest, oneshot::Sender<()>),
     /// Result of reading the store's record.
     Read(Result<StoredDatabaseRecord, DatabaseRecordError>),
@@ -152,9 +152,9 @@ pub async fn start(deps: AgentDeps) -> io::Result<RunningAgent> {
     let gate_state = Arc::new(GateState::new(machine.clone()));
     let (inputs, input_rx) = mpsc::channel(INPUTS_MAX);
     let service = AgentService { me: Arc::clone(&deps.me), sql: deps.sql.clone(), inputs: inputs.clone() };
-    let awaited = watch::Sender::new(false);
-    tasks.spawn(run_heartbeat(deps.sql.clone(), awaited.subscribe(), inputs.clone()));
-    let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), deps, watchdog, (inputs, awaited));
+    let heartbeat_urgent = watch::Sender::new(false);
+    tasks.spawn(run_heartbeat(deps.sql.clone(), heartbeat_urgent.subscribe(), inputs.clone()));
+    let event_loop = EventLoop::new(machine, Arc::clone(&gate_state), deps, watchdog, (inputs, heartbeat_urgent));
     tasks.spawn(event_loop.run(effects, input_rx, link_events));
     Ok(RunningAgent { gate_state, service: DatabaseAgentServer::new(service), tasks })
 }

@@ -38,14 +38,16 @@ pub(crate) enum RejoinAction {
 /// Chooses the action from the primary's response to [`HISTORY`]. Each history line names a timeline and where it ended
 /// (PostgreSQL manual, section 26.3.5).
 fn choose_action(response: &str, system: u64, position: WalPosition) -> Option<RejoinAction> {
-    let [theirs, newest, oldest, size, history] = response.splitn(5, '|').collect::<Vec<_>>()[..] else { return None };
-    if theirs.parse() != Ok(system) {
+    let [primary_system, newest, oldest, size, history] = response.splitn(5, '|').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    if primary_system.parse() != Ok(system) {
         // The wrong volume was mounted, which an operator must fix.
         return Some(RejoinAction::Wait);
     }
-    let ended = history.lines().find_map(|conn| {
-        let mut text = conn.split_whitespace();
-        (text.next()?.parse() == Ok(position.timeline)).then(|| lsn(text.next()?))?
+    let ended = history.lines().find_map(|line| {
+        let mut fields = line.split_whitespace();
+        (fields.next()?.parse() == Ok(position.timeline)).then(|| lsn(fields.next()?))?
     });
     let current = u32::from_str_radix(newest.get(..8)?, 16).ok()? == position.timeline;
     Some(match ended {
@@ -131,12 +133,12 @@ impl DataDir {
                 .arg(self.conninfo(&upstream.writer, Some("postgres")));
             command
         };
-        let tried = async {
+        let dry_run = async {
             self.recover().await?;
             run(rewind().arg("--dry-run")).await
         };
-        let text = match tried.await {
-            Ok(text) => text.stderr,
+        let dry_run_log = match dry_run.await {
+            Ok(output) => output.stderr,
             Err(error) => {
                 // If the primary still responds, the problem is local.
                 self.query_primary(upstream, &["select"]).await?;
@@ -144,8 +146,8 @@ impl DataDir {
                 return self.copy(upstream).await;
             }
         };
-        if !text.contains("no rewind required") {
-            if !diverged::report(self, &text, heartbeat.trim()).await? {
+        if !dry_run_log.contains("no rewind required") {
+            if !diverged::report(self, &dry_run_log, heartbeat.trim()).await? {
                 tracing::warn!("cannot determine this member's divergent writes from its WAL: keeping all its data");
                 return self.copy(upstream).await;
             }
@@ -158,9 +160,9 @@ impl DataDir {
     /// Completes crash recovery, which `pg_rewind` requires.
     async fn recover(&self) -> io::Result<()> {
         let control = run(self.program("pg_controldata").arg(&self.data)).await?.stdout;
-        if control.lines().any(|conn| conn.starts_with("Database cluster state:") && conn.contains("shut down")) {
+        if control.lines().any(|line| line.starts_with("Database cluster state:") && line.contains("shut down")) {
             // `pg_rewind` 15 uses the checkpoint's timeline, and so misses one started by an unfinished promotion.
-            let timeline = |key| control.lines().find_map(|conn| conn.strip_prefix(key)?.trim().parse::<u32>().ok());
+            let timeline = |key| control.lines().find_map(|line| line.strip_prefix(key)?.trim().parse::<u32>().ok());
             if timeline("Min recovery ending loc's timeline:") > timeline("Latest checkpoint's TimeLineID:") {
                 return Err(Error::other("its newest timeline has no checkpoint"));
             }
@@ -217,12 +219,12 @@ mod tests {
     fn primary_history_determines_rejoin_action() {
         let response =
             "7|000000040000000000000009|0000000000000003|16777216|1\t0/4000100\tno target\n\n3\t0/5000000\tno target\n";
-        let of = |system, timeline, at| choose_action(response, system, WalPosition { timeline, lsn: Lsn(at) });
-        assert_eq!(of(7, 1, 0x400_0100), Some(RejoinAction::Wait), "exactly at the fork");
-        assert_eq!(of(7, 1, 0x400_0108), Some(RejoinAction::Rewind));
-        assert_eq!(of(7, 2, 0x400_0000), Some(RejoinAction::Rewind), "a timeline that never served");
-        assert_eq!(of(7, 4, 0x800_0000), Some(RejoinAction::Wait));
-        assert_eq!(of(7, 1, 0x2ff_ffff), Some(RejoinAction::Copy));
-        assert_eq!(of(8, 1, 0x900_0000), Some(RejoinAction::Wait), "another database is left alone");
+        let action = |system, timeline, at| choose_action(response, system, WalPosition { timeline, lsn: Lsn(at) });
+        assert_eq!(action(7, 1, 0x400_0100), Some(RejoinAction::Wait), "exactly at the fork");
+        assert_eq!(action(7, 1, 0x400_0108), Some(RejoinAction::Rewind));
+        assert_eq!(action(7, 2, 0x400_0000), Some(RejoinAction::Rewind), "a timeline that never served");
+        assert_eq!(action(7, 4, 0x800_0000), Some(RejoinAction::Wait));
+        assert_eq!(action(7, 1, 0x2ff_ffff), Some(RejoinAction::Copy));
+        assert_eq!(action(8, 1, 0x900_0000), Some(RejoinAction::Wait), "another database is left alone");
     }
 }

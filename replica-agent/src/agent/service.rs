@@ -28,7 +28,9 @@ impl AgentService {
         let busy = |_| Status::unavailable("the agent is busy or shutting down");
         self.inputs.try_send(input(reply)).map_err(busy)?;
         // A dropped reply means that the request failed or was refused.
-        response.await.map_err(|_| Status::failed_precondition("no"))
+        response
+            .await
+            .map_err(|_| Status::failed_precondition("the agent refused the request or could not complete it"))
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
-/// Query timeout. It equals a lease, which is how long a PostgreSQL with a stalled disk is given.
+/// Query timeout. It is close to the length of a lease, which is how long a PostgreSQL with a stalled disk is given.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between readings of a standby's position.
 const READING_INTERVAL: Duration = Duration::from_millis(20);
@@ -103,8 +103,8 @@ pub(super) struct PrimaryReading {
     waits_for: MemberSet,
     /// Flush positions of the streaming standbys.
     standbys: [Option<Lsn>; 64],
-    /// The synchronous settings are not in effect: `ALTER SYSTEM` overrides the agent's file, and the owner controls
-    /// `synchronous_commit`.
+    /// The synchronous settings are not in effect: `ALTER SYSTEM` overrides the agent's file, or an operator has
+    /// lowered `synchronous_commit`.
     overridden: bool,
 }
 

@@ -65,7 +65,7 @@ pub struct GateCounters {
     pub held_back: AtomicU64,
 }
 
-/// Session limit of the replication port: two for each of 64 members, as a base backup needs.
+/// Session limit of the replication port: 64 members with two sessions each, because a base backup needs two.
 const STANDBYS_MAX: usize = 128;
 
 /// Handle to the open ports. Dropping it closes them and ends their sessions.
@@ -127,17 +127,17 @@ impl Gate {
     pub fn open(self: &Arc<Self>, ports: &BTreeMap<GateAccess, StdListener>) -> io::Result<OpenPorts> {
         let open = OpenPorts(watch::Sender::new(()));
         for _ in 0..self.settings.threads.max(1) {
-            let mine = ports.iter().map(|(port, listener)| Ok((*port, listener.try_clone()?)));
-            let mine = mine.collect::<io::Result<BTreeMap<_, _>>>()?;
+            let listeners = ports.iter().map(|(port, listener)| Ok((*port, listener.try_clone()?)));
+            let listeners = listeners.collect::<io::Result<BTreeMap<_, _>>>()?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let (gate, mut until) = (Arc::clone(self), open.0.subscribe());
+            let (gate, mut closed) = (Arc::clone(self), open.0.subscribe());
             std::thread::Builder::new().name("gate".to_owned()).spawn(move || {
                 runtime.block_on(async {
                     tokio::select! {
-                        served = gate.serve(mine) => if let Err(error) = served {
+                        served = gate.serve(listeners) => if let Err(error) = served {
                             tracing::error!(%error, "cannot serve the gate's ports");
                         },
-                        _ = until.changed() => {}
+                        _ = closed.changed() => {}
                     }
                 });
             })?;

@@ -34,8 +34,8 @@ pub(super) struct ClientConnection<'a> {
     pub(super) is_full: bool,
 }
 
-/// Releases the locks of an idle client whose host is gone within 25 s. PostgreSQL cannot do this behind a Unix socket
-/// (see tcp(7)).
+/// Enables TCP keepalive (see tcp(7)), so that an idle client's locks are released within 25 s of its host vanishing.
+/// PostgreSQL cannot detect that behind a Unix socket.
 fn keep_alive(client: &TcpStream) -> nix::Result<()> {
     setsockopt(client, sockopt::KeepAlive, &true)?;
     setsockopt(client, sockopt::TcpKeepIdle, &10)?;
@@ -132,8 +132,8 @@ impl ClientConnection<'_> {
         let outcome = tokio::select! {
             biased;
             () = self.gate.state.revoked(&session) => Err(SessionError::Cut),
-            left = self.relay_replies(&session, &mut server_in, &mut client_out, &mut progress) => left,
-            left = self.forward(&session, &mut client_in, &mut server_out) => left,
+            ended = self.relay_replies(&session, &mut server_in, &mut client_out, &mut progress) => ended,
+            ended = self.forward(&session, &mut client_in, &mut server_out) => ended,
         };
         if matches!(outcome, Err(SessionError::Cut)) {
             self.gate.counts.cut.fetch_add(1, Ordering::Relaxed);
@@ -277,10 +277,10 @@ mod tests {
         let (mut server, mut postgres) = UnixStream::pair().unwrap();
         postgres.write_all(server_bytes).await.unwrap();
         remote.shutdown().await.unwrap();
-        let goes_on = challenge(&mut server, &mut Either::Left(listener.accept().await.unwrap().0)).await.is_ok();
+        let continues = challenge(&mut server, &mut Either::Left(listener.accept().await.unwrap().0)).await.is_ok();
         let mut received = Vec::new();
         remote.read_to_end(&mut received).await.unwrap();
-        (received, goes_on)
+        (received, continues)
     }
 
     #[tokio::test]
@@ -288,8 +288,8 @@ mod tests {
         let (password, version) = (b"R\0\0\0\x08\0\0\0\x03", b"v\0\0\0\x0c\0\x03\0\0\0\0\0\0");
         assert_eq!(run_challenge(password).await, (password.to_vec(), true));
         for server_bytes in [wire::TRUSTED, &[version, wire::TRUSTED].concat()] {
-            let (received, goes_on) = run_challenge(server_bytes).await;
-            assert!(!goes_on && String::from_utf8_lossy(&received).contains("without a password"));
+            let (received, continues) = run_challenge(server_bytes).await;
+            assert!(!continues && String::from_utf8_lossy(&received).contains("without a password"));
         }
     }
 }

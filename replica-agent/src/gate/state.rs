@@ -37,7 +37,8 @@ impl GateState {
         };
         let begun = clock::now();
         let before = self.agent.swap(Arc::new(agent.clone()));
-        // Log each open interval at its widest, so that an audit can check all members' intervals for overlap.
+        // Log the earliest possible opening and the latest possible closing time, so that an audit can check that no
+        // two gates were ever open at once.
         if before.lease.map(|lease| lease.stamp) != agent.lease.map(|lease| lease.stamp) {
             if let Some(lease) = before.lease {
                 tracing::info!(epoch = %lease.stamp.epoch, boottime_ns = lease.until.min(clock::now()).0, "the gate closes");

@@ -20,15 +20,15 @@ fn stamp(epoch: u64) -> EpochStamp {
 /// A primary of epoch 5 whose lease ends `lease` from now.
 fn primary(lease: Millis) -> Agent {
     let sync = SyncMode { quorum: 0, standbys: MemberSet::NONE };
-    let set = Settings { me: MemberId(0), times: LeaseTimes::DEFAULT, sync };
-    let (mut agent, _) = Agent::start(set, stamp(5), PostgresRole::Primary(stamp(5)), clock::now());
+    let settings = Settings { me: MemberId(0), times: LeaseTimes::DEFAULT, sync };
+    let (mut agent, _) = Agent::start(settings, stamp(5), PostgresRole::Primary(stamp(5)), clock::now());
     agent.lease = Some(Lease { stamp: stamp(5), until: clock::now() + lease });
     agent
 }
 fn standby() -> Agent {
     Agent { postgres: PostgresRole::Standby, lease: None, ..primary(Millis(0)) }
 }
-fn sent(packet: &[u8]) -> Vec<u8> {
+fn with_length(packet: &[u8]) -> Vec<u8> {
     let length = u32::try_from(packet.len() + 4).unwrap();
     [&length.to_be_bytes()[..], packet].concat()
 }
@@ -48,7 +48,7 @@ impl GateFixture {
         let socket = folder.path().join("socket");
         let postgres = UnixListener::bind(&socket).unwrap();
         let state = Arc::new(GateState::new(agent));
-        let set = GateSettings {
+        let settings = GateSettings {
             socket,
             sessions_max: 2,
             threads: 1,
@@ -56,7 +56,7 @@ impl GateFixture {
             trusts_network: false,
             tls: None,
         };
-        let gate = Arc::new(Gate::new(set, Arc::clone(&state)));
+        let gate = Arc::new(Gate::new(settings, Arc::clone(&state)));
         let listener = StdListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let open = gate.open(&BTreeMap::from([(port, listener)])).unwrap();
@@ -64,7 +64,7 @@ impl GateFixture {
     }
     async fn connect_with(&self, packet: &[u8]) -> TcpStream {
         let mut client = TcpStream::connect(self.address).await.unwrap();
-        client.write_all(&sent(packet)).await.unwrap();
+        client.write_all(&with_length(packet)).await.unwrap();
         client
     }
     /// Opens an admitted session and returns its client and server ends.
@@ -73,7 +73,7 @@ impl GateFixture {
         let (mut server, _) = self.postgres.accept().await.unwrap();
         let mut startup = vec![0; STARTUP.len() + 4];
         server.read_exact(&mut startup).await.unwrap();
-        assert_eq!(startup, sent(STARTUP), "PostgreSQL reads what the client wrote");
+        assert_eq!(startup, with_length(STARTUP), "PostgreSQL reads what the client wrote");
         server.write_all(READY).await.unwrap();
         assert_eq!(exactly(&mut client, READY.len()).await, READY);
         (client, server)
@@ -148,16 +148,16 @@ async fn sessions_end_with_the_lease_and_error_names_the_primary() {
     let mut agent = primary(Millis(60_000));
     let fixture = GateFixture::new(agent.clone(), GateAccess::Writer);
     let (mut client, server) = fixture.open_session().await;
-    let (mut midway, mut halfway) = fixture.open_session().await;
-    halfway.write_all(&READY[..3]).await.unwrap();
-    assert_eq!(exactly(&mut midway, 3).await, &READY[..3]);
+    let (mut partial_client, mut partial_server) = fixture.open_session().await;
+    partial_server.write_all(&READY[..3]).await.unwrap();
+    assert_eq!(exactly(&mut partial_client, 3).await, &READY[..3]);
     fixture.state.set_primary_hint(Some("pg-b at 10.0.2.5:5432".to_owned()));
     agent.lease = None;
     fixture.state.publish(&agent);
     assert!(read_until_closed(&mut client).await.contains("HThe primary is pg-b at 10.0.2.5:5432.|"));
-    assert_eq!(read_until_closed(&mut midway).await, "", "an error sent mid-message would corrupt the stream");
+    assert_eq!(read_until_closed(&mut partial_client).await, "", "an error sent mid-message would corrupt the stream");
     assert_eq!(fixture.gate.counts().cut.load(Ordering::Relaxed), 2);
-    drop((server, halfway));
+    drop((server, partial_server));
     let refused = read_until_closed(&mut fixture.connect_with(STARTUP).await).await;
     assert!(refused.contains("C57P03|Mthe gate is closed: this primary has no lease now|"), "{refused}");
 }
@@ -165,9 +165,9 @@ async fn sessions_end_with_the_lease_and_error_names_the_primary() {
 #[tokio::test]
 async fn invalid_clients_get_postgres_errors() {
     let fixture = GateFixture::new(standby(), GateAccess::Reader);
-    let log = b"\0\x03\0\0user\0repl\0replication\0true\0\0";
+    let replication = b"\0\x03\0\0user\0repl\0replication\0true\0\0";
     for (packet, text) in [
-        (&log[..], "C0A000|Mstandbys are not served on this port|"),
+        (&replication[..], "C0A000|Mstandbys are not served on this port|"),
         (b"\0\x03\0\0user\0tidegate\0\0", "C28000|Mthis role is reserved for the agent"),
         (b"\0\x02\0\0user\0anna\0\0", "C0A000|Munsupported frontend protocol 2.0"),
         (b"\0\x03\0\0user\0anna\0", "C08P01|Minvalid startup packet layout"),
@@ -192,12 +192,12 @@ async fn encryption_is_declined_and_cancel_is_forwarded() {
     let fixture = GateFixture::new(standby(), GateAccess::Reader);
     let mut client = fixture.connect_with(&80_877_103_u32.to_be_bytes()).await;
     assert_eq!(exactly(&mut client, 1).await, b"N", "no certificate, no TLS");
-    client.write_all(&sent(&80_877_104_u32.to_be_bytes())).await.unwrap();
+    client.write_all(&with_length(&80_877_104_u32.to_be_bytes())).await.unwrap();
     assert_eq!(exactly(&mut client, 1).await, b"N");
     let cancel = [&80_877_102_u32.to_be_bytes()[..], &[0, 0, 0, 7, 1, 2, 3, 4]].concat();
-    client.write_all(&sent(&cancel)).await.unwrap();
+    client.write_all(&with_length(&cancel)).await.unwrap();
     let (mut server, _) = fixture.postgres.accept().await.unwrap();
-    assert_eq!(exactly(&mut server, 16).await, sent(&cancel));
+    assert_eq!(exactly(&mut server, 16).await, with_length(&cancel));
     drop(server);
     assert_eq!(read_until_closed(&mut client).await, "");
 }
@@ -237,7 +237,7 @@ fn replication_parameter_is_parsed_like_postgres() {
         (SessionKind::LogicalReplication, [true, false, true]),
     ] {
         assert_eq!(
-            [GateAccess::Writer, GateAccess::Replication, GateAccess::Reader].map(|door| kind.may_use(door).is_ok()),
+            [GateAccess::Writer, GateAccess::Replication, GateAccess::Reader].map(|port| kind.may_use(port).is_ok()),
             ports
         );
     }
@@ -263,7 +263,7 @@ proptest! {
         let (mut stream, mut ends) = (Vec::new(), vec![0]);
         for body in &bodies {
             stream.push(b'D');
-            stream.extend(sent(body));
+            stream.extend(with_length(body));
             ends.push(stream.len());
         }
         let (mut frames, mut at) = (Frames::default(), 0);
@@ -312,8 +312,8 @@ proptest! {
             Ok(other) => prop_assert!(false, "{:?}", other),
             Err(_) => {
                 let twice = |name| names.iter().filter(|n| **n == name).count() > 1;
-                let strange = requested.iter().any(|value| value.is_empty() || *value == "a");
-                prop_assert!(names.contains(&"") || twice("user") || twice("replication") || strange);
+                let invalid = requested.iter().any(|value| value.is_empty() || *value == "a");
+                prop_assert!(names.contains(&"") || twice("user") || twice("replication") || invalid);
             }
         }
     }

@@ -39,16 +39,16 @@ struct AgentConnection {
 /// The watchdog. It must run on the main thread, because PostgreSQL exits when the thread that started it does.
 #[derive(Debug)]
 pub struct WatchdogProcess {
-    cluster: PostgresInstance,
-    rule: Watchdog,
+    instance: PostgresInstance,
+    deadline: Watchdog,
     postgres: Option<Child>,
 }
 
 impl WatchdogProcess {
     /// Creates an idle watchdog, after stopping any PostgreSQL left by a previous one.
-    pub async fn new(cluster: PostgresInstance) -> Self {
-        cluster.stop(SIGQUIT_GRACE).await;
-        Self { cluster, rule: Watchdog::default(), postgres: None }
+    pub async fn new(instance: PostgresInstance) -> Self {
+        instance.stop(SIGQUIT_GRACE).await;
+        Self { instance, deadline: Watchdog::default(), postgres: None }
     }
 
     /// Executes commands from the most recent connection on `agents`, until dropped or until `until` completes. Then
@@ -57,19 +57,22 @@ impl WatchdogProcess {
         let mut agent: Option<AgentConnection> = None;
         tokio::pin!(until);
         loop {
-            let input = tokio::select! {
+            let event = tokio::select! {
                 () = &mut until => break,
-                came = agents.accept() => {
-                    agent = Some(self.accept_agent(came?.0).await);
+                accepted = agents.accept() => {
+                    agent = Some(self.accept_agent(accepted?.0).await);
                     continue;
                 }
-                () = ended(&mut self.postgres) => WatchdogEvent::PostgresExited,
+                () = exited(&mut self.postgres) => WatchdogEvent::PostgresExited,
                 // After a pause of the watchdog itself, first read any commands that the agent sent meanwhile.
-                () = due(self.rule) => tokio::time::timeout(PENDING_READ_TIMEOUT, next(&mut agent)).await.unwrap_or(WatchdogEvent::DeadlinePassed),
-                order = next(&mut agent) => order,
+                () = deadline_passed(self.deadline) => {
+                    let pending = tokio::time::timeout(PENDING_READ_TIMEOUT, next_event(&mut agent)).await;
+                    pending.unwrap_or(WatchdogEvent::DeadlinePassed)
+                }
+                event = next_event(&mut agent) => event,
             };
-            let status = match input {
-                WatchdogEvent::Command(input) => self.execute(input).await,
+            let status = match event {
+                WatchdogEvent::Command(command) => self.execute(command).await,
                 WatchdogEvent::DeadlinePassed => {
                     tracing::error!("the agent did not extend the primary's deadline in time: stopping PostgreSQL");
                     self.stop().await
@@ -101,13 +104,13 @@ impl WatchdogProcess {
         AgentConnection { reader: BufReader::new(reader).lines(), writer }
     }
 
-    async fn execute(&mut self, input: WatchdogCommand) -> Option<WatchdogStatus> {
-        match input {
+    async fn execute(&mut self, command: WatchdogCommand) -> Option<WatchdogStatus> {
+        match command {
             WatchdogCommand::Start(_) if self.postgres.is_some() => Some(WatchdogStatus::Running),
             WatchdogCommand::Start(until) => {
-                self.rule.disarm();
-                until.into_iter().for_each(|until| self.rule.allow(until));
-                match self.cluster.start() {
+                self.deadline.disarm();
+                until.into_iter().for_each(|until| self.deadline.allow(until));
+                match self.instance.start() {
                     Ok(postgres) => self.postgres = Some(postgres),
                     Err(error) => {
                         tracing::error!(%error, "cannot start PostgreSQL");
@@ -117,7 +120,7 @@ impl WatchdogProcess {
                 Some(WatchdogStatus::Running)
             }
             WatchdogCommand::Allow(until) => {
-                self.rule.allow(until);
+                self.deadline.allow(until);
                 None
             }
             WatchdogCommand::ShutDown => self.shut_down().await,
@@ -128,8 +131,10 @@ impl WatchdogProcess {
     /// Shuts down cleanly, but only until the primary's deadline, since a stalled standby would keep it running.
     async fn shut_down(&mut self) -> Option<WatchdogStatus> {
         tokio::select! {
-            () = self.cluster.shut_down() => {}
-            () = due(self.rule) => tracing::warn!("PostgreSQL did not shut down cleanly within its lease"),
+            () = self.instance.shut_down() => {}
+            () = deadline_passed(self.deadline) => {
+                tracing::warn!("PostgreSQL did not shut down cleanly within its lease");
+            }
         }
         self.stop().await
     }
@@ -137,13 +142,13 @@ impl WatchdogProcess {
     /// Stops every PostgreSQL process, and reports only once all are gone.
     async fn stop(&mut self) -> Option<WatchdogStatus> {
         let begun = clock::now();
-        self.cluster.stop(SIGQUIT_GRACE).await;
-        self.rule.disarm();
+        self.instance.stop(SIGQUIT_GRACE).await;
+        self.deadline.disarm();
         if let Some(mut postgres) = self.postgres.take() {
             // A just-started process has not entered the data directory yet, so the scan missed it. It may have
             // children by now.
             let _ = postgres.kill().await;
-            self.cluster.stop(Duration::ZERO).await;
+            self.instance.stop(Duration::ZERO).await;
             let took: Millis = clock::now().since(begun);
             tracing::info!(%took, "PostgreSQL stopped");
         }
@@ -159,11 +164,11 @@ enum WatchdogEvent {
     PostgresExited,
 }
 
-async fn next(agent: &mut Option<AgentConnection>) -> WatchdogEvent {
+async fn next_event(agent: &mut Option<AgentConnection>) -> WatchdogEvent {
     let Some(agent) = agent else { return std::future::pending().await };
     match agent.reader.next_line().await {
         Ok(Some(line)) => match line.parse() {
-            Ok(input) => WatchdogEvent::Command(input),
+            Ok(command) => WatchdogEvent::Command(command),
             Err(error) => {
                 tracing::error!(%error, "unknown command: the agent is probably another version");
                 WatchdogEvent::Disconnected
@@ -173,7 +178,7 @@ async fn next(agent: &mut Option<AgentConnection>) -> WatchdogEvent {
     }
 }
 
-async fn ended(postgres: &mut Option<Child>) {
+async fn exited(postgres: &mut Option<Child>) {
     match postgres {
         Some(postgres) => drop(postgres.wait().await),
         None => std::future::pending().await,
@@ -181,10 +186,10 @@ async fn ended(postgres: &mut Option<Child>) {
 }
 
 /// Completes when PostgreSQL must be stopped.
-async fn due(rule: Watchdog) {
-    while !rule.must_stop(clock::now()) {
-        let Some(deadline) = rule.deadline() else { return std::future::pending().await };
-        let left = Duration::from_nanos(deadline.0.saturating_sub(clock::now().0));
+async fn deadline_passed(deadline: Watchdog) {
+    while !deadline.must_stop(clock::now()) {
+        let Some(until) = deadline.deadline() else { return std::future::pending().await };
+        let left = Duration::from_nanos(until.0.saturating_sub(clock::now().0));
         tokio::time::sleep(left.min(CLOCK_CHECK_INTERVAL)).await;
     }
 }

@@ -112,11 +112,11 @@ fn is_not_postgres(pid: Pid) -> bool {
 
 /// Signals the postmaster.
 fn signal(data: &Path, signal: Signal) {
-    let first = holder(&data.join(LOCK));
+    let postmaster = holder(&data.join(LOCK));
     // A stale file may contain a pid that has been reused.
-    if let Some(first) = first.filter(|pid| processes(data).contains(pid)) {
+    if let Some(postmaster) = postmaster.filter(|pid| processes(data).contains(pid)) {
         // It may have just exited.
-        let _ = kill(first, signal);
+        let _ = kill(postmaster, signal);
     }
 }
 

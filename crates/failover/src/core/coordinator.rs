@@ -48,7 +48,7 @@ struct AgentResponse {
     /// Since when it has reported a stop under this stamp.
     stopped: Option<Mono>,
     /// When it last reported a running PostgreSQL.
-    ran: Option<Mono>,
+    last_running: Option<Mono>,
 }
 
 /// The primary's latest sample in the record, and when it was first read.
@@ -67,31 +67,31 @@ pub struct Coordinator {
     times: LeaseTimes,
     limits: FailoverLimits,
     /// Silence is measured from this time.
-    begun: Mono,
+    started: Mono,
     timer: Option<StageTimer>,
     responded: BTreeMap<MemberId, AgentResponse>,
     /// Status requests left unanswered since each member's last response.
     unanswered: BTreeMap<MemberId, u32>,
     renewal: Option<Renewal>,
-    /// When the record was last read. `awake` is when the current unbroken series of reads began.
+    /// When the record was last read.
     read: Mono,
-    awake: Mono,
+    /// When the current series of reads without a gap of [`READ_GAP_MAX`] began.
+    reading_since: Mono,
 }
 
 impl Coordinator {
     #[must_use]
     pub fn new(times: LeaseTimes, limits: FailoverLimits, now: Mono) -> Self {
-        let (response, unanswered) = (BTreeMap::new(), BTreeMap::new());
         Self {
             times,
             limits,
-            begun: now,
+            started: now,
             timer: None,
-            responded: response,
-            unanswered,
+            responded: BTreeMap::new(),
+            unanswered: BTreeMap::new(),
             renewal: None,
             read: now,
-            awake: now,
+            reading_since: now,
         }
     }
 
@@ -100,17 +100,18 @@ impl Coordinator {
         let begin = || StageTimer::begin(record, store, now);
         self.timer = Some(self.timer.map_or_else(begin, |timer| timer.continued(record, store, now)));
         if now.since(self.read) >= READ_GAP_MAX {
-            self.awake = now;
+            self.reading_since = now;
         }
         self.read = now;
-        let (of, sample) = (record.primary, record.sample);
-        if self.renewal.is_some_and(|last| last.primary != of) && of.is_some() {
-            // These times are by the previous primary's clock, and a dead agent would never retract its own.
+        let (primary, sample) = (record.primary, record.sample);
+        if self.renewal.is_some_and(|last| last.primary != primary) && primary.is_some() {
+            // The `alive` times are on the previous primary's clock, and a dead agent would never update the one it
+            // sent.
             self.responded.values_mut().for_each(|response| response.alive = None);
         }
-        if self.renewal.is_none_or(|last| (last.primary, last.sample) != (of, sample)) {
-            let unreachable = of.is_some_and(|primary| self.unanswered.contains_key(&primary));
-            self.renewal = Some(Renewal { primary: of, sample, read: now, unreachable });
+        if self.renewal.is_none_or(|last| (last.primary, last.sample) != (primary, sample)) {
+            let unreachable = primary.is_some_and(|primary| self.unanswered.contains_key(&primary));
+            self.renewal = Some(Renewal { primary, sample, read: now, unreachable });
         }
     }
 
@@ -122,8 +123,9 @@ impl Coordinator {
             let stopped = status
                 .reports_stop()
                 .then(|| before.and_then(|response| response.stopped).unwrap_or(status.received_at));
-            let ran = (status.postgres != PostgresState::Stopped).then_some(status.received_at).or(self.ran(member));
-            self.responded.insert(member, AgentResponse { status, alive, stopped, ran });
+            let last_running =
+                (status.postgres != PostgresState::Stopped).then_some(status.received_at).or(self.last_running(member));
+            self.responded.insert(member, AgentResponse { status, alive, stopped, last_running });
             self.unanswered.remove(&member);
         }
     }
@@ -148,26 +150,28 @@ impl Coordinator {
 
     /// The verdict on a member, given the health of its region.
     #[must_use]
-    pub fn health(&self, record: &DatabaseRecord, member: MemberId, location: Health, now: Mono) -> Health {
+    pub fn health(&self, record: &DatabaseRecord, member: MemberId, region_health: Health, now: Mono) -> Health {
         let serves = RecordSummary::of(record, record.stamp.incarnation).is_some_and(|s| s.primary == Some(member));
         let renewed =
             self.renewal.filter(|renewal| serves && renewal.primary == Some(member)).map(|renewal| renewal.read);
         let response = self.last_status(member).map(|status| status.received_at);
-        let silent = now.since(self.awake.max(response.max(renewed).unwrap_or_default()));
+        let silent = now.since(self.reading_since.max(response.max(renewed).unwrap_or_default()));
         let unanswered = self.unanswered.get(&member).copied().unwrap_or_default();
-        let without = self.last_status(member).filter(|status| !status.leased);
-        let unleased = without.map_or(Millis(0), |a| a.sent_at.since(self.awake.max(renewed.unwrap_or_default())));
-        // The old primary has every write. While its agent responds, an unhealthy region only ranks it behind
-        // candidates that lose no writes. The same applies if it was declared lost and standbys have every write, since
-        // whatever made its commits hang may recur.
-        let lost = record.switchover_target.is_none() && record.sync.quorum > 0;
-        let location = if record.primary == Some(member) && (lost || location != Health::Healthy) {
-            Health::Degraded
-        } else {
-            location
-        };
+        let unleased_status = self.last_status(member).filter(|status| !status.leased);
+        let unleased = unleased_status
+            .map_or(Millis(0), |status| status.sent_at.since(self.reading_since.max(renewed.unwrap_or_default())));
+        // The old primary has every write, so an unhealthy region makes it only Degraded: it stays a candidate, but
+        // ranks behind others that lose no writes. It is also Degraded if it was declared lost under synchronous
+        // replication, because whatever made its commits hang may recur.
+        let lost_while_synchronous = record.switchover_target.is_none() && record.sync.quorum > 0;
+        let region_health =
+            if record.primary == Some(member) && (lost_while_synchronous || region_health != Health::Healthy) {
+                Health::Degraded
+            } else {
+                region_health
+            };
         let unreachable = self.renewal.is_some_and(|renewal| renewal.unreachable);
-        verdict(location, Liveness { serves, unanswered, silent, unreachable, unleased })
+        verdict(region_health, Liveness { serves, unanswered, silent, unreachable, unleased })
     }
 
     #[must_use]
@@ -190,7 +194,7 @@ impl Coordinator {
         now: Mono,
         run: impl FnOnce(FailoverQuery) -> T,
     ) -> T {
-        let members: Vec<MemberFacts> = input.members.iter().map(|seen| self.facts(record, *seen, now)).collect();
+        let members: Vec<MemberFacts> = input.members.iter().map(|info| self.facts(record, *info, now)).collect();
         let alive = self.alive();
         let CoordinatorInput { members: _, load, proxies, paused } = input;
         // Without configured proxies, there is nothing to wait for.
@@ -202,26 +206,16 @@ impl Coordinator {
         run(FailoverQuery::new(record, timer, &facts, &self.times, &self.limits, now))
     }
 
-    fn ran(&self, member: MemberId) -> Option<Mono> {
-        self.responded.get(&member)?.ran
+    fn last_running(&self, member: MemberId) -> Option<Mono> {
+        self.responded.get(&member)?.last_running
     }
 
-    fn facts(&self, record: &DatabaseRecord, seen: MemberInfo, now: Mono) -> MemberFacts {
-        let MemberInfo { id, jurisdiction: location, permitted, health, capacity } = seen;
+    fn facts(&self, record: &DatabaseRecord, info: MemberInfo, now: Mono) -> MemberFacts {
+        let MemberInfo { id, jurisdiction, permitted, health, capacity } = info;
         let (status, health) = (self.last_status(id), self.health(record, id, health, now));
-        let silent: Millis = now.since(self.ran(id).unwrap_or(self.begun));
+        let silent: Millis = now.since(self.last_running(id).unwrap_or(self.started));
         let stopped = self.responded.get(&id).and_then(|response| response.stopped);
-        MemberFacts {
-            id,
-            jurisdiction: location,
-            permitted,
-            health,
-            capacity,
-            silent,
-            destroyed: false,
-            status,
-            stopped,
-        }
+        MemberFacts { id, jurisdiction, permitted, health, capacity, silent, destroyed: false, status, stopped }
     }
 }
 
@@ -235,6 +229,12 @@ mod tests {
     const B: MemberId = MemberId(1);
     const STORE: Incarnation = Incarnation(1);
 
+    fn new_coordinator() -> Coordinator {
+        Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0))
+    }
+    fn at_ms(ms: u64) -> Mono {
+        Mono(0) + Millis(ms)
+    }
     fn fencing() -> DatabaseRecord {
         let members: MemberSet = [MemberId(0), B].into_iter().collect();
         DatabaseRecord {
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn returned_primary_ranks_last_unless_only_it_has_every_write() {
-        let coordinator = Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0));
+        let coordinator = new_coordinator();
         let old = |record: DatabaseRecord| coordinator.health(&record, MemberId(0), Health::Healthy, Mono(0));
         assert_eq!(old(fencing()), Health::Degraded);
         assert_eq!(old(DatabaseRecord { sync: SyncMode::default(), ..fencing() }), Health::Healthy);
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn signs_of_life_are_cleared_when_the_primary_changes() {
-        let mut coordinator = Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0));
+        let mut coordinator = new_coordinator();
         coordinator.responded(B, answer(Mono(0)), Some(Wall(300_000)));
         for (primary, alive) in [(MemberId(0), Some(Wall(300_000))), (MemberId(0), Some(Wall(300_000))), (B, None)] {
             coordinator.read(&DatabaseRecord { primary: Some(primary), ..fencing() }, STORE, Mono(0));
@@ -286,65 +286,62 @@ mod tests {
     #[test]
     fn new_coordinator_restarts_the_wait() {
         let (record, input, wait) = (fencing(), CoordinatorInput::default(), LeaseTimes::DEFAULT.wait());
-        let mut coordinator = Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0));
+        let mut coordinator = new_coordinator();
         coordinator.read(&record, STORE, Mono(0));
-        coordinator.read(&record, STORE, Mono(0) + Millis(3000));
-        assert_eq!(coordinator.step(&record, STORE, &input, Mono(0) + Millis(3000)).wake, Some(Mono(0) + wait));
-        let mut other = Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0));
-        other.read(&record, STORE, Mono(0) + Millis(3000));
-        assert_eq!(
-            other.step(&record, STORE, &input, Mono(0) + Millis(3001)).wake,
-            Some(Mono(0) + Millis(3000) + wait)
-        );
+        coordinator.read(&record, STORE, at_ms(3000));
+        assert_eq!(coordinator.step(&record, STORE, &input, at_ms(3000)).wake, Some(Mono(0) + wait));
+        let mut other = new_coordinator();
+        other.read(&record, STORE, at_ms(3000));
+        assert_eq!(other.step(&record, STORE, &input, at_ms(3001)).wake, Some(at_ms(3000) + wait));
     }
 
     #[test]
     fn response_to_the_latest_request_wins() {
-        let seen = MemberInfo {
+        let info = MemberInfo {
             id: B,
             jurisdiction: Jurisdiction::new("DE").expect("a country"),
             permitted: true,
             health: Health::Healthy,
             capacity: None,
         };
-        let mut coordinator = Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0));
-        let now = Mono(0) + Millis(20_000);
+        let mut coordinator = new_coordinator();
+        let now = at_ms(20_000);
         assert_eq!(
-            coordinator.facts(&fencing(), seen, now).silent,
+            coordinator.facts(&fencing(), info, now).silent,
             Millis(20_000),
             "silent since the coordinator started"
         );
         coordinator.responded(B, answer(now), None);
         coordinator.responded(B, answer(Mono(5)), None);
-        assert_eq!(coordinator.facts(&fencing(), seen, now).status, Some(answer(now)));
+        assert_eq!(coordinator.facts(&fencing(), info, now).status, Some(answer(now)));
         coordinator.responded(B, answer(now + Millis(50)), None);
         assert_eq!(
-            coordinator.facts(&fencing(), seen, now).stopped,
+            coordinator.facts(&fencing(), info, now).stopped,
             Some(answer(now).received_at),
             "a stop counts from its first report"
         );
         assert_eq!(
-            coordinator.facts(&fencing(), seen, now).silent,
+            coordinator.facts(&fencing(), info, now).silent,
             Millis(20_000),
             "an agent without a running PostgreSQL counts as silent"
         );
         coordinator.responded(B, AgentStatus { postgres: PostgresState::Primary, ..answer(now + Millis(60)) }, None);
-        assert_eq!(coordinator.facts(&fencing(), seen, now + Millis(70)).silent, Millis(9));
+        assert_eq!(coordinator.facts(&fencing(), info, now + Millis(70)).silent, Millis(9));
     }
 
     #[test]
     fn primary_is_down_without_responses_or_renewals_while_store_is_up() {
         let mut record = DatabaseRecord { phase: FailoverPhase::Steady, ..fencing() };
         let primary = MemberId(0);
-        let mut coordinator = Coordinator::new(LeaseTimes::DEFAULT, FailoverLimits::DEFAULT, Mono(0));
+        let mut coordinator = new_coordinator();
         let mut at = |coordinator: &mut Coordinator, ms: u64, renews: bool| {
             if renews {
                 let taken_at = Wall(i64::try_from(ms).expect("small"));
                 record.sample = Some(PrimarySample { position: WalPosition::default(), system_id: 7, taken_at });
             }
             coordinator.missed_response(primary);
-            coordinator.read(&record, STORE, Mono(0) + Millis(ms));
-            coordinator.health(&record, primary, Health::Unknown, Mono(0) + Millis(ms))
+            coordinator.read(&record, STORE, at_ms(ms));
+            coordinator.health(&record, primary, Health::Unknown, at_ms(ms))
         };
         for ms in (0..6000).step_by(500) {
             assert_eq!(
@@ -357,10 +354,10 @@ mod tests {
         assert_eq!(at(&mut coordinator, 6500, false), Health::Down);
         // The store was unreachable, so no renewal was possible.
         assert_eq!(at(&mut coordinator, 19_000, false), Health::Healthy);
-        coordinator.responded(primary, answer(Mono(0) + Millis(19_100)), None);
-        assert_eq!(coordinator.health(&record, primary, Health::Down, Mono(0) + Millis(60_000)), Health::Healthy);
+        coordinator.responded(primary, answer(at_ms(19_100)), None);
+        assert_eq!(coordinator.health(&record, primary, Health::Down, at_ms(60_000)), Health::Healthy);
         assert_eq!(
-            coordinator.health(&fencing(), primary, Health::Down, Mono(0) + Millis(60_000)),
+            coordinator.health(&fencing(), primary, Health::Down, at_ms(60_000)),
             Health::Degraded,
             "it can still hand over"
         );

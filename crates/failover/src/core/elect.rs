@@ -29,172 +29,185 @@ struct CandidateRank {
     position: Option<WalPosition>,
 }
 impl CandidateRank {
-    fn of(q: &FailoverQuery, m: &MemberFacts) -> Self {
-        let position = replica(q, m).ok().and_then(|r| r.position());
-        let is_old_primary = q.record.switchover_target.is_some() && q.record.primary == Some(m.id);
-        let retained = position.filter(|_| may_lose(q));
+    fn of(query: &FailoverQuery, member: &MemberFacts) -> Self {
+        let position = replica(query, member).ok().and_then(|r| r.position());
+        let is_old_primary = query.record.switchover_target.is_some() && query.record.primary == Some(member.id);
+        let retained = position.filter(|_| may_lose(query));
         Self {
-            is_target: switchover_target(q) == Some(m.id),
+            is_target: switchover_target(query) == Some(member.id),
             is_old_primary,
             retained,
-            healthy: m.health == Health::Healthy,
+            healthy: member.health == Health::Healthy,
             position,
         }
     }
 }
 
 /// Evaluates every member once the fence is proven, and chooses the best unrejected one of `candidates`.
-pub(crate) fn elect(q: &FailoverQuery, candidates: Option<MemberSet>) -> Election {
-    let waited = q.since + q.times.wait();
-    let deadline = response_deadline(q);
-    let otherwise = |blocker: FailoverBlocker| match q.now {
-        now if now < waited => Election::Wait(waited),
+pub(crate) fn elect(query: &FailoverQuery, candidates: Option<MemberSet>) -> Election {
+    let wait_ends = query.since + query.times.wait();
+    let deadline = response_deadline(query);
+    let wait_or_block = |blocker: FailoverBlocker| match query.now {
+        now if now < wait_ends => Election::Wait(wait_ends),
         now if now < deadline => Election::Wait(deadline),
         _ => Election::Blocked(blocker),
     };
-    if fence::awaits_proxies(q) {
-        return otherwise(FailoverBlocker::ProxiesUnconfirmed(fence::unconfirmed_proxies(q)));
+    if fence::awaits_proxies(query) {
+        return wait_or_block(FailoverBlocker::ProxiesUnconfirmed(fence::unconfirmed_proxies(query)));
     }
-    let furthest = match furthest(q) {
+    let furthest = match furthest(query) {
         Ok(furthest) => furthest,
-        Err(blocker) => return otherwise(blocker),
+        Err(blocker) => return wait_or_block(blocker),
     };
     let evaluated: Vec<(MemberId, Vec<CandidateRejection>)> =
-        q.facts.members.iter().map(|m| (m.id, rejections(q, m, furthest))).collect();
+        query.facts.members.iter().map(|member| (member.id, rejections(query, member, furthest))).collect();
     let wanted = || evaluated.iter().filter(|(id, _)| candidates.is_none_or(|candidates| candidates.contains(*id)));
-    let unrejected = wanted().filter(|(_, reasons)| reasons.is_empty()).filter_map(|(id, _)| q.facts.member(*id));
+    let unrejected = wanted().filter(|(_, reasons)| reasons.is_empty()).filter_map(|(id, _)| query.facts.member(*id));
     // Among equals the first is preferred, but `max_by_key` returns the last.
-    let best = unrejected.rev().max_by_key(|m| CandidateRank::of(q, m));
+    let best = unrejected.rev().max_by_key(|member| CandidateRank::of(query, member));
     // Unless the best position is known, a member that has not responded yet may be better.
-    let only_late = |r: &[CandidateRejection]| {
-        !r.is_empty() && r.iter().all(|r| matches!(r, CandidateRejection::Unresponsive | CandidateRejection::Promised))
+    let may_still_respond = |reasons: &[CandidateRejection]| {
+        !reasons.is_empty()
+            && reasons.iter().all(|r| matches!(r, CandidateRejection::Unresponsive | CandidateRejection::Promised))
     };
-    let awaited = |id: MemberId| furthest.is_none() || switchover_target(q) == Some(id);
-    let awaits_response = q.now < deadline && wanted().any(|(id, r)| awaited(*id) && only_late(r));
-    match best.filter(|_| !awaits_response).and_then(|m| decision(q, m, furthest.is_some(), &evaluated)) {
+    let awaited = |id: MemberId| furthest.is_none() || switchover_target(query) == Some(id);
+    let awaits_response =
+        query.now < deadline && wanted().any(|(id, reasons)| awaited(*id) && may_still_respond(reasons));
+    match best.filter(|_| !awaits_response).and_then(|member| decision(query, member, furthest.is_some(), &evaluated)) {
         Some(choice) => Election::Chosen(choice),
-        None => otherwise(FailoverBlocker::NoCandidate(wanted().cloned().collect())),
+        None => wait_or_block(FailoverBlocker::NoCandidate(wanted().cloned().collect())),
     }
 }
 
 /// The deadline for members to respond.
-fn response_deadline(q: &FailoverQuery) -> Mono {
-    q.since + q.times.wait().max(q.times.promise()) + q.limits.response
+fn response_deadline(query: &FailoverQuery) -> Mono {
+    query.since + query.times.wait().max(query.times.promise()) + query.limits.response
 }
 
 /// The switchover target, unless it was already tried and failed to become primary.
-fn switchover_target(q: &FailoverQuery) -> Option<MemberId> {
-    q.record.switchover_target.filter(|target| !q.record.tried.contains(*target))
+fn switchover_target(query: &FailoverQuery) -> Option<MemberId> {
+    query.record.switchover_target.filter(|target| !query.record.tried.contains(*target))
 }
 
-/// Builds the decision for `m`. `compared` means that it was compared with a member that has every acknowledged write.
+/// Builds the decision for `member`. `compared` means that it was compared with a member that has every acknowledged
+/// write.
 fn decision(
-    q: &FailoverQuery,
-    m: &MemberFacts,
+    query: &FailoverQuery,
+    member: &MemberFacts,
     compared: bool,
     evaluated: &[(MemberId, Vec<CandidateRejection>)],
 ) -> Option<PromotionDecision> {
-    let lossless = compared && q.facts.loss_accepted(q.record.stamp) != Some(LossBound::Unbounded);
-    let has = replica(q, m).ok()?.position()?;
-    let branched = q.record.sample.is_some_and(|sample| has.timeline > sample.position.timeline);
+    let lossless = compared && query.facts.loss_accepted(query.record.stamp) != Some(LossBound::Unbounded);
+    let position = replica(query, member).ok()?.position()?;
+    let branched = query.record.sample.is_some_and(|sample| position.timeline > sample.position.timeline);
     // A timeline started by an earlier candidate looks ahead of all others, but lacks whatever that candidate lacked.
-    let loss = match q.record.last_promotion.as_ref().filter(|earlier| branched && q.record.tried.contains(earlier.to))
+    let loss = match query
+        .record
+        .last_promotion
+        .as_ref()
+        .filter(|earlier| branched && query.record.tried.contains(earlier.to))
     {
-        _ if is_intact_old_primary(q, m.id, has) => DataLoss::Nothing,
-        Some(earlier) if earlier.to == m.id || (lossless && earlier.loss == DataLoss::Nothing) => earlier.loss,
+        _ if is_intact_old_primary(query, member.id, position) => DataLoss::Nothing,
+        Some(earlier) if earlier.to == member.id || (lossless && earlier.loss == DataLoss::Nothing) => earlier.loss,
         Some(_) => DataLoss::Unknown,
         None if lossless => DataLoss::Nothing,
-        None => loss_bound(q, m).unwrap_or(DataLoss::Unknown),
+        None => loss_bound(query, member).unwrap_or(DataLoss::Unknown),
     };
     Some(PromotionDecision {
-        epoch: q.record.stamp.epoch,
-        from: q.record.primary,
-        to: m.id,
-        planned: lossless && loss == DataLoss::Nothing && q.record.switchover_target.is_some(),
-        proof: fence::proof(q, m, &m.status?)?,
+        epoch: query.record.stamp.epoch,
+        from: query.record.primary,
+        to: member.id,
+        planned: lossless && loss == DataLoss::Nothing && query.record.switchover_target.is_some(),
+        proof: fence::proof(query, member, &member.status?)?,
         loss,
-        passed_over: evaluated.iter().filter(|(id, _)| *id != m.id).cloned().collect(),
+        passed_over: evaluated.iter().filter(|(id, _)| *id != member.id).cloned().collect(),
     })
 }
 
-/// The writes that `m` may be missing. The old primary may have served for one lease after it was last seen alive.
-fn loss_bound(q: &FailoverQuery, m: &MemberFacts) -> Option<DataLoss> {
+/// The writes that `member` may be missing. The old primary may have served for one lease after it was last seen alive.
+fn loss_bound(query: &FailoverQuery, member: &MemberFacts) -> Option<DataLoss> {
     // A restored record does not reflect the primary's most recent activity.
-    let sample = q.record.primary.and(q.record.sample)?;
-    let replica = replica(q, m).ok()?;
+    let sample = query.record.primary.and(query.record.sample)?;
+    let replica = replica(query, member).ok()?;
     let safe_until = replicated_until(&sample, &replica)?;
-    let last = last_alive(q, &sample).max(safe_until) + q.times.lease;
-    let unrecorded = q.record.peak_rate.saturating_mul((last - sample.taken_at).0).div_ceil(1000);
+    let last = last_alive(query, &sample).max(safe_until) + query.times.lease;
+    let unrecorded = query.record.peak_rate.saturating_mul((last - sample.taken_at).0).div_ceil(1000);
     let bytes = sample.position.lsn.bytes_since(replica.position()?.lsn).saturating_add(unrecorded);
     Some(DataLoss::Bounded { safe_until, span: last - safe_until, bytes })
 }
 
 /// The rejections that each standby would get if the primary stopped now, based on their last responses. Advisory only.
-pub(crate) fn outlook(q: &FailoverQuery) -> Vec<(MemberId, Vec<CandidateRejection>)> {
-    let reasons_against = |m: &MemberFacts| {
-        let mut out = static_rejections(q, m);
-        out.extend(m.status.is_some_and(|answer| answer.promised).then_some(CandidateRejection::Promised));
-        out.extend(match m.status.map(|answer| answer.postgres) {
+pub(crate) fn outlook(query: &FailoverQuery) -> Vec<(MemberId, Vec<CandidateRejection>)> {
+    let evaluate = |member: &MemberFacts| {
+        let mut reasons = static_rejections(query, member);
+        reasons.extend(member.status.is_some_and(|answer| answer.promised).then_some(CandidateRejection::Promised));
+        reasons.extend(match member.status.map(|answer| answer.postgres) {
             Some(PostgresState::Standby(replica)) => match replica.position() {
-                Some(has) => diverged(q, m.id, &replica).or_else(|| lag(q, has, &replica)),
+                Some(position) => diverged(query, member.id, &replica).or_else(|| lag(query, position, &replica)),
                 None => Some(CandidateRejection::NoPosition),
             },
             Some(PostgresState::Stopped | PostgresState::Primary) | None => Some(CandidateRejection::NoPosition),
         });
-        (m.id, out)
+        (member.id, reasons)
     };
-    q.facts.members.iter().filter(|m| Some(m.id) != q.record.primary).map(reasons_against).collect()
+    query.facts.members.iter().filter(|member| Some(member.id) != query.record.primary).map(evaluate).collect()
 }
 
 /// The reason no member could succeed a primary that is not fenced yet, as far as that is known in advance.
-pub(crate) fn no_successor(q: &FailoverQuery) -> Option<FailoverBlocker> {
-    let others = q.facts.members.iter().filter(|m| Some(m.id) != q.record.primary);
-    let evaluated: Vec<(MemberId, Vec<CandidateRejection>)> = others.map(|m| (m.id, static_rejections(q, m))).collect();
+pub(crate) fn no_successor(query: &FailoverQuery) -> Option<FailoverBlocker> {
+    let others = query.facts.members.iter().filter(|member| Some(member.id) != query.record.primary);
+    let evaluated: Vec<(MemberId, Vec<CandidateRejection>)> =
+        others.map(|member| (member.id, static_rejections(query, member))).collect();
     evaluated.iter().all(|(_, reasons)| !reasons.is_empty()).then_some(FailoverBlocker::NoCandidate(evaluated))
 }
 
-/// Like [`no_successor`], for an unreachable primary that keeps serving on its members' promises while none of them has
-/// enough data to succeed it. A dead primary requests no promises and is fenced once they expire; an operator can then
-/// accept the loss.
-pub(crate) fn primary_outruns_standbys(q: &FailoverQuery) -> Option<FailoverBlocker> {
-    let mut evaluated = outlook(q);
-    evaluated.retain(|(id, _)| q.record.membership.acknowledged.contains(*id));
-    let fresh = |id: MemberId| q.facts.member(id).is_some_and(|m| m.health != Health::Down);
-    let bound = |(id, reasons_against): &(MemberId, Vec<CandidateRejection>)| {
-        fresh(*id) && reasons_against.contains(&CandidateRejection::Promised) && reasons_against.len() > 1
+/// Blocks the failover of an unreachable primary that still serves on its members' promises, if none of them has enough
+/// data to succeed it. A dead primary requests no more promises, so it is fenced once they expire, and an operator can
+/// then accept the loss.
+pub(crate) fn primary_outruns_standbys(query: &FailoverQuery) -> Option<FailoverBlocker> {
+    let mut evaluated = outlook(query);
+    evaluated.retain(|(id, _)| query.record.membership.acknowledged.contains(*id));
+    let is_alive = |id: MemberId| query.facts.member(id).is_some_and(|member| member.health != Health::Down);
+    let is_promised_and_unfit = |(id, found): &(MemberId, Vec<CandidateRejection>)| {
+        is_alive(*id) && found.contains(&CandidateRejection::Promised) && found.len() > 1
     };
-    (q.record.sync.quorum == 0 && evaluated.iter().all(bound)).then_some(FailoverBlocker::NoCandidate(evaluated))
+    (query.record.sync.quorum == 0 && evaluated.iter().all(is_promised_and_unfit))
+        .then_some(FailoverBlocker::NoCandidate(evaluated))
 }
 
 /// The most advanced standby that may have acknowledged writes, with its position. `None` if replication is
 /// asynchronous or an operator has accepted a loss.
-fn furthest(q: &FailoverQuery) -> Result<Option<(MemberId, WalPosition)>, FailoverBlocker> {
-    let sync = q.record.sync;
+fn furthest(query: &FailoverQuery) -> Result<Option<(MemberId, WalPosition)>, FailoverBlocker> {
+    let sync = query.record.sync;
     let position = |id: MemberId| {
-        let replica = replica(q, q.facts.member(id)?).ok()?;
-        let ours = diverged(q, id, &replica).is_none();
-        ours.then(|| replica.position()).flatten().map(|position| (id, position))
+        let replica = replica(query, query.facts.member(id)?).ok()?;
+        let same_history = diverged(query, id, &replica).is_none();
+        same_history.then(|| replica.position()).flatten().map(|position| (id, position))
     };
     let read: Vec<(MemberId, WalPosition)> = sync.standbys.iter().filter_map(position).collect();
-    if let Some(old) = q.record.primary.filter(|_| q.record.switchover_target.is_some()) {
+    if let Some(old) = query.record.primary.filter(|_| query.record.switchover_target.is_some()) {
         // Only the old primary knows where its WAL ends. Wait for it while it is alive, unless the end is otherwise
         // known.
         if let Some(end) = position(old) {
             return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
         }
-        let is_alive = q.facts.member(old).is_some_and(|m| m.health != Health::Down);
-        let needed =
-            (sync.quorum == 0 || q.now < response_deadline(q)) && q.facts.loss_accepted(q.record.stamp).is_none();
+        let is_alive = query.facts.member(old).is_some_and(|member| member.health != Health::Down);
+        let needed = (sync.quorum == 0 || query.now < response_deadline(query))
+            && query.facts.loss_accepted(query.record.stamp).is_none();
         if is_alive && needed {
             return Err(FailoverBlocker::TooFewPositions { read: 0, needed: 1, silent: MemberSet::only(old) });
         }
     }
-    if may_lose(q) {
+    if may_lose(query) {
         return Ok(None);
     }
     let (known, needed) = (u32::try_from(read.len()).unwrap_or(u32::MAX), sync.read_quorum());
     if known < needed {
-        if let Some(end) = q.record.primary.and_then(position).filter(|(old, has)| is_intact_old_primary(q, *old, *has))
+        if let Some(end) = query
+            .record
+            .primary
+            .and_then(position)
+            .filter(|(old, position)| is_intact_old_primary(query, *old, *position))
         {
             return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
         }
@@ -205,69 +218,71 @@ fn furthest(q: &FailoverQuery) -> Result<Option<(MemberId, WalPosition)>, Failov
 }
 
 /// Whether the member is the old primary, back with its own WAL, and so has every acknowledged write.
-fn is_intact_old_primary(q: &FailoverQuery, member: MemberId, has: WalPosition) -> bool {
-    q.record.primary == Some(member) && q.record.sample.is_some_and(|sample| has >= sample.position)
+fn is_intact_old_primary(query: &FailoverQuery, member: MemberId, position: WalPosition) -> bool {
+    query.record.primary == Some(member) && query.record.sample.is_some_and(|sample| position >= sample.position)
 }
 
 /// Whether a bounded loss is allowed: replication is asynchronous, or an operator has accepted one.
-fn may_lose(q: &FailoverQuery) -> bool {
-    q.record.sync.quorum == 0 || q.facts.loss_accepted(q.record.stamp).is_some()
+fn may_lose(query: &FailoverQuery) -> bool {
+    query.record.sync.quorum == 0 || query.facts.loss_accepted(query.record.stamp).is_some()
 }
 
-/// All reasons to reject `m`.
+/// All reasons to reject `member`.
 fn rejections(
-    q: &FailoverQuery,
-    m: &MemberFacts,
+    query: &FailoverQuery,
+    member: &MemberFacts,
     furthest: Option<(MemberId, WalPosition)>,
 ) -> Vec<CandidateRejection> {
-    let mut out = static_rejections(q, m);
-    if out.contains(&CandidateRejection::Unacknowledged) {
+    let mut reasons = static_rejections(query, member);
+    if reasons.contains(&CandidateRejection::Unacknowledged) {
         // Its responses prove nothing, so there is no need to evaluate them.
-        return out;
+        return reasons;
     }
-    match replica(q, m) {
-        Err(rejection) => out.push(rejection),
+    match replica(query, member) {
+        Err(rejection) => reasons.push(rejection),
         Ok(replica) => {
-            out.extend(diverged(q, m.id, &replica));
-            out.extend(match (replica.position(), furthest) {
+            reasons.extend(diverged(query, member.id, &replica));
+            reasons.extend(match (replica.position(), furthest) {
                 (None, _) => Some(CandidateRejection::NoPosition),
-                (Some(has), Some(furthest)) => behind(has, furthest),
-                (Some(has), None) if may_lose(q) && !is_intact_old_primary(q, m.id, has) => lag(q, has, &replica),
+                (Some(position), Some(furthest)) => behind(position, furthest),
+                (Some(position), None) if may_lose(query) && !is_intact_old_primary(query, member.id, position) => {
+                    lag(query, position, &replica)
+                }
                 (Some(_), None) => None,
             });
         }
     }
-    if q.facts.loss_accepted(q.record.stamp) == Some(LossBound::Unbounded) {
-        out.retain(|r| !r.is_overridable());
+    if query.facts.loss_accepted(query.record.stamp) == Some(LossBound::Unbounded) {
+        reasons.retain(|r| !r.is_overridable());
     }
-    out
+    reasons
 }
 
-/// The reasons to reject `m` that do not depend on its WAL.
-fn static_rejections(q: &FailoverQuery, m: &MemberFacts) -> Vec<CandidateRejection> {
-    let capacity = match (m.capacity, q.facts.load) {
-        (Some(has), Some(needs)) => (has < needs).then_some(CandidateRejection::TooSmall { capacity: has, needs }),
+/// The reasons to reject `member` that do not depend on its WAL.
+fn static_rejections(query: &FailoverQuery, member: &MemberFacts) -> Vec<CandidateRejection> {
+    let capacity = match (member.capacity, query.facts.load) {
+        (Some(capacity), Some(needs)) => (capacity < needs).then_some(CandidateRejection::TooSmall { capacity, needs }),
         (None, _) | (_, None) => Some(CandidateRejection::CapacityUnknown),
     };
-    let counted = q.record.membership.acknowledged.contains(m.id);
+    let acknowledged = query.record.membership.acknowledged.contains(member.id);
     let found = [
-        (!m.permitted).then_some(CandidateRejection::Forbidden(m.jurisdiction)),
-        matches!(m.health, Health::Down | Health::Unknown).then_some(CandidateRejection::Unhealthy(m.health)),
-        (!counted).then_some(CandidateRejection::Unacknowledged),
+        (!member.permitted).then_some(CandidateRejection::Forbidden(member.jurisdiction)),
+        matches!(member.health, Health::Down | Health::Unknown).then_some(CandidateRejection::Unhealthy(member.health)),
+        (!acknowledged).then_some(CandidateRejection::Unacknowledged),
         capacity,
     ];
     found.into_iter().flatten().collect()
 }
 
 /// The member's replication status, if it was reported after the fence was proven.
-fn replica(q: &FailoverQuery, m: &MemberFacts) -> Result<ReplicaStatus, CandidateRejection> {
-    let sealed = |a: &AgentStatus| a.seen.follows(q.record.stamp);
-    let answer = m.status.filter(sealed).ok_or(CandidateRejection::Unresponsive)?;
+fn replica(query: &FailoverQuery, member: &MemberFacts) -> Result<ReplicaStatus, CandidateRejection> {
+    let sealed = |status: &AgentStatus| status.seen.follows(query.record.stamp);
+    let answer = member.status.filter(sealed).ok_or(CandidateRejection::Unresponsive)?;
     // It would refuse to become primary.
     if answer.promised {
         return Err(CandidateRejection::Promised);
     }
-    if fence::proof(q, m, &answer).is_none() {
+    if fence::proof(query, member, &answer).is_none() {
         return Err(CandidateRejection::Unresponsive);
     }
     match answer.postgres {
@@ -277,33 +292,33 @@ fn replica(q: &FailoverQuery, m: &MemberFacts) -> Result<ReplicaStatus, Candidat
 }
 
 /// Checks whether its WAL belongs to a different history from the primary's.
-fn diverged(q: &FailoverQuery, member: MemberId, replica: &ReplicaStatus) -> Option<CandidateRejection> {
-    let Some(sample) = q.record.sample else { return Some(CandidateRejection::NothingRecorded) };
+fn diverged(query: &FailoverQuery, member: MemberId, replica: &ReplicaStatus) -> Option<CandidateRejection> {
+    let Some(sample) = query.record.sample else { return Some(CandidateRejection::NothingRecorded) };
     if replica.system_id != sample.system_id {
         return Some(CandidateRejection::OtherSystem { actual: replica.system_id, expected: sample.system_id });
     }
-    let (has, wants) = (replica.timeline, sample.position.timeline);
-    let late = has < wants && q.record.sync.quorum > 0;
-    (has != wants && !late && !(has > wants && is_explained(q, member, has)))
-        .then_some(CandidateRejection::OtherTimeline { actual: has, expected: wants })
+    let (actual, expected) = (replica.timeline, sample.position.timeline);
+    let may_be_behind = actual < expected && query.record.sync.quorum > 0;
+    (actual != expected && !may_be_behind && !(actual > expected && is_explained(query, member, actual)))
+        .then_some(CandidateRejection::OtherTimeline { actual, expected })
 }
 
-/// Whether a promotion explains a timeline beyond the recorded one; any other was started manually. A candidate that
-/// never served may have started one, numbered after its epoch, which no member is instructed to follow. A restored
-/// record does not know the latest timeline.
-fn is_explained(q: &FailoverQuery, member: MemberId, timeline: u32) -> bool {
-    let (record, epoch) = (q.record, Epoch(timeline.into()));
-    let used_by_other = record
-        .last_promotion
-        .as_ref()
-        .is_some_and(|c| c.epoch == epoch && c.to != member && record.tried.contains(c.to));
+/// Whether one of Tidegate's promotions, and not a manual one, started this timeline beyond the recorded one.
+///
+/// A candidate that was promoted but never served starts a timeline with its epoch's number, which no other member
+/// follows. After a store restore, the record does not know the latest timeline.
+fn is_explained(query: &FailoverQuery, member: MemberId, timeline: u32) -> bool {
+    let (record, epoch) = (query.record, Epoch(timeline.into()));
+    let used_by_other = record.last_promotion.as_ref().is_some_and(|promotion| {
+        promotion.epoch == epoch && promotion.to != member && record.tried.contains(promotion.to)
+    });
     epoch < record.stamp.epoch && !used_by_other && (record.tried.contains(member) || record.primary.is_none())
 }
 
 /// Checks whether it may be missing writes that another standby acknowledged.
-fn behind(has: WalPosition, (of, furthest): (MemberId, WalPosition)) -> Option<CandidateRejection> {
-    let bytes = if has.timeline == furthest.timeline { furthest.lsn.bytes_since(has.lsn) } else { 0 };
-    (has < furthest).then_some(CandidateRejection::Behind { of, bytes })
+fn behind(position: WalPosition, (of, furthest): (MemberId, WalPosition)) -> Option<CandidateRejection> {
+    let bytes = if position.timeline == furthest.timeline { furthest.lsn.bytes_since(position.lsn) } else { 0 };
+    (position < furthest).then_some(CandidateRejection::Behind { of, bytes })
 }
 
 /// The age of a standby's latest heartbeat when the primary was last seen alive, by the primary's clock. `None` if it
@@ -314,32 +329,32 @@ pub fn behind_by(sample: &PrimarySample, alive: Wall, replica: &ReplicaStatus) -
 }
 
 /// When the primary was last seen alive, by its own clock.
-fn last_alive(q: &FailoverQuery, sample: &PrimarySample) -> Wall {
-    q.facts.alive.map_or(sample.taken_at, |seen| seen.max(sample.taken_at))
+fn last_alive(query: &FailoverQuery, sample: &PrimarySample) -> Wall {
+    query.facts.alive.map_or(sample.taken_at, |seen| seen.max(sample.taken_at))
 }
 
 /// The time before which the standby has everything that the primary wrote.
 fn replicated_until(sample: &PrimarySample, replica: &ReplicaStatus) -> Option<Wall> {
     // Received WAL counts even if it is not replayed yet, so the recorded position can be more informative than the
     // heartbeat row.
-    let recorded = replica.position().filter(|has| *has >= sample.position).map(|_| sample.taken_at);
+    let recorded = replica.position().filter(|position| *position >= sample.position).map(|_| sample.taken_at);
     // A heartbeat from before that position with a later timestamp means that the clock was set back, so ignore it.
-    replica.heartbeat.filter(|dated| recorded.is_some() || *dated <= sample.taken_at).max(recorded)
+    replica.heartbeat.filter(|heartbeat| recorded.is_some() || *heartbeat <= sample.taken_at).max(recorded)
 }
 
 /// Checks whether it is missing too much of what the primary wrote before it was last seen alive.
-fn lag(q: &FailoverQuery, has: WalPosition, replica: &ReplicaStatus) -> Option<CandidateRejection> {
-    let sample = q.record.sample?;
-    let limit = |default: Millis| match q.facts.loss_accepted(q.record.stamp) {
+fn lag(query: &FailoverQuery, position: WalPosition, replica: &ReplicaStatus) -> Option<CandidateRejection> {
+    let sample = query.record.sample?;
+    let limit = |default: Millis| match query.facts.loss_accepted(query.record.stamp) {
         Some(LossBound::UpTo(bound)) => bound,
         Some(LossBound::Unbounded) | None => default,
     };
-    let alive = last_alive(q, &sample);
-    let (age, most) = (alive - sample.taken_at, limit(q.limits.record_age));
-    if age > most {
-        return Some(CandidateRejection::RecordTooOld { age, limit: most });
+    let alive = last_alive(query, &sample);
+    let (age, age_limit) = (alive - sample.taken_at, limit(query.limits.record_age));
+    if age > age_limit {
+        return Some(CandidateRejection::RecordTooOld { age, limit: age_limit });
     }
     let Some(lag) = behind_by(&sample, alive, replica) else { return Some(CandidateRejection::LagUnknown) };
-    let (limit, bytes) = (limit(q.limits.lag), sample.position.lsn.bytes_since(has.lsn));
+    let (limit, bytes) = (limit(query.limits.lag), sample.position.lsn.bytes_since(position.lsn));
     (lag > limit).then_some(CandidateRejection::Lagging { lag, limit, bytes })
 }

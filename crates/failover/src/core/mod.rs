@@ -2,7 +2,7 @@
 //!
 //! Covers the transition table, the proof of fencing, candidate election and lease renewal. It performs no I/O: the
 //! failover coordinator calls [`step`], stores the record by compare-and-set, and only then runs the effects.
-//! `tests/model` model-checks this code.
+//! `tests/failover/model` model-checks this code.
 
 pub mod agent;
 pub mod coordinator;
@@ -75,11 +75,11 @@ pub struct FailoverStep {
 
 /// All inputs of one step.
 #[derive(Debug, Clone, Copy)]
-pub struct FailoverQuery<'a> {
-    pub(crate) record: &'a DatabaseRecord,
-    pub(crate) facts: &'a FailoverFacts<'a>,
-    pub(crate) times: &'a LeaseTimes,
-    pub(crate) limits: &'a FailoverLimits,
+pub struct FailoverQuery<'status> {
+    pub(crate) record: &'status DatabaseRecord,
+    pub(crate) facts: &'status FailoverFacts<'status>,
+    pub(crate) times: &'status LeaseTimes,
+    pub(crate) limits: &'status FailoverLimits,
     /// When this coordinator began to observe this stage of this epoch, by its own clock.
     pub(crate) since: Mono,
     pub(crate) now: Mono,
@@ -120,16 +120,16 @@ pub fn step(
     FailoverQuery::new(record, timer, facts, times, limits, now).step()
 }
 
-impl<'a> FailoverQuery<'a> {
+impl<'status> FailoverQuery<'status> {
     /// `timer` is this coordinator's own. If it belongs to another epoch, stage or store incarnation, all waits start
     /// now.
     #[must_use]
     pub fn new(
-        record: &'a DatabaseRecord,
+        record: &'status DatabaseRecord,
         timer: StageTimer,
-        facts: &'a FailoverFacts<'a>,
-        times: &'a LeaseTimes,
-        limits: &'a FailoverLimits,
+        facts: &'status FailoverFacts<'status>,
+        times: &'status LeaseTimes,
+        limits: &'status FailoverLimits,
         now: Mono,
     ) -> Self {
         let since = if timer.is_of(record, facts.store) { timer.since } else { now };
@@ -171,24 +171,25 @@ impl<'a> FailoverQuery<'a> {
 }
 
 /// Determines the event that has occurred, if any.
-fn observe(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
-    if q.record.stamp.incarnation != q.facts.store {
-        return recovered(q);
+fn observe(query: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
+    if query.record.stamp.incarnation != query.facts.store {
+        return after_restore(query);
     }
-    match &q.record.phase {
-        FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => serving(q),
-        FailoverPhase::Fencing | FailoverPhase::Blocked(_) => match elect::elect(q, None) {
+    match &query.record.phase {
+        FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => serving(query),
+        FailoverPhase::Fencing | FailoverPhase::Blocked(_) => match elect::elect(query, None) {
             Election::Chosen(choice) => Ok(FailoverEvent::Chosen(choice)),
             Election::Wait(until) => Err(NoEvent { wake: Some(until), held: None }),
-            Election::Blocked(blocker) if q.record.phase == FailoverPhase::Blocked(blocker.clone()) => {
+            Election::Blocked(blocker) if query.record.phase == FailoverPhase::Blocked(blocker.clone()) => {
                 Err(NoEvent::default())
             }
             Election::Blocked(blocker) => Ok(FailoverEvent::Blocked(blocker)),
         },
         FailoverPhase::Promoting(candidate) => {
-            let until = q.since + q.limits.promotion;
-            let dead = q.facts.member(*candidate).is_none_or(|m| m.health == Health::Down || has_used_epoch(q, m));
-            if dead || until <= q.now {
+            let until = query.since + query.limits.promotion;
+            let dead =
+                query.facts.member(*candidate).is_none_or(|m| m.health == Health::Down || has_used_epoch(query, m));
+            if dead || until <= query.now {
                 Ok(FailoverEvent::Overdue)
             } else {
                 Err(NoEvent { wake: Some(until), held: None })
@@ -199,47 +200,46 @@ fn observe(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
 
 /// Whether the candidate started this epoch's timeline, stopped before its first lease, and is a standby again.
 /// Promoting it then requires a new epoch.
-fn has_used_epoch(q: &FailoverQuery, m: &MemberFacts) -> bool {
-    m.status.is_some_and(
-        |a| matches!(a.postgres, PostgresState::Standby(r) if Epoch(r.timeline.into()) == q.record.stamp.epoch),
-    )
+fn has_used_epoch(query: &FailoverQuery, m: &MemberFacts) -> bool {
+    let Some(PostgresState::Standby(replica)) = m.status.map(|status| status.postgres) else { return false };
+    Epoch(replica.timeline.into()) == query.record.stamp.epoch
 }
 
 /// After a restore, collects the epochs that every member has seen. The next epoch is higher than all of them.
-fn recovered(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
-    let fresh_status = |m: &MemberFacts| m.status.filter(|a| a.sent_at >= q.since);
-    let living = || q.facts.members.iter().filter(|m| !m.destroyed);
+fn after_restore(query: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
+    let fresh_status = |m: &MemberFacts| m.status.filter(|status| status.sent_at >= query.since);
+    let living = || query.facts.members.iter().filter(|m| !m.destroyed);
     let known: MemberSet = living().filter(|m| fresh_status(m).is_some()).map(|m| m.id).collect();
     let queried: MemberSet = living().map(|m| m.id).collect();
-    let destroyed: MemberSet = q.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
-    let silent = queried.union(q.record.membership.members).difference(destroyed).difference(known);
+    let destroyed: MemberSet = query.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
+    let silent = queried.union(query.record.membership.members).difference(destroyed).difference(known);
     if !silent.is_empty() {
-        let unchanged = q.record.phase == FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(silent));
+        let unchanged = query.record.phase == FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(silent));
         return if unchanged { Err(NoEvent::default()) } else { Ok(FailoverEvent::MembersUnreachable(silent)) };
     }
-    let seen = living().filter_map(fresh_status).map(|a| a.seen.epoch).max();
-    Ok(FailoverEvent::Restored(seen.max(Some(q.record.stamp.epoch)).unwrap_or_default().next()))
+    let seen = living().filter_map(fresh_status).map(|status| status.seen.epoch).max();
+    Ok(FailoverEvent::Restored(seen.max(Some(query.record.stamp.epoch)).unwrap_or_default().next()))
 }
 
 /// Fences a primary that is down, if some member could succeed it. Otherwise handles routes and membership.
-fn serving(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
-    let primary = q.record.primary.and_then(|p| q.facts.member(p));
+fn serving(query: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
+    let primary = query.record.primary.and_then(|p| query.facts.member(p));
     if primary.is_some_and(|p| p.health == Health::Down) {
         // Without a successor, fencing would only stop a primary that may still be serving.
-        let held = elect::no_successor(q).or_else(|| elect::primary_outruns_standbys(q));
-        return if held.is_some() || q.facts.paused {
+        let held = elect::no_successor(query).or_else(|| elect::primary_outruns_standbys(query));
+        return if held.is_some() || query.facts.paused {
             Err(NoEvent { wake: None, held })
         } else {
             Ok(FailoverEvent::PrimaryLost)
         };
     }
-    let members_now = membership(q);
-    let here: MemberSet = q.facts.members.iter().filter(|m| is_present(q, m)).map(|m| m.id).collect();
-    let needs_rebuild = !here.is_subset(q.record.membership.acknowledged);
-    match q.record.phase {
-        _ if members_now != q.record.membership => Ok(FailoverEvent::MembershipChanged(members_now)),
+    let members_now = membership(query);
+    let present: MemberSet = query.facts.members.iter().filter(|m| is_present(query, m)).map(|m| m.id).collect();
+    let needs_rebuild = !present.is_subset(query.record.membership.acknowledged);
+    match query.record.phase {
+        _ if members_now != query.record.membership => Ok(FailoverEvent::MembershipChanged(members_now)),
         FailoverPhase::Steady if needs_rebuild => Ok(FailoverEvent::MemberReturned),
-        FailoverPhase::Routing if q.facts.proxies.routed(q.record.stamp) => Ok(FailoverEvent::Routed),
+        FailoverPhase::Routing if query.facts.proxies.routed(query.record.stamp) => Ok(FailoverEvent::Routed),
         FailoverPhase::Rebuilding if !needs_rebuild => Ok(FailoverEvent::Rebuilt),
         FailoverPhase::Steady
         | FailoverPhase::Routing
@@ -252,27 +252,27 @@ fn serving(q: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
 
 /// Computes the current membership. Only the primary decides which members it acknowledges; others are merely marked as
 /// leaving, so that a silent standby does not take the primary down while the store is unreachable.
-fn membership(q: &FailoverQuery) -> DatabaseMembership {
-    let old = q.record.membership;
-    let named: MemberSet = q.facts.members.iter().map(|m| m.id).collect();
-    let staying: MemberSet = q.facts.members.iter().filter(|m| is_present(q, m)).map(|m| m.id).collect();
-    let primary = q.record.primary.map_or(MemberSet::NONE, MemberSet::only);
-    // A member that has left stays barred while its agent is silent, because its PostgreSQL may keep streaming and
-    // would be acknowledged again.
-    let members = named.union(old.acknowledged);
+fn membership(query: &FailoverQuery) -> DatabaseMembership {
+    let old = query.record.membership;
+    let configured: MemberSet = query.facts.members.iter().map(|m| m.id).collect();
+    let staying: MemberSet = query.facts.members.iter().filter(|m| is_present(query, m)).map(|m| m.id).collect();
+    let primary = query.record.primary.map_or(MemberSet::NONE, MemberSet::only);
+    // A member stays in `leaving` while its agent is silent. Otherwise the primary would acknowledge it again, because
+    // its PostgreSQL may still be streaming.
+    let members = configured.union(old.acknowledged);
     DatabaseMembership { members, leaving: members.difference(staying).difference(primary), ..old }
 }
 
 /// Whether its agent responds and its PostgreSQL is running. A coordinator that has just taken over has observed no
 /// silence yet, and trusts the record until it learns otherwise.
-fn is_present(q: &FailoverQuery, m: &MemberFacts) -> bool {
+fn is_present(query: &FailoverQuery, m: &MemberFacts) -> bool {
     let runs = m.status.is_some_and(|answer| answer.postgres != PostgresState::Stopped);
-    m.silent < q.limits.silence && !m.destroyed && (runs || !q.record.membership.leaving.contains(m.id))
+    m.silent < query.limits.silence && !m.destroyed && (runs || !query.record.membership.leaving.contains(m.id))
 }
 
 /// The record after `event`.
-fn apply(q: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
-    let old = q.record;
+fn apply(query: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
+    let old = query.record;
     let mut next = old.clone();
     match event {
         FailoverEvent::MembershipChanged(members_now) => next.membership = members_now,
@@ -283,12 +283,12 @@ fn apply(q: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
             next.phase = FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(silent))
         }
         FailoverEvent::Requested(target) => {
-            next = DatabaseRecord { switchover_target: target, ..apply(q, FailoverEvent::PrimaryLost) }
+            next = DatabaseRecord { switchover_target: target, ..apply(query, FailoverEvent::PrimaryLost) }
         }
         FailoverEvent::Chosen(choice) => {
             next.phase = FailoverPhase::Promoting(choice.to);
             next.last_promotion = Some(choice);
-            next.accepted_loss = q.facts.loss_accepted(old.stamp);
+            next.accepted_loss = query.facts.loss_accepted(old.stamp);
         }
         FailoverEvent::PrimaryLost | FailoverEvent::Overdue => {
             if let FailoverPhase::Promoting(candidate) = old.phase {
@@ -299,7 +299,7 @@ fn apply(q: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
             next.accepted_loss = None;
         }
         FailoverEvent::Restored(epoch) => {
-            next.stamp = EpochStamp { incarnation: q.facts.store, epoch };
+            next.stamp = EpochStamp { incarnation: query.facts.store, epoch };
             next.phase = FailoverPhase::Fencing;
             next.accepted_loss = None;
             next.switchover_target = None;
@@ -308,12 +308,13 @@ fn apply(q: &FailoverQuery, event: FailoverEvent) -> DatabaseRecord {
             // write is on the real primary as well as on the quorum of standbys, so the quorum grows by one.
             next.primary = None;
             let quorum = old.sync.quorum + u8::from(old.primary.is_some());
-            let known: MemberSet = q.facts.members.iter().map(|m| m.id).collect();
+            let known: MemberSet = query.facts.members.iter().map(|m| m.id).collect();
             let all = known.union(old.membership.members);
             next.sync = SyncMode { quorum, standbys: all };
-            let destroyed: MemberSet = q.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
-            let left = all.difference(destroyed);
-            next.membership = DatabaseMembership { members: left, acknowledged: left, leaving: MemberSet::NONE };
+            let destroyed: MemberSet = query.facts.members.iter().filter(|m| m.destroyed).map(|m| m.id).collect();
+            let surviving = all.difference(destroyed);
+            next.membership =
+                DatabaseMembership { members: surviving, acknowledged: surviving, leaving: MemberSet::NONE };
         }
     }
     next
@@ -363,6 +364,6 @@ impl FailoverEvent {
 impl FailoverFacts<'_> {
     /// The loss that an operator has accepted for exactly this epoch's promotion.
     pub(crate) fn loss_accepted(&self, stamp: EpochStamp) -> Option<LossBound> {
-        self.break_glass.filter(|g| g.stamp == stamp).map(|g| g.bound)
+        self.break_glass.filter(|break_glass| break_glass.stamp == stamp).map(|break_glass| break_glass.bound)
     }
 }

@@ -3,7 +3,6 @@
 //! INVARIANT: a lease is a compare-and-set on the record itself, so a renewal and a new epoch exclude each other.
 
 use super::table::{self, FailoverStage, FailoverTrigger};
-use std::fmt;
 use tidegate_domain::{
     DatabaseMembership, DatabaseRecord, EpochStamp, FailoverPhase, Incarnation, MemberId, MemberSet, PrimarySample,
     SyncMode,
@@ -58,49 +57,37 @@ pub struct LeaseClaim {
 }
 
 /// The reason a lease was denied. The record is unchanged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum LeaseDeniedError {
     /// The store was restored, and the record belongs to another incarnation. Retry; this does not imply a newer epoch.
+    #[error("the store was restored, and the record belongs to another incarnation of it")]
     Restored,
     /// A newer stamp is current. A primary serving under an older one must stop.
+    #[error("superseded by epoch {}", .0.epoch)]
     Superseded(EpochStamp),
-    /// The record has this stamp, which is older than the claim's: the store was rolled back to a copy without knowing
-    /// it. It could grant a lease to an earlier primary, so this one must stop.
+    /// The record has this stamp, which is older than the claim's: the store was silently replaced by an older
+    /// copy. The store could grant a lease to an earlier primary, so this one must stop.
+    #[error(
+        "the store was rolled back to epoch {} and has lost later changes (`tidegate explain runbook restore`)",
+        .0.epoch
+    )]
     StoreRolledBack(EpochStamp),
     /// Under this stamp, another member is primary or there is none yet.
+    #[error("the record names another primary, or none yet")]
     NotPrimary,
     /// The claim omits the primary itself, or standbys that it waits for.
+    #[error("the claim does not acknowledge {0}")]
     Miscounted(MemberSet),
     /// Its data directory was replaced with another database's.
+    #[error("this member's data has a different system identifier from the database")]
     OtherSystem,
     /// Its WAL ends before its recorded position: it was started from an old copy, and its standbys have more.
+    #[error("this member's WAL ends before the recorded position: is this an old copy?")]
     WalRegressed,
     /// A later claim arrived first, and was granted its own lease.
+    #[error("a later claim was recorded first")]
     Overtaken,
 }
-impl fmt::Display for LeaseDeniedError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Restored => {
-                f.write_str("the store was restored, and the record belongs to another incarnation of it")
-            }
-            Self::Superseded(stamp) => write!(f, "superseded by epoch {}", stamp.epoch),
-            Self::StoreRolledBack(stamp) => write!(
-                f,
-                "the store was rolled back to epoch {} and has lost later changes (`tidegate explain runbook restore`)",
-                stamp.epoch
-            ),
-            Self::NotPrimary => f.write_str("the record names another primary, or none yet"),
-            Self::Overtaken => f.write_str("a later claim was recorded first"),
-            Self::WalRegressed => {
-                f.write_str("this member's WAL ends before the recorded position: is this an old copy?")
-            }
-            Self::OtherSystem => f.write_str("this member's data has a different system identifier from the database"),
-            Self::Miscounted(members) => write!(f, "the claim miscounts {members}"),
-        }
-    }
-}
-impl std::error::Error for LeaseDeniedError {}
 
 /// Returns the record that grants `claim` its lease, to be stored by compare-and-set. The lease runs from just before
 /// the claim was sent.
@@ -118,7 +105,7 @@ pub fn renew(
     if record.stamp != claim.stamp {
         return Err(LeaseDeniedError::Superseded(record.stamp));
     }
-    let first = match record.phase {
+    let is_first_lease = match record.phase {
         FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding
             if record.primary == Some(claim.member) =>
         {
@@ -134,23 +121,28 @@ pub fn renew(
     };
     let membership = record.membership;
     // A new primary starts with the members that it has seen catch up. Later it may drop only those marked as leaving.
-    let required =
-        if first { MemberSet::only(claim.member) } else { membership.acknowledged.difference(membership.leaving) };
-    let wrong = claim.sync.standbys.union(MemberSet::only(claim.member)).difference(claim.acknowledged);
-    if !wrong.is_empty() {
-        return Err(LeaseDeniedError::Miscounted(wrong));
+    let required = if is_first_lease {
+        MemberSet::only(claim.member)
+    } else {
+        membership.acknowledged.difference(membership.leaving)
+    };
+    let omitted = claim.sync.standbys.union(MemberSet::only(claim.member)).difference(claim.acknowledged);
+    if !omitted.is_empty() {
+        return Err(LeaseDeniedError::Miscounted(omitted));
     }
-    if claim.sample.zip(record.sample).is_some_and(|(has, recorded)| has.system_id != recorded.system_id) {
+    if claim.sample.zip(record.sample).is_some_and(|(claimed, recorded)| claimed.system_id != recorded.system_id) {
         return Err(LeaseDeniedError::OtherSystem);
     }
     let is_overtaken = |(claimed, stored): (PrimarySample, PrimarySample)| {
         claimed.position < stored.position && claimed.taken_at < stored.taken_at
     };
-    if !first && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
+    if !is_first_lease && claim.sample.zip(record.sample).is_some_and(is_overtaken) {
         // The loss bound depends on the later claim's sample. An old copy with a slow clock looks the same.
         return Err(LeaseDeniedError::Overtaken);
     }
-    if !first && claim.sample.zip(record.sample).is_some_and(|(claimed, stored)| claimed.position < stored.position) {
+    if !is_first_lease
+        && claim.sample.zip(record.sample).is_some_and(|(claimed, stored)| claimed.position < stored.position)
+    {
         return Err(LeaseDeniedError::WalRegressed);
     }
     // A primary learns the membership only from its renewals. A claim based on an old membership is therefore
@@ -162,7 +154,7 @@ pub fn renew(
     next.sync = SyncMode { standbys: claim.sync.standbys.intersection(membership.members).union(stored), ..claim.sync };
     next.sample = claim.sample.or(record.sample);
     next.peak_rate = peak_rate(record, claim.sample);
-    if first {
+    if is_first_lease {
         debug_assert!(
             table::find(FailoverStage::Promoting, FailoverTrigger::Leased)
                 .is_some_and(|r| r.to == FailoverStage::Routing)

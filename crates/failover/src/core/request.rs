@@ -3,11 +3,12 @@
 use super::elect::{self, Election};
 use super::{
     BreakGlass, FailoverEvent, FailoverFacts, FailoverQuery, FailoverStage, FailoverStep, MemberFacts, PostgresState,
-    recovered,
+    after_restore,
 };
 use tidegate_domain::{FailoverBlocker, FailoverPhase, Health, LossBound, MemberId, MemberSet, Millis};
 
-/// Comfortably above the age of a heartbeat in a response that is one second old.
+/// Maximum replay lag of a switchover target. It is well above the age of a heartbeat in a response that is one second
+/// old.
 const BACKLOG_MAX: Millis = Millis(5_000);
 
 /// An operator's request.
@@ -75,7 +76,7 @@ impl FailoverQuery<'_> {
     }
 
     fn is_primary_down(&self) -> bool {
-        self.record.primary.and_then(|p| self.facts.member(p)).is_some_and(|p| p.health == Health::Down)
+        self.record.primary.and_then(|id| self.facts.member(id)).is_some_and(|id| id.health == Health::Down)
     }
 
     /// Picks the switchover target. This happens before fencing, so that a refusal does not interrupt writes.
@@ -101,7 +102,7 @@ impl FailoverQuery<'_> {
         Ok(self.transition(FailoverEvent::Requested(Some(target))))
     }
 
-    /// A standby's replay lag in the primary's time, if it is too large for a switchover.
+    /// A standby's replay lag by the primary's clock, if it is too large for a switchover.
     fn backlog(&self, member: MemberId) -> Option<Millis> {
         let (sample, answer) = self.record.sample.zip(self.facts.member(member)?.status)?;
         let PostgresState::Standby(replica) = answer.postgres else { return None };
@@ -117,7 +118,8 @@ impl FailoverQuery<'_> {
         if let Some(blocker) = elect::no_successor(self) {
             return Err(RequestDeclinedError::Blocked(blocker));
         }
-        let unleased = self.record.primary.and_then(|p| self.facts.member(p)?.status).is_some_and(|a| !a.leased);
+        let unleased =
+            self.record.primary.and_then(|id| self.facts.member(id)?.status).is_some_and(|status| !status.leased);
         if candidates.is_some() && self.record.sync.quorum == 0 && unleased {
             return Err(RequestDeclinedError::WalEndUnknown);
         }
@@ -132,9 +134,9 @@ impl FailoverQuery<'_> {
         loss: Option<LossBound>,
     ) -> Result<Option<FailoverStep>, RequestDeclinedError> {
         let break_glass = loss.map(|bound| BreakGlass { stamp: self.record.stamp, bound });
-        let q = FailoverQuery { facts: &FailoverFacts { break_glass, ..*self.facts }, ..*self };
-        match elect::elect(&q, candidates) {
-            Election::Chosen(choice) => Ok(q.transition(FailoverEvent::Chosen(choice))),
+        let query = FailoverQuery { facts: &FailoverFacts { break_glass, ..*self.facts }, ..*self };
+        match elect::elect(&query, candidates) {
+            Election::Chosen(choice) => Ok(query.transition(FailoverEvent::Chosen(choice))),
             // This coordinator has just taken over, and must prove the fence again.
             Election::Wait(_) => Err(RequestDeclinedError::InProgress(FailoverStage::Fencing)),
             Election::Blocked(blocker) => Err(RequestDeclinedError::Blocked(blocker)),
@@ -150,12 +152,12 @@ impl FailoverQuery<'_> {
         }
         let attested = |m: &MemberFacts| MemberFacts { destroyed: destroyed.contains(m.id), ..*m };
         let members: Vec<MemberFacts> = self.facts.members.iter().map(attested).collect();
-        let q = FailoverQuery { facts: &FailoverFacts { members: &members, ..*self.facts }, ..*self };
-        match recovered(&q) {
+        let query = FailoverQuery { facts: &FailoverFacts { members: &members, ..*self.facts }, ..*self };
+        match after_restore(&query) {
             Ok(FailoverEvent::MembersUnreachable(rest)) => {
                 Err(RequestDeclinedError::Blocked(FailoverBlocker::MembersUnreachable(rest)))
             }
-            Ok(restored) => Ok(q.transition(restored)),
+            Ok(restored) => Ok(query.transition(restored)),
             Err(_) => Err(RequestDeclinedError::Blocked(FailoverBlocker::MembersUnreachable(silent))),
         }
     }

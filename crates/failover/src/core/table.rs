@@ -5,17 +5,11 @@ use tidegate_domain::FailoverPhase;
 /// A [`FailoverPhase`] without its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FailoverStage {
-    /// [`FailoverPhase::Steady`]
     Steady,
-    /// [`FailoverPhase::Fencing`]
     Fencing,
-    /// [`FailoverPhase::Promoting`]
     Promoting,
-    /// [`FailoverPhase::Routing`]
     Routing,
-    /// [`FailoverPhase::Rebuilding`]
     Rebuilding,
-    /// [`FailoverPhase::Blocked`]
     Blocked,
 }
 impl FailoverStage {

@@ -30,10 +30,10 @@ impl LeaseTimes {
     pub fn promise(&self) -> Millis {
         self.outlasts(self.lease, Millis(0))
     }
-    /// The shortest wait W with W (1 − ρ) ≥ run (1 + ρ) + more.
-    fn outlasts(&self, run: Millis, more: Millis) -> Millis {
+    /// The shortest wait W with W (1 − drift) ≥ duration (1 + drift) + margin.
+    fn outlasts(&self, duration: Millis, margin: Millis) -> Millis {
         let (million, drift) = (1_000_000, self.drift_ppm.min(500_000));
-        let needed = run.0.saturating_mul(million + drift).saturating_add(more.0.saturating_mul(million));
+        let needed = duration.0.saturating_mul(million + drift).saturating_add(margin.0.saturating_mul(million));
         Millis(needed.div_ceil(million - drift))
     }
 }
@@ -62,7 +62,7 @@ impl FailoverLimits {
         silence: Millis(10_000),
     };
 
-    /// The defaults with a different lag limit. The limit on unrecorded time is raised to match.
+    /// The defaults with a different lag limit. `record_age` is raised to match if it is lower.
     #[must_use]
     pub fn with_lag(lag: Millis) -> Self {
         Self { lag, record_age: lag.max(Self::DEFAULT.record_age), ..Self::DEFAULT }

@@ -6,7 +6,8 @@ use tidegate_domain::{Health, Millis};
 const UNANSWERED_MIN: u32 = 2;
 /// The time without a sign of life that is also required. A primary renews its lease twice within it.
 const SILENCE: Millis = Millis(1000);
-/// Replaces [`SILENCE`] when a primary's responses and renewals stop together: one renewal half an interval late.
+/// Replaces [`SILENCE`] when a primary's responses and renewals stop together. It allows one renewal to be half an
+/// interval late.
 const SUDDEN_SILENCE: Millis = Millis(750);
 /// Time allowed for a crashed PostgreSQL to restart in place.
 const RESTART: Millis = Millis(2500);
@@ -31,9 +32,9 @@ pub struct Liveness {
 /// member has the health of its region.
 #[must_use]
 pub fn verdict(region: Health, liveness: Liveness) -> Health {
-    let enough = if liveness.serves && !liveness.unreachable { SUDDEN_SILENCE } else { SILENCE };
+    let silence_limit = if liveness.serves && !liveness.unreachable { SUDDEN_SILENCE } else { SILENCE };
     match liveness {
-        Liveness { unanswered, silent, .. } if unanswered >= UNANSWERED_MIN && silent >= enough => Health::Down,
+        Liveness { unanswered, silent, .. } if unanswered >= UNANSWERED_MIN && silent >= silence_limit => Health::Down,
         Liveness { serves: true, unleased, .. } if unleased >= RESTART => Health::Down,
         Liveness { serves: true, .. } => Health::Healthy,
         Liveness { serves: false, .. } => region,

@@ -112,11 +112,11 @@ impl Case {
         case.record.sync = SyncMode { quorum: 1, standbys: set(&[B, C]) };
         case
     }
-    fn of(&mut self, id: MemberId) -> &mut MemberFacts {
+    fn facts(&mut self, id: MemberId) -> &mut MemberFacts {
         self.members.iter_mut().find(|m| m.id == id).unwrap()
     }
     fn status(&mut self, id: MemberId) -> &mut AgentStatus {
-        self.of(id).status.as_mut().unwrap()
+        self.facts(id).status.as_mut().unwrap()
     }
     fn edit_replica(&mut self, id: MemberId, change: impl FnOnce(&mut ReplicaStatus)) {
         let PostgresState::Standby(replica) = &mut self.status(id).postgres else { panic!("a standby") };
@@ -199,17 +199,17 @@ fn a_lost_primary_is_fenced_before_anything_else() {
 #[test]
 fn primary_without_a_successor_is_not_fenced() {
     let mut case = Case::new(FailoverPhase::Steady);
-    case.of(B).permitted = false;
-    case.of(C).health = Health::Unknown;
+    case.facts(B).permitted = false;
+    case.facts(C).health = Health::Unknown;
     let step = case.step();
     assert_eq!(step.record, None);
     assert!(matches!(step.held, Some(FailoverBlocker::NoCandidate(all)) if all.len() == 2));
 }
 
 #[test]
-fn an_unknown_primary_stays() {
+fn primary_of_unknown_health_is_not_fenced() {
     let mut case = Case::new(FailoverPhase::Steady);
-    case.of(A).health = Health::Unknown;
+    case.facts(A).health = Health::Unknown;
     assert_eq!(case.step().record, None);
 }
 
@@ -233,18 +233,18 @@ fn most_advanced_standby_is_promoted_after_the_wait() {
 #[test]
 fn degraded_candidate_wins_if_ahead_or_the_only_one() {
     let mut case = Case::fencing();
-    case.of(B).health = Health::Degraded;
+    case.facts(B).health = Health::Degraded;
     assert_eq!(case.phase(), FailoverPhase::Promoting(B));
     case.edit_replica(C, |r| *r = replica(1000));
     assert_eq!(case.phase(), FailoverPhase::Promoting(C));
-    case.of(C).health = Health::Down;
+    case.facts(C).health = Health::Down;
     assert_eq!(case.phase(), FailoverPhase::Promoting(B));
 }
 
 #[test]
 fn wait_for_a_better_candidate_is_bounded() {
     let mut case = Case::fencing();
-    case.of(B).status = None;
+    case.facts(B).status = None;
     case.now = BEGUN + LeaseTimes::DEFAULT.wait();
     case.status(C).sent_at = case.now;
     assert_eq!(case.step().record, None, "B may be ahead");
@@ -285,7 +285,7 @@ fn a_confirmed_stop_needs_no_wait() {
         ..member(A, 1000).status.unwrap()
     };
     case.now = BEGUN + Millis(300);
-    case.of(A).status = Some(stopped);
+    case.facts(A).status = Some(stopped);
     for id in [B, C] {
         case.status(id).sent_at = BEGUN + Millis(200);
     }
@@ -332,11 +332,11 @@ fn every_candidate_rejection_is_reported() {
         assert!(!expected.to_string().is_empty() && !expected.remedy().is_empty());
     };
     let de = Jurisdiction::new("DE").unwrap();
-    check(&|c| c.of(B).permitted = false, CandidateRejection::Forbidden(de));
-    check(&|c| c.of(B).health = Health::Down, CandidateRejection::Unhealthy(Health::Down));
-    check(&|c| c.of(B).health = Health::Unknown, CandidateRejection::Unhealthy(Health::Unknown));
+    check(&|c| c.facts(B).permitted = false, CandidateRejection::Forbidden(de));
+    check(&|c| c.facts(B).health = Health::Down, CandidateRejection::Unhealthy(Health::Down));
+    check(&|c| c.facts(B).health = Health::Unknown, CandidateRejection::Unhealthy(Health::Unknown));
     check(&|c| c.record.membership.acknowledged = set(&[A, C]), CandidateRejection::Unacknowledged);
-    check(&|c| c.of(B).status = None, CandidateRejection::Unresponsive);
+    check(&|c| c.facts(B).status = None, CandidateRejection::Unresponsive);
     check(&|c| c.status(B).seen = stamp(4), CandidateRejection::Unresponsive);
     check(&|c| c.status(B).sent_at = BEGUN, CandidateRejection::Unresponsive);
     check(&|c| c.status(B).promised = true, CandidateRejection::Promised);
@@ -346,7 +346,7 @@ fn every_candidate_rejection_is_reported() {
     check(&|c| c.edit_replica(B, |r| r.timeline = 2), CandidateRejection::OtherTimeline { actual: 2, expected: 3 });
     check(&|c| c.edit_replica(B, |r| r.timeline = 4), CandidateRejection::OtherTimeline { actual: 4, expected: 3 });
     check(&|c| c.record.sample = None, CandidateRejection::NothingRecorded);
-    check(&|c| c.of(B).capacity = None, CandidateRejection::CapacityUnknown);
+    check(&|c| c.facts(B).capacity = None, CandidateRejection::CapacityUnknown);
     check(&|c| c.load = None, CandidateRejection::CapacityUnknown);
     check(
         &|c| c.load = Some(MilliRps(501)),
@@ -364,7 +364,7 @@ fn lag_is_the_age_of_the_heartbeat_at_the_last_sign_of_life() {
         if case.phase() == FailoverPhase::Promoting(B) { None } else { Some(only(&case.rejections(B))) }
     };
     let mut case = Case::fencing();
-    case.of(C).permitted = false;
+    case.facts(C).permitted = false;
     assert_eq!(case.phase(), FailoverPhase::Promoting(B));
 
     // It has all recorded WAL, so nothing is missing however idle the primary was.
@@ -387,12 +387,12 @@ fn restarted_standby_counts_its_replayed_wal() {
 #[test]
 fn synchronous_failover_needs_a_read_quorum() {
     let mut case = Case::sync();
-    case.of(B).health = Health::Unknown;
+    case.facts(B).health = Health::Unknown;
     let behind = CandidateRejection::Behind { of: B, bytes: 100 };
     assert_eq!(only(&case.rejections(C)), behind, "B may have acknowledged writes");
 
     let mut case = Case::sync();
-    case.of(B).status = None;
+    case.facts(B).status = None;
     let few = FailoverBlocker::TooFewPositions { read: 1, needed: 2, silent: set(&[B]) };
     assert_eq!(case.phase(), FailoverPhase::Blocked(few));
     // With a quorum of two out of two, reading one is enough.
@@ -404,7 +404,7 @@ fn synchronous_failover_needs_a_read_quorum() {
 fn older_timeline_is_behind_regardless_of_lsn() {
     let mut case = Case::sync();
     case.record.tried = set(&[B]);
-    case.of(B).health = Health::Down;
+    case.facts(B).health = Health::Down;
     case.edit_replica(B, |r| (r.timeline, r.received, r.replayed) = (4, Some(Lsn(5)), None));
     assert_eq!(only(&case.rejections(C)), CandidateRejection::Behind { of: B, bytes: 0 });
 }
@@ -420,7 +420,7 @@ fn a_candidate_that_never_served_may_have_begun_a_timeline() {
 #[test]
 fn a_loss_is_accepted_for_one_epoch_and_within_its_bound() {
     let mut case = Case::fencing();
-    case.of(C).permitted = false;
+    case.facts(C).permitted = false;
     case.edit_replica(B, |r| (r.received, r.replayed, r.heartbeat) = (Some(Lsn(10)), None, Some(Wall(21_000))));
     let break_glass = |epoch, bound| Some(BreakGlass { stamp: stamp(epoch), bound });
     assert!(matches!(case.phase(), FailoverPhase::Blocked(_)));
@@ -436,7 +436,7 @@ fn a_loss_is_accepted_for_one_epoch_and_within_its_bound() {
     );
 
     let mut case = Case::sync();
-    case.of(B).status = None;
+    case.facts(B).status = None;
     case.break_glass = break_glass(5, LossBound::Unbounded);
     assert_eq!(case.phase(), FailoverPhase::Promoting(C));
 }
@@ -445,7 +445,7 @@ fn a_loss_is_accepted_for_one_epoch_and_within_its_bound() {
 fn break_glass_cannot_bypass_residency_or_fencing() {
     let unbounded = Some(BreakGlass { stamp: stamp(5), bound: LossBound::Unbounded });
     let mut case = Case { break_glass: unbounded, ..Case::fencing() };
-    case.of(B).permitted = false;
+    case.facts(B).permitted = false;
     assert_eq!(only(&case.rejections(B)), CandidateRejection::Forbidden(Jurisdiction::new("DE").unwrap()));
     let mut case = Case { break_glass: unbounded, ..Case::fencing() };
     case.status(B).sent_at = BEGUN;
@@ -458,15 +458,15 @@ fn break_glass_cannot_bypass_residency_or_fencing() {
 #[test]
 fn blocked_failover_reports_smallest_remedy_and_resumes_automatically() {
     let mut case = Case::fencing();
-    (case.of(B).permitted, case.of(B).capacity, case.of(C).health) = (false, None, Health::Down);
-    case.of(A).capacity = None;
+    (case.facts(B).permitted, case.facts(B).capacity, case.facts(C).health) = (false, None, Health::Down);
+    case.facts(A).capacity = None;
     let FailoverPhase::Blocked(blocker) = case.phase() else { panic!("blocked") };
     assert_eq!(blocker.remedies(), ["member 2: the probers report it healthy"]);
     case.record.phase = FailoverPhase::Blocked(blocker);
-    assert_eq!(case.step().record, None, "it is written once");
-    case.of(C).capacity = None;
-    assert!(matches!(case.phase(), FailoverPhase::Blocked(_)), "another reason is written");
-    (case.of(C).capacity, case.of(C).health) = (Some(MilliRps(400)), Health::Healthy);
+    assert_eq!(case.step().record, None, "an unchanged blocker is not written again");
+    case.facts(C).capacity = None;
+    assert!(matches!(case.phase(), FailoverPhase::Blocked(_)), "a changed blocker is written");
+    (case.facts(C).capacity, case.facts(C).health) = (Some(MilliRps(400)), Health::Healthy);
     assert_eq!(case.phase(), FailoverPhase::Promoting(C));
 }
 
@@ -474,10 +474,10 @@ fn blocked_failover_reports_smallest_remedy_and_resumes_automatically() {
 fn candidate_that_fails_to_promote_is_fenced() {
     let mut case = Case::new(FailoverPhase::Promoting(B));
     assert_eq!(case.step().record, None);
-    case.of(B).health = Health::Down;
+    case.facts(B).health = Health::Down;
     let record = case.step().record.unwrap();
     assert_eq!((record.phase, record.stamp, record.tried), (FailoverPhase::Fencing, stamp(6), set(&[B])));
-    case.of(B).health = Health::Healthy;
+    case.facts(B).health = Health::Healthy;
     case.now = BEGUN + FailoverLimits::DEFAULT.promotion;
     assert_eq!(case.phase(), FailoverPhase::Fencing);
 }
@@ -500,7 +500,7 @@ fn routes_and_members_follow_the_new_primary() {
     assert_eq!(case.step().record, None);
     case.record.membership.acknowledged = set(&[B, C]);
     assert_eq!(case.step().record, None, "A responds but is not replicating yet");
-    case.of(A).silent = FailoverLimits::DEFAULT.silence;
+    case.facts(A).silent = FailoverLimits::DEFAULT.silence;
     case.record = case.step().record.unwrap();
     assert_eq!(case.phase(), FailoverPhase::Steady, "a dead member is not waited for");
 }
@@ -508,9 +508,9 @@ fn routes_and_members_follow_the_new_primary() {
 #[test]
 fn silent_member_is_marked_leaving_and_rebuilt_on_return() {
     let mut case = Case::new(FailoverPhase::Steady);
-    case.of(A).health = Health::Healthy;
+    case.facts(A).health = Health::Healthy;
     assert_eq!(case.step().record, None);
-    case.of(C).silent = FailoverLimits::DEFAULT.silence;
+    case.facts(C).silent = FailoverLimits::DEFAULT.silence;
     let membership = case.step().record.unwrap().membership;
     assert_eq!(
         (membership.leaving, membership.acknowledged),
@@ -519,10 +519,10 @@ fn silent_member_is_marked_leaving_and_rebuilt_on_return() {
     );
     // The primary has removed it.
     case.record.membership = DatabaseMembership { acknowledged: set(&[A, B]), ..membership };
-    assert_eq!(case.step().record, None, "it stays barred");
-    (case.of(C).silent, case.of(C).status) = (Millis(0), None);
+    assert_eq!(case.step().record, None, "it stays marked as leaving");
+    (case.facts(C).silent, case.facts(C).status) = (Millis(0), None);
     assert_eq!(case.step().record, None, "also for a coordinator that has just started");
-    *case.of(C) = member(C, 900);
+    *case.facts(C) = member(C, 900);
     case.record = case.step().record.unwrap();
     assert_eq!(case.record.membership.leaving, MemberSet::NONE);
     assert_eq!(case.phase(), FailoverPhase::Rebuilding);
@@ -546,7 +546,7 @@ fn after_a_restore_the_epoch_rises_above_every_member() {
         assert_eq!(only(&step.effects).action, FailoverAction::QueryEpochs(set(&[A, B, C])));
         assert_eq!(case.step().record, None);
 
-        case.of(A).status = member(A, 1000).status;
+        case.facts(A).status = member(A, 1000).status;
         case.status(C).seen = stamp(8);
         let record = case.step().record.unwrap();
         assert_eq!(record.stamp, EpochStamp { incarnation: Incarnation(2), epoch: Epoch(9) });
@@ -559,7 +559,7 @@ fn after_a_restore_the_epoch_rises_above_every_member() {
 fn after_a_restore_an_operator_may_attest_a_member_destroyed() {
     let mut case = Case::new(FailoverPhase::Steady);
     case.store = Incarnation(2);
-    case.of(A).destroyed = true;
+    case.facts(A).destroyed = true;
     let record = case.step().record.unwrap();
     assert_eq!((record.phase, record.membership.members), (FailoverPhase::Fencing, set(&[B, C])));
 }
@@ -568,7 +568,7 @@ fn after_a_restore_an_operator_may_attest_a_member_destroyed() {
 fn after_a_restore_no_stop_proves_the_fence_and_all_are_sealed() {
     let mut case = Case::fencing();
     (case.record.primary, case.record.sync) = (None, SyncMode { quorum: 1, standbys: set(&[A, B, C]) });
-    *case.of(A) = member(A, 1100);
+    *case.facts(A) = member(A, 1100);
     assert_eq!(case.phase(), FailoverPhase::Promoting(A), "the old primary is a candidate like any other");
     case.status(C).seen = stamp(4);
     assert!(matches!(case.phase(), FailoverPhase::Blocked(_)));
@@ -580,12 +580,16 @@ fn after_a_restore_no_stop_proves_the_fence_and_all_are_sealed() {
     assert_eq!(case.step().record, None);
 }
 
-fn claim(member: MemberId, epoch: u64, counts: &[MemberId]) -> LeaseClaim {
-    LeaseClaim { stamp: stamp(epoch), member, acknowledged: set(counts), sync: SyncMode::default(), sample: None }
+fn wal_sample(system_id: u64, lsn: u64, taken_at_ms: i64) -> PrimarySample {
+    PrimarySample { position: WalPosition { timeline: 3, lsn: Lsn(lsn) }, system_id, taken_at: Wall(taken_at_ms) }
+}
+
+fn claim(member: MemberId, epoch: u64, acknowledged: &[MemberId]) -> LeaseClaim {
+    LeaseClaim { stamp: stamp(epoch), member, acknowledged: set(acknowledged), sync: SyncMode::default(), sample: None }
 }
 
 #[test]
-fn a_lease_is_renewed_for_the_primary_of_this_epoch_alone() {
+fn lease_is_renewed_only_for_the_primary_of_the_current_epoch() {
     let steady = Case::new(FailoverPhase::Steady).record;
     let all = [A, B, C];
     let store = Incarnation(1);
@@ -603,11 +607,7 @@ fn a_lease_is_renewed_for_the_primary_of_this_epoch_alone() {
 #[test]
 fn an_old_copy_or_another_database_gets_no_lease() {
     let with = |system_id, lsn| {
-        let sample = Some(PrimarySample {
-            position: WalPosition { timeline: 3, lsn: Lsn(lsn) },
-            system_id,
-            taken_at: Wall(60_000),
-        });
+        let sample = Some(wal_sample(system_id, lsn, 60_000));
         renew(
             &Case::new(FailoverPhase::Steady).record,
             Incarnation(1),
@@ -635,11 +635,7 @@ fn first_lease_makes_the_candidate_primary() {
 #[test]
 fn overtaken_claim_is_denied() {
     let record = Case::new(FailoverPhase::Steady).record;
-    let sample = Some(PrimarySample {
-        position: WalPosition { timeline: 3, lsn: Lsn(900) },
-        system_id: 7,
-        taken_at: Wall(50_000),
-    });
+    let sample = Some(wal_sample(7, 900, 50_000));
     assert_eq!(
         renew(&record, Incarnation(1), &LeaseClaim { sample, ..claim(A, 5, &[A, B, C]) }),
         Err(LeaseDeniedError::Overtaken)
@@ -659,10 +655,10 @@ fn candidate_with_another_system_id_gets_no_lease() {
 #[test]
 fn old_primary_with_intact_wal_is_promoted_without_loss() {
     for mut case in [Case::fencing(), Case::sync()] {
-        (case.alive, case.of(C).status) = (Some(Wall(99_000)), None);
-        *case.of(A) = member(A, 990);
+        (case.alive, case.facts(C).status) = (Some(Wall(99_000)), None);
+        *case.facts(A) = member(A, 990);
         assert!(matches!(case.phase(), FailoverPhase::Blocked(_)), "it returned with less WAL than it recorded");
-        *case.of(A) = member(A, 1100);
+        *case.facts(A) = member(A, 1100);
         assert_eq!((case.choice().to, case.choice().loss), (A, DataLoss::Nothing));
     }
 }
@@ -670,7 +666,7 @@ fn old_primary_with_intact_wal_is_promoted_without_loss() {
 #[test]
 fn rechosen_candidate_keeps_its_earlier_loss_bound() {
     let mut case = Case::fencing();
-    *case.of(B) = member(B, 950);
+    *case.facts(B) = member(B, 950);
     let first = case.choice();
     (case.record.last_promotion, case.record.tried) = (Some(first.clone()), set(&[B]));
     case.edit_replica(B, |r| r.timeline = 4);
@@ -681,7 +677,7 @@ fn rechosen_candidate_keeps_its_earlier_loss_bound() {
         [CandidateRejection::OtherTimeline { actual: 5, expected: 3 }],
         "no epoch has started that timeline"
     );
-    case.of(C).permitted = true;
+    case.facts(C).permitted = true;
     case.edit_replica(C, |r| r.timeline = 4);
     assert_eq!(
         case.rejections(C),
@@ -717,8 +713,8 @@ fn claim_may_drop_only_leaving_members() {
     let next = renew(&record, store, &claim(A, 5, &[A, B])).unwrap();
     assert_eq!((next.membership.acknowledged, next.membership.leaving), (set(&[A, B]), set(&[C])));
     let waits = SyncMode { quorum: 1, standbys: set(&[C]) };
-    let odd = LeaseClaim { sync: waits, ..claim(A, 5, &[A, B]) };
-    assert_eq!(renew(&record, store, &odd), Err(LeaseDeniedError::Miscounted(set(&[C]))));
+    let inconsistent = LeaseClaim { sync: waits, ..claim(A, 5, &[A, B]) };
+    assert_eq!(renew(&record, store, &inconsistent), Err(LeaseDeniedError::Miscounted(set(&[C]))));
 }
 
 #[test]
@@ -742,11 +738,7 @@ fn promotion_records_fence_proof_and_possible_loss() {
     assert_eq!(choice.passed_over[1], (C, vec![CandidateRejection::Behind { of: B, bytes: 100 }]));
 
     let mut case = Case::new(FailoverPhase::Steady);
-    let sample = Some(PrimarySample {
-        position: WalPosition { timeline: 3, lsn: Lsn(1500) },
-        system_id: 7,
-        taken_at: Wall(51_500),
-    });
+    let sample = Some(wal_sample(7, 1500, 51_500));
     let renewed = renew(&case.record, case.store, &LeaseClaim { sample, ..claim(A, 5, &[A, B, C]) }).unwrap();
     case.record = DatabaseRecord { phase: FailoverPhase::Fencing, ..renewed };
     // B is missing 500 recorded bytes, and a 4 s lease at 1,000 bytes per second may have followed.

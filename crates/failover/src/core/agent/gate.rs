@@ -1,10 +1,9 @@
 //! The gate between clients and PostgreSQL. It admits writers, replication and readers under different rules.
 //!
 //! INVARIANT: no reply reaches a writer unless the lease of its session's epoch is still valid. See counterexamples 10
-//! and 11 in `tests/model`.
+//! and 11 in `tests/failover/model`.
 
 use super::{Agent, PostgresRole};
-use std::fmt;
 use tidegate_domain::{EpochStamp, Mono};
 
 /// The kind of access that a client requests.
@@ -29,25 +28,15 @@ pub struct GateSession {
 }
 
 /// The reason a client was not admitted. Nothing was changed, and it may retry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum GateClosedError {
-    /// This member is not primary.
+    #[error("this member is not the primary")]
     NotPrimary,
-    /// This member is primary, but has no lease.
+    #[error("this primary has no lease now")]
     NoLease,
-    /// PostgreSQL is not running.
+    #[error("PostgreSQL is not running on this member")]
     NotRunning,
 }
-impl fmt::Display for GateClosedError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NotPrimary => "this member is not the primary",
-            Self::NoLease => "this primary has no lease now",
-            Self::NotRunning => "PostgreSQL is not running on this member",
-        })
-    }
-}
-impl std::error::Error for GateClosedError {}
 
 impl Agent {
     /// Admits a client. The session gives its effective access, which may differ from what it requested.

@@ -70,14 +70,15 @@ pub struct Agent {
     pub last_primary_stamp: EpochStamp,
     /// Its permission to serve writers.
     pub lease: Option<Lease>,
-    /// Its epoch has ended and its writers are cut. PostgreSQL is sending the rest of its WAL before it exits.
+    /// A switchover has ended its epoch and closed its writers' sessions, and PostgreSQL is sending the rest of its
+    /// WAL before it exits.
     pub handing_over: bool,
     /// The membership from the last record.
     pub membership: DatabaseMembership,
     /// The members whose confirmations it needs while the store is unreachable: all that could succeed it according to
     /// the record or to a pending claim.
     pub required: MemberSet,
-    /// Writes may have been acknowledged that too few standbys have, so it claims no synchronous mode.
+    /// Set while some acknowledged writes may be on too few standbys. Its claims then report a quorum of 0.
     pub unsynced: bool,
     /// When its latest claim was sent.
     pub claimed: Mono,
@@ -124,32 +125,32 @@ impl Agent {
 
     /// Handles an event and returns the effects to run.
     pub fn handle(&mut self, event: AgentEvent, now: Mono) -> Vec<AgentEffect> {
-        let mut out = Vec::new();
+        let mut effects = Vec::new();
         match event {
-            AgentEvent::Tick if self.postgres == PostgresRole::Stopped => out.push(AgentEffect::Read),
+            AgentEvent::Tick if self.postgres == PostgresRole::Stopped => effects.push(AgentEffect::Read),
             AgentEvent::Tick => {}
-            AgentEvent::Heartbeat(status) => self.heartbeat(&status, now, &mut out),
-            AgentEvent::Renewed { sent, summary } => self.renewed(sent, summary, now, &mut out),
-            AgentEvent::Recorded(summary) => self.recorded(summary, now, &mut out),
-            AgentEvent::Seal(stamp) if stamp.follows(self.seen) => self.learn(stamp, &mut out),
-            AgentEvent::HandOver(stamp) if stamp.follows(self.seen) => self.hand_over(stamp, &mut out),
+            AgentEvent::Heartbeat(status) => self.heartbeat(&status, now, &mut effects),
+            AgentEvent::Renewed { sent, summary } => self.renewed(sent, summary, now, &mut effects),
+            AgentEvent::Recorded(summary) => self.recorded(summary, now, &mut effects),
+            AgentEvent::Seal(stamp) if stamp.follows(self.seen) => self.adopt_stamp(stamp, &mut effects),
+            AgentEvent::HandOver(stamp) if stamp.follows(self.seen) => self.hand_over(stamp, &mut effects),
             // A sender with an older stamp learns that from the response.
             AgentEvent::Seal(_) | AgentEvent::HandOver(_) => {}
-            AgentEvent::Promote(stamp) => self.promote(stamp, now, &mut out),
-            AgentEvent::ConfirmationRequested(request) => self.confirmation_requested(request, now, &mut out),
-            AgentEvent::Confirmed { from, stamp, sent } => self.confirmed(from, stamp, sent, now, &mut out),
+            AgentEvent::Promote(stamp) => self.promote(stamp, now, &mut effects),
+            AgentEvent::ConfirmationRequested(request) => self.confirmation_requested(request, now, &mut effects),
+            AgentEvent::Confirmed { from, stamp, sent } => self.confirmed(from, stamp, sent, now, &mut effects),
             AgentEvent::Stopped => {
                 (self.postgres, self.handing_over) = (PostgresRole::Stopped, false);
-                self.drop_lease(&mut out);
+                self.drop_lease(&mut effects);
                 self.reset_membership();
-                out.push(AgentEffect::Read);
+                effects.push(AgentEffect::Read);
             }
         }
         // Checked last, because the event may have been a last-moment renewal.
         if self.lease.is_some_and(|lease| lease.until <= now) {
-            self.stop(&mut out);
+            self.stop(&mut effects);
         }
-        out
+        effects
     }
 
     /// When [`AgentEvent::Tick`] is next due, if no other event occurs.
@@ -176,16 +177,17 @@ impl Agent {
     #[must_use]
     pub fn waits_for(&self) -> MemberSet {
         let all = self.standbys(self.membership.acknowledged);
-        let rest = all.difference(self.membership.leaving);
-        if rest.len() >= u32::from(self.settings.sync.quorum) { rest } else { all }
+        let staying = all.difference(self.membership.leaving);
+        if staying.len() >= u32::from(self.settings.sync.quorum) { staying } else { all }
     }
 
-    fn standbys(&self, of: MemberSet) -> MemberSet {
-        self.settings.sync.standbys.intersection(of).difference(MemberSet::only(self.settings.me))
+    /// The configured synchronous standbys among `members`, without this member.
+    fn standbys(&self, members: MemberSet) -> MemberSet {
+        self.settings.sync.standbys.intersection(members).difference(MemberSet::only(self.settings.me))
     }
 
     /// Renews the lease, and requests confirmations from the members if the store seems unreachable.
-    fn heartbeat(&mut self, status: &PrimaryStatus, now: Mono, out: &mut Vec<AgentEffect>) {
+    fn heartbeat(&mut self, status: &PrimaryStatus, now: Mono, effects: &mut Vec<AgentEffect>) {
         let PostgresRole::Primary(stamp) = self.postgres else { return };
         if stamp != self.seen || self.promised > now {
             return;
@@ -193,7 +195,7 @@ impl Agent {
         let times = self.settings.times;
         if self.lease.is_none() {
             // No writer is admitted yet, so just show the watchdog that the agent is alive.
-            out.push(AgentEffect::ExtendWatchdog(now + times.lease));
+            effects.push(AgentEffect::ExtendWatchdog(now + times.lease));
         }
         let replicated = status.caught_up.intersection(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
         self.unsynced = status.overridden || (self.unsynced && !replicated);
@@ -203,29 +205,30 @@ impl Agent {
             // From now on, the store may name these members as candidates.
             self.required = self.required.union(claim.acknowledged);
             self.claimed = now;
-            out.push(AgentEffect::Claim { claim, sent: now });
+            effects.push(AgentEffect::Claim { claim, sent: now });
         }
         // A reachable store answers a renewal long before a quarter of the lease has passed.
         let late = |lease: &Lease| lease.until.since(now).0 * 4 <= times.lease.0 * 3;
         if self.lease.as_ref().is_some_and(late) {
-            self.request_confirmations(stamp, status, now, out);
+            self.request_confirmations(stamp, status, now, effects);
         }
     }
 
     /// Builds a claim that acknowledges previous and caught-up members, except those that have left (rule 22).
     fn claim(&self, stamp: EpochStamp, status: &PrimaryStatus) -> LeaseClaim {
         let DatabaseMembership { members, acknowledged, leaving } = self.membership;
-        let rest = self.waits_for();
+        let staying = self.waits_for();
         // Leaving members may go once PostgreSQL has stopped waiting for them, and the remaining ones have everything
         // written until then.
-        let may_go =
-            status.waits_for == rest && rest.intersection(leaving).is_empty() && rest.is_subset(status.caught_up);
-        let before = if may_go { acknowledged.difference(leaving) } else { acknowledged };
+        let may_drop_leaving = status.waits_for == staying
+            && staying.intersection(leaving).is_empty()
+            && staying.is_subset(status.caught_up);
+        let before = if may_drop_leaving { acknowledged.difference(leaving) } else { acknowledged };
         let joined = status.caught_up.intersection(members).difference(leaving);
-        let counted = before.union(joined).union(MemberSet::only(self.settings.me));
+        let claimed_members = before.union(joined).union(MemberSet::only(self.settings.me));
         let quorum = if self.unsynced { 0 } else { self.settings.sync.quorum };
-        let sync = SyncMode { quorum, standbys: self.standbys(counted) };
-        LeaseClaim { stamp, member: self.settings.me, acknowledged: counted, sync, sample: status.sample }
+        let sync = SyncMode { quorum, standbys: self.standbys(claimed_members) };
+        LeaseClaim { stamp, member: self.settings.me, acknowledged: claimed_members, sync, sample: status.sample }
     }
 
     /// Requests confirmations from every member that could succeed it. A round lasts half a lease, and a lost request
@@ -235,7 +238,7 @@ impl Agent {
         stamp: EpochStamp,
         status: &PrimaryStatus,
         now: Mono,
-        out: &mut Vec<AgentEffect>,
+        effects: &mut Vec<AgentEffect>,
     ) {
         let half = tidegate_domain::Millis(self.settings.times.lease.0 / 2);
         let fresh = ConfirmationRound { sent: now, confirmed: MemberSet::only(self.settings.me) };
@@ -249,19 +252,19 @@ impl Agent {
         };
         let missing = self.required.difference(round.confirmed);
         if missing.is_empty() {
-            self.prolong(round, now, out);
+            self.extend_by_round(round, now, effects);
         } else {
-            out.push(AgentEffect::RequestConfirmation(request, missing));
+            effects.push(AgentEffect::RequestConfirmation(request, missing));
         }
     }
 
     /// Handles a lease granted by the store. Only this opens the gate (rule 3).
-    fn renewed(&mut self, sent: Mono, summary: RecordSummary, now: Mono, out: &mut Vec<AgentEffect>) {
+    fn renewed(&mut self, sent: Mono, summary: RecordSummary, now: Mono, effects: &mut Vec<AgentEffect>) {
         let RecordSummary { stamp, primary, membership, handover: _, quorum: _ } = summary;
         let until = sent + self.settings.times.lease;
-        let mine =
+        let is_current_primary =
             primary == Some(self.settings.me) && self.postgres == PostgresRole::Primary(stamp) && stamp == self.seen;
-        if !mine || self.promised > now || until <= now {
+        if !is_current_primary || self.promised > now || until <= now {
             return;
         }
         // The response to an older claim does not reflect what a newer one has written to the store.
@@ -271,14 +274,14 @@ impl Agent {
         let before = self.waits_for();
         self.membership = membership;
         if self.waits_for() != before || self.lease.is_none() {
-            out.push(AgentEffect::WaitFor(SyncMode { standbys: self.waits_for(), ..self.settings.sync }));
+            effects.push(AgentEffect::WaitFor(SyncMode { standbys: self.waits_for(), ..self.settings.sync }));
         }
-        self.extend(Lease { stamp, until }, out);
+        self.extend(Lease { stamp, until }, effects);
     }
 
     /// Handles a confirmation. Once all members have promised to wait, an open gate stays open. This never opens a
     /// closed gate (rule 7).
-    fn confirmed(&mut self, from: MemberId, stamp: EpochStamp, sent: Mono, now: Mono, out: &mut Vec<AgentEffect>) {
+    fn confirmed(&mut self, from: MemberId, stamp: EpochStamp, sent: Mono, now: Mono, effects: &mut Vec<AgentEffect>) {
         let Some(mut round) = self.round.filter(|r| r.sent == sent) else { return };
         if self.postgres != PostgresRole::Primary(stamp) {
             return;
@@ -286,64 +289,64 @@ impl Agent {
         round.confirmed = round.confirmed.union(MemberSet::only(from));
         self.round = Some(round);
         if self.required.is_subset(round.confirmed) {
-            self.prolong(round, now, out);
+            self.extend_by_round(round, now, effects);
         }
     }
 
-    fn prolong(&mut self, round: ConfirmationRound, now: Mono, out: &mut Vec<AgentEffect>) {
+    fn extend_by_round(&mut self, round: ConfirmationRound, now: Mono, effects: &mut Vec<AgentEffect>) {
         let until = round.sent + self.settings.times.lease;
         if let Some(lease) = self.lease.filter(|lease| lease.until > now) {
-            self.extend(Lease { until, ..lease }, out);
+            self.extend(Lease { until, ..lease }, effects);
         }
     }
 
-    fn extend(&mut self, lease: Lease, out: &mut Vec<AgentEffect>) {
+    fn extend(&mut self, lease: Lease, effects: &mut Vec<AgentEffect>) {
         if self.lease.is_none_or(|old| old.until < lease.until) {
             self.lease = Some(lease);
-            out.push(AgentEffect::ExtendWatchdog(lease.until));
+            effects.push(AgentEffect::ExtendWatchdog(lease.until));
         }
     }
 
     /// Handles a confirmation request from another primary (rules 9 and 10).
-    fn confirmation_requested(&mut self, request: ConfirmationRequest, now: Mono, out: &mut Vec<AgentEffect>) {
+    fn confirmation_requested(&mut self, request: ConfirmationRequest, now: Mono, effects: &mut Vec<AgentEffect>) {
         let newer = matches!(self.postgres, PostgresRole::Primary(mine) if mine.follows(request.stamp));
         if newer || !request.stamp.follows(self.seen) {
             return;
         }
-        self.learn(request.stamp, out);
+        self.adopt_stamp(request.stamp, effects);
         self.promised = self.promised.max(now + self.settings.times.promise());
         self.alive = self.alive.max(request.alive.map(|at| (request.stamp, at)));
-        out.push(AgentEffect::Confirm(request));
+        effects.push(AgentEffect::Confirm(request));
     }
 
     /// Becomes primary, unless it has seen a newer stamp or has an outstanding promise (rule 19).
-    fn promote(&mut self, stamp: EpochStamp, now: Mono, out: &mut Vec<AgentEffect>) {
+    fn promote(&mut self, stamp: EpochStamp, now: Mono, effects: &mut Vec<AgentEffect>) {
         if !stamp.follows(self.seen) || self.promised > now {
             return;
         }
-        self.learn(stamp, out);
+        self.adopt_stamp(stamp, effects);
         if self.postgres == PostgresRole::Standby {
             (self.postgres, self.last_primary_stamp) = (PostgresRole::Primary(stamp), stamp);
             self.reset_membership();
             // No standby replicates from it yet, and the inherited setting names the old primary's standbys.
-            out.push(AgentEffect::WaitFor(SyncMode { standbys: MemberSet::NONE, ..self.settings.sync }));
-            out.push(AgentEffect::ExtendWatchdog(now + self.settings.times.lease));
-            out.push(AgentEffect::Promote);
+            effects.push(AgentEffect::WaitFor(SyncMode { standbys: MemberSet::NONE, ..self.settings.sync }));
+            effects.push(AgentEffect::ExtendWatchdog(now + self.settings.times.lease));
+            effects.push(AgentEffect::Promote);
         }
     }
 
     /// Handles a record. Starts a stopped PostgreSQL, as primary only if the record says so and there is no outstanding
     /// promise (rule 13).
-    fn recorded(&mut self, summary: RecordSummary, now: Mono, out: &mut Vec<AgentEffect>) {
+    fn recorded(&mut self, summary: RecordSummary, now: Mono, effects: &mut Vec<AgentEffect>) {
         let RecordSummary { stamp, primary, membership, handover, quorum } = summary;
         if !stamp.follows(self.seen) {
             return;
         }
-        self.alive.take_if(|(of, _)| primary.is_some() && *of != stamp);
+        self.alive.take_if(|(seen_under, _)| primary.is_some() && *seen_under != stamp);
         if handover {
-            self.hand_over(stamp, out);
+            self.hand_over(stamp, effects);
         } else {
-            self.learn(stamp, out);
+            self.adopt_stamp(stamp, effects);
         }
         if self.postgres != PostgresRole::Stopped {
             return;
@@ -351,38 +354,38 @@ impl Agent {
         if primary != Some(self.settings.me) {
             // A candidate that crashed also comes back as a standby, and the coordinator promotes it again.
             self.postgres = PostgresRole::Standby;
-            out.push(AgentEffect::StartStandby);
+            effects.push(AgentEffect::StartStandby);
         } else if self.promised <= now {
             (self.postgres, self.last_primary_stamp) = (PostgresRole::Primary(stamp), stamp);
             (self.membership, self.required) = (membership, membership.acknowledged);
             // Writes acknowledged before this start may have waited for fewer standbys.
             self.unsynced |= quorum < self.settings.sync.quorum;
-            out.push(AgentEffect::WaitFor(SyncMode { standbys: self.waits_for(), ..self.settings.sync }));
-            out.push(AgentEffect::ExtendWatchdog(now + self.settings.times.lease));
-            out.push(AgentEffect::StartPrimary);
+            effects.push(AgentEffect::WaitFor(SyncMode { standbys: self.waits_for(), ..self.settings.sync }));
+            effects.push(AgentEffect::ExtendWatchdog(now + self.settings.times.lease));
+            effects.push(AgentEffect::StartPrimary);
         }
     }
 
     /// A seal that lets a serving primary shut down cleanly. Writers are cut just as early as with any other seal.
-    fn hand_over(&mut self, stamp: EpochStamp, out: &mut Vec<AgentEffect>) {
+    fn hand_over(&mut self, stamp: EpochStamp, effects: &mut Vec<AgentEffect>) {
         if stamp != self.seen && self.lease.is_some() {
             (self.seen, self.handing_over) = (stamp, true);
-            out.push(AgentEffect::Persist(stamp));
-            self.drop_lease(out);
-            out.push(AgentEffect::ShutDown);
+            effects.push(AgentEffect::Persist(stamp));
+            self.drop_lease(effects);
+            effects.push(AgentEffect::ShutDown);
         } else if stamp != self.seen || !self.handing_over {
-            self.learn(stamp, out);
+            self.adopt_stamp(stamp, effects);
         }
     }
 
-    /// Adopts a stamp that is current somewhere, and stops a primary that serves under an older one.
-    fn learn(&mut self, stamp: EpochStamp, out: &mut Vec<AgentEffect>) {
+    /// Persists a stamp learned from the store or a peer, and stops PostgreSQL if it is primary under an older one.
+    fn adopt_stamp(&mut self, stamp: EpochStamp, effects: &mut Vec<AgentEffect>) {
         if stamp != self.seen {
             self.seen = stamp;
-            out.push(AgentEffect::Persist(stamp));
+            effects.push(AgentEffect::Persist(stamp));
         }
         if matches!(self.postgres, PostgresRole::Primary(mine) if mine != stamp) {
-            self.stop(out);
+            self.stop(effects);
         }
     }
 
@@ -393,16 +396,16 @@ impl Agent {
             DatabaseMembership { members: self.required, acknowledged: self.required, leaving: MemberSet::NONE };
     }
 
-    fn stop(&mut self, out: &mut Vec<AgentEffect>) {
+    fn stop(&mut self, effects: &mut Vec<AgentEffect>) {
         self.handing_over = false;
-        self.drop_lease(out);
-        out.push(AgentEffect::Stop);
+        self.drop_lease(effects);
+        effects.push(AgentEffect::Stop);
     }
 
-    fn drop_lease(&mut self, out: &mut Vec<AgentEffect>) {
+    fn drop_lease(&mut self, effects: &mut Vec<AgentEffect>) {
         self.round = None;
         if self.lease.take().is_some() {
-            out.push(AgentEffect::Cut);
+            effects.push(AgentEffect::Cut);
         }
     }
 }

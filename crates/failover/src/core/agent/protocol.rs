@@ -46,7 +46,8 @@ pub enum AgentEvent {
     },
     /// The record was read: after [`AgentEffect::Read`], or because it changed.
     Recorded(RecordSummary),
-    /// A coordinator announces the current stamp. Respond with [`super::Agent::status`] once the effects have run.
+    /// A coordinator announces the current stamp, after which the agent confirms no older one.
+    /// Respond with [`super::Agent::status`] once the effects have run.
     Seal(EpochStamp),
     /// Like `Seal`, for a switchover: a serving primary sends all of its WAL before it stops.
     HandOver(EpochStamp),

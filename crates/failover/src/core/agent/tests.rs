@@ -52,15 +52,18 @@ fn heartbeat(agent: &mut Agent, ms: u64) -> Vec<AgentEffect> {
         at(ms),
     )
 }
-fn claims(effects: &[AgentEffect]) -> Option<MemberSet> {
-    effects.iter().find_map(|e| if let AgentEffect::Claim { claim, .. } = e { Some(claim.acknowledged) } else { None })
+fn claim(effects: &[AgentEffect]) -> Option<LeaseClaim> {
+    effects.iter().find_map(|e| if let AgentEffect::Claim { claim, .. } = e { Some(*claim) } else { None })
 }
-fn calls(effects: &[AgentEffect]) -> Option<(ConfirmationRequest, MemberSet)> {
+fn claimed_members(effects: &[AgentEffect]) -> Option<MemberSet> {
+    claim(effects).map(|claim| claim.acknowledged)
+}
+fn sent_request(effects: &[AgentEffect]) -> Option<(ConfirmationRequest, MemberSet)> {
     effects
         .iter()
-        .find_map(|e| if let AgentEffect::RequestConfirmation(call, to) = e { Some((*call, *to)) } else { None })
+        .find_map(|e| if let AgentEffect::RequestConfirmation(request, to) = e { Some((*request, *to)) } else { None })
 }
-fn call(epoch: u64) -> ConfirmationRequest {
+fn request(epoch: u64) -> ConfirmationRequest {
     ConfirmationRequest { from: B, stamp: stamp(epoch), sent: Mono(77), alive: Some(Wall(9)) }
 }
 
@@ -80,9 +83,7 @@ fn synchronous_mode_is_claimed_only_while_effective() {
     let mut quorum = |ms, overridden, caught_up| {
         let effects = agent
             .handle(AgentEvent::Heartbeat(PrimaryStatus { overridden, caught_up, ..PrimaryStatus::default() }), at(ms));
-        effects
-            .iter()
-            .find_map(|e| if let AgentEffect::Claim { claim, .. } = e { Some(claim.sync.quorum) } else { None })
+        claim(&effects).map(|claim| claim.sync.quorum)
     };
     assert_eq!(quorum(100, true, set(&[B])), Some(0));
     assert_eq!(quorum(200, false, MemberSet::NONE), Some(0), "writes made meanwhile are on no standby yet");
@@ -114,7 +115,8 @@ fn a_reply_of_an_older_epoch_is_not_relayed() {
 #[test]
 fn gate_admits_each_kind_of_access_by_its_own_rule() {
     let rejections = |agent: &Agent, ms| {
-        [GateAccess::Writer, GateAccess::Replication, GateAccess::Reader].map(|d| agent.admit(d, at(ms)).err())
+        [GateAccess::Writer, GateAccess::Replication, GateAccess::Reader]
+            .map(|access| agent.admit(access, at(ms)).err())
     };
     assert_eq!(rejections(&primary(), 10), [None, None, None]);
     assert_eq!(rejections(&primary(), LEASE.0), [Some(GateClosedError::NoLease), None, Some(GateClosedError::NoLease)]);
@@ -169,12 +171,14 @@ fn seal_is_persisted_and_then_stops_an_older_primary() {
 #[test]
 fn a_sealed_agent_confirms_nothing_older() {
     let mut agent = standby();
-    assert!(agent.handle(AgentEvent::ConfirmationRequested(call(5)), at(0)).contains(&AgentEffect::Confirm(call(5))));
+    assert!(
+        agent.handle(AgentEvent::ConfirmationRequested(request(5)), at(0)).contains(&AgentEffect::Confirm(request(5)))
+    );
     agent.handle(AgentEvent::Seal(stamp(6)), at(0));
-    assert_eq!(agent.handle(AgentEvent::ConfirmationRequested(call(5)), at(0)), []);
+    assert_eq!(agent.handle(AgentEvent::ConfirmationRequested(request(5)), at(0)), []);
     let mut primary = primary();
     assert_eq!(
-        primary.handle(AgentEvent::ConfirmationRequested(call(5)), at(20)),
+        primary.handle(AgentEvent::ConfirmationRequested(request(5)), at(20)),
         [],
         "it is primary of that epoch itself"
     );
@@ -187,14 +191,14 @@ fn a_sign_of_life_counts_until_another_primary_serves() {
         agent.handle(event, at(0));
         agent.status(at(0)).alive
     };
-    assert_eq!(after(AgentEvent::ConfirmationRequested(call(5))), Some(Wall(9)));
+    assert_eq!(after(AgentEvent::ConfirmationRequested(request(5))), Some(Wall(9)));
     assert_eq!(
         after(AgentEvent::Recorded(RecordSummary { primary: None, ..summary(6) })),
         Some(Wall(9)),
         "the election needs it"
     );
     assert_eq!(
-        after(AgentEvent::ConfirmationRequested(ConfirmationRequest { alive: Some(Wall(2)), ..call(6) })),
+        after(AgentEvent::ConfirmationRequested(ConfirmationRequest { alive: Some(Wall(2)), ..request(6) })),
         Some(Wall(2)),
         "the new primary has a different clock"
     );
@@ -204,11 +208,11 @@ fn a_sign_of_life_counts_until_another_primary_serves() {
 #[test]
 fn promise_blocks_promotion_until_it_expires() {
     let mut agent = standby();
-    agent.handle(AgentEvent::ConfirmationRequested(call(5)), at(0));
-    let over = LeaseTimes::DEFAULT.promise().0;
-    assert_eq!(agent.handle(AgentEvent::Promote(stamp(6)), at(over - 1)), []);
-    assert!(agent.status(at(over - 1)).promised && !agent.status(at(over)).promised);
-    assert!(agent.handle(AgentEvent::Promote(stamp(6)), at(over)).contains(&AgentEffect::Promote));
+    agent.handle(AgentEvent::ConfirmationRequested(request(5)), at(0));
+    let promise_ms = LeaseTimes::DEFAULT.promise().0;
+    assert_eq!(agent.handle(AgentEvent::Promote(stamp(6)), at(promise_ms - 1)), []);
+    assert!(agent.status(at(promise_ms - 1)).promised && !agent.status(at(promise_ms)).promised);
+    assert!(agent.handle(AgentEvent::Promote(stamp(6)), at(promise_ms)).contains(&AgentEffect::Promote));
 }
 
 #[test]
@@ -236,10 +240,10 @@ fn restarted_agent_waits_out_a_possible_promise() {
     let (mut agent, effects) = Agent::start(settings(), stamp(5), PostgresRole::Primary(stamp(5)), at(0));
     assert_eq!(effects, [AgentEffect::Cut, AgentEffect::Stop]);
     agent.handle(AgentEvent::Stopped, at(1));
-    let over = LeaseTimes::DEFAULT.promise().0;
-    assert_eq!(agent.handle(AgentEvent::Recorded(summary(5)), at(over - 1)), []);
-    assert_eq!(agent.deadline(at(over - 1)), Some(at(over)));
-    assert!(agent.handle(AgentEvent::Recorded(summary(5)), at(over)).contains(&AgentEffect::StartPrimary));
+    let promise_ms = LeaseTimes::DEFAULT.promise().0;
+    assert_eq!(agent.handle(AgentEvent::Recorded(summary(5)), at(promise_ms - 1)), []);
+    assert_eq!(agent.deadline(at(promise_ms - 1)), Some(at(promise_ms)));
+    assert!(agent.handle(AgentEvent::Recorded(summary(5)), at(promise_ms)).contains(&AgentEffect::StartPrimary));
 }
 
 #[test]
@@ -254,24 +258,24 @@ fn postgres_starts_as_primary_only_if_the_record_names_it() {
 #[test]
 fn every_member_must_confirm_while_the_store_is_unreachable() {
     let mut agent = primary();
-    assert_eq!(calls(&heartbeat(&mut agent, 500)), None, "the store has just responded");
-    let (call, to) = calls(&heartbeat(&mut agent, 1500)).unwrap();
-    assert_eq!((call.sent, to), (at(1500), set(&[B, C])));
-    let yes = |from| AgentEvent::Confirmed { from, stamp: call.stamp, sent: call.sent };
-    agent.handle(yes(B), at(1600));
+    assert_eq!(sent_request(&heartbeat(&mut agent, 500)), None, "the store has just responded");
+    let (request, to) = sent_request(&heartbeat(&mut agent, 1500)).unwrap();
+    assert_eq!((request.sent, to), (at(1500), set(&[B, C])));
+    let confirmed = |from| AgentEvent::Confirmed { from, stamp: request.stamp, sent: request.sent };
+    agent.handle(confirmed(B), at(1600));
     assert_eq!(agent.lease.unwrap().until, at(LEASE.0));
-    let (again, to) = calls(&heartbeat(&mut agent, 2000)).unwrap();
+    let (again, to) = sent_request(&heartbeat(&mut agent, 2000)).unwrap();
     assert_eq!((again.sent, to), (at(1500), set(&[C])), "a resent request keeps its original time");
-    agent.handle(yes(C), at(2100));
+    agent.handle(confirmed(C), at(2100));
     assert_eq!(agent.lease.unwrap().until, at(1500 + LEASE.0));
 }
 
 #[test]
-fn confirmations_open_no_gate() {
+fn confirmations_do_not_reopen_a_closed_gate() {
     let mut agent = primary();
-    let (call, _) = calls(&heartbeat(&mut agent, 3900)).unwrap();
+    let (request, _) = sent_request(&heartbeat(&mut agent, 3900)).unwrap();
     for from in [B, C] {
-        agent.handle(AgentEvent::Confirmed { from, stamp: call.stamp, sent: call.sent }, at(LEASE.0));
+        agent.handle(AgentEvent::Confirmed { from, stamp: request.stamp, sent: request.sent }, at(LEASE.0));
     }
     assert_eq!(agent.lease, None, "they arrived after the lease expired");
 }
@@ -283,7 +287,7 @@ fn joining_member_is_required_once_the_claim_is_sent() {
     (agent.membership, agent.required) = (two, two.acknowledged);
     let status = PrimaryStatus { caught_up: set(&[B, C]), waits_for: set(&[B]), sample: None, overridden: false };
     let effects = agent.handle(AgentEvent::Heartbeat(status), at(500));
-    assert_eq!(claims(&effects), Some(set(&[ME, B, C])));
+    assert_eq!(claimed_members(&effects), Some(set(&[ME, B, C])));
     assert_eq!((agent.required, agent.waits_for()), (set(&[ME, B, C]), set(&[B])), "the store may have it already");
     // A response to an older claim does not undo that.
     agent.handle(
@@ -305,15 +309,15 @@ fn leaving_member_is_dropped_once_the_others_have_caught_up() {
         at(510),
     );
     assert_eq!(agent.waits_for(), set(&[B]));
-    let mut counts = |waits_for, caught_up, ms| {
-        claims(&agent.handle(
+    let mut claimed = |waits_for, caught_up, ms| {
+        claimed_members(&agent.handle(
             AgentEvent::Heartbeat(PrimaryStatus { waits_for, caught_up, sample: None, overridden: false }),
             at(ms),
         ))
     };
-    assert_eq!(counts(set(&[B, C]), set(&[B]), 600), Some(set(&[ME, B, C])), "PostgreSQL still waits for it");
-    assert_eq!(counts(set(&[B]), set(&[]), 700), Some(set(&[ME, B, C])), "B has not caught up");
-    assert_eq!(counts(set(&[B]), set(&[B]), 800), Some(set(&[ME, B])));
+    assert_eq!(claimed(set(&[B, C]), set(&[B]), 600), Some(set(&[ME, B, C])), "PostgreSQL still waits for it");
+    assert_eq!(claimed(set(&[B]), set(&[]), 700), Some(set(&[ME, B, C])), "B has not caught up");
+    assert_eq!(claimed(set(&[B]), set(&[B]), 800), Some(set(&[ME, B])));
     assert_eq!(agent.required, set(&[ME, B, C]), "until the store has accepted the claim");
 }
 
@@ -322,7 +326,7 @@ fn last_synchronous_standby_is_not_dropped() {
     let mut agent = primary();
     agent.membership = DatabaseMembership { acknowledged: set(&[ME, B]), leaving: set(&[B]), ..all() };
     assert_eq!(agent.waits_for(), set(&[B]));
-    assert_eq!(claims(&heartbeat(&mut agent, 500)), Some(set(&[ME, B])));
+    assert_eq!(claimed_members(&heartbeat(&mut agent, 500)), Some(set(&[ME, B])));
 }
 
 #[test]
@@ -353,9 +357,8 @@ fn claim_carries_the_wal_position() {
     let sample =
         Some(PrimarySample { position: tidegate_domain::WalPosition::default(), system_id: 7, taken_at: Wall(3) });
     let effects = agent.handle(AgentEvent::Heartbeat(PrimaryStatus { sample, ..PrimaryStatus::default() }), at(1500));
-    let claimed =
-        effects.iter().find_map(|e| if let AgentEffect::Claim { claim, .. } = e { claim.sample } else { None });
-    assert_eq!((claimed, calls(&effects).unwrap().0.alive), (sample, Some(Wall(3))));
+    let claimed = claim(&effects).and_then(|claim| claim.sample);
+    assert_eq!((claimed, sent_request(&effects).unwrap().0.alive), (sample, Some(Wall(3))));
 }
 
 #[test]
@@ -382,11 +385,7 @@ fn handover_cuts_writers_and_keeps_sending_wal() {
 fn a_restart_claims_no_synchronous_mode_before_a_standby_has_caught_up() {
     let mut agent = Agent { postgres: PostgresRole::Stopped, ..standby() };
     agent.handle(AgentEvent::Recorded(RecordSummary { quorum: 0, ..summary(5) }), at(0));
-    let quorum = |effects: Vec<AgentEffect>| {
-        effects
-            .iter()
-            .find_map(|e| if let AgentEffect::Claim { claim, .. } = e { Some(claim.sync.quorum) } else { None })
-    };
+    let quorum = |effects: Vec<AgentEffect>| claim(&effects).map(|claim| claim.sync.quorum);
     assert_eq!(quorum(agent.handle(AgentEvent::Heartbeat(PrimaryStatus::default()), at(0))), Some(0));
     assert_eq!(quorum(heartbeat(&mut agent, 500)), Some(1));
 }

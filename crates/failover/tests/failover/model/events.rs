@@ -1,4 +1,6 @@
 //! The model's events. Each one feeds an input to a production state machine and applies the effects that it returns.
+//!
+//! Throughout this file, `n` and `m` are indexes of nodes, and `c` is the index of a coordinator.
 
 use crate::model::mutations::Mutation;
 use crate::model::search::Model;
@@ -11,7 +13,7 @@ use tidegate_failover::core::agent::{
     Agent, AgentEffect, AgentEvent, ConfirmationRequest, GateAccess, GateSession, Lease, PostgresRole, PrimaryStatus,
 };
 use tidegate_failover::core::{
-    self as promote, AgentStatus, FailoverFacts, FailoverQuery, LeaseTimes, MemberFacts, OperatorRequest,
+    self as failover, AgentStatus, FailoverFacts, FailoverQuery, LeaseTimes, MemberFacts, OperatorRequest,
     PostgresState, ProxyConfirmations, RecordSummary, StageTimer,
 };
 
@@ -26,7 +28,7 @@ pub(crate) enum ModelEvent {
     /// The renewal response arrives.
     Renewed(u8),
     /// A primary's confirmation request reaches a member, and the response is in flight.
-    Calls(u8, u8),
+    RequestsConfirmation(u8, u8),
     /// The confirmation arrives.
     Confirmed(u8, u8),
     /// An agent reads the record.
@@ -76,11 +78,11 @@ impl Model for Bounds {
     }
 
     /// A primary of the latest epoch is serving.
-    fn is_goal(&self, w: &World) -> bool {
-        (0..NODES).any(|n| w.gate(n).is_some_and(|session| session.stamp == w.record.stamp))
+    fn is_goal(&self, world: &World) -> bool {
+        (0..NODES).any(|n| world.gate(n).is_some_and(|session| session.stamp == world.record.stamp))
     }
 
-    fn actions(&self, w: &World, out: &mut Vec<ModelEvent>) {
+    fn actions(&self, world: &World, out: &mut Vec<ModelEvent>) {
         let nodes = 0..self.nodes;
         out.push(ModelEvent::Tick);
         for n in nodes.clone() {
@@ -91,32 +93,36 @@ impl Model for Bounds {
                 ModelEvent::Reads(n),
             ]);
             for m in nodes.clone().filter(|m| *m != n) {
-                out.extend([ModelEvent::Calls(n, m), ModelEvent::Confirmed(n, m), ModelEvent::Streams(n, m)]);
+                out.extend([
+                    ModelEvent::RequestsConfirmation(n, m),
+                    ModelEvent::Confirmed(n, m),
+                    ModelEvent::Streams(n, m),
+                ]);
             }
             out.extend((0..self.writes).map(|write| ModelEvent::Forwards(n, write as u8)));
-            if w.crashes > 0 {
+            if world.crashes > 0 {
                 out.extend([ModelEvent::AgentCrashes(n), ModelEvent::PostgresCrashes(n)]);
             }
             if self.switchovers {
                 out.extend([ModelEvent::RequestsSwitchover(n), ModelEvent::ShutsDown(n)]);
             }
-            if w.membership_changes > 0 {
+            if world.membership_changes > 0 {
                 out.push(ModelEvent::Leaves(n));
             }
         }
-        for d in 0..self.coordinators as u8 {
-            out.extend([ModelEvent::Suspects(d), ModelEvent::Watches(d), ModelEvent::Steps(d)]);
-            out.extend(nodes.clone().map(|n| ModelEvent::Seals(d, n)));
+        for c in 0..self.coordinators as u8 {
+            out.extend([ModelEvent::Suspects(c), ModelEvent::Watches(c), ModelEvent::Steps(c)]);
+            out.extend(nodes.clone().map(|n| ModelEvent::Seals(c, n)));
         }
-        out.extend((0..w.promote_commands.len()).map(|command| ModelEvent::PromoteArrives(command as u8)));
+        out.extend((0..world.promote_commands.len()).map(|command| ModelEvent::PromoteArrives(command as u8)));
         for write in 0..self.writes as u8 {
             out.extend([ModelEvent::Commits(write), ModelEvent::Replies(write), ModelEvent::Relays(write)]);
         }
-        if w.membership_changes > 0 {
+        if world.membership_changes > 0 {
             out.push(ModelEvent::Joins);
         }
         if self.proxy {
-            out.extend((0..self.coordinators).map(|d| ModelEvent::Cuts(d as u8)));
+            out.extend((0..self.coordinators).map(|c| ModelEvent::Cuts(c as u8)));
             out.extend([ModelEvent::SwitchesRoute, ModelEvent::ProxyCrashes]);
         }
         if self.restores != Restores::Never {
@@ -124,12 +130,12 @@ impl Model for Bounds {
         }
     }
 
-    fn after(&self, w: &World, event: ModelEvent) -> Result<Option<World>, &'static str> {
+    fn after(&self, world: &World, event: ModelEvent) -> Result<Option<World>, &'static str> {
         // Most events are impossible in most states, so run the cheap check before copying the world.
-        if !self.is_possible(w, event) {
+        if !self.is_possible(world, event) {
             return Ok(None);
         }
-        let mut next = w.clone();
+        let mut next = world.clone();
         match event {
             ModelEvent::Tick => next.tick(),
             ModelEvent::ChecksClock(n) => {
@@ -138,15 +144,15 @@ impl Model for Bounds {
             }
             ModelEvent::Claims(n) => self.claims(&mut next, n as usize),
             ModelEvent::Renewed(n) => self.renewed(&mut next, n as usize),
-            ModelEvent::Calls(n, m) => self.calls(&mut next, n as usize, m as usize),
+            ModelEvent::RequestsConfirmation(n, m) => self.requests_confirmation(&mut next, n as usize, m as usize),
             ModelEvent::Confirmed(n, m) => self.confirmed(&mut next, n as usize, m as usize),
             ModelEvent::Reads(n) => self.reads(&mut next, n as usize),
-            ModelEvent::Suspects(d) => self.steps(&mut next, d as usize, true),
+            ModelEvent::Suspects(c) => self.steps(&mut next, c as usize, true),
             ModelEvent::RequestsSwitchover(n) => self.requests_switchover(&mut next, n as usize),
             ModelEvent::ShutsDown(n) => next.stop_postgres(n as usize),
-            ModelEvent::Watches(d) => self.watches(&mut next, d as usize),
-            ModelEvent::Seals(d, n) => self.seals(&mut next, d as usize, n as usize),
-            ModelEvent::Steps(d) => self.steps(&mut next, d as usize, false),
+            ModelEvent::Watches(c) => self.watches(&mut next, c as usize),
+            ModelEvent::Seals(c, n) => self.seals(&mut next, c as usize, n as usize),
+            ModelEvent::Steps(c) => self.steps(&mut next, c as usize, false),
             ModelEvent::PromoteArrives(command) => self.promote_arrives(&mut next, command as usize),
             ModelEvent::Streams(n, m) => streams(&mut next, n as usize, m as usize),
             ModelEvent::Forwards(n, write) => self.forwards(&mut next, n as usize, write as usize)?,
@@ -160,7 +166,7 @@ impl Model for Bounds {
             }
             ModelEvent::Joins => self.change_membership(&mut next, None),
             ModelEvent::Leaves(n) => self.change_membership(&mut next, Some(n as usize)),
-            ModelEvent::Cuts(d) => self.cuts(&mut next, d as usize),
+            ModelEvent::Cuts(c) => self.cuts(&mut next, c as usize),
             ModelEvent::SwitchesRoute => next.route = next.record.primary,
             ModelEvent::ProxyCrashes => {
                 next.crashes -= 1;
@@ -172,19 +178,19 @@ impl Model for Bounds {
         }
         next.check(self)?;
         next.normalise(self);
-        Ok((next != *w).then_some(next))
+        Ok((next != *world).then_some(next))
     }
 }
 
 impl Bounds {
-    fn is_possible(&self, w: &World, event: ModelEvent) -> bool {
-        let node = |n: u8| &w.nodes[n as usize];
+    fn is_possible(&self, world: &World, event: ModelEvent) -> bool {
+        let node = |n: u8| &world.nodes[n as usize];
         let is_primary = |n: u8| matches!(node(n).agent.postgres, PostgresRole::Primary(_));
         match event {
             ModelEvent::ChecksClock(n) => node(n).agent.lease.is_some_and(|lease| lease.until <= NOW),
             ModelEvent::Claims(n) => is_primary(n),
-            ModelEvent::Calls(n, _) => {
-                self.calls
+            ModelEvent::RequestsConfirmation(n, _) => {
+                self.confirmations
                     && is_primary(n)
                     && (node(n).agent.lease.is_some() || self.has_mutation(Mutation::ConfirmationsOpen))
             }
@@ -192,86 +198,89 @@ impl Bounds {
             ModelEvent::Confirmed(n, m) => node(n).confirming.is_some_and(|(_, from)| from.contains(MemberId(m))),
             ModelEvent::Streams(n, m) => is_primary(n) && node(m).agent.postgres == PostgresRole::Standby,
             ModelEvent::Forwards(n, write) => {
-                w.writes[write as usize] == Write::New && self.session(w, n as usize).is_some()
+                world.writes[write as usize] == Write::New && self.session(world, n as usize).is_some()
             }
-            ModelEvent::Commits(write) => matches!(w.writes[write as usize], Write::Forwarded(..)),
-            ModelEvent::Replies(write) => matches!(w.writes[write as usize], Write::Committed(..)),
-            ModelEvent::Relays(write) => matches!(w.writes[write as usize], Write::Replied(..)),
+            ModelEvent::Commits(write) => matches!(world.writes[write as usize], Write::Forwarded(..)),
+            ModelEvent::Replies(write) => matches!(world.writes[write as usize], Write::Committed(..)),
+            ModelEvent::Relays(write) => matches!(world.writes[write as usize], Write::Replied(..)),
             ModelEvent::PostgresCrashes(n) => node(n).agent.postgres != PostgresRole::Stopped,
-            ModelEvent::Watches(d) => is_failing_over(w) && !w.coordinators[d as usize].watches(&w.record, w.store),
-            ModelEvent::Seals(d, _) | ModelEvent::Steps(d) => w.coordinators[d as usize].timer.is_some(),
+            ModelEvent::Watches(c) => {
+                is_failing_over(world) && !world.coordinators[c as usize].watches(&world.record, world.store)
+            }
+            ModelEvent::Seals(c, _) | ModelEvent::Steps(c) => world.coordinators[c as usize].timer.is_some(),
             ModelEvent::ShutsDown(n) => node(n).agent.handing_over,
             ModelEvent::Suspects(_) if self.switchovers => false,
             ModelEvent::Suspects(_) | ModelEvent::RequestsSwitchover(_) => {
-                !is_failing_over(w) && w.record.stamp.epoch.0 < self.epoch_max
+                !is_failing_over(world) && world.record.stamp.epoch.0 < self.epoch_max
             }
-            ModelEvent::Joins | ModelEvent::Leaves(_) => w.record.phase == FailoverPhase::Steady,
-            ModelEvent::Cuts(d) => w.coordinators[d as usize].timer.is_some(),
-            ModelEvent::SwitchesRoute => w.record.phase == FailoverPhase::Steady,
-            ModelEvent::ProxyCrashes => w.crashes > 0,
+            ModelEvent::Joins | ModelEvent::Leaves(_) => world.record.phase == FailoverPhase::Steady,
+            ModelEvent::Cuts(c) => world.coordinators[c as usize].timer.is_some(),
+            ModelEvent::SwitchesRoute => world.record.phase == FailoverPhase::Steady,
+            ModelEvent::ProxyCrashes => world.crashes > 0,
             ModelEvent::Saved => {
-                let fits = self.restores == Restores::Once || w.record.phase == FailoverPhase::Fencing;
-                fits && w.snapshot.is_none() && w.store == Incarnation(1)
+                let fits = self.restores == Restores::Once || world.record.phase == FailoverPhase::Fencing;
+                fits && world.snapshot.is_none() && world.store == Incarnation(1)
             }
-            ModelEvent::Restored => w.snapshot.is_some(),
+            ModelEvent::Restored => world.snapshot.is_some(),
             ModelEvent::Tick | ModelEvent::Reads(_) | ModelEvent::PromoteArrives(_) | ModelEvent::AgentCrashes(_) => {
                 true
             }
         }
     }
 
-    fn claims(&self, w: &mut World, n: usize) {
-        let status = primary_status(w, n);
-        let effects =
-            self.with_promise_mutation(&mut w.nodes[n].agent, |agent| agent.handle(AgentEvent::Heartbeat(status), NOW));
-        for effect in w.apply_effects(n, effects) {
+    fn claims(&self, world: &mut World, n: usize) {
+        let status = primary_status(world, n);
+        let effects = self
+            .with_promise_mutation(&mut world.nodes[n].agent, |agent| agent.handle(AgentEvent::Heartbeat(status), NOW));
+        for effect in world.apply_effects(n, effects) {
             let AgentEffect::Claim { claim, sent } = effect else { continue };
-            let Ok(record) = promote::renew(&w.record, w.store, &claim) else { continue };
-            w.record = record;
-            w.nodes[n].renewed = RecordSummary::of(&w.record, w.store).map(|summary| (sent, summary));
+            let Ok(record) = failover::renew(&world.record, world.store, &claim) else { continue };
+            world.record = record;
+            world.nodes[n].renewed = RecordSummary::of(&world.record, world.store).map(|summary| (sent, summary));
         }
     }
 
-    fn renewed(&self, w: &mut World, n: usize) {
-        let Some((mut sent, summary)) = w.nodes[n].renewed.take() else { return };
+    fn renewed(&self, world: &mut World, n: usize) {
+        let Some((mut sent, summary)) = world.nodes[n].renewed.take() else { return };
         if self.has_mutation(Mutation::LeaseFromReceipt) {
             sent = NOW;
         }
-        let effects = self.with_promise_mutation(&mut w.nodes[n].agent, |agent| {
+        let effects = self.with_promise_mutation(&mut world.nodes[n].agent, |agent| {
             agent.handle(AgentEvent::Renewed { sent, summary }, NOW)
         });
-        w.apply_effects(n, effects);
+        world.apply_effects(n, effects);
     }
 
-    fn calls(&self, w: &mut World, n: usize, m: usize) {
-        let status = primary_status(w, n);
-        let effects = w.nodes[n].agent.handle(AgentEvent::Heartbeat(status), NOW);
-        let messages = w.apply_effects(n, effects);
-        let mut call = messages.iter().find_map(|effect| match effect {
-            AgentEffect::RequestConfirmation(call, to) if to.contains(id(m)) => Some(*call),
+    fn requests_confirmation(&self, world: &mut World, n: usize, m: usize) {
+        let status = primary_status(world, n);
+        let effects = world.nodes[n].agent.handle(AgentEvent::Heartbeat(status), NOW);
+        let messages = world.apply_effects(n, effects);
+        let mut request = messages.iter().find_map(|effect| match effect {
+            AgentEffect::RequestConfirmation(request, to) if to.contains(id(m)) => Some(*request),
             _ => None,
         });
-        if self.has_mutation(Mutation::ConfirmationsOpen) && w.nodes[n].agent.lease.is_none() {
-            call = calls_without_lease(&mut w.nodes[n].agent);
+        if self.has_mutation(Mutation::ConfirmationsOpen) && world.nodes[n].agent.lease.is_none() {
+            request = request_without_lease(&mut world.nodes[n].agent);
         }
-        let Some(call) = call else { return };
-        let before = w.nodes[m].agent.promised;
-        let effects = w.nodes[m].agent.handle(AgentEvent::ConfirmationRequested(call), NOW);
-        for effect in w.apply_effects(m, effects) {
-            let AgentEffect::Confirm(call) = effect else { continue };
+        let Some(request) = request else { return };
+        let before = world.nodes[m].agent.promised;
+        let effects = world.nodes[m].agent.handle(AgentEvent::ConfirmationRequested(request), NOW);
+        for effect in world.apply_effects(m, effects) {
+            let AgentEffect::Confirm(request) = effect else { continue };
             if self.has_mutation(Mutation::ShortPromise) {
-                w.nodes[m].agent.promised = before.max(NOW + Millis(TIMES.promise().0 - 1));
+                world.nodes[m].agent.promised = before.max(NOW + Millis(TIMES.promise().0 - 1));
             }
-            let others = w.nodes[n].confirming.filter(|(sent, _)| *sent == call.sent).map_or(MemberSet::NONE, |c| c.1);
-            w.nodes[n].confirming = Some((call.sent, others.union(MemberSet::only(id(m)))));
+            let others =
+                world.nodes[n].confirming.filter(|(sent, _)| *sent == request.sent).map_or(MemberSet::NONE, |c| c.1);
+            world.nodes[n].confirming = Some((request.sent, others.union(MemberSet::only(id(m)))));
         }
     }
 
-    fn confirmed(&self, w: &mut World, n: usize, m: usize) {
-        let Some((mut sent, from)) = w.nodes[n].confirming else { return };
-        w.nodes[n].confirming =
+    fn confirmed(&self, world: &mut World, n: usize, m: usize) {
+        let Some((mut sent, from)) = world.nodes[n].confirming else { return };
+        world.nodes[n].confirming =
             Some((sent, from.difference(MemberSet::only(id(m))))).filter(|(_, from)| !from.is_empty());
-        let agent = &mut w.nodes[n].agent;
+        let agent = &mut world.nodes[n].agent;
         let PostgresRole::Primary(stamp) = agent.postgres else { return };
         if self.has_mutation(Mutation::ConfirmedFromReceipt) {
             sent = NOW;
@@ -284,27 +293,27 @@ impl Bounds {
         }
     }
 
-    fn reads(&self, w: &mut World, n: usize) {
-        let Some(mut summary) = RecordSummary::of(&w.record, w.store) else { return };
+    fn reads(&self, world: &mut World, n: usize) {
+        let Some(mut summary) = RecordSummary::of(&world.record, world.store) else { return };
         let restarts =
-            self.has_mutation(Mutation::CandidatesRestart) && w.nodes[n].agent.postgres == PostgresRole::Stopped;
-        if restarts && w.record.phase == FailoverPhase::Promoting(id(n)) {
+            self.has_mutation(Mutation::CandidatesRestart) && world.nodes[n].agent.postgres == PostgresRole::Stopped;
+        if restarts && world.record.phase == FailoverPhase::Promoting(id(n)) {
             summary.primary = Some(id(n));
-            w.nodes[n].agent.promised = Mono(0);
+            world.nodes[n].agent.promised = Mono(0);
         }
-        let effects = w.nodes[n].agent.handle(AgentEvent::Recorded(summary), NOW);
-        w.apply_effects(n, effects);
+        let effects = world.nodes[n].agent.handle(AgentEvent::Recorded(summary), NOW);
+        world.apply_effects(n, effects);
     }
 
-    fn promote_arrives(&self, w: &mut World, command: usize) {
-        let (stamp, to) = w.promote_commands[command];
+    fn promote_arrives(&self, world: &mut World, command: usize) {
+        let (stamp, to) = world.promote_commands[command];
         let n = usize::from(to.0);
-        let effects =
-            self.with_promise_mutation(&mut w.nodes[n].agent, |agent| agent.handle(AgentEvent::Promote(stamp), NOW));
+        let effects = self
+            .with_promise_mutation(&mut world.nodes[n].agent, |agent| agent.handle(AgentEvent::Promote(stamp), NOW));
         let promoted = effects.contains(&AgentEffect::Promote);
-        w.apply_effects(n, effects);
+        world.apply_effects(n, effects);
         if promoted && self.has_mutation(Mutation::PromotionOpens) {
-            w.nodes[n].agent.lease = Some(Lease { stamp, until: NOW + TIMES.lease });
+            world.nodes[n].agent.lease = Some(Lease { stamp, until: NOW + TIMES.lease });
         }
     }
 
@@ -323,71 +332,72 @@ impl Bounds {
         effects
     }
 
-    fn watches(&self, w: &mut World, d: usize) {
-        w.coordinators[d].read(&w.record, w.store);
+    fn watches(&self, world: &mut World, c: usize) {
+        world.coordinators[c].read(&world.record, world.store);
         if self.has_mutation(Mutation::WaitIsInherited) {
-            w.coordinators[d].clock = TIMES.wait().0;
+            world.coordinators[c].clock = TIMES.wait().0;
         }
     }
 
-    fn seals(&self, w: &mut World, d: usize, n: usize) {
-        let (now, stamp) = (w.coordinators[d].now(), w.record.stamp);
-        let foreign = stamp.incarnation != w.store;
-        if !foreign && !self.has_mutation(Mutation::NothingIsSealed) {
-            let seal = if w.record.switchover_target.is_some() { AgentEvent::HandOver } else { AgentEvent::Seal };
-            let effects = w.nodes[n].agent.handle(seal(stamp), NOW);
-            w.apply_effects(n, effects);
+    fn seals(&self, world: &mut World, c: usize, n: usize) {
+        let (now, stamp) = (world.coordinators[c].now(), world.record.stamp);
+        let restored = stamp.incarnation != world.store;
+        if !restored && !self.has_mutation(Mutation::NothingIsSealed) {
+            let seal = if world.record.switchover_target.is_some() { AgentEvent::HandOver } else { AgentEvent::Seal };
+            let effects = world.nodes[n].agent.handle(seal(stamp), NOW);
+            world.apply_effects(n, effects);
         }
-        let mut answer = w.nodes[n].agent.status(NOW).into_status(now, now, w.replica(n));
-        if self.has_mutation(Mutation::NothingIsSealed) && !foreign {
+        let mut answer = world.nodes[n].agent.status(NOW).into_status(now, now, world.replica(n));
+        if self.has_mutation(Mutation::NothingIsSealed) && !restored {
             (answer.seen, answer.promised) = (answer.seen.max(stamp), false);
         }
-        w.coordinators[d].statuses[n] = Some(answer).filter(|a| foreign || self.is_useful(w, d, n, a));
+        world.coordinators[c].statuses[n] = Some(answer).filter(|a| restored || self.is_useful(world, c, n, a));
     }
 
     /// Applies the next step for everything that this coordinator knows. With `down`, the primary or candidate is down.
-    fn steps(&self, w: &mut World, d: usize, down: bool) {
-        let record = self.mutated_record(w);
+    fn steps(&self, world: &mut World, c: usize, down: bool) {
+        let record = self.mutated_record(world);
         let suspect = match record.phase {
             FailoverPhase::Promoting(candidate) => Some(candidate),
             FailoverPhase::Steady | FailoverPhase::Routing | FailoverPhase::Rebuilding => record.primary,
             FailoverPhase::Fencing | FailoverPhase::Blocked(_) => None,
         };
-        let mut members = self.facts(w, d);
+        let mut members = self.facts(world, c);
         for m in &mut members {
             if down && Some(m.id) == suspect {
                 m.health = Health::Down;
             }
             m.destroyed = self.has_mutation(Mutation::UnreachableAreIgnored)
-                && record.stamp.incarnation != w.store
+                && record.stamp.incarnation != world.store
                 && m.status.is_none();
         }
-        let Some(next) = self.next_record(w, d, &record, &members) else { return };
+        let Some(next) = self.next_record(world, c, &record, &members) else { return };
         if matches!(next.phase, FailoverPhase::Blocked(_)) {
             // Blocked allows the same events as Fencing, so it needs no state of its own.
             return;
         }
-        let old = std::mem::replace(&mut w.record, next);
-        if let FailoverPhase::Promoting(candidate) = w.record.phase {
-            w.record.membership = old.membership;
-            w.record.sync = old.sync;
-            let command = (w.record.stamp, candidate);
-            if !w.promote_commands.contains(&command) {
-                w.promote_commands.push(command);
+        let old = std::mem::replace(&mut world.record, next);
+        if let FailoverPhase::Promoting(candidate) = world.record.phase {
+            world.record.membership = old.membership;
+            world.record.sync = old.sync;
+            let command = (world.record.stamp, candidate);
+            if !world.promote_commands.contains(&command) {
+                world.promote_commands.push(command);
             }
         }
-        if self.has_mutation(Mutation::RestoredPrimaryCounts) && old.stamp.incarnation != w.record.stamp.incarnation {
-            w.record.primary = old.primary;
+        if self.has_mutation(Mutation::RestoredPrimaryCounts) && old.stamp.incarnation != world.record.stamp.incarnation
+        {
+            world.record.primary = old.primary;
         }
-        w.coordinators[d].read(&w.record, w.store);
+        world.coordinators[c].read(&world.record, world.store);
     }
 
-    fn requests_switchover(&self, w: &mut World, n: usize) {
-        let mut members = self.facts(w, 0);
-        members[n].status = Some(w.nodes[n].agent.status(NOW).into_status(NOW, NOW, w.replica(n)));
+    fn requests_switchover(&self, world: &mut World, n: usize) {
+        let mut members = self.facts(world, 0);
+        members[n].status = Some(world.nodes[n].agent.status(NOW).into_status(NOW, NOW, world.replica(n)));
         let (load, proxies) = (Some(MilliRps(1)), ProxyConfirmations::default());
         let facts = FailoverFacts {
-            store: w.store,
+            store: world.store,
             members: &members,
             load,
             alive: None,
@@ -395,23 +405,29 @@ impl Bounds {
             break_glass: None,
             paused: false,
         };
-        let query =
-            FailoverQuery::new(&w.record, StageTimer::begin(&w.record, w.store, NOW), &facts, &TIMES, &LIMITS, NOW);
+        let query = FailoverQuery::new(
+            &world.record,
+            StageTimer::begin(&world.record, world.store, NOW),
+            &facts,
+            &TIMES,
+            &LIMITS,
+            NOW,
+        );
         if let Some(next) =
             query.grant(OperatorRequest::Switchover(MemberSet::only(id(n)))).ok().and_then(|step| step.record)
         {
-            w.record = next;
+            world.record = next;
         }
     }
 
     fn next_record(
         &self,
-        w: &World,
-        d: usize,
+        world: &World,
+        c: usize,
         record: &DatabaseRecord,
         members: &[MemberFacts],
     ) -> Option<DatabaseRecord> {
-        let coordinator = &w.coordinators[d];
+        let coordinator = &world.coordinators[c];
         let cut = u32::from(coordinator.cut.is_some());
         let proxies = ProxyConfirmations {
             all: 1,
@@ -421,7 +437,7 @@ impl Bounds {
             switched: 0,
         };
         let facts = FailoverFacts {
-            store: w.store,
+            store: world.store,
             members,
             load: Some(MilliRps(1)),
             alive: None,
@@ -430,10 +446,10 @@ impl Bounds {
             paused: false,
         };
         let times = self.times();
-        let timer = coordinator.timer.unwrap_or_else(|| StageTimer::begin(record, w.store, coordinator.now()));
+        let timer = coordinator.timer.unwrap_or_else(|| StageTimer::begin(record, world.store, coordinator.now()));
         let next_step =
-            |record: &DatabaseRecord| promote::step(record, timer, &facts, &times, &LIMITS, coordinator.now()).record;
-        if !self.has_mutation(Mutation::OneIsRead) || !is_failing_over(w) {
+            |record: &DatabaseRecord| failover::step(record, timer, &facts, &times, &LIMITS, coordinator.now()).record;
+        if !self.has_mutation(Mutation::OnlyCandidateIsRead) || !is_failing_over(world) {
             return next_step(record);
         }
         // Evaluate each candidate alone, as if no other member could have acknowledged writes.
@@ -447,13 +463,14 @@ impl Bounds {
 
     /// Whether a response is worth keeping. One that was requested too early never proves anything, unless it reports a
     /// stop or the coordinator needs a response from every member.
-    fn is_useful(&self, w: &World, d: usize, n: usize, answer: &AgentStatus) -> bool {
+    fn is_useful(&self, world: &World, c: usize, n: usize, answer: &AgentStatus) -> bool {
         let waited = answer.sent_at >= Mono(0) + self.times().wait();
         let stop = |m: usize, a: &AgentStatus| {
-            (w.record.primary == Some(id(m)) || w.record.tried.contains(id(m))) && a.postgres != PostgresState::Primary
+            (world.record.primary == Some(id(m)) || world.record.tried.contains(id(m)))
+                && a.postgres != PostgresState::Primary
         };
-        let stopped = w.coordinators[d].statuses.iter().enumerate().any(|(m, a)| a.is_some_and(|a| stop(m, &a)));
-        waited || stopped || w.coordinators[d].cut.is_some() || stop(n, answer) || w.record.primary.is_none()
+        let stopped = world.coordinators[c].statuses.iter().enumerate().any(|(m, a)| a.is_some_and(|a| stop(m, &a)));
+        waited || stopped || world.coordinators[c].cut.is_some() || stop(n, answer) || world.record.primary.is_none()
     }
 
     /// The lease times that a coordinator assumes.
@@ -463,15 +480,15 @@ impl Bounds {
     }
 
     /// The record as a coordinator sees it under the enabled mutations.
-    fn mutated_record(&self, w: &World) -> DatabaseRecord {
-        let mut record = w.record.clone();
+    fn mutated_record(&self, world: &World) -> DatabaseRecord {
+        let mut record = world.record.clone();
         if self.has_mutation(Mutation::UnacknowledgedMaySucceed) {
             record.membership.acknowledged = record.membership.members;
         }
         record
     }
 
-    fn facts(&self, w: &World, d: usize) -> Vec<MemberFacts> {
+    fn facts(&self, world: &World, c: usize) -> Vec<MemberFacts> {
         let jurisdiction = Jurisdiction::new("DE").expect("a country");
         let member = |m: MemberId| MemberFacts {
             id: m,
@@ -482,28 +499,29 @@ impl Bounds {
             silent: Millis(0),
             destroyed: false,
             stopped: None,
-            status: w.coordinators[d].statuses[usize::from(m.0)],
+            status: world.coordinators[c].statuses[usize::from(m.0)],
         };
         // A restored record may lack members that joined since, but the configuration has them.
-        let named = if self.membership_changes > 0 && w.record.stamp.incarnation != w.store { NODES } else { 0 };
+        let named =
+            if self.membership_changes > 0 && world.record.stamp.incarnation != world.store { NODES } else { 0 };
         let named: MemberSet = (0..named).map(id).collect();
-        w.record.membership.members.union(named).iter().map(member).collect()
+        world.record.membership.members.union(named).iter().map(member).collect()
     }
 
-    /// Changes the membership: the third node joins, or `gone` is marked as leaving.
-    fn change_membership(&self, w: &mut World, gone: Option<usize>) {
-        let mut members = self.facts(w, 0);
-        if gone.is_none() && members.len() < NODES {
+    /// Changes the membership: the third node joins, or `leaver` is marked as leaving.
+    fn change_membership(&self, world: &mut World, leaver: Option<usize>) {
+        let mut members = self.facts(world, 0);
+        if leaver.is_none() && members.len() < NODES {
             members.push(MemberFacts { id: id(NODES - 1), ..members[0] });
         }
-        if let Some(m) = members.iter_mut().find(|m| gone.map(id) == Some(m.id)) {
+        if let Some(m) = members.iter_mut().find(|m| leaver.map(id) == Some(m.id)) {
             m.silent = LIMITS.silence;
         }
         for m in &mut members {
-            m.status = Some(w.nodes[usize::from(m.id.0)].agent.status(NOW).into_status(NOW, NOW, None));
+            m.status = Some(world.nodes[usize::from(m.id.0)].agent.status(NOW).into_status(NOW, NOW, None));
         }
-        let record = w.record.clone();
-        let Some(mut next) = self.next_record(w, 0, &record, &members) else { return };
+        let record = world.record.clone();
+        let Some(mut next) = self.next_record(world, 0, &record, &members) else { return };
         if next.phase != FailoverPhase::Steady {
             return;
         }
@@ -512,102 +530,102 @@ impl Bounds {
             next.sync.standbys = next.sync.standbys.difference(next.membership.leaving);
             next.membership.leaving = MemberSet::NONE;
         }
-        w.membership_changes -= 1;
-        w.record = next;
+        world.membership_changes -= 1;
+        world.record = next;
     }
 
     /// The session through which a write reaches PostgreSQL: via the gate or, if there is none, via the proxy.
-    fn session(&self, w: &World, n: usize) -> Option<GateSession> {
-        let PostgresRole::Primary(stamp) = w.nodes[n].agent.postgres else { return None };
-        let routed = (w.route == Some(id(n))).then_some(GateSession { access: GateAccess::Writer, stamp });
-        if self.proxy { routed } else { w.gate(n) }
+    fn session(&self, world: &World, n: usize) -> Option<GateSession> {
+        let PostgresRole::Primary(stamp) = world.nodes[n].agent.postgres else { return None };
+        let routed = (world.route == Some(id(n))).then_some(GateSession { access: GateAccess::Writer, stamp });
+        if self.proxy { routed } else { world.gate(n) }
     }
 
-    fn forwards(&self, w: &mut World, n: usize, write: usize) -> Result<(), &'static str> {
-        let Some(session) = self.session(w, n) else { return Ok(()) };
-        w.writes[write] = Write::Forwarded(id(n), session);
-        if session.stamp.epoch < w.forwarded && !self.proxy {
+    fn forwards(&self, world: &mut World, n: usize, write: usize) -> Result<(), &'static str> {
+        let Some(session) = self.session(world, n) else { return Ok(()) };
+        world.writes[write] = Write::Forwarded(id(n), session);
+        if session.stamp.epoch < world.forwarded && !self.proxy {
             return Err("I1a");
         }
-        w.forwarded = w.forwarded.max(session.stamp.epoch);
+        world.forwarded = world.forwarded.max(session.stamp.epoch);
         Ok(())
     }
 
-    fn cuts(&self, w: &mut World, d: usize) {
-        w.route = None;
+    fn cuts(&self, world: &mut World, c: usize) {
+        world.route = None;
         if !self.has_mutation(Mutation::ConfirmedBeforeCut) {
-            w.close_sessions();
+            world.close_sessions();
         }
-        let coordinator = &mut w.coordinators[d];
+        let coordinator = &mut world.coordinators[c];
         // Drop earlier responses, and order later ones after the cut even if the clock does not advance.
         coordinator.statuses = [None; NODES];
         coordinator.cut = Some(Mono(coordinator.now().0.saturating_sub(1)));
     }
 
-    fn replies(&self, w: &mut World, write: usize) {
-        let Write::Committed(at, session, late) = w.writes[write] else { return };
-        let waits_for = w.nodes[usize::from(at.0)].waits_for;
-        let holds = |m: &MemberId| w.nodes[usize::from(m.0)].log & (1 << write) != 0;
+    fn replies(&self, world: &mut World, write: usize) {
+        let Write::Committed(at, session, late) = world.writes[write] else { return };
+        let waits_for = world.nodes[usize::from(at.0)].waits_for;
+        let holds = |m: &MemberId| world.nodes[usize::from(m.0)].log & (1 << write) != 0;
         if waits_for.iter().filter(holds).count() >= usize::from(self.quorum) {
-            w.writes[write] = Write::Replied(at, session, late);
+            world.writes[write] = Write::Replied(at, session, late);
         }
     }
 
-    fn relays(&self, w: &mut World, write: usize) -> Result<(), &'static str> {
-        let Write::Replied(at, mut session, late) = w.writes[write] else { return Ok(()) };
+    fn relays(&self, world: &mut World, write: usize) -> Result<(), &'static str> {
+        let Write::Replied(at, mut session, late) = world.writes[write] else { return Ok(()) };
         let n = usize::from(at.0);
-        if let Some(now) = w.gate(n).filter(|_| self.has_mutation(Mutation::SessionsOutlive)) {
+        if let Some(now) = world.gate(n).filter(|_| self.has_mutation(Mutation::SessionsOutlive)) {
             session = now;
         }
         // A proxy relays for as long as the session is open.
-        if !self.proxy && !w.nodes[n].agent.passes(&session, NOW) && !self.has_mutation(Mutation::RelayedBlindly) {
-            w.writes[write] = Write::Unknown;
+        if !self.proxy && !world.nodes[n].agent.passes(&session, NOW) && !self.has_mutation(Mutation::RelayedBlindly) {
+            world.writes[write] = Write::Unknown;
             return Ok(());
         }
-        w.writes[write] = Write::Acknowledged;
+        world.writes[write] = Write::Acknowledged;
         if late { Err("I1c") } else { Ok(()) }
     }
 
-    fn agent_crashes(&self, w: &mut World, n: usize) {
-        w.crashes -= 1;
-        for write in &mut w.writes {
+    fn agent_crashes(&self, world: &mut World, n: usize) {
+        world.crashes -= 1;
+        for write in &mut world.writes {
             if matches!(write, Write::Forwarded(at, _) | Write::Committed(at, ..) | Write::Replied(at, ..) if *at == id(n))
             {
                 *write = Write::Unknown;
             }
         }
-        let old = w.nodes[n].agent.clone();
+        let old = world.nodes[n].agent.clone();
         let (agent, effects) = Agent::start(old.settings, old.seen, old.postgres, NOW);
-        w.nodes[n].agent = agent;
-        if self.has_mutation(Mutation::NoQuarantine) {
-            w.nodes[n].agent.promised = Mono(0);
+        world.nodes[n].agent = agent;
+        if self.has_mutation(Mutation::RestartForgetsPromise) {
+            world.nodes[n].agent.promised = Mono(0);
         }
-        (w.nodes[n].renewed, w.nodes[n].confirming) = (None, None);
-        w.apply_effects(n, effects);
+        (world.nodes[n].renewed, world.nodes[n].confirming) = (None, None);
+        world.apply_effects(n, effects);
     }
 
-    fn restored(&self, w: &mut World) {
-        let Some(old) = w.snapshot.take() else { return };
-        w.record = old;
+    fn restored(&self, world: &mut World) {
+        let Some(old) = world.snapshot.take() else { return };
+        world.record = old;
         if !self.has_mutation(Mutation::RestoreUnnoticed) {
-            w.store.0 += 1;
+            world.store.0 += 1;
         }
     }
 }
 
 /// Whether a coordinator has more to do than detect failures.
-fn is_failing_over(w: &World) -> bool {
+fn is_failing_over(world: &World) -> bool {
     let fencing = matches!(
-        w.record.phase,
+        world.record.phase,
         FailoverPhase::Fencing | FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(_))
     );
-    fencing || w.record.stamp.incarnation != w.store
+    fencing || world.record.stamp.incarnation != world.store
 }
 
-fn primary_status(w: &World, n: usize) -> PrimaryStatus {
-    let node = &w.nodes[n];
+fn primary_status(world: &World, n: usize) -> PrimaryStatus {
+    let node = &world.nodes[n];
     let follows = |m: &usize| {
-        let other = &w.nodes[*m];
+        let other = &world.nodes[*m];
         let streams = *m != n && other.agent.postgres == PostgresRole::Standby && other.timeline == node.timeline;
         streams && other.log & node.log == node.log
     };
@@ -620,7 +638,7 @@ fn primary_status(w: &World, n: usize) -> PrimaryStatus {
 }
 
 /// The confirmation request that a primary without a lease would send, if it were allowed to.
-fn calls_without_lease(agent: &mut Agent) -> Option<ConfirmationRequest> {
+fn request_without_lease(agent: &mut Agent) -> Option<ConfirmationRequest> {
     let PostgresRole::Primary(stamp) = agent.postgres else { return None };
     let me = MemberSet::only(agent.settings.me);
     let fresh = tidegate_failover::core::agent::ConfirmationRound { sent: NOW, confirmed: me };
@@ -629,23 +647,23 @@ fn calls_without_lease(agent: &mut Agent) -> Option<ConfirmationRequest> {
 }
 
 /// A standby replicates on the same timeline, and is rebuilt once the new primary serves.
-fn streams(w: &mut World, n: usize, m: usize) {
-    let (from, to) = (w.nodes[n].clone(), &mut w.nodes[m]);
+fn streams(world: &mut World, n: usize, m: usize) {
+    let (from, to) = (world.nodes[n].clone(), &mut world.nodes[m]);
     let PostgresRole::Primary(stamp) = from.agent.postgres else { return };
     if from.timeline == to.timeline {
         to.log |= from.log;
-    } else if from.agent.seen == stamp && w.record.stamp == stamp && w.record.primary == Some(id(n)) {
+    } else if from.agent.seen == stamp && world.record.stamp == stamp && world.record.primary == Some(id(n)) {
         (to.timeline, to.log) = (from.timeline, from.log);
     }
 }
 
-fn commits(w: &mut World, write: usize) {
-    let Write::Forwarded(at, session) = w.writes[write] else { return };
-    let node = &mut w.nodes[usize::from(at.0)];
+fn commits(world: &mut World, write: usize) {
+    let Write::Forwarded(at, session) = world.writes[write] else { return };
+    let node = &mut world.nodes[usize::from(at.0)];
     let PostgresRole::Primary(EpochStamp { epoch, .. }) = node.agent.postgres else { return };
     node.log |= 1 << write;
-    w.writes[write] = Write::Committed(at, session, epoch < w.committed);
-    w.committed = w.committed.max(epoch);
+    world.writes[write] = Write::Committed(at, session, epoch < world.committed);
+    world.committed = world.committed.max(epoch);
 }
 
 const _: () = assert!(WRITES <= 8, "a node's log is one byte of write bits");

@@ -31,14 +31,14 @@ const TWO: Bounds = Bounds {
     quorum: 1,
     membership_changes: 0,
     restores: Restores::Never,
-    calls: true,
+    confirmations: true,
     proxy: false,
     switchovers: false,
     mutations: &[],
 };
 const THREE: Bounds = Bounds { nodes: 3, ..TWO };
 /// A database without a gate, with asynchronous replication.
-const PROXY: Bounds = Bounds { proxy: true, writes: 2, quorum: 0, calls: false, ..TWO };
+const PROXY: Bounds = Bounds { proxy: true, writes: 2, quorum: 0, confirmations: false, ..TWO };
 
 fn run(name: &str, bounds: &Bounds, max_states: usize) -> Outcome {
     #[allow(clippy::disallowed_methods, reason = "the clock only measures how long the search took")]
@@ -88,14 +88,14 @@ fn three_members_keep_the_properties() {
 fn wider_bounds_keep_the_properties() {
     assert_properties(&[
         ("three, a crash", Bounds { crashes: 1, ..THREE }),
-        ("three, two failovers", Bounds { epoch_max: 3, calls: false, ..THREE }),
+        ("three, two failovers", Bounds { epoch_max: 3, confirmations: false, ..THREE }),
         ("three, a member joins or leaves, a write", Bounds { membership_changes: 1, ..THREE }),
         ("two coordinators, a crash", Bounds { coordinators: 2, crashes: 1, ..TWO }),
         ("two failovers, a crash", Bounds { epoch_max: 3, crashes: 1, ..TWO }),
         ("a restore, a write", Bounds { restores: Restores::Once, ..TWO }),
         (
             "a restore, two coordinators",
-            Bounds { restores: Restores::Once, coordinators: 2, writes: 0, calls: false, ..TWO },
+            Bounds { restores: Restores::Once, coordinators: 2, writes: 0, confirmations: false, ..TWO },
         ),
         (
             "a restore after a member joined",
@@ -120,9 +120,9 @@ fn all_at_once_keeps_the_properties_in_the_first_states() {
 #[test]
 fn all_at_once_keeps_the_properties_on_long_walks() {
     let is_recovered = |w: &World| w.crashes == 0 && w.record.stamp.incarnation.0 > 1 && w.record.primary.is_some();
-    let through = walk(&ALL_AT_ONCE, WALKS, is_recovered).unwrap_or_else(|v| panic!("{}{}", v.property, v.trace));
-    eprintln!("{through} of {WALKS} walks end with a new primary after a crash and a restore");
-    assert!(through > WALKS / 10);
+    let recovered = walk(&ALL_AT_ONCE, WALKS, is_recovered).unwrap_or_else(|v| panic!("{}{}", v.property, v.trace));
+    eprintln!("{recovered} of {WALKS} walks end with a new primary after a crash and a restore");
+    assert!(recovered > WALKS / 10);
     assert!(walk(&Bounds { mutations: &[RestoreUnnoticed], ..ALL_AT_ONCE }, WALKS, is_recovered).is_err());
 }
 
@@ -147,14 +147,14 @@ const fn broken(
 }
 
 const NO_WRITE: Bounds = Bounds { writes: 0, ..TWO };
-const NO_CALL: Bounds = Bounds { calls: false, ..THREE };
+const NO_CONFIRMATIONS: Bounds = Bounds { confirmations: false, ..THREE };
 const RESTORE: Bounds = Bounds { restores: Restores::Once, writes: 0, ..TWO };
 
 /// Numbered in the order in which they were first found. Where several mutations are listed, any one of their rules
 /// alone prevents the violation.
 const COUNTEREXAMPLES: &[Counterexample] = &[
     broken("2 a promise is ignored on promotion", "G", &[NothingIsSealed, PromisesAreBroken], NO_WRITE),
-    broken("3 a restarted agent forgets its promise", "G", &[NoQuarantine], Bounds { crashes: 1, ..NO_WRITE }),
+    broken("3 a restarted agent forgets its promise", "G", &[RestartForgetsPromise], Bounds { crashes: 1, ..NO_WRITE }),
     broken("4 a lease runs from the response", "G", &[LeaseFromReceipt], NO_WRITE),
     broken("4 a confirmation runs from its receipt", "G", &[ConfirmedFromReceipt], NO_WRITE),
     broken("5 a wait shorter than the lease", "G", &[ShortWait], NO_WRITE),
@@ -169,13 +169,18 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
         "8 a member removed without the primary",
         "LOST",
         &[RemovedAtOnce],
-        Bounds { membership_changes: 2, ..NO_CALL },
+        Bounds { membership_changes: 2, ..NO_CONFIRMATIONS },
     ),
-    broken("9 only the candidate is read", "LOST", &[OneIsRead], NO_CALL),
+    broken("9 only the candidate is read", "LOST", &[OnlyCandidateIsRead], NO_CONFIRMATIONS),
     broken("10 no lease check before the reply", "I1c", &[RelayedBlindly], Bounds { writes: 2, quorum: 0, ..TWO }),
-    broken("10 no lease check before the reply, with standbys", "LOST", &[RelayedBlindly], NO_CALL),
+    broken("10 no lease check before the reply, with standbys", "LOST", &[RelayedBlindly], NO_CONFIRMATIONS),
     broken("12 a wait is inherited", "G", &[WaitIsInherited], Bounds { coordinators: 2, ..NO_WRITE }),
-    broken("13 a promotion opens the gate", "G", &[PromotionOpens], Bounds { epoch_max: 3, writes: 0, ..NO_CALL }),
+    broken(
+        "13 a promotion opens the gate",
+        "G",
+        &[PromotionOpens],
+        Bounds { epoch_max: 3, writes: 0, ..NO_CONFIRMATIONS },
+    ),
     broken(
         "14 a crashed candidate starts as primary",
         "G",
@@ -187,28 +192,28 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
         "16 only some members are queried after a restore",
         "G",
         &[UnreachableAreIgnored],
-        Bounds { calls: false, ..RESTORE },
+        Bounds { confirmations: false, ..RESTORE },
     ),
     broken(
-        "17 the restored record's primary stopped",
+        "17 a stop of the restored record's primary counts as a fence",
         "G",
         &[RestoredPrimaryCounts],
-        Bounds { calls: false, ..RESTORE },
+        Bounds { confirmations: false, ..RESTORE },
     ),
     broken(
         "18 a wait outlives a restore",
         "I2",
         &[RestoreUnnoticed],
-        Bounds { restores: Restores::WhileFencing, coordinators: 2, calls: false, ..RESTORE },
+        Bounds { restores: Restores::WhileFencing, coordinators: 2, confirmations: false, ..RESTORE },
     ),
     broken("19 a proxy confirms before it cuts", "I1c", &[ConfirmedBeforeCut], PROXY),
 ];
 
 /// Counterexamples whose shortest trace is long.
 const DEEP_COUNTEREXAMPLES: &[Counterexample] = &[
-    broken("1 the lease's wait alone", "LOST", &[NothingIsSealed], THREE),
+    broken("1 the lease is waited out, but no member is sealed", "LOST", &[NothingIsSealed], THREE),
     broken("6 confirmations open a gate", "G", &[ConfirmationsOpen], Bounds { epoch_max: 3, writes: 0, ..THREE }),
-    broken("11 a session outlives its epoch", "LOST", &[SessionsOutlive], Bounds { epoch_max: 3, ..NO_CALL }),
+    broken("11 a session outlives its epoch", "LOST", &[SessionsOutlive], Bounds { epoch_max: 3, ..NO_CONFIRMATIONS }),
     broken("19 a proxy's route comes from its disk", "I1c", &[RoutesFromDisk], Bounds { crashes: 1, ..PROXY }),
 ];
 

@@ -12,7 +12,7 @@ pub(crate) enum Mutation {
     /// 10, 19: a member becomes primary despite its promise.
     PromisesAreBroken,
     /// 11: a restarted agent does not wait out a possible promise.
-    NoQuarantine,
+    RestartForgetsPromise,
     /// 2, 8: a lease runs from the response to a renewal.
     LeaseFromReceipt,
     /// 8: a confirmation counts from its arrival.
@@ -28,7 +28,7 @@ pub(crate) enum Mutation {
     /// 22: a member is removed without asking the primary.
     RemovedAtOnce,
     /// 18: only the candidate's position is read.
-    OneIsRead,
+    OnlyCandidateIsRead,
     /// 4: replies are relayed without checking the lease again.
     RelayedBlindly,
     /// 5: a session outlives its epoch.

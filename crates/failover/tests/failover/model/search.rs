@@ -47,8 +47,8 @@ pub(crate) fn search<M: Model>(model: &M, max_states: usize) -> Outcome {
     let mut steps = vec![Step { from: 0, action: None }];
     let mut frontier = VecDeque::from([(first, 0_u32, 0_usize)]);
     let (mut actions, mut depth) = (Vec::new(), 0);
-    while let Some((state, at, deep)) = frontier.pop_front() {
-        depth = deep;
+    while let Some((state, at, state_depth)) = frontier.pop_front() {
+        depth = state_depth;
         if model.is_goal(&state) {
             graph.goals.push(at);
         }
@@ -61,18 +61,24 @@ pub(crate) fn search<M: Model>(model: &M, max_states: usize) -> Outcome {
             match model.after(&state, *action) {
                 Ok(None) => {}
                 Ok(Some(next)) => {
-                    let new = u32::try_from(steps.len()).expect("fewer states");
+                    let new = u32::try_from(steps.len()).expect("the number of states fits in a u32");
                     let to = *seen.entry(fingerprint(&next)).or_insert(new);
                     graph.edges.push((to, at));
                     if to == new {
-                        frontier.push_back((next, new, deep + 1));
+                        frontier.push_back((next, new, state_depth + 1));
                         steps.push(Step { from: at, action: Some(*action) });
                     }
                 }
                 Err(property) => {
                     let trace = format!("{} · {action:?}", trace(&steps, at));
                     let violation = Some(Violation { property, trace });
-                    return Outcome { states: steps.len(), depth: deep + 1, complete: false, violation, stuck: None };
+                    return Outcome {
+                        states: steps.len(),
+                        depth: state_depth + 1,
+                        complete: false,
+                        violation,
+                        stuck: None,
+                    };
                 }
             }
         }
@@ -120,18 +126,18 @@ impl StateGraph {
     /// The first of `states` from which no goal can be reached.
     fn first_without_a_goal(mut self, states: usize) -> Option<u32> {
         self.edges.sort_unstable();
-        let mut leads = vec![false; states];
+        let mut reaches_goal = vec![false; states];
         let mut open = self.goals;
-        open.iter().for_each(|goal| leads[*goal as usize] = true);
+        open.iter().for_each(|goal| reaches_goal[*goal as usize] = true);
         while let Some(to) = open.pop() {
-            let first = self.edges.partition_point(|path| path.0 < to);
-            for (_, from) in self.edges[first..].iter().take_while(|path| path.0 == to) {
-                if !std::mem::replace(&mut leads[*from as usize], true) {
+            let first = self.edges.partition_point(|edge| edge.0 < to);
+            for (_, from) in self.edges[first..].iter().take_while(|edge| edge.0 == to) {
+                if !std::mem::replace(&mut reaches_goal[*from as usize], true) {
                     open.push(*from);
                 }
             }
         }
-        leads.iter().position(|leads| !leads).and_then(|at| u32::try_from(at).ok())
+        reaches_goal.iter().position(|reaches_goal| !reaches_goal).and_then(|at| u32::try_from(at).ok())
     }
 }
 

@@ -55,11 +55,11 @@ pub(crate) struct Bounds {
     pub(crate) quorum: u8,
     /// The number of membership changes. If it is not zero, the third node starts as a non-member.
     pub(crate) membership_changes: u8,
-    /// The store is restored once.
+    /// Whether the store is restored, which happens at most once.
     pub(crate) restores: Restores,
     /// Primaries request confirmations from their members. If false, the store is never unreachable for long.
-    pub(crate) calls: bool,
-    /// There is no gate, and clients come through one proxy: `route_fenced`.
+    pub(crate) confirmations: bool,
+    /// There is no gate, and clients come through one proxy ([`FencedBy::Routes`]).
     pub(crate) proxy: bool,
     /// Operators request switchovers and no member is suspected. No write may be lost, even if asynchronous.
     pub(crate) switchovers: bool,
@@ -314,7 +314,7 @@ impl World {
 
     /// Normalises the state, so that states that no state machine can distinguish become equal.
     pub(crate) fn normalise(&mut self, bounds: &Bounds) {
-        let useless = |sent: Mono| sent + TIMES.lease <= NOW;
+        let has_expired = |sent: Mono| sent + TIMES.lease <= NOW;
         for node in &mut self.nodes {
             let agent = &mut node.agent;
             // This only affects readers, which the model does not include.
@@ -330,7 +330,7 @@ impl World {
                     *at = Mono(0);
                 }
             }
-            if useless(agent.round.map_or(NOW, |round| round.sent))
+            if has_expired(agent.round.map_or(NOW, |round| round.sent))
                 && !bounds.has_mutation(Mutation::ConfirmedFromReceipt)
             {
                 agent.round = None;
@@ -338,7 +338,9 @@ impl World {
             if agent.round.is_none_or(|round| node.confirming.is_some_and(|(sent, _)| sent != round.sent)) {
                 node.confirming = None;
             }
-            if useless(node.renewed.map_or(NOW, |(sent, _)| sent)) && !bounds.has_mutation(Mutation::LeaseFromReceipt) {
+            if has_expired(node.renewed.map_or(NOW, |(sent, _)| sent))
+                && !bounds.has_mutation(Mutation::LeaseFromReceipt)
+            {
                 node.renewed = None;
             }
             if node.renewed.is_none_or(|(sent, _)| sent != agent.claimed) {
@@ -357,8 +359,8 @@ impl World {
         let fencing = matches!(self.record.phase, FailoverPhase::Fencing | FailoverPhase::Blocked(_));
         for coordinator in &mut self.coordinators {
             // Responses and waits count only for the fence that is being watched.
-            let foreign = self.record.stamp.incarnation != self.store;
-            let watches = coordinator.watches(&self.record, self.store) && (fencing || foreign);
+            let restored = self.record.stamp.incarnation != self.store;
+            let watches = coordinator.watches(&self.record, self.store) && (fencing || restored);
             let watches_backup = self.snapshot.as_ref().is_some_and(|old| coordinator.watches(old, self.store));
             if !watches && !watches_backup {
                 *coordinator = ModelCoordinator::default();

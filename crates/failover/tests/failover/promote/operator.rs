@@ -7,13 +7,13 @@ fn switchover_is_validated_before_any_writer_is_cut() {
     let mut case = Case::new(FailoverPhase::Steady);
     let to = |case: &Case, members| case.grant(OperatorRequest::Switchover(set(members)));
     assert_eq!(to(&case, &[B]), Err(RequestDeclinedError::NoPrimary));
-    case.of(A).health = Health::Healthy;
+    case.facts(A).health = Health::Healthy;
     assert_eq!(to(&case, &[A, B]), Err(RequestDeclinedError::AlreadyPrimary));
     assert_eq!(
         case.grant(OperatorRequest::Promote { candidates: None, loss: None }),
         Err(RequestDeclinedError::PrimaryServing)
     );
-    case.of(B).permitted = false;
+    case.facts(B).permitted = false;
     let record = to(&case, &[B, C]).unwrap();
     assert_eq!((record.phase, record.stamp, record.switchover_target), (FailoverPhase::Fencing, stamp(6), Some(C)));
     case.edit_replica(C, |replica| replica.heartbeat = Some(Wall(0)));
@@ -30,7 +30,7 @@ fn switchover_is_validated_before_any_writer_is_cut() {
 #[test]
 fn switchover_is_declined_for_a_target_with_replay_backlog() {
     let mut case = Case::new(FailoverPhase::Steady);
-    case.of(A).health = Health::Healthy;
+    case.facts(A).health = Health::Healthy;
     case.edit_replica(B, |replica| replica.heartbeat = Some(Wall(0)));
     let target = |members| case.grant(OperatorRequest::Switchover(set(members))).map(|record| record.switchover_target);
     assert_eq!((target(&[B]), target(&[B, C])), (Err(RequestDeclinedError::Backlog(B, Millis(51_000))), Ok(Some(C))));
@@ -40,9 +40,9 @@ fn switchover_is_declined_for_a_target_with_replay_backlog() {
 fn switchover_target_is_promoted_only_with_all_wal() {
     let mut case = Case::fencing();
     case.record.switchover_target = Some(C);
-    *case.of(A) = MemberFacts { stopped: Some(BEGUN), ..member(A, 1000) };
+    *case.facts(A) = MemberFacts { stopped: Some(BEGUN), ..member(A, 1000) };
     assert_eq!(case.choice().to, A, "C is missing WAL, and B was not requested");
-    *case.of(C) = member(C, 1000);
+    *case.facts(C) = member(C, 1000);
     let choice = case.choice();
     assert_eq!(
         (choice.to, choice.planned, choice.proof, choice.loss),
@@ -53,7 +53,7 @@ fn switchover_target_is_promoted_only_with_all_wal() {
         case.phase(),
         FailoverPhase::Blocked(FailoverBlocker::TooFewPositions { read: 0, needed: 1, silent: set(&[A]) })
     );
-    case.of(A).health = Health::Down;
+    case.facts(A).health = Health::Down;
     assert!(
         matches!(case.choice(), PromotionDecision { planned: false, loss: DataLoss::Bounded { .. }, .. }),
         "the switchover has become a failover"
@@ -92,7 +92,7 @@ fn only_unreachable_members_can_be_attested_destroyed() {
         case.grant(OperatorRequest::AttestDestroyed(set(&[A]))),
         Err(RequestDeclinedError::NotAwaited(set(&[A])))
     );
-    (case.store, case.of(C).status) = (Incarnation(2), None);
+    (case.store, case.facts(C).status) = (Incarnation(2), None);
     case.record.phase = case.phase();
     assert_eq!(
         case.grant(OperatorRequest::AttestDestroyed(set(&[A, B]))),
@@ -109,7 +109,7 @@ fn only_unreachable_members_can_be_attested_destroyed() {
 #[test]
 fn named_target_is_declined_if_the_old_postgres_is_dead() {
     let mut case = Case::new(FailoverPhase::Steady);
-    case.of(A).status = Some(AgentStatus { postgres: PostgresState::Stopped, ..*case.status(B) });
+    case.facts(A).status = Some(AgentStatus { postgres: PostgresState::Stopped, ..*case.status(B) });
     assert_eq!(
         case.grant(OperatorRequest::Promote { candidates: Some(set(&[B])), loss: None }),
         Err(RequestDeclinedError::WalEndUnknown)
