@@ -52,12 +52,8 @@ pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
 }
 
 fn line(name: &str, grade: &str, found: String, hint: &str) -> CheckLine {
-    CheckLine {
-        name: name.to_owned(),
-        grade: grade.to_owned(),
-        found,
-        hint: if grade == "ok" { String::new() } else { hint.to_owned() },
-    }
+    let hint = if grade == "ok" { "" } else { hint };
+    CheckLine { name: name.to_owned(), grade: grade.to_owned(), found, hint: hint.to_owned() }
 }
 
 /// Checks for findings other than Down: check name, prefix of the matching status entry, and hint.
@@ -83,20 +79,16 @@ const FINDINGS: [(&str, &str, &str); 4] = [
 /// Checks for degraded locations and for findings other than Down.
 fn findings(unhealthy: &[UnhealthySubject]) -> Vec<CheckLine> {
     let degraded = unhealthy.iter().filter(|u| u.health == "degraded").count();
-    let gray = line(
-        "no place is gray",
-        graded(degraded > 0, "warning"),
-        format!("{degraded} degraded"),
-        "run `tidegate verdicts` to see the votes; traffic moves away in steps",
-    );
-    let one = |(name, prefix, hint): (&str, &str, &str)| {
+    let hint = "run `tidegate verdicts` to see the votes; traffic moves away in steps";
+    let gray = line("no place is gray", graded(degraded > 0, "warning"), format!("{degraded} degraded"), hint);
+    let check = |(name, prefix, hint): (&str, &str, &str)| {
         let mut found = unhealthy.iter().filter(|u| u.what.starts_with(prefix));
         match found.next() {
             None => line(name, "ok", "yes".to_owned(), hint),
             Some(u) => line(name, "warning", format!("{}: {}", u.what, u.evidence), hint),
         }
     };
-    std::iter::once(gray).chain(FINDINGS.map(one)).collect()
+    std::iter::once(gray).chain(FINDINGS.map(check)).collect()
 }
 
 /// Checks that servers sharing a store have a leader.
@@ -130,19 +122,12 @@ fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
         true => format!("{} is at least {} ms ahead of {}", skew.fast, skew.ms, skew.slow),
         false => format!("skew of at least {} ms", skew.ms),
     };
+    let fix_clock = "run `tidegate members` to find the outlier, then check time synchronization on that host";
+    let upgrade = "run `tidegate version` to find the older ones, then upgrade them, the leader last";
+    let mixed = graded(versions(all).len() > 1, "warning");
     [
-        line(
-            "the clocks agree",
-            graded(skewed, "warning"),
-            found,
-            "run `tidegate members` to find the outlier, then check time synchronization on that host",
-        ),
-        line(
-            "servers and probers are of one version",
-            graded(versions(all).len() > 1, "warning"),
-            versions_summary(all),
-            "upgrade the older ones, the leader last; `tidegate version` lists them",
-        ),
+        line("the clocks agree", graded(skewed, "warning"), found, fix_clock),
+        line("servers and probers are of one version", mixed, versions_summary(all), upgrade),
     ]
 }
 
@@ -192,12 +177,8 @@ fn edges(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
 fn down(locations: usize, unhealthy: &[UnhealthySubject]) -> CheckLine {
     let is_lost = |u: &&UnhealthySubject| u.what.starts_with("place ") && u.health == "down";
     let down = locations + unhealthy.iter().filter(is_lost).count();
-    line(
-        "nothing is down",
-        graded(down > 0, "warning"),
-        format!("{down} down (providers, regions, or services in a region)"),
-        "`tidegate verdicts` shows the evidence",
-    )
+    let found = format!("{down} down (providers, regions, or services in a region)");
+    line("nothing is down", graded(down > 0, "warning"), found, "`tidegate verdicts` shows the evidence")
 }
 
 /// Checks the fleet's current state and its risks.
@@ -215,13 +196,13 @@ fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
             "automation acts",
             graded(!status.automation_safety.on, "warning"),
             if status.automation_safety.on { "on" } else { "paused" }.to_owned(),
-            "`tidegate automation resume --reason \"...\"`",
+            "run `tidegate automation resume --reason \"...\"`",
         ),
         line(
             "the store keeps writes",
             graded(status.store != "ok", "failed"),
             status.store.clone(),
-            "FULL: free space; no answer: `tidegate explain runbook store-away`; OLDER: `tidegate explain runbook restore`",
+            "if FULL, free up space; if it does not answer, run `tidegate explain runbook store-away`; if OLDER, run `tidegate explain runbook restore`",
         ),
         line(
             "no alarm stands",
@@ -262,7 +243,7 @@ fn paging(pagers: &[AlertmanagerStatus]) -> CheckLine {
         (_, Some(first)) => first.clone(),
         (count, None) => format!("{count} of {count} accept alerts"),
     };
-    let hint = "check that Alertmanager and this server's --alertmanager flag";
+    let hint = "check that Alertmanager is running, and that this server's --alertmanager flag names it";
     line("alerts reach the Alertmanagers", graded(!failing.is_empty(), worst), found, hint)
 }
 
@@ -271,19 +252,11 @@ mod tests {
     use super::*;
 
     fn server(name: &str, state: &str) -> ServerLine {
-        ServerLine {
-            name: name.to_owned(),
-            api: String::new(),
-            version: "0.1.0".to_owned(),
-            is_leader: false,
-            state: state.to_owned(),
-            why_not: String::new(),
-            edges: 0,
-            generation: 7,
-            diverged_ms: 0,
-            ahead_ms: None,
-            ahead_error_ms: 0,
-        }
+        ServerLine { name: name.to_owned(), state: state.to_owned(), ..Default::default() }
+    }
+
+    fn subject(what: &str, health: &str) -> UnhealthySubject {
+        UnhealthySubject { what: what.into(), health: health.into(), for_ms: 1, evidence: "the evidence".into() }
     }
 
     #[test]
@@ -305,12 +278,12 @@ mod tests {
 
     #[test]
     fn leader_check_fails_without_a_leader() {
-        let of = |here: bool, name: &str| LeaderStatus { here, name: name.to_owned(), api: String::new() };
+        let elected = |here: bool, name: &str| LeaderStatus { here, name: name.to_owned(), api: String::new() };
         for (status, grade, found) in [
             (None, "ok", "single server"),
-            (Some(of(true, "server-1")), "ok", "server-1"),
-            (Some(of(false, "server-2")), "ok", "server-2"),
-            (Some(of(false, "")), "failed", "no leader"),
+            (Some(elected(true, "server-1")), "ok", "server-1"),
+            (Some(elected(false, "server-2")), "ok", "server-2"),
+            (Some(elected(false, "")), "failed", "no leader"),
         ] {
             let line = leader(status.as_ref());
             assert!(line.grade == grade && line.found.starts_with(found), "{line:?}");
@@ -319,21 +292,15 @@ mod tests {
 
     #[test]
     fn service_down_in_one_region_is_counted() {
-        let unhealthy = |what: &str, health: &str| UnhealthySubject {
-            what: what.to_owned(),
-            health: health.to_owned(),
-            for_ms: 1,
-            evidence: String::new(),
-        };
-        let of = |health: &str, locations_down| {
+        let count = |health: &str, locations_down| {
             let unhealthy =
-                [unhealthy("place payroll in aws/us-east-1", health), unhealthy("region aws/us-east-1", "down")];
+                [subject("place payroll in aws/us-east-1", health), subject("region aws/us-east-1", "down")];
             let line = down(locations_down, &unhealthy);
             (line.grade, line.found.split(' ').next().map(str::to_owned))
         };
-        assert_eq!(of("down", 1), ("warning".to_owned(), Some("2".to_owned())));
-        assert_eq!(of("down", 0), ("warning".to_owned(), Some("1".to_owned())));
-        assert_eq!(of("degraded", 0), ("ok".to_owned(), Some("0".to_owned())));
+        assert_eq!(count("down", 1), ("warning".to_owned(), Some("2".to_owned())));
+        assert_eq!(count("down", 0), ("warning".to_owned(), Some("1".to_owned())));
+        assert_eq!(count("degraded", 0), ("ok".to_owned(), Some("0".to_owned())));
     }
 
     #[test]
@@ -346,9 +313,8 @@ mod tests {
 
     #[test]
     fn certificate_check_warns_before_expiry() {
-        for (days, grade) in
-            [(None, "ok"), (Some(21), "ok"), (Some(20), "warning"), (Some(0), "warning"), (Some(-1), "failed")]
-        {
+        let cases = [(None, "ok"), (Some(21), "ok"), (Some(20), "warning"), (Some(0), "warning"), (Some(-1), "failed")];
+        for (days, grade) in cases {
             let line = certificate(days);
             assert_eq!(line.grade, grade, "{days:?}");
             assert_eq!(line.hint.is_empty(), grade == "ok", "{days:?}");
@@ -357,10 +323,8 @@ mod tests {
 
     #[test]
     fn alert_delivery_failures_are_reported() {
-        let pager = |error: Option<&str>| AlertmanagerStatus {
-            address: "http://a:9093".to_owned(),
-            error: error.map(str::to_owned),
-        };
+        let address = "http://a:9093";
+        let pager = |error: Option<&str>| AlertmanagerStatus { address: address.into(), error: error.map(Into::into) };
         let (healthy, hangs) = (pager(None), pager(Some("no answer, for 3 min")));
         for (pagers, grade, found) in [
             (vec![], "ok", "none configured"),
@@ -377,17 +341,11 @@ mod tests {
     fn each_finding_has_a_check_and_a_hint() {
         assert!(findings(&[]).iter().all(|c| c.grade == "ok" && c.hint.is_empty()));
         for (name, prefix, hint) in FINDINGS {
-            let unhealthy = UnhealthySubject {
-                what: format!("{prefix}x"),
-                health: "down".to_owned(),
-                for_ms: 1,
-                evidence: "seen so".to_owned(),
-            };
-            let lines = findings(&[unhealthy]);
+            let lines = findings(&[subject(&format!("{prefix}x"), "down")]);
             let bad: Vec<&CheckLine> = lines.iter().filter(|c| c.grade != "ok").collect();
             assert_eq!(bad.len(), 1, "{name}");
             assert_eq!((bad[0].name.as_str(), bad[0].hint.as_str()), (name, hint));
-            assert_eq!(bad[0].found, format!("{prefix}x: seen so"));
+            assert_eq!(bad[0].found, format!("{prefix}x: the evidence"));
         }
     }
 }

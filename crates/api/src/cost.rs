@@ -23,7 +23,6 @@ pub struct Accounting {
 pub struct CostExplanation {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Accounting settings.
     pub accounting: Accounting,
     /// One cost breakdown per cost-evaluated class and its clients.
     #[serde(rename = "sheets")]
@@ -98,8 +97,8 @@ pub struct CostTerm {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = RulingLine)]
 pub struct CostDecisionLine {
-    /// `moves`, `best`, or the rule that blocks the move: `evidence`, `regret`, `return-budget`, `residency`, `budget`,
-    /// `stale`, `held`.
+    /// `moves`, `best`, or the rule that blocks the move: `evidence`, `regret`, `return-budget`, `budget`, `stale`,
+    /// `held`, or `residency`, which here means the dwell time.
     pub outcome: String,
     /// Explanation of the outcome, with figures.
     #[serde(rename = "sentence")]
@@ -113,9 +112,9 @@ pub struct CostDecisionLine {
 /// Figures behind a move, whether or not it was made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EvidenceLine {
-    /// Evidence accumulated for the move.
+    /// Savings observed so far that count towards the move.
     pub has_micros: i64,
-    /// Evidence required to trigger the move.
+    /// The value of `has_micros` at which the move is made.
     pub needs_micros: i64,
     /// Extra cost of staying so far.
     pub regret_micros: i64,
@@ -132,7 +131,6 @@ pub struct EvidenceLine {
 pub struct CostReport {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Accounting settings.
     pub accounting: Accounting,
     /// One account per cost-evaluated class and its clients.
     pub accounts: Vec<AccountLine>,
@@ -170,7 +168,6 @@ pub struct AccountLine {
 /// A service's spending this month, counting billed terms only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpentLine {
-    /// Service name.
     pub service: String,
     /// Total cost of running and moves.
     pub total_micros: i64,
@@ -213,7 +210,6 @@ pub struct CostFeeds {
 /// Status of a feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FeedLine {
-    /// Feed name.
     pub name: String,
     /// Feed kind, such as `azure-prices`.
     pub kind: String,

@@ -18,7 +18,6 @@ pub struct Databases {
 /// One database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DatabaseLine {
-    /// Database name.
     pub name: String,
     /// `steady`, `fencing`, `promoting`, `routing`, `rebuilding` or `blocked`; `unread` until its record is loaded.
     pub phase: String,
@@ -28,8 +27,7 @@ pub struct DatabaseLine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
     /// Error reading the record. If present, the other fields show the last known state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "trouble")]
+    #[serde(rename = "trouble", default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Everything that blocks a promotion. If the phase is not `blocked`, the primary is down and these prevent a
     /// failover from starting.
@@ -222,7 +220,6 @@ pub struct BlockerLine {
 /// One member of a database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaLine {
-    /// Member name.
     pub name: String,
     /// Member number, as used in logs.
     pub number: u8,
@@ -243,7 +240,6 @@ pub struct ReplicaLine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_ms: Option<u64>,
     /// Milliseconds since its agent last responded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "heard_ms")]
+    #[serde(rename = "heard_ms", default, skip_serializing_if = "Option::is_none")]
     pub last_seen_ms: Option<u64>,
 }

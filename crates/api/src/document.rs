@@ -21,13 +21,9 @@ impl Modify for AuthAndErrors {
         components.add_security_scheme(TOKEN, scheme);
         components.schemas.insert(ApiError::name().into_owned(), ApiError::schema());
         for (path, item) in &mut document.paths.paths {
-            if let Some(read) = &mut item.get {
-                annotate(path, read, false);
-            }
-            if let Some(post) = &mut item.post {
-                // Replay uses POST because it is expensive, but it changes nothing.
-                annotate(path, post, !path.ends_with("/replay"));
-            }
+            item.get.iter_mut().for_each(|get| annotate(path, get, false));
+            // Replay uses POST because it is expensive, but it changes nothing.
+            item.post.iter_mut().for_each(|post| annotate(path, post, !path.ends_with("/replay")));
         }
     }
 }

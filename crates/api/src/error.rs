@@ -115,8 +115,7 @@ pub struct ApiError {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
     /// Operator API of the server to retry against.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "elsewhere")]
+    #[serde(rename = "elsewhere", default, skip_serializing_if = "Option::is_none")]
     pub redirect: Option<String>,
 }
 
@@ -137,21 +136,18 @@ impl ApiError {
     }
     /// Marks the error as retryable.
     #[must_use]
-    pub fn retryable(mut self) -> Self {
-        self.retry = true;
-        self
+    pub fn retryable(self) -> Self {
+        Self { retry: true, ..self }
     }
     /// Attaches individual errors.
     #[must_use]
-    pub fn with_details(mut self, details: Vec<String>) -> Self {
-        self.details = details;
-        self
+    pub fn with_details(self, details: Vec<String>) -> Self {
+        Self { details, ..self }
     }
     /// Attaches the server to retry against.
     #[must_use]
-    pub fn with_redirect(mut self, redirect: Option<String>) -> Self {
-        self.redirect = redirect;
-        self
+    pub fn with_redirect(self, redirect: Option<String>) -> Self {
+        Self { redirect, ..self }
     }
     /// Returns the code, or `Internal` for an unknown code from a newer server.
     #[must_use]

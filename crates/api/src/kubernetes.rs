@@ -16,7 +16,6 @@ pub struct Clusters {
 /// One Kubernetes cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterLine {
-    /// Cluster name.
     pub name: String,
     /// `provider/region`.
     pub region: String,
@@ -88,7 +87,6 @@ pub struct WorkloadLine {
 /// One workload in one cluster. Observed counts are the last reported ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PodPoolLine {
-    /// The cluster.
     pub cluster: String,
     /// `provider/region`.
     pub region: String,
@@ -134,9 +132,7 @@ pub struct ProblemLine {
 /// The pods that one workload would have to start in one cluster after a loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PodStartLine {
-    /// The workload.
     pub workload: String,
-    /// The cluster.
     pub cluster: String,
     /// Pods that are ready there already.
     pub ready: u32,
@@ -174,11 +170,8 @@ impl std::fmt::Display for PodStartLine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { workload, cluster, ready, pods, .. } = self;
         let noun = if *pods == 1 { "pod" } else { "pods" };
-        write!(
-            f,
-            "{workload} must start {pods} {noun} in {cluster} ({ready} ready there), about {}",
-            Millis(self.takes_ms)
-        )?;
+        let takes = Millis(self.takes_ms);
+        write!(f, "{workload} must start {pods} {noun} in {cluster} ({ready} ready there), about {takes}")?;
         let Some(limit) = self.move_within_ms else { return Ok(()) };
         write!(f, ": {} moveWithin ({})", if self.fits { "fits" } else { "exceeds" }, Millis(limit))
     }

@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 pub struct Status {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Server version.
     pub server_version: String,
     /// `ok`, `degraded`, `outage` or `alarm`. An unhealthy store or a missing leader also gives `alarm`.
     pub summary: String,
@@ -22,8 +21,7 @@ pub struct Status {
     /// Term of this server.
     pub term: u64,
     /// The leader among servers that share a store; absent for a single server.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "driver")]
+    #[serde(rename = "driver", default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderStatus>,
     /// Generation of the committed plan.
     pub generation: u64,
@@ -76,7 +74,7 @@ pub struct ClassShare {
 }
 
 /// An unhealthy subject.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Unwell)]
 pub struct UnhealthySubject {
     /// The subject, such as `provider aws`.
@@ -90,7 +88,7 @@ pub struct UnhealthySubject {
 }
 
 /// State of one kind of automation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SwitchState {
     /// Whether it is enabled.
     pub on: bool,
@@ -126,9 +124,8 @@ impl LeaderStatus {
 }
 
 /// A decision in one line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DecisionLine {
-    /// Decision ID.
     pub id: u64,
     /// Time of the decision, in Unix milliseconds.
     pub at_ms: i64,
@@ -154,11 +151,11 @@ pub struct Verdicts {
 /// An observation that is not a fleet-wide verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FindingLine {
-    /// `prober`, `gossip`, `api`, `path`, `place`.
+    /// `prober`, `gossip`, `api`, `path`, `endpoint`, `service`, or `place` (a service in one region).
     pub kind: String,
     /// The subject, such as `aws-1` or `from edge-de to aws/us-east-1`.
     pub name: String,
-    /// `cut off`, `cut`, `in trouble`, `failing`, `erring`, `slow`.
+    /// `cut off`, `cut` (partitioned), `in trouble` (impaired), `failing`, `erring` (returning errors) or `slow`.
     pub finding: String,
     /// Time in this state, in milliseconds.
     pub for_ms: u64,
@@ -167,7 +164,7 @@ pub struct FindingLine {
 }
 
 /// One verdict with its votes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerdictLine {
     /// `provider`, `region` or `endpoint`.
     pub kind: String,
@@ -192,9 +189,8 @@ pub struct VerdictLine {
 }
 
 /// One vote.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VoteLine {
-    /// Vantage.
     pub vantage: String,
     /// The vantage's location.
     #[serde(rename = "place")]
@@ -222,9 +218,8 @@ pub struct Members {
 }
 
 /// A server sharing the store, as seen by the queried server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ServerLine {
-    /// Server name.
     pub name: String,
     /// Its operator API, as a URL.
     pub api: String,
@@ -252,9 +247,8 @@ pub struct ServerLine {
 }
 
 /// One gossip member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberLine {
-    /// Member name.
     pub name: String,
     /// Region, or empty for a server.
     #[serde(rename = "place")]
@@ -294,7 +288,7 @@ pub struct Edges {
 }
 
 /// One xDS client.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EdgeLine {
     /// Node id.
     pub node: String,
@@ -368,7 +362,7 @@ pub struct RegionShare {
 }
 
 /// `GET /v1/plan?lose=PLACE,PLACE&price=PLACE=3x`: the result of losing these locations together, at these prices.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WhatIf {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -393,7 +387,7 @@ pub struct WhatIf {
 
 /// `GET /v1/explain/service/{name}`, `/v1/explain/provider/{name}`, `/v1/explain/region/{provider}/{region}`,
 /// `/v1/explain/endpoint/{name}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -411,8 +405,7 @@ pub struct Explanation {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub would_change: Vec<String>,
     /// For a provider, region or endpoint: recent events, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(rename = "lately")]
+    #[serde(rename = "lately", default, skip_serializing_if = "Vec::is_empty")]
     pub recent_events: Vec<EventLine>,
 }
 
@@ -420,13 +413,10 @@ pub struct Explanation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = PlaceLine)]
 pub struct LocationLine {
-    /// Class.
     pub class: String,
     /// Client group.
     pub group: String,
-    /// Region.
     pub region: String,
-    /// Jurisdiction.
     pub jurisdiction: String,
     /// Share in basis points; 0 where it carries nothing.
     pub share_bps: u16,
@@ -437,7 +427,7 @@ pub struct LocationLine {
 }
 
 /// `GET /v1/decisions/{id}`, and each of `GET /v1/decisions`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DecisionDetail {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -445,7 +435,6 @@ pub struct DecisionDetail {
     pub line: DecisionLine,
     /// One message per traffic move.
     pub moves: Vec<String>,
-    /// Term.
     pub term: u64,
     /// Fleet revision in hex.
     pub fleet: String,
@@ -465,8 +454,7 @@ pub struct DecisionDetail {
     pub locations: Vec<LocationLine>,
     /// Whether `verdicts` and `places` match the original decision. False if this server's planner produces different
     /// output from the recorded input.
-    #[serde(default = "yes")]
-    #[serde(rename = "same_kernel")]
+    #[serde(rename = "same_kernel", default = "yes")]
     pub same_planner: bool,
     /// Time until all edges connected at the decision had acknowledged it; null while some have not.
     pub acked_after_ms: Option<u64>,
@@ -477,13 +465,11 @@ pub struct DecisionDetail {
 pub struct Replay {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Decision ID.
     pub id: u64,
     /// Whether the replayed output is byte-identical.
     pub same: bool,
     /// The original planner version, if it differs from this server's. A mismatch then does not indicate tampering.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "other_kernel")]
+    #[serde(rename = "other_kernel", default, skip_serializing_if = "Option::is_none")]
     pub other_planner: Option<String>,
     /// Hash on record.
     pub expected: String,
@@ -495,7 +481,7 @@ pub struct Replay {
 
 /// One line of `GET /v1/events` (newline-delimited JSON). `?follow=true` keeps the stream open; `?from=N` reads the
 /// journal after sequence N.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventLine {
     /// Journal sequence.
     pub sequence: u64,
@@ -518,7 +504,7 @@ pub struct EventLine {
 
 /// `GET /v1/audit`: one page of operator actions from the journal, oldest first. Hashes are verified starting from the
 /// previous page.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Audit {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -527,7 +513,6 @@ pub struct Audit {
     /// Description of where the chain breaks.
     #[serde(rename = "chain_fault")]
     pub chain_error: Option<String>,
-    /// Entries checked.
     pub entries_checked: u64,
     /// Operator actions.
     #[serde(rename = "acts")]
@@ -542,14 +527,12 @@ pub struct Audit {
 pub struct Checks {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Each check.
     pub checks: Vec<CheckLine>,
 }
 
 /// One check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckLine {
-    /// Name of the check.
     pub name: String,
     /// `ok`, `warning` or `failed`.
     pub grade: String,

@@ -1,11 +1,12 @@
 //! Converts domain values (verdicts, votes, shares, splits, switches) to their API form, so that the server and other
 //! readers of a plan use the same wording.
 
+use crate::SwitchState;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Alarm, AutomationSwitch, ClassSplit, CycleReport, Disposition, EndpointIx, Finding, Fleet, Health, Mono, Plan,
-    ProbeFailure, ProviderIx, Reason, RegionIx, ServiceIx, Serving, SplitReport, Subject, TargetState, VantageReport,
-    Verdict, Vote, VoteKind, Wall, Weight,
+    ProbeFailure, Reason, RegionIx, ServiceIx, Serving, SplitReport, Subject, TargetState, VantageReport, Verdict,
+    Vote, VoteKind, Wall, Weight,
 };
 
 /// Renders all verdicts and findings.
@@ -31,10 +32,30 @@ pub fn verdicts(
     }
 }
 
+/// The wording that operators see for a state whose name in JSON is fixed for compatibility.
+#[must_use]
+pub fn plain_label(name: &str) -> &str {
+    match name {
+        "in trouble" => "impaired",
+        "erring" => "returning errors",
+        "cut" => "partitioned",
+        "unheard" => "unreachable",
+        "silent" => "not running",
+        "carries" => "serving",
+        "stepping" => "lowering weights",
+        "acking" => "waiting for edges to acknowledge",
+        "emptying" => "waiting for open requests to end",
+        "trying" => "canary starting",
+        "watched" => "canary running",
+        "taken" => "applied",
+        other => other,
+    }
+}
+
 /// Renders one message per finding.
 #[must_use]
 pub fn finding_messages(findings: &[Finding]) -> Vec<String> {
-    findings.iter().map(|f| format!("{} {} is {}: {}", f.kind, f.name, f.status, f.evidence)).collect()
+    findings.iter().map(|f| format!("{} {} is {}: {}", f.kind, f.name, plain_label(f.status), f.evidence)).collect()
 }
 
 /// Renders a verdict as of `now`. `reports` are the reports it was based on.
@@ -91,17 +112,17 @@ const RECENT_EVENTS_MAX: usize = 10;
 pub fn recent_events(fleet: &Fleet, about: Subject, events: &[crate::EventLine]) -> Vec<crate::EventLine> {
     let name = fleet.subject_name(about);
     let inside = |label: &str| {
-        let of = label.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with('/'));
-        label == name || (of && matches!(about, Subject::Provider(_)))
+        let is_below = label.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with('/'));
+        label == name || (is_below && matches!(about, Subject::Provider(_)))
     };
-    let mut found: Vec<crate::EventLine> =
-        events.iter().rev().filter(|e| e.about.split(' ').any(inside)).take(RECENT_EVENTS_MAX).cloned().collect();
+    let newest_first = events.iter().rev().filter(|e| e.about.split(' ').any(inside));
+    let mut found: Vec<_> = newest_first.take(RECENT_EVENTS_MAX).cloned().collect();
     found.reverse();
     found
 }
 
-/// Lists configured vantages, then other members. `gossip_members` holds each member and whether it is suspect. `state`
-/// returns, by index, whether a vantage is eligible or why not.
+/// Lists configured vantages, then other members. `gossip_members` holds each member and whether it is suspect.
+/// `ineligible_reason` returns why the vantage with a given index may not vote, or `None` if it may.
 #[must_use]
 pub fn members(
     fleet: &Fleet,
@@ -130,24 +151,15 @@ pub fn members(
             report_age_ms: report.map(|r| now.since(r.arrived).0),
             references_reached: report.map_or(0, |r| r.local_health.references_reached),
             failing: u32::try_from(failing).unwrap_or(u32::MAX),
-            version: String::new(),
-            ahead_ms: None,
-            ahead_error_ms: 0,
+            ..Default::default()
         }
     });
     let others = gossip_members.iter().filter(|m| fleet.vantages.iter().all(|v| v.name.as_str() != m.0));
     let others = others.map(|(name, _)| crate::MemberLine {
         name: (*name).to_owned(),
-        location: String::new(),
         gossip: label(name, true).to_owned(),
-        eligible: false,
         why_not: "not a configured vantage".to_owned(),
-        report_age_ms: None,
-        references_reached: 0,
-        failing: 0,
-        version: String::new(),
-        ahead_ms: None,
-        ahead_error_ms: 0,
+        ..Default::default()
     });
     let members = vantages.chain(others).collect();
     crate::Members { api_version: crate::VERSION.to_owned(), members, servers: Vec::new() }
@@ -254,17 +266,8 @@ pub fn what_if(
     gaps: Vec<String>,
 ) -> crate::WhatIf {
     let lines = |plan: Option<&Plan>| plan.map_or_else(Vec::new, |p| splits(fleet, p));
-    let (before, after) = (lines(before), lines(after));
-    crate::WhatIf {
-        api_version: crate::VERSION.to_owned(),
-        lost: lost.to_vec(),
-        before,
-        after,
-        gaps,
-        pod_starts: Vec::new(),
-        databases: Vec::new(),
-        cost: None,
-    }
+    let (api_version, before, after) = (crate::VERSION.to_owned(), lines(before), lines(after));
+    crate::WhatIf { api_version, lost: lost.to_vec(), before, after, gaps, ..Default::default() }
 }
 
 /// Renders reasons per class, group and region. `keep` selects splits and `describe` formats each reason.
@@ -299,17 +302,15 @@ pub fn locations(
 
 /// Renders a switch's state at `wall`.
 #[must_use]
-pub fn switch(switch: &AutomationSwitch, wall: Wall) -> crate::SwitchState {
+pub fn switch(switch: &AutomationSwitch, wall: Wall) -> SwitchState {
     match switch {
-        AutomationSwitch::Paused { reason, by, until } if !switch.is_on(wall) => crate::SwitchState {
+        AutomationSwitch::Paused { reason, by, until } if !switch.is_on(wall) => SwitchState {
             on: false,
             reason: Some(reason.clone()),
             by: Some(by.0.clone()),
             until_ms: until.map(|u| u.0),
         },
-        AutomationSwitch::On | AutomationSwitch::Paused { .. } => {
-            crate::SwitchState { on: true, reason: None, by: None, until_ms: None }
-        }
+        AutomationSwitch::On | AutomationSwitch::Paused { .. } => SwitchState { on: true, ..Default::default() },
     }
 }
 
@@ -318,14 +319,11 @@ pub fn switch(switch: &AutomationSwitch, wall: Wall) -> crate::SwitchState {
 /// last.
 #[must_use]
 pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::UnhealthySubject> {
-    let down: BTreeSet<ProviderIx> = verdicts
-        .iter()
-        .filter(|v| v.health == Health::Down)
-        .filter_map(|v| if let Subject::Provider(p) = v.subject { Some(p) } else { None })
-        .collect();
+    let down = verdicts.iter().filter(|v| v.health == Health::Down && matches!(v.subject, Subject::Provider(_)));
+    let down: Vec<Subject> = down.map(|v| v.subject).collect();
     let hidden = |a: Subject| match a {
         Subject::Provider(_) => false,
-        Subject::Region(r) => down.contains(&fleet.provider_of(r)),
+        Subject::Region(r) => down.contains(&Subject::Provider(fleet.provider_of(r))),
         Subject::Endpoint(_) => true,
     };
     let shown = || verdicts.iter().filter(|v| !hidden(v.subject));
@@ -397,15 +395,15 @@ fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -
 }
 
 /// One entry for all regions of unknown health, or for providers if no region is unknown.
-fn unknown(of: &[&Verdict], now: Mono) -> Option<crate::UnhealthySubject> {
-    let regions = of.iter().filter(|v| matches!(v.subject, Subject::Region(_))).count();
-    let (count, noun) = if regions > 0 { (regions, "region") } else { (of.len(), "provider") };
-    let worst = of.iter().min_by_key(|v| v.eligible)?;
+fn unknown(verdicts: &[&Verdict], now: Mono) -> Option<crate::UnhealthySubject> {
+    let regions = verdicts.iter().filter(|v| matches!(v.subject, Subject::Region(_))).count();
+    let (count, noun) = if regions > 0 { (regions, "region") } else { (verdicts.len(), "provider") };
+    let worst = verdicts.iter().min_by_key(|v| v.eligible)?;
     let why = format!("{} of {} vantages eligible", worst.eligible, worst.voters);
     Some(crate::UnhealthySubject {
         what: counted(count, noun),
         health: Health::Unknown.as_str().to_owned(),
-        for_ms: of.iter().map(|v| now.since(v.since).0).max().unwrap_or(0),
+        for_ms: verdicts.iter().map(|v| now.since(v.since).0).max().unwrap_or(0),
         evidence: format!("no quorum: {why}"),
     })
 }
@@ -413,17 +411,15 @@ fn unknown(of: &[&Verdict], now: Mono) -> Option<crate::UnhealthySubject> {
 /// Shed share per class and group.
 #[must_use]
 pub fn shed(fleet: &Fleet, plan: Option<&Plan>) -> Vec<crate::ClassShare> {
-    let splits = plan.into_iter().flat_map(|p| &p.splits);
-    splits
-        .filter_map(|s| match s.serving {
-            Serving::Routed { shed } if shed.get() > 0 => Some(crate::ClassShare {
-                class: fleet.class_name(s.class),
-                group: fleet.groups[s.group.at()].name.to_string(),
-                share_bps: shed.get(),
-            }),
-            Serving::Routed { .. } | Serving::WrongJurisdiction | Serving::NoRegion => None,
-        })
-        .collect()
+    let shed_share = |s: &ClassSplit| match s.serving {
+        Serving::Routed { shed } if shed.get() > 0 => Some(crate::ClassShare {
+            class: fleet.class_name(s.class),
+            group: fleet.groups[s.group.at()].name.to_string(),
+            share_bps: shed.get(),
+        }),
+        Serving::Routed { .. } | Serving::WrongJurisdiction | Serving::NoRegion => None,
+    };
+    plan.into_iter().flat_map(|p| &p.splits).filter_map(shed_share).collect()
 }
 
 /// The label for an alarm, such as `all_down`.

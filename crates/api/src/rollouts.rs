@@ -71,7 +71,6 @@ pub struct WithdrawRequest {
 /// `GET /v1/config/rollouts/{id}`: one rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RolloutLine {
-    /// Rollout ID.
     pub id: u64,
     /// Submission time, in Unix milliseconds.
     pub at_ms: i64,
@@ -89,7 +88,7 @@ pub struct RolloutLine {
     pub changes: Vec<String>,
     /// The canary edge; empty if all edges were updated at once.
     pub edge: String,
-    /// `trying`, `watched`, `taken`, `rolled back`.
+    /// `trying` (sent to the canary), `watched` (running on the canary), `taken` (applied everywhere) or `rolled back`.
     pub stage: String,
     /// Reason for the current stage.
     pub why: String,

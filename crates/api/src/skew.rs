@@ -15,9 +15,9 @@ pub struct ComponentInfo {
 }
 
 impl From<&ServerLine> for ComponentInfo {
-    fn from(of: &ServerLine) -> Self {
-        let ahead = of.ahead_ms.map(|ahead| (ahead, of.ahead_error_ms));
-        Self { name: of.name.clone(), version: of.version.clone(), ahead }
+    fn from(server: &ServerLine) -> Self {
+        let ahead = server.ahead_ms.map(|ahead| (ahead, server.ahead_error_ms));
+        Self { name: server.name.clone(), version: server.version.clone(), ahead }
     }
 }
 
@@ -52,8 +52,8 @@ pub fn max_clock_skew(all: &[ComponentInfo]) -> ClockSkewPair {
 #[must_use]
 pub fn versions(all: &[ComponentInfo]) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut found: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for one in all.iter().filter(|p| !p.version.is_empty()) {
-        found.entry(one.version.as_str()).or_default().insert(one.name.as_str());
+    for component in all.iter().filter(|p| !p.version.is_empty()) {
+        found.entry(component.version.as_str()).or_default().insert(component.name.as_str());
     }
     found
 }
@@ -62,12 +62,12 @@ pub fn versions(all: &[ComponentInfo]) -> BTreeMap<&str, BTreeSet<&str>> {
 #[must_use]
 pub fn versions_summary(all: &[ComponentInfo]) -> String {
     let versions = versions(all);
-    let one = |(version, names): (&&str, &BTreeSet<&str>)| match names.len() {
+    let describe = |(version, names): (&&str, &BTreeSet<&str>)| match names.len() {
         _ if versions.len() == 1 => (*version).to_owned(),
         1..=3 => format!("{version} ({})", names.iter().copied().collect::<Vec<_>>().join(", ")),
         many => format!("{version} ({many} of them)"),
     };
-    versions.iter().map(one).collect::<Vec<_>>().join(", ")
+    versions.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

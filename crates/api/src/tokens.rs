@@ -170,7 +170,7 @@ impl Tokens {
         self.lookup(&Credential::Token(hash(token)), now)
     }
 
-    /// Returns the holder of a certificate name that has an unexpired line.
+    /// Returns the holder of a certificate name, if the token file lists it and it has not expired.
     fn certified(&self, name: &str, now: Wall) -> Option<&Holder> {
         self.lookup(&Credential::Certificate(name.to_owned()), now)
     }
@@ -190,9 +190,8 @@ impl Tokens {
 pub fn new_token(name: &str, role: Role, until: Option<Wall>) -> Result<(String, String), TokenError> {
     let subject = subject(name)?;
     let mut secret = [0_u8; 24];
-    SystemRandom::new()
-        .fill(&mut secret)
-        .map_err(|_| TokenError("cannot read the system's random source".to_owned()))?;
+    let filled = SystemRandom::new().fill(&mut secret);
+    filled.map_err(|_| TokenError("cannot read the system's random source".to_owned()))?;
     Ok(format_token(&subject, role, until, secret))
 }
 
@@ -259,7 +258,7 @@ mod tests {
         }
     }
     #[test]
-    fn bad_lines_are_named() {
+    fn error_describes_the_invalid_line() {
         for (text, expected) in [
             ("anna operator", "line 1"),
             ("a b - x", "`b` is not a role"),

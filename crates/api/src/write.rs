@@ -71,7 +71,7 @@ pub struct RestoreRequest {
 }
 
 /// Response to a drain or restore request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrainAnswer {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -88,7 +88,6 @@ pub struct DrainAnswer {
 /// How one split changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SplitChange {
-    /// Class.
     pub class: String,
     /// Client group.
     pub group: String,
@@ -99,9 +98,8 @@ pub struct SplitChange {
 }
 
 /// `GET /v1/drains/{id}`, and each entry of `GET /v1/drains`: an active drain and its progress.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrainState {
-    /// Drain ID.
     pub id: u64,
     /// Provider or region, such as `aws/us-east-1`.
     #[serde(rename = "place")]
@@ -126,7 +124,7 @@ pub struct DrainState {
     pub in_progress: Option<u64>,
     /// Conditions that the drain is waiting for.
     pub waits: Vec<String>,
-    /// `stepping`, `acking`, `emptying`, `done`.
+    /// `stepping` (lowering weights), `acking` (waiting for edges), `emptying` (waiting for open requests) or `done`.
     pub phase: String,
 }
 
