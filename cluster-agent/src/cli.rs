@@ -52,7 +52,7 @@ struct Cli {
 #[must_use]
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
-    // kube-rs logs every failed request, which is one per second and watch while the API is down.
+    // kube-rs logs every failed request. While the API is down, each watch would log once a second.
     tidegate_process::log::init(cli.log_format, "info,kube_client=off");
     // Two threads, so that parsing a large list does not delay heartbeats.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -62,13 +62,9 @@ pub fn main() -> ExitCode {
         runtime.shutdown_background();
         result
     });
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("cluster-agent: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("cluster-agent: {error:#}");
+    ExitCode::FAILURE
 }
 
 async fn run(cli: Cli) -> anyhow::Result<()> {

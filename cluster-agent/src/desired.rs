@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn follower_names_workloads_but_never_a_count() {
+    fn replica_counts_from_a_follower_are_ignored() {
         let mut desired = Desired::default();
         desired.receive(0, state(0, 3, 5));
         assert_eq!(desired.state.workloads[0].replicas, None);

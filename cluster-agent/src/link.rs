@@ -18,11 +18,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A server that vanishes is noticed after two of these.
+/// The HTTP/2 keep-alive interval and its timeout, so a server that vanishes is noticed after twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// Below the promised second, to allow for scheduling delay.
+/// Servers expect a report every second. This is shorter, to allow for scheduling delay.
 const HEARTBEAT: Duration = Duration::from_millis(900);
 const DESIRED_BYTES_MAX: usize = 16 << 20;
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 /// Changes within this time are handled in one pass.
 const PASS_GAP: Duration = Duration::from_millis(20);
-/// Retries and pauses end by the clock, without an event.
+/// The longest time between two passes. Retry delays and pauses expire without any event that would start one.
 const IDLE_PASS: Duration = Duration::from_millis(500);
 /// Beyond this, workloads of lower priority wait. Each write needs a connection of its own.
 const WRITES_IN_FLIGHT_MAX: usize = 64;
@@ -126,7 +126,7 @@ impl Reconciler {
                 Ok(_) => {
                     tracing::info!(%object, from = object.value, to = ?setting, fence.term, fence.generation, "scaled")
                 }
-                Err(WriteError::Outdated) => tracing::debug!(%object, "changed meanwhile; deciding again"),
+                Err(WriteError::Outdated) => tracing::debug!(%object, "the object changed before the write; retrying"),
                 Err(error) => tracing::warn!(%object, %error, "write failed"),
             }
             (key, result)

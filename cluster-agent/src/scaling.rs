@@ -33,15 +33,15 @@ pub(crate) struct Decision {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// The number must be exactly this.
+    /// Sets the replica count to exactly this.
     Set(u32),
-    /// A head start for an autoscaler, which may then choose any number but 0.
+    /// Raises a Deployment to its HPA's minimum without waiting for the HPA, which may then choose any count but 0.
     Raise(u32),
     Pause,
 }
 
 impl Step {
-    fn holds(self, object: &Scalable) -> bool {
+    fn is_satisfied_by(self, object: &Scalable) -> bool {
         match self {
             Self::Set(number) => object.value == number && object.pause != Pause::Agent,
             Self::Raise(_) => object.value > 0,
@@ -91,7 +91,7 @@ pub(crate) struct Scaling {
     failed: Option<Failed>,
     last_undo: BTreeMap<ScalableKind, Instant>,
     conflict: Option<Conflict>,
-    /// The floor for which the Deployment has had its head start.
+    /// The HPA minimum to which [`Step::Raise`] has already raised the Deployment.
     raised_to: Option<u32>,
 }
 
@@ -107,7 +107,7 @@ impl Scaling {
         }
         let settled = targets.current && self.in_flight.is_none() && self.check_writes(now, targets);
         self.expire_conflict(now, targets);
-        let mut decision = Decision { write: None, problems: advice(goal, targets) };
+        let mut decision = Decision { write: None, problems: setup_problems(goal, targets) };
         if let Some(conflict) = &self.conflict {
             decision.problems.push(conflict.problem.clone());
             return decision;
@@ -161,7 +161,7 @@ impl Scaling {
                     delivered = false;
                     self.written.insert(object.kind, written);
                 }
-            } else if written.step.holds(object) {
+            } else if written.step.is_satisfied_by(object) {
                 self.written.insert(object.kind, written);
             } else if self.last_undo.insert(object.kind, now).is_some_and(|last| now < last + UNDO_WINDOW) {
                 let managers: Vec<String> = object.managers.iter().map(|manager| manager.name.clone()).collect();
@@ -182,7 +182,7 @@ impl Scaling {
 
     fn next_step<'a>(&mut self, goal: &Goal, targets: &'a Targets) -> Option<(&'a Scalable, Step)> {
         let (wanted, deployment) = (goal.replicas?, targets.deployment.as_ref()?);
-        let needed = |object: &'a Scalable, step: Step| (!step.holds(object)).then_some((object, step));
+        let needed = |object: &'a Scalable, step: Step| (!step.is_satisfied_by(object)).then_some((object, step));
         match (goal.scaler, &targets.autoscaler) {
             (Scaler::Nobody, _) => None,
             _ if goal.forbidden && wanted > 0 => None,
@@ -224,7 +224,7 @@ impl Failed {
 }
 
 /// Problems that show in the objects alone, before any write.
-fn advice(goal: &Goal, targets: &Targets) -> Vec<WorkloadProblem> {
+fn setup_problems(goal: &Goal, targets: &Targets) -> Vec<WorkloadProblem> {
     let Some(deployment) = targets.deployment.as_ref().filter(|_| !goal.forbidden) else { return Vec::new() };
     match (goal.scaler, &targets.autoscaler) {
         (Scaler::Tidegate, None) => problems::set_by_manifest(deployment).into_iter().collect(),

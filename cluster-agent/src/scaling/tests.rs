@@ -58,7 +58,7 @@ impl Fixture {
         writes
     }
 
-    fn git_sets(&mut self, replicas: u32) {
+    fn gitops_sync_sets(&mut self, replicas: u32) {
         let object = self.deployment();
         (object.value, object.version) = (replicas, object.version + 1);
         object.managers = vec![Manager { name: "argocd".into(), applies: true }];
@@ -70,164 +70,164 @@ impl Fixture {
     }
 
     fn in_conflict() -> Self {
-        let mut f = Self::new(Scaler::Tidegate, 9);
+        let mut fixture = Self::new(Scaler::Tidegate, 9);
         for _ in 0..2 {
-            assert_eq!(f.settle(), [(Deployment, Number(9))]);
-            f.git_sets(2);
+            assert_eq!(fixture.settle(), [(Deployment, Number(9))]);
+            fixture.gitops_sync_sets(2);
         }
-        assert_eq!(f.settle(), []);
-        f
+        assert_eq!(fixture.settle(), []);
+        fixture
     }
 }
 
 #[test]
 fn nothing_is_written_without_a_count_a_current_list_or_a_scaler() {
     let edits: [fn(&mut Fixture); 5] = [
-        |f| f.goal.replicas = None,
-        |f| f.targets.current = false,
-        |f| f.targets.deployment = None,
-        |f| f.goal.forbidden = true,
-        |f| (f.goal.scaler, f.goal.forbidden, f.goal.replicas) = (Scaler::Nobody, true, Some(0)),
+        |fixture| fixture.goal.replicas = None,
+        |fixture| fixture.targets.current = false,
+        |fixture| fixture.targets.deployment = None,
+        |fixture| fixture.goal.forbidden = true,
+        |Fixture { goal, .. }| (goal.scaler, goal.forbidden, goal.replicas) = (Scaler::Nobody, true, Some(0)),
     ];
     for edit in edits {
-        let mut f = Fixture::new(Scaler::Tidegate, 9);
-        edit(&mut f);
-        assert_eq!(f.settle(), []);
+        let mut fixture = Fixture::new(Scaler::Tidegate, 9);
+        edit(&mut fixture);
+        assert_eq!(fixture.settle(), []);
     }
 }
 
 #[test]
 fn without_a_leader_counts_rise_but_never_fall() {
-    let mut f = Fixture::new(Scaler::Tidegate, 1);
-    f.goal.leader_connected = false;
-    assert_eq!(f.settle(), []);
-    f.goal.replicas = Some(3);
-    assert_eq!(f.settle(), [(Deployment, Number(3))]);
+    let mut fixture = Fixture::new(Scaler::Tidegate, 1);
+    fixture.goal.leader_connected = false;
+    assert_eq!(fixture.settle(), []);
+    fixture.goal.replicas = Some(3);
+    assert_eq!(fixture.settle(), [(Deployment, Number(3))]);
 
-    let mut f = Fixture::new(Scaler::Keda, 0);
-    (f.goal.leader_connected, f.goal.forbidden) = (false, true);
-    assert_eq!(f.settle(), []);
+    let mut fixture = Fixture::new(Scaler::Keda, 0);
+    (fixture.goal.leader_connected, fixture.goal.forbidden) = (false, true);
+    assert_eq!(fixture.settle(), []);
 }
 
 #[test]
 fn newer_term_on_the_object_blocks_the_write() {
-    let mut f = Fixture::new(Scaler::Tidegate, 9);
-    f.deployment().fence = Fence { term: 8, generation: 0 };
-    assert_eq!(f.settle(), []);
-    assert!(f.problem(Kind::WriteRefused).unwrap().contains("newer term"));
-    f.goal.fence.term = 8;
-    assert_eq!(f.settle(), [(Deployment, Number(9))]);
+    let mut fixture = Fixture::new(Scaler::Tidegate, 9);
+    fixture.deployment().fence = Fence { term: 8, generation: 0 };
+    assert_eq!(fixture.settle(), []);
+    assert!(fixture.problem(Kind::WriteRefused).unwrap().contains("newer term"));
+    fixture.goal.fence.term = 8;
+    assert_eq!(fixture.settle(), [(Deployment, Number(9))]);
 }
 
 #[test]
 fn lagging_watch_is_neither_an_undo_nor_a_reason_to_write_again() {
-    let mut f = Fixture::new(Scaler::Tidegate, 9);
-    assert!(f.decide().write.is_some());
-    assert!(f.decide().write.is_none());
-    f.scaling.finish(f.now, Ok(5));
-    f.deployment().version = 4;
-    assert!(f.decide().write.is_none());
-    assert!(f.scaling.last_undo.is_empty());
-    f.now += ECHO_TIMEOUT;
-    assert!(f.decide().write.is_some());
+    let mut fixture = Fixture::new(Scaler::Tidegate, 9);
+    assert!(fixture.decide().write.is_some());
+    assert!(fixture.decide().write.is_none());
+    fixture.scaling.finish(fixture.now, Ok(5));
+    fixture.deployment().version = 4;
+    assert!(fixture.decide().write.is_none());
+    assert!(fixture.scaling.last_undo.is_empty());
+    fixture.now += ECHO_TIMEOUT;
+    assert!(fixture.decide().write.is_some());
 }
 
 #[test]
 fn second_undo_is_a_conflict_that_is_retried_after_a_pause() {
-    let mut f = Fixture::in_conflict();
-    assert!(f.problem(Kind::Conflict).unwrap().contains("`argocd`"));
-    f.goal.replicas = Some(10);
-    assert_eq!(f.settle(), []);
-    f.now += CONFLICT_PAUSE;
-    assert_eq!(f.settle(), [(Deployment, Number(10))]);
-    assert_eq!(f.problem(Kind::Conflict), None);
+    let mut fixture = Fixture::in_conflict();
+    assert!(fixture.problem(Kind::Conflict).unwrap().contains("`argocd`"));
+    fixture.goal.replicas = Some(10);
+    assert_eq!(fixture.settle(), []);
+    fixture.now += CONFLICT_PAUSE;
+    assert_eq!(fixture.settle(), [(Deployment, Number(10))]);
+    assert_eq!(fixture.problem(Kind::Conflict), None);
 }
 
 #[test]
 fn conflict_ends_when_the_other_manager_drops_the_field() {
-    let mut f = Fixture::in_conflict();
-    f.git_sets(1);
-    f.deployment().managers.clear();
-    assert_eq!(f.settle(), [(Deployment, Number(9))]);
+    let mut fixture = Fixture::in_conflict();
+    fixture.gitops_sync_sets(1);
+    fixture.deployment().managers.clear();
+    assert_eq!(fixture.settle(), [(Deployment, Number(9))]);
 }
 
 #[test]
 fn conflict_does_not_delay_emptying_a_newly_forbidden_cluster() {
-    let mut f = Fixture::in_conflict();
-    (f.goal.forbidden, f.goal.replicas) = (true, Some(0));
-    assert_eq!(f.settle(), [(Deployment, Number(0))]);
+    let mut fixture = Fixture::in_conflict();
+    (fixture.goal.forbidden, fixture.goal.replicas) = (true, Some(0));
+    assert_eq!(fixture.settle(), [(Deployment, Number(0))]);
 }
 
 #[test]
 fn rare_undos_and_recreated_objects_are_no_conflict() {
-    let mut f = Fixture::new(Scaler::Tidegate, 9);
+    let mut fixture = Fixture::new(Scaler::Tidegate, 9);
     for round in 0..6 {
-        assert_eq!(f.settle(), [(Deployment, Number(9))]);
-        f.git_sets(2);
+        assert_eq!(fixture.settle(), [(Deployment, Number(9))]);
+        fixture.gitops_sync_sets(2);
         if round < 3 {
-            f.now += UNDO_WINDOW;
+            fixture.now += UNDO_WINDOW;
         } else {
-            f.deployment().uid = round.to_string();
+            fixture.deployment().uid = round.to_string();
         }
     }
 }
 
 #[test]
 fn apply_manager_is_a_warning_before_any_write() {
-    let mut f = Fixture::new(Scaler::Tidegate, 2);
-    f.git_sets(2);
-    assert!(f.problem(Kind::Warning).unwrap().contains("`argocd` sets `spec.replicas`"));
+    let mut fixture = Fixture::new(Scaler::Tidegate, 2);
+    fixture.gitops_sync_sets(2);
+    assert!(fixture.problem(Kind::Warning).unwrap().contains("`argocd` sets `spec.replicas`"));
 }
 
 #[test]
 fn competing_hpa_is_reported_and_not_fought() {
-    let mut f = Fixture::new(Scaler::Hpa, 9);
-    f.goal.scaler = Scaler::Tidegate;
-    assert_eq!(f.settle(), []);
-    assert!(f.problem(Kind::Conflict).unwrap().contains("HorizontalPodAutoscaler"));
+    let mut fixture = Fixture::new(Scaler::Hpa, 9);
+    fixture.goal.scaler = Scaler::Tidegate;
+    assert_eq!(fixture.settle(), []);
+    assert!(fixture.problem(Kind::Conflict).unwrap().contains("HorizontalPodAutoscaler"));
 }
 
 #[test]
 fn hpa_floor_is_clamped_and_replicas_are_raised_once() {
-    let mut f = Fixture::new(Scaler::Hpa, 50);
-    assert_eq!(f.settle(), [(HorizontalPodAutoscaler, Number(20)), (Deployment, Number(20))]);
-    f.git_sets(5);
-    assert_eq!(f.settle(), []);
-    f.goal.replicas = Some(0);
-    assert_eq!(f.settle(), [(HorizontalPodAutoscaler, Number(1))]);
-    f.goal.replicas = Some(20);
-    assert_eq!(f.settle(), [(HorizontalPodAutoscaler, Number(20)), (Deployment, Number(20))]);
+    let mut fixture = Fixture::new(Scaler::Hpa, 50);
+    assert_eq!(fixture.settle(), [(HorizontalPodAutoscaler, Number(20)), (Deployment, Number(20))]);
+    fixture.gitops_sync_sets(5);
+    assert_eq!(fixture.settle(), []);
+    fixture.goal.replicas = Some(0);
+    assert_eq!(fixture.settle(), [(HorizontalPodAutoscaler, Number(1))]);
+    fixture.goal.replicas = Some(20);
+    assert_eq!(fixture.settle(), [(HorizontalPodAutoscaler, Number(20)), (Deployment, Number(20))]);
 }
 
 #[test]
 fn forbidden_cluster_is_emptied_under_an_hpa_and_woken_when_permitted() {
-    let mut f = Fixture::new(Scaler::Hpa, 0);
-    f.goal.forbidden = true;
-    assert_eq!(f.settle(), [(Deployment, Number(0))]);
-    (f.goal.forbidden, f.goal.replicas) = (false, Some(2));
-    assert_eq!(f.settle(), [(Deployment, Number(2))]);
+    let mut fixture = Fixture::new(Scaler::Hpa, 0);
+    fixture.goal.forbidden = true;
+    assert_eq!(fixture.settle(), [(Deployment, Number(0))]);
+    (fixture.goal.forbidden, fixture.goal.replicas) = (false, Some(2));
+    assert_eq!(fixture.settle(), [(Deployment, Number(2))]);
 }
 
 #[test]
 fn forbidden_cluster_pauses_keda_until_it_is_permitted() {
-    let mut f = Fixture::new(Scaler::Keda, 0);
+    let mut fixture = Fixture::new(Scaler::Keda, 0);
     for _ in 0..3 {
-        (f.goal.forbidden, f.goal.replicas) = (true, Some(0));
-        assert_eq!(f.settle(), [(ScaledObject, Setting::Pause), (Deployment, Number(0))]);
-        (f.goal.forbidden, f.goal.replicas) = (false, Some(2));
-        assert_eq!(f.settle(), [(ScaledObject, Number(2))]);
-        f.git_sets(2);
+        (fixture.goal.forbidden, fixture.goal.replicas) = (true, Some(0));
+        assert_eq!(fixture.settle(), [(ScaledObject, Setting::Pause), (Deployment, Number(0))]);
+        (fixture.goal.forbidden, fixture.goal.replicas) = (false, Some(2));
+        assert_eq!(fixture.settle(), [(ScaledObject, Number(2))]);
+        fixture.gitops_sync_sets(2);
     }
 }
 
 #[test]
 fn refused_write_is_reported_and_retried_later() {
-    let mut f = Fixture::new(Scaler::Tidegate, 9);
-    assert!(f.decide().write.is_some());
-    f.scaling.finish(f.now, Err(WriteError::Denied));
-    assert_eq!(f.settle(), []);
-    assert!(f.problem(Kind::Permission).unwrap().contains("patch deployments.apps"));
-    f.now += RETRY_REFUSED;
-    assert_eq!(f.settle(), [(Deployment, Number(9))]);
-    assert_eq!(f.problem(Kind::Permission), None);
+    let mut fixture = Fixture::new(Scaler::Tidegate, 9);
+    assert!(fixture.decide().write.is_some());
+    fixture.scaling.finish(fixture.now, Err(WriteError::Denied));
+    assert_eq!(fixture.settle(), []);
+    assert!(fixture.problem(Kind::Permission).unwrap().contains("patch deployments.apps"));
+    fixture.now += RETRY_REFUSED;
+    assert_eq!(fixture.settle(), [(Deployment, Number(9))]);
+    assert_eq!(fixture.problem(Kind::Permission), None);
 }

@@ -75,10 +75,8 @@ mod tests {
             clock.generated_at(Some(Wall(skew - 60_000)), Millis(0), Wall(-60_000));
             assert_eq!(clock.generated_at(Some(Wall(skew)), Millis(0), Wall(0)), Wall(0));
             for second in 2..3 * 3600 {
-                assert_eq!(
-                    clock.generated_at(Some(Wall(skew)), Millis(0), Wall(second * 1000)),
-                    Wall(DATE_TOLERANCE_MS)
-                );
+                let generated_at = clock.generated_at(Some(Wall(skew)), Millis(0), Wall(second * 1000));
+                assert_eq!(generated_at, Wall(DATE_TOLERANCE_MS));
             }
             assert_eq!(clock.skew(), skew);
         }

@@ -1,7 +1,5 @@
 //! Errors from feeds and history, each with a hint for fixing it.
 
-use std::fmt;
-
 /// The category of a [`FeedError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FeedErrorKind {
@@ -30,7 +28,7 @@ pub enum FeedErrorKind {
 }
 
 impl FeedErrorKind {
-    /// For metrics and tables.
+    /// The label in metrics and tables.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -54,7 +52,8 @@ impl FeedErrorKind {
 }
 
 /// A feed or history error. It never quotes a key, or a response, which might echo one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{what}: {fix}")]
 pub struct FeedError {
     pub cause: FeedErrorKind,
     /// What happened.
@@ -62,13 +61,6 @@ pub struct FeedError {
     /// How to fix it.
     pub fix: String,
 }
-
-impl fmt::Display for FeedError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.fix)
-    }
-}
-impl std::error::Error for FeedError {}
 
 pub(crate) fn malformed(what: impl Into<String>) -> FeedError {
     FeedErrorKind::Malformed.error(what, "if it persists, check the URL and any proxy on the way")

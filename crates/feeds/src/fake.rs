@@ -157,22 +157,19 @@ impl FakeFeeds {
 
     /// Writes `KIND.key` for each kind that needs one. Every key contains the text `fake-secret`.
     pub fn write_keys(&self, directory: &Path) -> io::Result<()> {
+        const AWS_PROFILE: &str = "[default]\naws_access_key_id = FAKE";
         let key = lock(&self.state).key();
         for kind in FeedKind::ALL.into_iter().filter(|kind| kind.takes_key()) {
             let text = match kind {
                 FeedKind::AwsSpot | FeedKind::AwsOnDemand => {
-                    format!(
-                        "[default]\naws_access_key_id = FAKE\naws_secret_access_key = {key}\naws_session_token = {key}="
-                    )
+                    format!("{AWS_PROFILE}\naws_secret_access_key = {key}\naws_session_token = {key}=")
                 }
                 FeedKind::WattTime => format!("fake:{key}"),
                 _ => key.clone(),
             };
             let path = directory.join(format!("{}.key", kind.as_str()));
-            writeln!(
-                std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?,
-                "{text}"
-            )?;
+            let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+            writeln!(file, "{text}")?;
         }
         Ok(())
     }
@@ -278,16 +275,16 @@ type Served = Response<http_body_util::combinators::BoxBody<Bytes, std::convert:
 
 async fn serve(state: Arc<Mutex<FakeState>>, request: Request<Incoming>) -> io::Result<Served> {
     let (head, body) = request.into_parts();
-    let fake_request = FakeRequest::new(head, body.collect().await.map_err(io::Error::other)?.to_bytes());
-    let fake_request = fake_request.ok_or_else(|| io::Error::other("no such kind"))?;
-    let snapshot = lock(&state).snapshot(fake_request.kind);
-    let (mut status, mut body) = responses::answer(&fake_request, &snapshot);
+    let request = FakeRequest::new(head, body.collect().await.map_err(io::Error::other)?.to_bytes());
+    let request = request.ok_or_else(|| io::Error::other("no such kind"))?;
+    let snapshot = lock(&state).snapshot(request.kind);
+    let (mut status, mut body) = responses::answer(&request, &snapshot);
     let mut response = Response::builder().header("date", http_date(snapshot.date));
     match &snapshot.failure {
         Some(Failure::Throttled(seconds)) => {
             (status, body, response) = (429, "Too Many Requests".into(), response.header("retry-after", *seconds));
         }
-        Some(Failure::ServerError) => (status, body) = (500, format!("{:?}", fake_request.head.headers)),
+        Some(Failure::ServerError) => (status, body) = (500, format!("{:?}", request.head.headers)),
         Some(Failure::Slow) => std::future::pending().await,
         Some(Failure::Html) => (status, body) = (200, "<!DOCTYPE html><html><body>Please sign in</body></html>".into()),
         Some(Failure::Huge) => body += &" ".repeat(33 << 20),

@@ -123,11 +123,8 @@ impl Poller {
             let wait = if failures == 0 || self.feed.kind.is_notices() {
                 every * fastrand::u32(900..=1000) / 1000
             } else {
-                back_off(
-                    failures,
-                    every.min(Duration::from_secs(5)),
-                    (every * 4).min(self.feed.fresh_for / 2).max(every),
-                )
+                let longest = (every * 4).min(self.feed.fresh_for / 2).max(every);
+                back_off(failures, every.min(Duration::from_secs(5)), longest)
             };
             tokio::time::sleep(wait).await;
         }

@@ -12,9 +12,9 @@ pub struct CostRecord {
     pub start: Wall,
     /// End of the period, exclusive.
     pub end: Wall,
-    /// `payroll`.
+    /// Service name, such as `payroll`.
     pub service: String,
-    /// `eu`.
+    /// Class name without its service, such as `eu`.
     pub class: String,
     /// Region in which the cost arose.
     pub region: RegionName,
@@ -33,15 +33,8 @@ const COLUMNS: &str = "BillingAccountId,BillingAccountName,BillingCurrency,Billi
 impl CostRecord {
     pub(crate) fn row(&self) -> String {
         let Self { start, end, service, class, region, term, cost } = self;
-        format!(
-            "{},{},{},{},{region},{},{}",
-            start.0,
-            end.0,
-            cell(service),
-            cell(class),
-            term.as_str(),
-            decimal::show(cost.0)
-        )
+        let (service, class, cost) = (cell(service), cell(class), decimal::show(cost.0));
+        format!("{},{},{service},{class},{region},{},{cost}", start.0, end.0, term.as_str())
     }
 
     pub(crate) fn from_row(row: &str) -> Option<Self> {

@@ -113,7 +113,6 @@ impl History {
         error.map_or(Ok(()), |(_, failure)| Err(failure))
     }
 
-    /// For the API and metrics.
     #[must_use]
     pub fn status(&self) -> HistoryStatus {
         self.status.borrow().clone()

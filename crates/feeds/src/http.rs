@@ -65,20 +65,16 @@ pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Durati
 
 fn failed(error: reqwest::Error) -> FeedError {
     if error.is_timeout() {
-        return FeedErrorKind::Slow.error(
-            "no complete response arrived in time",
-            "if it persists, check the network path, or raise `timeout`",
-        );
+        let fix = "if it persists, check the network path, or raise `timeout`";
+        return FeedErrorKind::Slow.error("no complete response arrived in time", fix);
     }
     if error.is_body() || error.is_decode() {
         return malformed("the response was truncated");
     }
     let host = error.url().map_or("the provider", Url::authority).to_owned();
     let error = error.without_url();
-    let mut root: &dyn Error = &error;
-    while let Some(source) = root.source() {
-        root = source;
-    }
+    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
+    let root = causes.last().unwrap_or(&error);
     FeedErrorKind::Unreachable
         .error(format!("{host} is unreachable ({root})"), "check the URL, DNS and outbound connectivity")
 }

@@ -38,10 +38,8 @@ impl Provider {
     pub(crate) fn new(feed: &Feed, url: &Url) -> Result<Self, FeedError> {
         let body_max = if feed.kind == FeedKind::GcpPrices { 32 << 20 } else { 4 << 20 };
         let pause_max = Duration::from_secs(if feed.kind.is_notices() { 5 } else { 3600 });
-        Ok(Self {
-            http: RateLimitedClient::new(url, &feed.access, body_max, pause_max)?,
-            session: tokio::sync::Mutex::new(None),
-        })
+        let http = RateLimitedClient::new(url, &feed.access, body_max, pause_max)?;
+        Ok(Self { http, session: tokio::sync::Mutex::new(None) })
     }
 
     /// Returns the cached token, or a new one from `login`. WattTime's tokens last 30 minutes.
@@ -130,14 +128,11 @@ fn timestamp(text: &str, field: &str) -> Result<Wall, FeedError> {
     clock::from_iso(text).ok_or_else(|| malformed(format!("the response's {field} is not a timestamp")))
 }
 
-/// Units and methods are never guessed.
+/// Rejects a response whose unit, currency or method is not the expected one.
 fn expect(field: &str, actual: &str, wanted: &str) -> Result<(), FeedError> {
     let fix = "check the URL and the key's permissions";
-    if actual == wanted {
-        Ok(())
-    } else {
-        Err(FeedErrorKind::Implausible.error(format!("the response's {field} is not {wanted}"), fix))
-    }
+    let wrong = || FeedErrorKind::Implausible.error(format!("the response's {field} is not {wanted}"), fix);
+    if actual == wanted { Ok(()) } else { Err(wrong()) }
 }
 
 /// The listed prices. An instance type must have at least one of the two.

@@ -1,7 +1,7 @@
 //! The file that declares a server's feeds and history.
 
 use crate::http::{ProviderAccess, is_loopback};
-use crate::kind::FeedKind;
+use crate::kind::{FeedDefaults, FeedKind};
 use crate::{decimal, secret};
 use reqwest::Url;
 use serde::Deserialize;
@@ -93,10 +93,8 @@ impl Settings {
         // Omit the snippet, because the offending line may contain a key.
         let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();
-            refuse(format!(
-                "{}: {error}: docs/reference/feeds.md lists every key",
-                error.location().map_or(1, |l| l.line())
-            ))
+            let line = error.location().map_or(1, |at| at.line());
+            refuse(format!("{line}: {error}: docs/reference/feeds.md lists every key"))
         })?;
         let mut check =
             SettingsValidator { file, key_path: String::new(), errors: Vec::new(), declared: BTreeMap::new() };
@@ -111,34 +109,20 @@ impl Feed {
     pub fn notices(kind: FeedKind, endpoint: &str, url: Option<&str>) -> Result<Self, SettingsError> {
         let refuse = |field: &str, what: String| SettingsError(vec![format!("{field}: {what}")]);
         if !kind.is_notices() {
-            return Err(refuse(
-                kind.as_str(),
-                "this kind reports no evictions: use aws-notices, azure-notices or gcp-notices".into(),
-            ));
+            let what = "this kind reports no evictions: use aws-notices, azure-notices or gcp-notices";
+            return Err(refuse(kind.as_str(), what.into()));
         }
-        let defaults = kind.defaults();
+        let FeedDefaults { url: default_url, every, fresh_for, timeout, per_minute } = kind.defaults();
         let subject = FeedSubject {
             name: plain_token(endpoint).map_err(|e| refuse("endpoint", e.0))?,
-            url: address(url.or(defaults.url).unwrap_or_default(), false).map_err(|e| refuse("url", e.0))?,
+            url: address(url.or(default_url).unwrap_or_default(), false).map_err(|e| refuse("url", e.0))?,
             provider_key: String::new(),
             machine: String::new(),
             zones: Vec::new(),
             size: [0; 2],
         };
-        Ok(Self {
-            name: kind.as_str().into(),
-            kind,
-            access: ProviderAccess {
-                key_file: None,
-                tenant: None,
-                timeout: defaults.timeout,
-                per_minute: defaults.per_minute,
-            },
-            every: defaults.every,
-            fresh_for: defaults.fresh_for,
-            direct: false,
-            subjects: vec![subject],
-        })
+        let access = ProviderAccess { key_file: None, tenant: None, timeout, per_minute };
+        Ok(Self { name: kind.as_str().into(), kind, access, every, fresh_for, direct: false, subjects: vec![subject] })
     }
 
     /// The feed's carbon accounting method, if any. A fleet that uses another method rejects all its readings.
@@ -302,11 +286,9 @@ impl SettingsValidator<'_> {
                 self.key_path = format!("spec.feeds[{at}].subjects[{nth}].");
                 let Some(parsed) = self.subject(feed.kind, url.as_deref(), subject) else { continue };
                 if feed.kind.is_notices() && feed.subjects.iter().any(|other| other.url == parsed.url) {
-                    self.report(
-                        subject,
-                        "url",
-                        "one instance's notice would evict two endpoints: give each its own URL, or name the host",
-                    );
+                    let what =
+                        "one instance's notice would evict two endpoints: give each its own URL, or name the host";
+                    self.report(subject, "url", what);
                 }
                 feed.subjects.push(parsed);
             }
@@ -357,10 +339,8 @@ impl SettingsValidator<'_> {
             self.report(raw.fresh_for.as_ref().unwrap_or(&raw.kind), "freshFor", &what);
         }
         let count = |t: &str| {
-            t.parse()
-                .ok()
-                .filter(|n| *n > 0)
-                .ok_or_else(|| ValueError(format!("`{t}` is not a positive integer: write 1 or more")))
+            let count = t.parse().ok().filter(|n| *n > 0);
+            count.ok_or_else(|| ValueError(format!("`{t}` is not a positive integer: write 1 or more")))
         };
         let access = ProviderAccess {
             key_file: self.key_file(raw.key_file.as_ref()),
@@ -422,10 +402,8 @@ impl SettingsValidator<'_> {
     fn history(&mut self, name: &str, raw: &RawHistory) -> Option<HistoryLocation> {
         let Some(remote) = &raw.prometheus else {
             let directory = raw.directory.as_ref().map(|text| self.file.with_file_name(&text.value));
-            return Some(HistoryLocation::Disk {
-                directory,
-                bytes: self.take(&raw.max_size, "maxSize", size).unwrap_or(HISTORY_BYTES),
-            });
+            let bytes = self.take(&raw.max_size, "maxSize", size).unwrap_or(HISTORY_BYTES);
+            return Some(HistoryLocation::Disk { directory, bytes });
         };
         if let Some(text) = raw.directory.as_ref().or(raw.max_size.as_ref()) {
             self.report(text, "prometheus", "history can have only one backend: remove this, or directory and maxSize");
@@ -439,12 +417,8 @@ impl SettingsValidator<'_> {
         };
         let [write, query] = [(&remote.write_url, "writeUrl"), (&remote.query_url, "queryUrl")]
             .map(|(text, key)| self.take(text, key, |text| address(text, access.key_file.is_some())));
-        Some(HistoryLocation::Prometheus(Box::new(PrometheusSettings {
-            name: name.into(),
-            write: write?,
-            query: query?,
-            access,
-        })))
+        let settings = PrometheusSettings { name: name.into(), write: write?, query: query?, access };
+        Some(HistoryLocation::Prometheus(Box::new(settings)))
     }
 }
 
@@ -465,10 +439,6 @@ fn amount(text: &str) -> Result<u64, ValueError> {
     amount.ok_or_else(|| ValueError(format!("`{text}` is not a valid instance size: write a number such as 4 or 3.75")))
 }
 
-fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    units.iter().find_map(|(unit, worth)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(*worth))
-}
-
 fn parse_duration(text: &str) -> Result<Duration, ValueError> {
     tidegate_process::duration::parse_millis(text)
         .ok()
@@ -478,7 +448,8 @@ fn parse_duration(text: &str) -> Result<Duration, ValueError> {
 }
 
 fn size(text: &str) -> Result<u64, ValueError> {
-    let bytes = with_unit(text, &[("MiB", 1 << 20), ("GiB", 1 << 30)]).filter(|bytes| *bytes > 0);
+    let parse = |(unit, bytes): (&str, u64)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(bytes);
+    let bytes = [("MiB", 1 << 20), ("GiB", 1 << 30)].into_iter().find_map(parse).filter(|bytes| *bytes > 0);
     bytes.ok_or_else(|| ValueError(format!("`{text}` is not a valid size: write it as 512MiB or 4GiB")))
 }
 

@@ -76,13 +76,8 @@ mod tests {
             BTreeMap::from([("content-type", content_type), ("host", host), ("x-amz-date", "20150830T123600Z")])
         };
         let headers = &with("iam.amazonaws.com", "application/x-www-form-urlencoded; charset=utf-8");
-        let get = SignedRequest {
-            method: "GET",
-            path: "/",
-            query: "Action=ListUsers&Version=2010-05-08",
-            headers,
-            body: b"",
-        };
+        let query = "Action=ListUsers&Version=2010-05-08";
+        let get = SignedRequest { method: "GET", path: "/", query, headers, body: b"" };
         assert_eq!(
             get.authorization(&credentials, "us-east-1", "iam"),
             "AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/20150830/us-east-1/iam/aws4_request, \

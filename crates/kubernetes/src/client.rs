@@ -47,6 +47,12 @@ impl std::fmt::Debug for Client {
     }
 }
 
+fn get(path: &'static str) -> http::Request<Vec<u8>> {
+    let mut request = http::Request::new(Vec::new());
+    *request.uri_mut() = http::Uri::from_static(path);
+    request
+}
+
 impl Client {
     /// Reads the given kubeconfig, or else the default one or the pod's service account. Sends no request.
     pub async fn new(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Self, ConnectError> {
@@ -104,8 +110,7 @@ impl Client {
     }
 
     async fn cluster_id(&self) -> Option<String> {
-        let mut request = http::Request::new(Vec::new());
-        *request.uri_mut() = http::Uri::from_static("/api/v1/namespaces/kube-system");
+        let request = get("/api/v1/namespaces/kube-system");
         let namespace: serde_json::Value = timeout(CHECK_TIMEOUT, self.kube.request(request)).await.ok()?.ok()?;
         namespace["metadata"]["uid"].as_str().map(str::to_owned)
     }
@@ -113,9 +118,7 @@ impl Client {
     /// `/livez` covers etcd, which `/version` does not, and every authenticated user may read it.
     async fn check(&self) -> Result<(), LivenessError> {
         const REACH: &str = "check the control plane and the agent's network path to it";
-        let mut request = http::Request::new(Vec::new());
-        *request.uri_mut() = http::Uri::from_static("/livez");
-        match timeout(CHECK_TIMEOUT, self.kube.request_text(request)).await {
+        match timeout(CHECK_TIMEOUT, self.kube.request_text(get("/livez"))).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(kube::Error::Api(status))) => Err(LivenessError(match status.code {
                 401 => "rejects the agent's credentials: renew its token or kubeconfig".to_owned(),

@@ -73,12 +73,8 @@ pub(crate) struct Meta {
 
 impl Meta {
     pub(crate) fn entry<T>(self, group: String, value: T) -> Entry<T> {
-        Entry {
-            key: format!("{}/{}", self.namespace, self.name),
-            group,
-            resource_version: self.resource_version,
-            value,
-        }
+        let key = format!("{}/{}", self.namespace, self.name);
+        Entry { key, group, resource_version: self.resource_version, value }
     }
 }
 

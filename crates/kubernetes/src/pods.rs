@@ -160,10 +160,8 @@ mod tests {
         }
         let mut counts = PodCounts::default();
         store.read("shop/api", |pods| counts.update(pods));
-        assert_eq!(
-            [counts.total, counts.ready, counts.running, counts.unschedulable, counts.terminating],
-            [4, 1, 3, 1, 1]
-        );
+        let PodCounts { total, ready, running, unschedulable, terminating, .. } = counts;
+        assert_eq!([total, ready, running, unschedulable, terminating], [4, 1, 3, 1, 1]);
         assert_eq!(counts.failure, Some(StartFailure::Crash("app".into())));
     }
 }

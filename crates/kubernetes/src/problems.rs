@@ -46,10 +46,8 @@ pub(crate) fn unresolved(namespace: &str, service: &str, hostname: &str) -> Work
 }
 
 pub(crate) fn missing_autoscaler(kind: ScalableKind, deployment: &Scalable) -> WorkloadProblem {
-    problem(
-        Kind::Missing,
-        format!("no {kind:?} targets {deployment}: create one, or change the Placement's `scaledBy`"),
-    )
+    let fix = "create one, or change the Placement's `scaledBy`";
+    problem(Kind::Missing, format!("no {kind:?} targets {deployment}: {fix}"))
 }
 
 pub(crate) fn missing_keda(deployment: &Scalable) -> WorkloadProblem {

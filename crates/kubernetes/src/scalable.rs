@@ -51,7 +51,7 @@ impl ScalableKind {
     }
 }
 
-/// The position of a plan in the order of all plans.
+/// A plan's fencing token. A later plan compares greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fence {
     /// The leader's term.
@@ -60,7 +60,7 @@ pub struct Fence {
     pub generation: u64,
 }
 
-/// Another field manager that owns the number.
+/// Another field manager that owns the replica count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manager {
     /// Its name in `managedFields`.
@@ -72,7 +72,6 @@ pub struct Manager {
 /// The pause annotations of a ScaledObject.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Pause {
-    /// Not paused.
     #[default]
     None,
     /// Paused at 0 replicas by the agent.
@@ -81,7 +80,7 @@ pub enum Pause {
     Other,
 }
 
-/// An object with a replica number.
+/// A Deployment or autoscaler whose replica count the agent can write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scalable {
     pub kind: ScalableKind,

@@ -51,12 +51,8 @@ pub(crate) struct Store<T> {
 
 impl<T> Default for Store<T> {
     fn default() -> Self {
-        Self {
-            groups: DashMap::new(),
-            group_of: DashMap::new(),
-            state: ArcSwap::default(),
-            revision: AtomicU64::new(0),
-        }
+        let (groups, group_of, state, revision) = Default::default();
+        Self { groups, group_of, state, revision }
     }
 }
 

@@ -46,11 +46,8 @@ impl<T: Projection> Watch<T> {
         let store = Arc::new(Store::default());
         let requests = T::KIND.requests(namespace);
         let watcher = Watcher { client, requests, store: Arc::clone(&store), changed };
-        Self {
-            namespace: namespace.map(str::to_owned),
-            store,
-            _task: AbortOnDropHandle::new(tokio::spawn(watcher.run())),
-        }
+        let _task = AbortOnDropHandle::new(tokio::spawn(watcher.run()));
+        Self { namespace: namespace.map(str::to_owned), store, _task }
     }
 }
 
@@ -178,10 +175,9 @@ impl<T: Projection> Watcher<T> {
             if self.store.set_state(&ListState::Current) {
                 self.changed.notify_one();
             }
-            while let Some(event) = timeout(WATCH_IDLE, events.try_next())
-                .await
-                .map_err(WatchError::transport)?
-                .map_err(|error| WatchError::of("watch", error))?
+            let failed = |error| WatchError::of("watch", error);
+            while let Some(event) =
+                timeout(WATCH_IDLE, events.try_next()).await.map_err(WatchError::transport)?.map_err(failed)?
             {
                 version = self.apply(event)?;
             }

@@ -96,38 +96,36 @@ impl RequestSnapshot {
     }
 }
 
-pub(super) fn answer(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+pub(super) fn answer(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let key = snapshot.key.as_str();
-    let (token, notice) = (format!("session-{key}"), snapshot.notices.get(&fake_request.endpoint).copied());
+    let (token, notice) = (format!("session-{key}"), snapshot.notices.get(&request.endpoint).copied());
     let with = |header, value: &str, reply| {
-        if fake_request.header(header) == value { reply } else { (401, "Unauthorized".into()) }
+        if request.header(header) == value { reply } else { (401, "Unauthorized".into()) }
     };
     let absent = || (404, "Not Found".into());
-    match (fake_request.kind, fake_request.head.method.as_str(), fake_request.path.as_str()) {
-        (FeedKind::AwsSpot, "POST", "") if fake_request.pair("Action") == "DescribeSpotPriceHistory" => {
-            aws_spot(fake_request, snapshot)
+    match (request.kind, request.head.method.as_str(), request.path.as_str()) {
+        (FeedKind::AwsSpot, "POST", "") if request.pair("Action") == "DescribeSpotPriceHistory" => {
+            aws_spot(request, snapshot)
         }
-        (FeedKind::AwsOnDemand, "POST", "")
-            if fake_request.header("x-amz-target") == "AWSPriceListService.GetProducts" =>
-        {
-            aws_products(fake_request, snapshot)
+        (FeedKind::AwsOnDemand, "POST", "") if request.header("x-amz-target") == "AWSPriceListService.GetProducts" => {
+            aws_products(request, snapshot)
         }
-        (FeedKind::AzurePrices, "GET", "api/retail/prices") => azure_prices(fake_request, snapshot),
+        (FeedKind::AzurePrices, "GET", "api/retail/prices") => azure_prices(request, snapshot),
         (FeedKind::GcpPrices, "GET", "v1/services/6F81-5844-456A/skus") => {
-            with("x-goog-api-key", key, gcp_skus(fake_request, snapshot))
+            with("x-goog-api-key", key, gcp_skus(request, snapshot))
         }
         (FeedKind::ElectricityMaps, "GET", "v3/carbon-intensity/latest") => {
-            with("auth-token", key, electricity_maps(fake_request, snapshot))
+            with("auth-token", key, electricity_maps(request, snapshot))
         }
         (FeedKind::WattTime, "GET", "login") => {
             let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("fake:{key}")));
             with("authorization", &basic, ok(&json!({"token": token})))
         }
         (FeedKind::WattTime, "GET", "v3/forecast") => {
-            with("authorization", &format!("Bearer {token}"), watttime(fake_request, snapshot))
+            with("authorization", &format!("Bearer {token}"), watttime(request, snapshot))
         }
         (FeedKind::AwsNotices, "PUT", "latest/api/token")
-            if !fake_request.header("x-aws-ec2-metadata-token-ttl-seconds").is_empty() =>
+            if !request.header("x-aws-ec2-metadata-token-ttl-seconds").is_empty() =>
         {
             (200, token)
         }
@@ -136,24 +134,24 @@ pub(super) fn answer(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> 
             with("x-aws-ec2-metadata-token", &token, action)
         }
         (FeedKind::AzureNotices, "GET", "metadata/instance/compute/name") => {
-            with("metadata", "true", (200, format!("vm_{}", fake_request.endpoint)))
+            with("metadata", "true", (200, format!("vm_{}", request.endpoint)))
         }
         (FeedKind::AzureNotices, "GET", "metadata/scheduledevents") => {
-            with("metadata", "true", azure_events(fake_request, snapshot))
+            with("metadata", "true", azure_events(request, snapshot))
         }
         (FeedKind::GcpNotices, "GET", "computeMetadata/v1/instance/preempted") => {
             with("metadata-flavor", "Google", (200, notice.map_or("FALSE", |_| "TRUE").into()))
         }
         (kind, "GET", "api/v1/query") if kind.is_prometheus() => {
-            with("authorization", &format!("Bearer {key}"), prometheus(fake_request, snapshot))
+            with("authorization", &format!("Bearer {key}"), prometheus(request, snapshot))
         }
         _ => absent(),
     }
 }
 
 /// Three zones with prices around the set value, last changed days ago, plus older prices for two of them.
-fn aws_spot(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
-    let Some(region) = fake_request.signed(snapshot, "ec2") else {
+fn aws_spot(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let Some(region) = request.signed(snapshot, "ec2") else {
         return (401, "<Response><Errors><Error><Code>AuthFailure</Code></Error></Errors></Response>".into());
     };
     let points =
@@ -162,13 +160,13 @@ fn aws_spot(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
         format!(
             "<item><instanceType>{}</instanceType><productDescription>Linux/UNIX</productDescription>\
              <spotPrice>{}</spotPrice><timestamp>{}</timestamp><availabilityZone>{region}{zone}</availabilityZone></item>",
-            fake_request.pair("InstanceType.1"),
+            request.pair("InstanceType.1"),
             show(price),
             snapshot.days_later(days)
         )
     };
     let items: Vec<_> = snapshot.value(Measure::Spot, region).into_iter().flat_map(points).map(item).collect();
-    let (items, next) = snapshot.page(&items, fake_request.pair("NextToken"));
+    let (items, next) = snapshot.page(&items, request.pair("NextToken"));
     let body = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
          <DescribeSpotPriceHistoryResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>fake</requestId>\
@@ -179,12 +177,12 @@ fn aws_spot(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     (200, body)
 }
 
-fn aws_products(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
-    if fake_request.signed(snapshot, "pricing") != Some("us-east-1") {
+fn aws_products(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    if request.signed(snapshot, "pricing") != Some("us-east-1") {
         return (400, json!({"__type": "InvalidSignatureException"}).to_string());
     }
-    let request: Value = serde_json::from_slice(&fake_request.body).unwrap_or_default();
-    let filter = request["Filters"].as_array().into_iter().flatten().find(|filter| filter["Field"] == "regionCode");
+    let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
+    let filter = body["Filters"].as_array().into_iter().flatten().find(|filter| filter["Field"] == "regionCode");
     let region = filter.and_then(|filter| filter["Value"].as_str()).unwrap_or("");
     let term = |unit, price| json!({"SKU.TERM": {"priceDimensions": {"SKU.TERM.RATE": {"unit": unit, "pricePerUnit": {"USD": show(price)}}}}});
     let product = |(market, price)| {
@@ -194,12 +192,12 @@ fn aws_products(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
     let price = snapshot.value(Measure::OnDemand, region);
     let all: Vec<_> =
         price.into_iter().flat_map(|price| [("CapacityBlock", 0), ("OnDemand", price)]).map(product).collect();
-    let (products, next) = snapshot.page(&all, request["NextToken"].as_str().unwrap_or(""));
+    let (products, next) = snapshot.page(&all, body["NextToken"].as_str().unwrap_or(""));
     ok(&json!({"FormatVersion": "aws_v1", "PriceList": products, "NextToken": next}))
 }
 
-fn azure_prices(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
-    let filter = fake_request.pair("$filter");
+fn azure_prices(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let filter = request.pair("$filter");
     let [region, machine] = ["armRegionName eq '", "armSkuName eq '"].map(|field| between(filter, field, "'"));
     let mut all = Vec::new();
     for (measure, purchase_option) in [(Measure::OnDemand, ""), (Measure::Spot, " Spot")] {
@@ -219,14 +217,14 @@ fn azure_prices(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
             }));
         }
     }
-    let (items, next) = snapshot.page(&all, fake_request.pair("$skip"));
-    let here = format!("http://{}{}", fake_request.header("host"), fake_request.head.uri.path());
+    let (items, next) = snapshot.page(&all, request.pair("$skip"));
+    let here = format!("http://{}{}", request.header("host"), request.head.uri.path());
     let link = next.and_then(|next| Url::parse_with_params(&here, [("$filter", filter), ("$skip", next)]).ok());
     ok(&json!({"BillingCurrency": "USD", "Items": items, "NextPageLink": link.map(String::from), "Count": items.len()}))
 }
 
 /// The set value is the price of 2 cores and 8 GiB of N2.
-fn gcp_skus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+fn gcp_skus(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let mut all = Vec::new();
     for ((measure, region), price) in &snapshot.values {
         let (usage, purchase_option) = match measure {
@@ -251,16 +249,16 @@ fn gcp_skus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
             }));
         }
     }
-    let (skus, next) = snapshot.page(&all, fake_request.pair("pageToken"));
+    let (skus, next) = snapshot.page(&all, request.pair("pageToken"));
     ok(&json!({"skus": skus, "nextPageToken": next.unwrap_or("")}))
 }
 
-fn electricity_maps(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
-    let (factor, method) = match fake_request.pair("emissionFactorType") {
+fn electricity_maps(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let (factor, method) = match request.pair("emissionFactorType") {
         "direct" => ("direct", CarbonMethod::AverageDirect),
         _ => ("lifecycle", CarbonMethod::AverageLifecycle),
     };
-    let zone = fake_request.pair("zone");
+    let zone = request.pair("zone");
     ok(&json!({
         "zone": zone, "carbonIntensity": snapshot.value(Measure::Carbon(method), zone).map(number),
         "datetime": snapshot.datetime(), "updatedAt": iso(snapshot.date), "emissionFactorType": factor,
@@ -268,20 +266,20 @@ fn electricity_maps(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> R
     }))
 }
 
-fn watttime(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
-    let (region, at) = (fake_request.pair("region"), snapshot.datetime().replace('Z', "+00:00"));
+fn watttime(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let (region, at) = (request.pair("region"), snapshot.datetime().replace('Z', "+00:00"));
     // Pounds per kilogram. Deliberately not the poller's constant, so that each checks the other.
     let point = |grams: i128| json!({"point_time": at, "value": number(grams * 2_204_622_621_849 / 1_000_000_000_000)});
     let data = snapshot.value(Measure::Carbon(CarbonMethod::Marginal), region).map(point);
-    let meta = json!({"region": region, "signal_type": fake_request.pair("signal_type"), "units": "lbs_co2_per_mwh"});
+    let meta = json!({"region": region, "signal_type": request.pair("signal_type"), "units": "lbs_co2_per_mwh"});
     ok(&json!({"data": data.as_slice(), "meta": meta}))
 }
 
 /// Every instance's eviction notices, plus two events for this instance that are not evictions.
-fn azure_events(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+fn azure_events(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let own = [
-        ("Freeze", &fake_request.endpoint, snapshot.date),
-        ("Redeploy", &fake_request.endpoint, snapshot.date + Millis(86_400_000)),
+        ("Freeze", &request.endpoint, snapshot.date),
+        ("Redeploy", &request.endpoint, snapshot.date + Millis(86_400_000)),
     ];
     let all = own.into_iter().chain(snapshot.notices.iter().map(|(endpoint, end)| ("Preempt", endpoint, *end)));
     let event = |(event_type, endpoint, end): (&str, &String, Wall)| {
@@ -295,9 +293,9 @@ fn azure_events(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
     ok(&json!({"DocumentIncarnation": snapshot.notices.len(), "Events": all.map(event).collect::<Vec<_>>()}))
 }
 
-fn prometheus(fake_request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
-    let measure = if fake_request.kind == FeedKind::PrometheusDemand { Measure::Demand } else { Measure::Available };
+fn prometheus(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
+    let measure = if request.kind == FeedKind::PrometheusDemand { Measure::Demand } else { Measure::Available };
     let series = |value| json!({"metric": {}, "value": [number(i128::from(snapshot.dated.0) * MILLI), show(value)]});
-    let result = snapshot.value(measure, between(fake_request.pair("query"), "of=\"", "\"")).map(series);
+    let result = snapshot.value(measure, between(request.pair("query"), "of=\"", "\"")).map(series);
     ok(&json!({"status": "success", "data": {"resultType": "vector", "result": result.as_slice()}}))
 }

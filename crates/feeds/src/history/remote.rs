@@ -73,12 +73,8 @@ pub(super) struct PrometheusHistory {
 impl PrometheusHistory {
     pub(super) fn new(settings: &PrometheusSettings, server: &str) -> Result<Self, FeedError> {
         let http = |url| RateLimitedClient::new(url, &settings.access, 128 << 20, Duration::from_secs(60));
-        Ok(Self {
-            settings: settings.clone(),
-            server: server.into(),
-            writer: http(&settings.write)?,
-            reader: http(&settings.query)?,
-        })
+        let (writer, reader) = (http(&settings.write)?, http(&settings.query)?);
+        Ok(Self { settings: settings.clone(), server: server.into(), writer, reader })
     }
 
     /// Sorts labels by name and samples by time, as the protocol requires.
@@ -99,12 +95,8 @@ impl PrometheusHistory {
                 Entry::Reading(reading) => {
                     let (subject, (measure, value)) = trace::parts(&reading.fact);
                     let values = [float(value), reading.at.0 as f64, reading.fresh_until.0 as f64];
-                    put(
-                        &READING,
-                        &[("subject", &subject), ("signal", measure.as_str())],
-                        reading.available_at,
-                        &values,
-                    );
+                    let own = [("subject", subject.as_str()), ("signal", measure.as_str())];
+                    put(&READING, &own, reading.available_at, &values);
                 }
                 Entry::Cost(CostRecord { start, end, service, class, region, term, cost }) => {
                     let region = region.to_string();
@@ -144,9 +136,8 @@ impl PrometheusHistory {
     ) -> Result<Vec<T>, FeedError> {
         let to = to.min(clock::now().0 + DAY);
         if to.saturating_sub(from) > 400 * DAY {
-            return Err(
-                FeedErrorKind::Refused.error("more than 400 days of history were requested", "use a later start time")
-            );
+            let what = "more than 400 days of history were requested";
+            return Err(FeedErrorKind::Refused.error(what, "use a later start time"));
         }
         let mut all = Vec::new();
         for start in (from..to).step_by(WINDOW as usize) {
@@ -156,11 +147,8 @@ impl PrometheusHistory {
             let (wanted, history, server) = (names.join("|"), &self.settings.name, &self.server);
             let query = format!("{{__name__=~\"{wanted}\",history=\"{history}\",server={server:?}}}[{span}s]");
             let time = (end / 1000 + 1).to_string();
-            let url = join_url(
-                &self.settings.query,
-                "api/v1/query",
-                &[("query", &query), ("time", &time), NO_PARTIAL_RESPONSE],
-            );
+            let parameters = [("query", query.as_str()), ("time", &time), NO_PARTIAL_RESPONSE];
+            let url = join_url(&self.settings.query, "api/v1/query", &parameters);
             let response = self.reader.send(self.reader.prometheus(Method::GET, url).await?).await?.ensure_success()?;
             let mut ranges: Vec<Range> = prometheus::result(&response)?;
             let mut joined = BTreeMap::<(i64, &Labels), [String; N]>::new();
@@ -175,10 +163,8 @@ impl PrometheusHistory {
             // Skip records with a missing part: they are still being written.
             joined.retain(|(at, _), parts| (start..end).contains(at) && parts.iter().all(|part| !part.is_empty()));
             for ((at, labels), parts) in joined {
-                all.push(
-                    read(at, labels, parts)
-                        .ok_or_else(|| malformed(format!("a {} series was not written by Tidegate", names[0])))?,
-                );
+                let foreign = || malformed(format!("a {} series was not written by Tidegate", names[0]));
+                all.push(read(at, labels, parts).ok_or_else(foreign)?);
             }
         }
         Ok(all)
@@ -186,11 +172,8 @@ impl PrometheusHistory {
 
     pub(super) async fn readings(&self, from: Wall, to: Wall) -> Result<Vec<FeedReading>, FeedError> {
         self.records(READING, (from.0, to.0), |available_at, labels, [value, at, until]| {
-            trace::from_row(&format!(
-                "{at},{available_at},{until},{},{},{value}",
-                labels.get("subject")?,
-                labels.get("signal")?
-            ))
+            let (subject, signal) = (labels.get("subject")?, labels.get("signal")?);
+            trace::from_row(&format!("{at},{available_at},{until},{subject},{signal},{value}"))
         })
         .await
     }

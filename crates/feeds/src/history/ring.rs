@@ -77,7 +77,7 @@ impl Ring {
         lock.try_lock().map_err(|error| match error {
             fs::TryLockError::Error(error) => failed(directory)(error),
             fs::TryLockError::WouldBlock => FeedErrorKind::Disk
-                .error(format!("{} has a writer already", directory.display()), "give each server its own"),
+                .error(format!("{} has a writer already", directory.display()), "give each server its own directory"),
         })?;
         let half = |name| {
             let directory = directory.join(name);

@@ -28,22 +28,16 @@ struct Latest {
 pub(super) async fn electricity_maps(client: &mut ProviderClient, subject: &FeedSubject, direct: bool) -> PollResult {
     let (factor, method) =
         if direct { ("direct", CarbonMethod::AverageDirect) } else { ("lifecycle", CarbonMethod::AverageLifecycle) };
-    let url = join_url(
-        &subject.url,
-        "v3/carbon-intensity/latest",
-        &[("zone", &subject.provider_key), ("emissionFactorType", factor)],
-    );
+    let query = [("zone", subject.provider_key.as_str()), ("emissionFactorType", factor)];
+    let url = join_url(&subject.url, "v3/carbon-intensity/latest", &query);
     let request = client.get(url).await.header("auth-token", secret::header(&client.http().key()?)?);
     let latest: Latest = client.send(request).await?.ensure_success()?.json()?;
     // For an unknown zone, the API may respond with the caller's own zone.
     expect("zone", &latest.zone, &subject.provider_key)?;
     expect("emissionFactorType", &latest.emission_factor_type, factor)?;
     let value = number(latest.carbon_intensity.ok_or_else(|| no_value(subject))?.get(), "carbonIntensity")?;
-    Ok(vec![ProviderValue {
-        measure: Measure::Carbon(method),
-        value,
-        when: ValueTime::MeasuredAt(timestamp(&latest.datetime, "datetime")?),
-    }])
+    let when = ValueTime::MeasuredAt(timestamp(&latest.datetime, "datetime")?);
+    Ok(vec![ProviderValue { measure: Measure::Carbon(method), value, when }])
 }
 
 #[derive(Deserialize)]

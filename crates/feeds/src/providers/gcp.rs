@@ -91,15 +91,12 @@ pub(super) async fn prices(
         // Parse off the async threads, which also serve edges: a page is megabytes.
         let page = tokio::task::spawn_blocking(move || response.json::<Page>());
         let page = page.await.map_err(|_| malformed("parsing the response was interrupted"))??;
-        skus.extend(
-            page.skus
-                .into_iter()
-                .filter(|sku| subjects.iter().any(|subject| sku.description_suffix(subject).is_some())),
-        );
+        let is_wanted = |sku: &Sku| subjects.iter().any(|subject| sku.description_suffix(subject).is_some());
+        skus.extend(page.skus.into_iter().filter(is_wanted));
         token = page.next_page_token;
         if token.is_empty() {
-            let both =
-                |of| listed(of, instance_price(&skus, of, "OnDemand")?, instance_price(&skus, of, "Preemptible")?);
+            let price = |subject, usage| instance_price(&skus, subject, usage);
+            let both = |subject| listed(subject, price(subject, "OnDemand")?, price(subject, "Preemptible")?);
             return Ok(subjects.iter().map(both).collect());
         }
     }
@@ -108,11 +105,9 @@ pub(super) async fn prices(
 
 fn instance_price(skus: &[Sku], subject: &FeedSubject, usage: &str) -> Result<Option<i128>, FeedError> {
     let rate = |part: &str, unit| {
-        skus.iter()
-            .filter(|sku| {
-                sku.category.usage_type == usage && sku.description_suffix(subject).is_some_and(|p| p.starts_with(part))
-            })
-            .try_fold(None, |most: Option<i128>, sku| sku.price(unit).map(|price| most.max(Some(price))))
+        let prices_part = |sku: &&Sku| sku.description_suffix(subject).is_some_and(|suffix| suffix.starts_with(part));
+        let mut matching = skus.iter().filter(|sku| sku.category.usage_type == usage).filter(prices_part);
+        matching.try_fold(None, |most: Option<i128>, sku| sku.price(unit).map(|price| most.max(Some(price))))
     };
     let [cores, gib] = subject.size.map(i128::from);
     // Some series label the same memory unit as GB.

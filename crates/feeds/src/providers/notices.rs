@@ -38,9 +38,8 @@ pub(super) async fn aws(client: &mut ProviderClient, base: &Url) -> PollResult {
     let http = client.http();
     let login = async {
         let request = http.request(Method::PUT, join_url(base, "latest/api/token", &[])).await;
-        validated_text(
-            &http.send(request.header("x-aws-ec2-metadata-token-ttl-seconds", "21600")).await?.ensure_success()?,
-        )
+        let request = request.header("x-aws-ec2-metadata-token-ttl-seconds", "21600");
+        validated_text(&http.send(request).await?.ensure_success()?)
     };
     let token = secret::header(&client.provider.token(login).await?)?;
     let request = client.get(join_url(base, "latest/meta-data/spot/instance-action", &[])).await;
@@ -78,17 +77,13 @@ pub(super) async fn azure(client: &mut ProviderClient, base: &Url) -> PollResult
     let fetch_name = async {
         let url =
             join_url(base, "metadata/instance/compute/name", &[("api-version", "2021-02-01"), ("format", "text")]);
-        validated_text(
-            &http.send(http.request(Method::GET, url).await.header("metadata", "true")).await?.ensure_success()?,
-        )
+        let request = http.request(Method::GET, url).await.header("metadata", "true");
+        validated_text(&http.send(request).await?.ensure_success()?)
     };
     let name = client.provider.token(fetch_name).await?;
     let request = client.get(join_url(base, "metadata/scheduledevents", &[("api-version", "2020-07-01")])).await;
-    let response = client
-        .send(request.header("metadata", "true"))
-        .await
-        .inspect_err(|_| clear_cached_name(client))?
-        .ensure_success()?;
+    let response = client.send(request.header("metadata", "true")).await;
+    let response = response.inspect_err(|_| clear_cached_name(client))?.ensure_success()?;
     let last = (response.json::<Scheduled>()?.events.iter())
         .filter(|event| ["Preempt", "Terminate", "Reboot", "Redeploy"].contains(&event.event_type.as_str()))
         .filter(|event| event.resources.iter().any(|resource| resource.eq_ignore_ascii_case(&name)))

@@ -28,7 +28,7 @@ struct Data<T> {
     result: T,
 }
 
-/// Seconds, and a value.
+/// A timestamp in seconds, and a value.
 #[derive(Deserialize)]
 pub(crate) struct Sample(Box<RawValue>, pub(crate) String);
 
@@ -56,10 +56,8 @@ pub(super) async fn instant(client: &mut ProviderClient, subject: &FeedSubject, 
         "scalar" => vec![result::<Sample>(&response)?],
         "vector" => result::<Vec<Series>>(&response)?.into_iter().map(|series| series.value).collect(),
         _ => {
-            return Err(FeedErrorKind::Missing.error(
-                "the query returns a range or a string",
-                "make it return a number, for example with sum(rate(…))",
-            ));
+            let fix = "make it return a number, for example with sum(rate(…))";
+            return Err(FeedErrorKind::Missing.error("the query returns a range or a string", fix));
         }
     };
     // An empty result is not zero: a failed scrape must not remove demand.

@@ -61,8 +61,7 @@ async fn implausible_zero_is_rejected() {
         if PRICES.contains(&kind) || kind == FeedKind::ElectricityMaps {
             return assert_fails_and_recovers(kind, Failure::Zero, FeedErrorKind::Implausible).await;
         }
-        let mut fixture = FeedFixture::new(kind, &[]).await;
-        fixture.fake.fail(kind, Failure::Zero);
+        let mut fixture = FeedFixture::failing(kind, Failure::Zero).await;
         assert_eq!(facts(&fixture.next().await), scaled(kind, 0));
     })
     .await;
@@ -71,8 +70,7 @@ async fn implausible_zero_is_rejected() {
 #[tokio::test]
 async fn clock_skew_is_measured_and_corrected() {
     each(FeedKind::ALL.into_iter().flat_map(|kind| [(kind, 7_200_000), (kind, -7_200_000)]), async |(kind, skew)| {
-        let mut fixture = FeedFixture::new(kind, &[]).await;
-        fixture.fake.fail(kind, Failure::Skew(skew));
+        let mut fixture = FeedFixture::failing(kind, Failure::Skew(skew)).await;
         let readings = fixture.next().await;
         assert_eq!(facts(&readings), expected_facts(kind));
         let first = &readings[0];
@@ -109,8 +107,7 @@ async fn frozen_cache_yields_no_values_but_still_delivers_notices() {
         if !kind.is_notices() {
             return assert_fails_and_recovers(kind, Failure::Frozen(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
-        let mut fixture = FeedFixture::new(kind, &[]).await;
-        fixture.fake.fail(kind, Failure::Frozen(THREE_HOURS));
+        let mut fixture = FeedFixture::failing(kind, Failure::Frozen(THREE_HOURS)).await;
         fixture.fails(FeedErrorKind::Frozen).await;
         assert!(fixture.next().await[0].fresh_until > now());
     })
@@ -123,8 +120,7 @@ async fn an_old_measurement_is_frozen_and_an_old_price_is_confirmed() {
         if DATED.contains(&kind) {
             return assert_fails_and_recovers(kind, Failure::Stuck(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
-        let mut fixture = FeedFixture::new(kind, &[]).await;
-        fixture.fake.fail(kind, Failure::Stuck(THREE_HOURS));
+        let mut fixture = FeedFixture::failing(kind, Failure::Stuck(THREE_HOURS)).await;
         assert!(fixture.next().await[0].at < fixture.next_fresh().await[0].at);
     })
     .await;
@@ -146,8 +142,7 @@ async fn pages_and_bodies_are_bounded() {
     let endless = PRICES.map(|kind| (kind, Failure::Endless, "50 pages"));
     let huge = [(FeedKind::GcpPrices, Failure::Huge, "32 MiB"), (FeedKind::GcpNotices, Failure::Huge, "4 MiB")];
     each(endless.into_iter().chain(huge), async |(kind, failure, fragment)| {
-        let fixture = FeedFixture::new(kind, &[]).await;
-        fixture.fake.fail(kind, failure);
+        let fixture = FeedFixture::failing(kind, failure).await;
         assert!(fixture.fails(FeedErrorKind::Malformed).await.what.contains(fragment));
         assert!(fixture.batches.is_empty());
     })

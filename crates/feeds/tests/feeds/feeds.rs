@@ -28,21 +28,13 @@ async fn values_are_exact_and_a_spike_is_accepted_immediately() {
 #[tokio::test]
 async fn zones_sizes_names_and_methods_follow_the_settings() {
     let direct = FeedValue::Carbon(0, CarbonMethod::AverageDirect);
+    let two_zones = FeedValue::Spot(PicoDollars(43_680_000_000));
+    // $0.0432 a core and $0.0036 a GiB.
+    let smaller = FeedValue::OnDemand(PicoDollars(56_700_000_000));
     let cases = [
-        (
-            FeedKind::AwsSpot,
-            "machine:",
-            "zones: [north-1b, north-1c], machine:",
-            FeedValue::Spot(PicoDollars(43_680_000_000)),
-        ),
+        (FeedKind::AwsSpot, "machine:", "zones: [north-1b, north-1c], machine:", two_zones),
         (FeedKind::AzurePrices, "machine:", "providerRegion: south-1, machine:", FeedValue::Spot(PicoDollars::DOLLAR)),
-        // $0.0432 a core and $0.0036 a GiB.
-        (
-            FeedKind::GcpPrices,
-            "cores: 2, gib: 8",
-            "cores: 1, gib: 3.75",
-            FeedValue::OnDemand(PicoDollars(56_700_000_000)),
-        ),
+        (FeedKind::GcpPrices, "cores: 2, gib: 8", "cores: 1, gib: 3.75", smaller),
         (FeedKind::ElectricityMaps, "timeout: 5s", "method: average-direct", direct),
     ];
     each(cases, |(kind, old, new, signal)| async move {
@@ -55,22 +47,20 @@ async fn zones_sizes_names_and_methods_follow_the_settings() {
 
 #[tokio::test]
 async fn region_without_a_value_is_reported_and_blocks_no_other() {
-    each(
-        FeedKind::ALL.into_iter().filter(|kind| matches!(expected_facts(*kind)[0], FeedFact::Region(..))),
-        async |kind| {
-            let mut fixture = FeedFixture::of(kind, &["cloud/nowhere", REGION], &[]).await;
-            fixture.fails(FeedErrorKind::Missing).await;
-            assert_eq!(facts(&fixture.next_fresh().await), expected_facts(kind));
-            assert_eq!(fixture.status().failing.into_keys().collect::<Vec<_>>(), ["cloud/nowhere"]);
-        },
-    )
+    let regional = FeedKind::ALL.into_iter().filter(|kind| matches!(expected_facts(*kind)[0], FeedFact::Region(..)));
+    each(regional, async |kind| {
+        let mut fixture = FeedFixture::of(kind, &["cloud/nowhere", REGION], &[]).await;
+        fixture.fails(FeedErrorKind::Missing).await;
+        assert_eq!(facts(&fixture.next_fresh().await), expected_facts(kind));
+        assert_eq!(fixture.status().failing.into_keys().collect::<Vec<_>>(), ["cloud/nowhere"]);
+    })
     .await;
 }
 
 #[tokio::test]
 async fn zero_ram_price_rejects_spot_but_not_on_demand() {
-    let mut fixture = FeedFixture::new(FeedKind::GcpPrices, &[]).await;
-    fixture.fake.fail(FeedKind::GcpPrices, Failure::Edited("\"nanos\":1300000,".into(), String::new()));
+    let mut fixture =
+        FeedFixture::failing(FeedKind::GcpPrices, Failure::Edited("\"nanos\":1300000,".into(), String::new())).await;
     assert_eq!(facts(&fixture.next().await), expected_facts(FeedKind::AwsOnDemand));
     fixture.fails(FeedErrorKind::Implausible).await;
 }
@@ -108,20 +98,18 @@ async fn subjects_share_one_rate_limit_and_one_login() {
 
 #[tokio::test]
 async fn notice_applies_to_its_own_instance_and_outlasts_its_deadline() {
-    each(
-        [(FeedKind::AwsNotices, 120_000), (FeedKind::AzureNotices, 120_000), (FeedKind::GcpNotices, 30_000)],
-        async |(kind, left)| {
-            let mut fixture = FeedFixture::of(kind, &["web-2"], &[]).await;
-            until("a poll", async || fixture.status().last_success).await;
-            assert!(fixture.batches.is_empty(), "{kind:?}");
-            // An expired IMDSv2 token is replaced.
-            fixture.fake.rotate_keys();
-            fixture.fake.evict("web-2", Millis(left));
-            let notice = fixture.next().await.remove(0);
-            assert_eq!(notice.fact, FeedFact::Eviction { endpoint: "web-2".into() });
-            assert!((notice.fresh_until - notice.at).0.abs_diff(left + FRESH.0) < 20_000, "{notice:?}");
-        },
-    )
+    let notices = [(FeedKind::AwsNotices, 120_000), (FeedKind::AzureNotices, 120_000), (FeedKind::GcpNotices, 30_000)];
+    each(notices, async |(kind, left)| {
+        let mut fixture = FeedFixture::of(kind, &["web-2"], &[]).await;
+        until("a poll", async || fixture.status().last_success).await;
+        assert!(fixture.batches.is_empty(), "{kind:?}");
+        // An expired IMDSv2 token is replaced.
+        fixture.fake.rotate_keys();
+        fixture.fake.evict("web-2", Millis(left));
+        let notice = fixture.next().await.remove(0);
+        assert_eq!(notice.fact, FeedFact::Eviction { endpoint: "web-2".into() });
+        assert!((notice.fresh_until - notice.at).0.abs_diff(left + FRESH.0) < 20_000, "{notice:?}");
+    })
     .await;
 }
 
@@ -131,10 +119,8 @@ async fn a_watcher_needs_no_file_and_ends_when_it_is_dropped() {
     fake.evict("web-1", Millis(0));
     let feed = Feed::notices(kind, "web-1", Some(&fake.notices_url(kind, "web-1"))).unwrap();
     let (feeds, mut batches) = Feeds::start(&[feed]).unwrap();
-    assert_eq!(
-        facts(&tokio::time::timeout(TIMEOUT, batches.recv()).await.unwrap().unwrap().readings),
-        expected_facts(kind)
-    );
+    let batch = tokio::time::timeout(TIMEOUT, batches.recv()).await.unwrap().unwrap();
+    assert_eq!(facts(&batch.readings), expected_facts(kind));
     drop(feeds);
     until("the end", async || batches.is_closed().then_some(())).await;
     assert!(Feed::notices(FeedKind::AwsSpot, "web-1", None).is_err());

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use tidegate_domain::{
     CarbonMethod, FeedFact, FeedReading, FeedValue, MilliRps, Millis, Name, PicoDollars, RegionName, Wall,
 };
-use tidegate_feeds::fake::FakeFeeds;
+use tidegate_feeds::fake::{Failure, FakeFeeds};
 use tidegate_feeds::{FeedError, FeedErrorKind, FeedKind, FeedStatus, Feeds, ReadingBatch, Settings, SettingsError};
 use tokio::sync::mpsc::Receiver;
 
@@ -25,10 +25,10 @@ pub(crate) fn now() -> Wall {
 pub(crate) async fn until<T>(what: &str, mut found: impl AsyncFnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(it) = found().await {
-            return it;
+        if let Some(value) = found().await {
+            return value;
         }
-        assert!(start.elapsed() < TIMEOUT, "never: {what}");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting for: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -56,11 +56,8 @@ pub(crate) fn expected_facts(kind: FeedKind) -> Vec<FeedFact> {
         }
         FeedKind::PrometheusAvailability => vec![of_region(FeedValue::Available(true))],
         FeedKind::PrometheusDemand => {
-            vec![FeedFact::Demand {
-                class: "payroll/eu".into(),
-                group: Name::new("de").unwrap(),
-                load: MilliRps(120_250),
-            }]
+            let group = Name::new("de").unwrap();
+            vec![FeedFact::Demand { class: "payroll/eu".into(), group, load: MilliRps(120_250) }]
         }
     }
 }
@@ -115,6 +112,13 @@ impl FeedFixture {
         Self::of(kind, &[subject], edits).await
     }
 
+    /// A feed whose provider fails from the first poll on.
+    pub(crate) async fn failing(kind: FeedKind, failure: Failure) -> Self {
+        let fixture = Self::new(kind, &[]).await;
+        fixture.fake.fail(kind, failure);
+        fixture
+    }
+
     pub(crate) async fn of(kind: FeedKind, subjects: &[&str], edits: &[(&str, &str)]) -> Self {
         let (fake, directory) = (FakeFeeds::start().await.unwrap(), tempfile::tempdir().unwrap());
         for signal in [ON_DEMAND, SPOT, AVERAGE, MARGINAL, FeedValue::Available(true)] {
@@ -142,7 +146,7 @@ impl FeedFixture {
 
     pub(crate) async fn next(&mut self) -> Vec<FeedReading> {
         let batch = tokio::time::timeout(TIMEOUT, self.batches.recv()).await;
-        batch.unwrap_or_else(|_| panic!("nothing came: {:?}", self.status())).unwrap().readings
+        batch.unwrap_or_else(|_| panic!("no batch arrived: {:?}", self.status())).unwrap().readings
     }
 
     /// Readings from a poll that began after this call.

@@ -81,9 +81,8 @@ async fn ring_round_trips_and_allows_one_writer() {
     let directory = tempfile::tempdir().unwrap();
     let history = open(directory.path());
     assert_round_trip(&history, T0 - 5000).await;
-    assert!(
-        History::open(&HistorySettings::default(), directory.path(), "two").unwrap_err().what.contains("has a writer")
-    );
+    let error = History::open(&HistorySettings::default(), directory.path(), "two").unwrap_err();
+    assert!(error.what.contains("has a writer"));
 }
 
 #[tokio::test]
@@ -96,10 +95,8 @@ async fn ring_trace_and_focus_match_golden_files() {
     write_trace(fs::File::create(directory.path().join("readings.csv")).unwrap(), &all).unwrap();
     write_focus(fs::File::create(directory.path().join("focus.csv")).unwrap(), &records).unwrap();
     for name in [FILE, "costs/490896.v1", "readings.csv", "focus.csv"] {
-        assert_eq!(
-            fs::read_to_string(directory.path().join(name)).unwrap(),
-            fs::read_to_string(golden.join(name)).unwrap()
-        );
+        let [written, expected] = [directory.path(), &golden].map(|dir| fs::read_to_string(dir.join(name)).unwrap());
+        assert_eq!(written, expected);
     }
     assert_eq!(stored_readings(&golden), all);
 }
